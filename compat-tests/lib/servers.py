@@ -3,6 +3,7 @@
 Every server gets a directory and free ports of its own; every process is ended by its own handle.
 """
 import fcntl
+import functools
 import os
 import pathlib
 import random
@@ -100,6 +101,7 @@ def java_command(main_class, *arguments, heap="512m", libs=None, log_level="erro
             "-cp", f"{libs}/*", main_class, *map(str, arguments)]
 
 
+@functools.cache
 def kavka_binary():
     """The binary under test: $KAVKA_BIN, else a release build of this tree."""
     if os.environ.get("KAVKA_BIN"):

@@ -12,6 +12,7 @@ import sys
 import tempfile
 import time
 
+import jvm
 import servers
 import wire
 from results import BOOTSTRAP, check, expect, finish, unique
@@ -34,33 +35,22 @@ def tool(main_class, *arguments, data=None, code=0, timeout=90):
     return printed
 
 
-class Driver:
-    """Many commands in one JVM: Driver.java."""
+class Driver(jvm.Tools):
+    """Runs many tools against the node in one JVM."""
 
     def __init__(self):
-        self.process = subprocess.Popen(
-            servers.java_command("Driver.java", libs=os.environ["APACHE_LIBS"], heap="256m", jvm_flags=["-XX:+UseSerialGC"]),
-            cwd=HERE, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        super().__init__(log_level="error")
 
     def __call__(self, main_class, *arguments):
-        """What a tool prints, with its exit code where that is not 0."""
-        words = [TOOLS + main_class, "--bootstrap-server", BOOTSTRAP, *map(str, arguments)]
-        self.process.stdin.write("\t".join(words) + "\n")
-        self.process.stdin.flush()
-        printed = []
-        for line in self.process.stdout:
-            text, end, code = line.partition("\0")
-            printed.append(text)
-            if end:
-                return "".join(printed) + ("" if code.strip() == "0" else f"exit code {code.strip()}\n")
-        raise AssertionError(f"the driver has ended in {main_class} {arguments}")
+        """What a tool prints, with its exit code if that is not 0."""
+        code, printed = self.run(TOOLS + main_class, "--bootstrap-server", BOOTSTRAP, *arguments)
+        return printed + (f"exit code {code}\n" if code else "")
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
-        self.process.stdin.close()
-        self.process.wait(timeout=30)
+        self.close()
 
 
 GROUPS = "consumer.group.ConsumerGroupCommand"
