@@ -5,7 +5,7 @@ use super::*;
 fn gauges_have_the_names_that_the_jmx_exporter_gives_them() {
     let mut registry = Registry::default();
     registry.add(|page| {
-        let labels = [("logDirectory", "/a \"b\"\\c\nd")];
+        let labels = [("logDirectory", "/a")];
         let name = ("kafka.log", "LogCleanerManager", "uncleanable-partitions-count");
         page.gauge(name, [(&labels[..], 2.0), (&[][..], 0.5)]);
         page.gauge(("kafka.log", "LogManager", "Nothing"), []);
@@ -15,7 +15,7 @@ fn gauges_have_the_names_that_the_jmx_exporter_gives_them() {
         "# HELP kafka_log_logcleanermanager_uncleanable_partitions_count \
          kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count\n\
          # TYPE kafka_log_logcleanermanager_uncleanable_partitions_count gauge\n\
-         kafka_log_logcleanermanager_uncleanable_partitions_count{logdirectory=\"/a \\\"b\\\"\\\\c\\nd\"} 2\n\
+         kafka_log_logcleanermanager_uncleanable_partitions_count{logDirectory=\"\\\"/a\\\"\"} 2\n\
          kafka_log_logcleanermanager_uncleanable_partitions_count 0.5\n"
     );
 }
@@ -39,4 +39,17 @@ fn request_for_anything_but_the_page_is_refused() {
     for (request, expected) in cases {
         assert_eq!(judge(request), *expected, "{}", String::from_utf8_lossy(request));
     }
+}
+
+#[test]
+fn counters_special_characters_and_empty_sums_are_written_as_the_exporter_writes_them() {
+    let mut page = Page::default();
+    page.counter(("a", "B", "BytesInPerSec"), [(&[("topic", "t-1.x")][..], 7.0)]);
+    page.counter(("a", "B", "TimeMs"), [(&[("clientId", "\"\\\n")][..], -0.0)]);
+    let text = page.into_text();
+    assert!(text.contains("# TYPE a_b_bytesin_total counter\na_b_bytesin_total{topic=\"t-1.x\"} 7\n"));
+    assert!(
+        text.contains(r#"a_b_timems_count{clientId="\"\\\"\\\\\\n\""} 0"#),
+        "{text}"
+    );
 }

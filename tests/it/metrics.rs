@@ -71,7 +71,7 @@ fn partition_whose_cleaning_fails_shows_in_the_gauges() {
     );
     let directory = std::path::absolute(node.data()).unwrap();
     let offline = format!(
-        "kafka_log_logmanager_logdirectoryoffline{{logdirectory=\"{}\"}} 0",
+        "kafka_log_logmanager_logdirectoryoffline{{logDirectory=\"\\\"{}\\\"\"}} 0",
         directory.display()
     );
     assert!(before.contains(&offline), "{before}");
