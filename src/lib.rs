@@ -26,6 +26,7 @@ pub mod metadata;
 pub mod raft;
 pub mod replica;
 
+pub mod client;
 pub mod io;
 pub mod log;
 pub mod protocol;

@@ -67,7 +67,6 @@ const BLOCKING_THREADS_MAX: usize = 128;
 
 /// Runs a formatted node until SIGTERM or SIGINT; returns when it has shut down cleanly.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
-    refuse_what_is_not_served(&config)?;
     let descriptors = DescriptorBudget::of(descriptors::raise_soft_limit());
     let control = runtime("control", CONTROL_THREADS)?;
     let data = runtime("data", data_threads())?;
@@ -134,20 +133,4 @@ fn runtime(name: &'static str, threads: usize) -> Result<Runtime, ServerError> {
 /// One data worker a processor, and one that is never in a file (`replica::disk_gate`).
 fn data_threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from) + 1
-}
-
-/// A configuration that this version would run wrongly does not start.
-fn refuse_what_is_not_served(config: &KafkaConfig) -> Result<(), ServerError> {
-    if !(config.is_broker() && config.is_controller()) {
-        return Err(ServerError::Unsupported(
-            "process.roles: expected broker,controller; nodes of one role are not supported yet".to_owned(),
-        ));
-    }
-    if config.controller_quorum_voters.len() > 1 {
-        return Err(ServerError::Unsupported(
-            "controller.quorum.voters: expected this node alone; a quorum of several voters is not supported yet"
-                .to_owned(),
-        ));
-    }
-    Ok(())
 }

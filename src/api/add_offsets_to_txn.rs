@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use super::auto_topic_creation::GROUP_METADATA_TOPIC;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::transaction::{ProducerIdAndEpoch, Transaction, TransactionVersion};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 pub async fn handle(

@@ -9,10 +9,11 @@ use std::collections::{BTreeSet, HashMap};
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::{ApiError, ErrorResponse, Reply, RequestContext, auto_topic_creation};
+use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::transaction::{ProducerIdAndEpoch, Transaction, TransactionVersion};
 use crate::log::TopicPartition;
 use crate::metadata::MetadataImage;
+use crate::protocol::internal_topics;
 use crate::protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -121,7 +122,7 @@ async fn add(
 
 fn refusal(image: &MetadataImage, is_client: bool, topic: &str, partition: i32) -> Option<ErrorCode> {
     // Kafka's clients have no business in its own topics: nobody is authorized for them.
-    if is_client && auto_topic_creation::is_internal(topic) {
+    if is_client && internal_topics::is_internal(topic) {
         return Some(ErrorCode::TopicAuthorizationFailed);
     }
     let known = image.topics.by_name(topic);

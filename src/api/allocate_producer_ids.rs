@@ -13,8 +13,7 @@ pub async fn handle(
 ) -> Result<Reply<AllocateProducerIdsResponse>, ApiError> {
     let asker = context.for_controller(context.broker.config.controller_quorum_request_timeout_ms);
     let response = context
-        .broker
-        .controller
+        .controller()?
         .allocate_producer_ids(&asker, request)
         .await?;
     Ok(Reply::Value(response))

@@ -5,59 +5,79 @@
 //!
 //! The checks of a broker are in `config_changes`, the rules of what is stored are the controller's.
 
-use super::config_changes::{self, AnsweredResource, AskedChanges, AskedConfig, AskedResource};
-use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
-use crate::protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
+use super::config_changes::{self, ConfigChanges, resource_response};
+use super::{ApiError, ErrorResponse, Reply, RequestContext, forwarding};
+use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse as ResourceResponse;
+use crate::protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, alter_configs_request, alter_configs_response,
+    incremental_alter_configs_request,
+};
+
+/// Copies resources into the types of the other request. The two requests name their fields alike.
+macro_rules! convert_resources {
+    ($resources:expr, $target:ident) => {
+        Vec::from_iter($resources.iter().map(|resource| {
+            let configs = resource.configs.iter().map(|config| {
+                $target::AlterableConfig::default()
+                    .with_name(config.name.clone())
+                    .with_value(config.value.clone())
+            });
+            $target::AlterConfigsResource::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone())
+                .with_configs(configs.collect())
+        }))
+    };
+}
+
+macro_rules! convert_responses {
+    ($responses:expr, $target:ty) => {
+        Vec::from_iter($responses.into_iter().map(|response| {
+            <$target>::default()
+                .with_error_code(response.error_code)
+                .with_error_message(response.error_message)
+                .with_resource_type(response.resource_type)
+                .with_resource_name(response.resource_name)
+        }))
+    };
+}
 
 pub async fn handle(
     context: &RequestContext,
     request: AlterConfigsRequest,
 ) -> Result<Reply<AlterConfigsResponse>, ApiError> {
-    let answered = config_changes::alter(context, asked(&request)).await?;
-    Ok(Reply::Value(response(answered)))
+    let responses = config_changes::alter(context, changes(&request)).await?;
+    Ok(Reply::Value(response(responses)))
 }
 
-fn asked(request: &AlterConfigsRequest) -> AskedChanges {
-    let resources = request.resources.iter().map(|resource| AskedResource {
-        resource_type: resource.resource_type,
-        resource_name: resource.resource_name.clone(),
-        configs: resource
-            .configs
-            .iter()
-            .map(|config| AskedConfig {
-                name: config.name.clone(),
-                operation: None,
-                value: config.value.clone(),
-            })
-            .collect(),
-    });
-    AskedChanges {
-        resources: resources.collect(),
+pub(super) async fn forward(
+    context: &RequestContext,
+    changes: ConfigChanges,
+) -> Result<Vec<ResourceResponse>, ApiError> {
+    let request = AlterConfigsRequest::default()
+        .with_resources(convert_resources!(changes.resources, alter_configs_request))
+        .with_validate_only(changes.validate_only);
+    let response = forwarding::forward(context, &request, context.api_version).await?;
+    Ok(convert_responses!(response.responses, ResourceResponse))
+}
+
+fn changes(request: &AlterConfigsRequest) -> ConfigChanges {
+    ConfigChanges {
+        resources: convert_resources!(request.resources, incremental_alter_configs_request),
         validate_only: request.validate_only,
         is_incremental: false,
     }
 }
 
-fn response(answered: Vec<AnsweredResource>) -> AlterConfigsResponse {
-    let responses = answered.into_iter().map(|answered| {
-        let error = answered.result.err();
-        AlterConfigsResourceResponse::default()
-            .with_error_code(error.as_ref().map_or(0, |error| error.code.code()))
-            .with_error_message(error.and_then(|error| error.message).map(StrBytes::from_string))
-            .with_resource_type(answered.resource_type)
-            .with_resource_name(answered.resource_name)
-    });
-    AlterConfigsResponse::default().with_responses(responses.collect())
+fn response(responses: Vec<ResourceResponse>) -> AlterConfigsResponse {
+    let responses = convert_responses!(responses, alter_configs_response::AlterConfigsResourceResponse);
+    AlterConfigsResponse::default().with_responses(responses)
 }
 
 impl ErrorResponse<AlterConfigsRequest> for AlterConfigsResponse {
     fn error_response(_: &RequestContext, request: &AlterConfigsRequest, error: &ApiError) -> Self {
-        let resources = asked(request).resources;
-        let failed = resources
-            .iter()
-            .map(|resource| AnsweredResource::new(resource, Err(error.clone())));
-        response(failed.collect())
+        let resources = changes(request).resources;
+        let failed = |resource| resource_response(resource, Err(error.clone()));
+        response(resources.iter().map(failed).collect())
     }
 }

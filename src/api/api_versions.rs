@@ -50,7 +50,9 @@ pub async fn handle(
 
 fn response(context: &RequestContext, image: &MetadataImage, kraft_version: i16) -> ApiVersionsResponse {
     let mut response = ApiVersionsResponse::default();
-    response.api_keys = table::rows(context.scope()).map(entry).collect();
+    response.api_keys = table::rows(context.scope())
+        .filter_map(|row| advertised(context, row))
+        .collect();
     response.supported_features = SUPPORTED_FEATURES
         .iter()
         .filter(|(_, range)| context.api_version >= 4 || range.min > 0)
@@ -93,7 +95,18 @@ fn finalized(image: &MetadataImage, kraft_version: i16) -> Vec<FinalizedFeatureK
     features
 }
 
-fn entry(row: &ApiRow) -> ApiVersion {
+/// A broker offers an API that it forwards only in the versions that the active controller serves, too.
+fn advertised(context: &RequestContext, row: &ApiRow) -> Option<ApiVersion> {
+    let mut entry = entry(row);
+    if context.scope() == ListenerScope::Broker && row.key.is_forwardable() {
+        let channel = &context.broker.controller_channel;
+        (entry.min_version, entry.max_version) =
+            channel.common_versions(row.key, entry.min_version, entry.max_version)?;
+    }
+    Some(entry)
+}
+
+pub(super) fn entry(row: &ApiRow) -> ApiVersion {
     let mut entry = ApiVersion::default();
     entry.api_key = row.key.code();
     entry.min_version = row.advertised_min_version;

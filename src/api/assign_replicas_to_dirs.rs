@@ -11,8 +11,7 @@ pub async fn handle(
 ) -> Result<Reply<AssignReplicasToDirsResponse>, ApiError> {
     let asker = context.for_controller(context.broker.config.controller_quorum_request_timeout_ms);
     let response = context
-        .broker
-        .controller
+        .controller()?
         .assign_replicas_to_dirs(&asker, request)
         .await?;
     Ok(Reply::Value(response))

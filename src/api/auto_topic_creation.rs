@@ -1,81 +1,99 @@
-//! Topics that come to be because somebody asked for them: unknown ones in a Metadata request, the coordinators' own
-//! (`AutoTopicCreationManager`).
+//! Creates topics on first use (Kafka's `AutoTopicCreationManager`): unknown topics that a Metadata request
+//! names, and the topics of the coordinators.
 //!
-//! The one who asked is not kept waiting: the creation runs beside, and the client asks again. A topic whose creation is
-//! under way is not asked for twice.
+//! The client does not wait for the creation. It gets a retriable error and asks again.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use super::Broker;
+use parking_lot::Mutex;
+
+use super::{ApiError, RequestContext, forwarding};
 use crate::config::KafkaConfig;
-use crate::controller::{ControllerContext, topic_name};
-use crate::protocol::StrBytes;
+use crate::protocol::internal_topics::{
+    GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+};
 use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use crate::protocol::messages::{CreateTopicsRequest, TopicName};
+use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
+use crate::protocol::{ErrorCode, StrBytes};
 
-pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
-pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
-pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
+/// Every KRaft controller serves this version.
+const CREATE_TOPICS_VERSION: i16 = 7;
+/// Names pile up while no controller is active. Those beyond this number wait for the client to ask again.
+const TOPICS_IN_FLIGHT_MAX: usize = 10_000;
+/// Clients ask several times a second, so a failure is logged at most once in this time.
+const WARNING_INTERVAL_MS: i64 = 10_000;
 
-/// Which topics are being created; part of [`Broker`].
 #[derive(Debug, Default)]
 pub struct AutoTopicCreation {
     in_flight: Mutex<HashSet<String>>,
+    next_warning_ms: Mutex<i64>,
 }
 
-impl AutoTopicCreation {
-    /// Starts to create `topics`, all of valid names, on behalf of `context`'s principal.
-    pub fn create(
-        &self,
-        broker: &Arc<Broker>,
-        mut context: ControllerContext,
-        topics: impl IntoIterator<Item = String>,
-    ) {
-        let mut names = Vec::new();
+/// Starts to create those of `names` that are not being created yet. The names must be valid.
+pub fn create(context: &RequestContext, mut names: Vec<String>) {
+    let broker = &context.broker;
+    names.retain(|name| {
+        let mut in_flight = broker.auto_topic_creation.in_flight.lock();
+        in_flight.len() < TOPICS_IN_FLIGHT_MAX && in_flight.insert(name.clone())
+    });
+    if names.is_empty() {
+        return;
+    }
+    let request = CreateTopicsRequest::default()
+        .with_timeout_ms(broker.config.request_timeout_ms)
+        .with_topics(
+            names
+                .iter()
+                .map(|name| creatable_topic(&broker.config, name))
+                .collect(),
+        );
+    let response = forwarding::forward(context, &request, CREATE_TOPICS_VERSION);
+    let broker = broker.clone();
+    tokio::spawn(async move {
+        let failure = first_failure(response.await, &names[0]);
+        let creation = &broker.auto_topic_creation;
+        for name in &names {
+            creation.in_flight.lock().remove(name);
+        }
+        let now_ms = broker.clock.monotonic_ms();
+        let mut next_warning_ms = creation.next_warning_ms.lock();
+        if let Some((topic, error)) = failure
+            && now_ms >= *next_warning_ms
         {
-            let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
-            for topic in topics {
-                if in_flight.insert(topic.clone()) {
-                    names.push(topic);
+            *next_warning_ms = now_ms + WARNING_INTERVAL_MS;
+            let advice = match error.code {
+                ErrorCode::InvalidReplicationFactor => {
+                    format!(" Start more brokers or lower {}.", replication_factor_key(&topic))
                 }
-            }
+                _ => String::new(),
+            };
+            tracing::warn!("Topic {topic} cannot be created, so its clients wait. {error}{advice}");
         }
-        if names.is_empty() {
-            return;
-        }
-        let timeout_ms = broker.config.request_timeout_ms;
-        context.deadline_ms = Some(broker.clock.monotonic_ms() + i64::from(timeout_ms));
-        context.api_version = i16::MAX;
-        let mut request = CreateTopicsRequest::default();
-        request.timeout_ms = timeout_ms;
-        request.topics = names
-            .iter()
-            .map(|name| creatable_topic(&broker.config, name))
-            .collect();
-        let broker = broker.clone();
-        tokio::spawn(async move {
-            let result = broker.controller.create_topics(&context, request).await;
-            let mut in_flight = broker
-                .auto_topic_creation
-                .in_flight
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            for name in &names {
-                in_flight.remove(name);
-            }
-            drop(in_flight);
-            match result {
-                Ok(response) => tracing::debug!("auto topic creation of {names:?} ended with {response:?}"),
-                Err(error) => tracing::warn!("auto topic creation of {names:?} failed: {error}"),
-            }
-        });
+    });
+}
+
+fn first_failure(
+    response: Result<CreateTopicsResponse, ApiError>,
+    first_name: &str,
+) -> Option<(String, ApiError)> {
+    match response {
+        Err(error) => Some((first_name.to_owned(), error)),
+        Ok(response) => response.topics.into_iter().find_map(|topic| {
+            let code = ErrorCode::from_code(topic.error_code);
+            let message = topic.error_message.map(|message| message.to_string());
+            (code.is_error() && code != ErrorCode::TopicAlreadyExists)
+                .then(|| (topic.name.to_string(), ApiError { code, message }))
+        }),
     }
 }
 
-/// Whether `name` is one of the topics that Kafka keeps for itself.
-pub fn is_internal(name: &str) -> bool {
-    topic_name::INTERNAL_TOPICS.contains(&name)
+fn replication_factor_key(topic: &str) -> &'static str {
+    match topic {
+        GROUP_METADATA_TOPIC => "offsets.topic.replication.factor",
+        TRANSACTION_STATE_TOPIC => "transaction.state.log.replication.factor",
+        SHARE_GROUP_STATE_TOPIC => "share.coordinator.state.topic.replication.factor",
+        _ => "default.replication.factor",
+    }
 }
 
 fn creatable_topic(config: &KafkaConfig, name: &str) -> CreatableTopic {

@@ -12,11 +12,7 @@ pub async fn handle(
     request: BrokerHeartbeatRequest,
 ) -> Result<Reply<BrokerHeartbeatResponse>, ApiError> {
     let asker = context.for_controller(context.broker.config.broker_heartbeat_interval_ms / 2);
-    let response = context
-        .broker
-        .controller
-        .broker_heartbeat(&asker, request)
-        .await?;
+    let response = context.controller()?.broker_heartbeat(&asker, request).await?;
     Ok(Reply::Value(response))
 }
 

@@ -12,7 +12,7 @@ pub async fn handle(
     request: BrokerRegistrationRequest,
 ) -> Result<Reply<BrokerRegistrationResponse>, ApiError> {
     let asker = context.for_controller(context.broker.config.controller_quorum_request_timeout_ms);
-    let response = context.broker.controller.register_broker(&asker, request).await?;
+    let response = context.controller()?.register_broker(&asker, request).await?;
     Ok(Reply::Value(response))
 }
 

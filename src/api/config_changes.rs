@@ -1,79 +1,45 @@
-//! What AlterConfigs and IncrementalAlterConfigs share: one shape of what is asked, and what the broker that is asked checks
-//! before the controller sees the rest (`ConfigAdminManager`).
+//! The path that AlterConfigs and IncrementalAlterConfigs share (Kafka's `ConfigAdminManager`).
 //!
-//! A broker takes the changes of its own loggers itself and checks changes of nodes, for which it may answer for itself and
-//! for the cluster's default only. A controller takes everything as it comes.
+//! Each node changes its own loggers. A broker checks changes of its own configs and of the cluster's defaults
+//! against its configuration, and forwards them with all other resources to the controller, which stores them.
+//! An AlterConfigs request comes here as an incremental one whose operations are all SET.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::{ApiError, Broker, ListenerScope, RequestContext};
+use super::{ApiError, Broker, ListenerScope, RequestContext, alter_configs, forwarding};
 use crate::config::dynamic_config::{self, ListChange};
 use crate::controller::configs::{AlterOperation, ConfigAlteration, ResourceAlteration, ResourceChanges};
 use crate::metadata::{ConfigResource, ConfigResourceType};
+use crate::protocol::messages::IncrementalAlterConfigsRequest;
+use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::telemetry;
 
-/// A key of a request.
-#[derive(Debug, Clone)]
-pub(super) struct AskedConfig {
-    pub name: StrBytes,
-    /// `None`: the legacy request, which only sets.
-    pub operation: Option<i8>,
-    pub value: Option<StrBytes>,
-}
-
-impl AskedConfig {
-    /// `None`: an operation that nobody knows.
-    fn operation(&self) -> Option<AlterOperation> {
-        match self.operation {
-            Some(id) => AlterOperation::from_id(id),
-            None => Some(AlterOperation::Set),
-        }
-    }
-}
-
-/// A resource of a request.
-#[derive(Debug, Clone)]
-pub(super) struct AskedResource {
-    pub resource_type: i8,
-    pub resource_name: StrBytes,
-    pub configs: Vec<AskedConfig>,
-}
-
-impl AskedResource {
-    fn kind(&self) -> ConfigResourceType {
-        ConfigResourceType::from_id(self.resource_type)
-    }
-
-    fn resource(&self) -> ConfigResource {
-        ConfigResource::new(self.kind(), &self.resource_name)
-    }
-}
-
-/// A whole request.
 #[derive(Debug)]
-pub(super) struct AskedChanges {
-    pub resources: Vec<AskedResource>,
+pub(super) struct ConfigChanges {
+    pub resources: Vec<AlterConfigsResource>,
     pub validate_only: bool,
     pub is_incremental: bool,
 }
 
-/// What becomes of one resource of the request, in the order of the answer.
-#[derive(Debug)]
-pub(super) struct AnsweredResource {
-    pub resource_type: i8,
-    pub resource_name: StrBytes,
-    pub result: Result<(), ApiError>,
+fn resource_of(asked: &AlterConfigsResource) -> ConfigResource {
+    ConfigResource::new(
+        ConfigResourceType::from_id(asked.resource_type),
+        &asked.resource_name,
+    )
 }
 
-impl AnsweredResource {
-    pub(super) fn new(asked: &AskedResource, result: Result<(), ApiError>) -> Self {
-        Self {
-            resource_type: asked.resource_type,
-            resource_name: asked.resource_name.clone(),
-            result,
-        }
-    }
+pub(super) fn resource_response(
+    resource: &AlterConfigsResource,
+    result: Result<(), ApiError>,
+) -> AlterConfigsResourceResponse {
+    let error = result.err();
+    AlterConfigsResourceResponse::default()
+        .with_error_code(error.as_ref().map_or(0, |error| error.code.code()))
+        .with_error_message(error.and_then(|error| error.message).map(StrBytes::from_string))
+        .with_resource_type(resource.resource_type)
+        .with_resource_name(resource.resource_name.clone())
 }
 
 fn invalid_request(message: impl Into<String>) -> ApiError {
@@ -84,70 +50,94 @@ fn invalid_config(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::InvalidConfig, message.into())
 }
 
-/// Makes the changes, or says of each resource why not.
+/// Makes the changes and returns one response for each resource, in the order of the request.
 pub(super) async fn alter(
     context: &RequestContext,
-    asked: AskedChanges,
-) -> Result<Vec<AnsweredResource>, ApiError> {
+    asked: ConfigChanges,
+) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
     let processed = match context.scope() {
         ListenerScope::Broker => on_broker(&context.broker, &asked),
         ListenerScope::Controller => on_controller(&context.broker, &asked),
     };
-    let is_left = |result: &Option<Result<(), ApiError>>| result.is_none();
-    let left: Vec<&AskedResource> = asked
+    let unanswered = asked
         .resources
         .iter()
         .zip(&processed)
-        .filter(|(_, result)| is_left(result))
-        .map(|(resource, _)| resource)
+        .filter(|(_, result)| result.is_none());
+    let rest = ConfigChanges {
+        resources: unanswered.map(|(resource, _)| resource.clone()).collect(),
+        ..asked
+    };
+    let stored = match context.scope() {
+        _ if rest.resources.is_empty() => Vec::new(),
+        ListenerScope::Broker => forward(context, rest).await?,
+        ListenerScope::Controller => store(context, rest).await?,
+    };
+    // Apache Kafka's controller answers the resources in any order.
+    let mut stored: HashMap<_, _> = stored
+        .into_iter()
+        .map(|response| ((response.resource_type, response.resource_name.clone()), response))
         .collect();
-    let mut stored = store(context, &asked, &left).await?.into_iter();
-    let answers = asked.resources.iter().zip(processed).map(|(resource, result)| {
-        let result = result.or_else(|| stored.next());
-        AnsweredResource::new(
-            resource,
-            result.unwrap_or(Err(ErrorCode::UnknownServerError.into())),
-        )
-    });
-    Ok(answers.collect())
+    let responses = asked
+        .resources
+        .iter()
+        .zip(processed)
+        .map(|(resource, result)| match result {
+            Some(result) => resource_response(resource, result),
+            None => stored
+                .remove(&(resource.resource_type, resource.resource_name.clone()))
+                .unwrap_or_else(|| resource_response(resource, Err(ErrorCode::UnknownServerError.into()))),
+        });
+    Ok(responses.collect())
 }
 
-/// The controller's part.
+async fn forward(
+    context: &RequestContext,
+    changes: ConfigChanges,
+) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
+    if !changes.is_incremental {
+        return alter_configs::forward(context, changes).await;
+    }
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(changes.resources)
+        .with_validate_only(changes.validate_only);
+    Ok(forwarding::forward(context, &request, context.api_version)
+        .await?
+        .responses)
+}
+
 async fn store(
     context: &RequestContext,
-    asked: &AskedChanges,
-    left: &[&AskedResource],
-) -> Result<Vec<Result<(), ApiError>>, ApiError> {
-    if left.is_empty() {
-        return Ok(Vec::new());
-    }
-    let alterations: Option<Vec<ResourceAlteration>> = left
+    changes: ConfigChanges,
+) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
+    let alterations = changes
+        .resources
         .iter()
-        .map(|resource| alteration(resource, asked.is_incremental))
-        .collect();
-    let Some(alterations) = alterations else {
-        // Kafka's controller fails over it, with all that came in the request.
-        let unknown = || Err(ErrorCode::UnknownServerError.into());
-        return Ok(left.iter().map(|_| unknown()).collect());
+        .map(|resource| alteration(resource, changes.is_incremental));
+    let Some(alterations) = alterations.collect::<Option<Vec<_>>>() else {
+        // As in Kafka, one unknown operation makes all resources fail with UNKNOWN_SERVER_ERROR.
+        return Ok(Vec::new());
     };
-    // Kafka looks at no timeout, and the request has none.
     let asker = context.for_controller(0).without_deadline();
-    let controller = &context.broker.controller;
-    let altered = controller
-        .alter_configs(&asker, alterations, asked.validate_only)
+    let results = context
+        .controller()?
+        .alter_configs(&asker, alterations, changes.validate_only)
         .await?;
     context.broker.wait_until_published().await;
-    Ok(altered)
+    let results = changes.resources.iter().zip(results);
+    Ok(results
+        .map(|(resource, result)| resource_response(resource, result))
+        .collect())
 }
 
-fn alteration(asked: &AskedResource, is_incremental: bool) -> Option<ResourceAlteration> {
+fn alteration(asked: &AlterConfigsResource, is_incremental: bool) -> Option<ResourceAlteration> {
     let text = |value: &Option<StrBytes>| value.as_ref().map(ToString::to_string);
     let changes = match is_incremental {
         true => {
             let changes = asked.configs.iter().map(|config| {
                 Some(ConfigAlteration {
                     name: config.name.to_string(),
-                    operation: config.operation()?,
+                    operation: AlterOperation::from_id(config.config_operation)?,
                     value: text(&config.value),
                 })
             });
@@ -163,7 +153,7 @@ fn alteration(asked: &AskedResource, is_incremental: bool) -> Option<ResourceAlt
         }
     };
     Some(ResourceAlteration {
-        resource: asked.resource(),
+        resource: resource_of(asked),
         changes,
     })
 }
@@ -171,13 +161,14 @@ fn alteration(asked: &AskedResource, is_incremental: bool) -> Option<ResourceAlt
 type Processed = Vec<Option<Result<(), ApiError>>>;
 
 /// `None`: for the controller.
-fn on_controller(broker: &Broker, asked: &AskedChanges) -> Processed {
+fn on_controller(broker: &Broker, asked: &ConfigChanges) -> Processed {
     let mut seen = HashSet::new();
-    let unsupported = |resource: &AskedResource| {
+    let unsupported = |resource: &AlterConfigsResource| {
         let message = format!("Unknown resource type {}.", resource.resource_type);
         ApiError::new(ErrorCode::UnsupportedVersion, message)
     };
-    let process = |resource: &AskedResource| match resource.kind() {
+    let process = |resource: &AlterConfigsResource| match ConfigResourceType::from_id(resource.resource_type)
+    {
         ConfigResourceType::BrokerLogger if asked.is_incremental => {
             Some(alter_loggers(broker, resource, asked.validate_only))
         }
@@ -190,14 +181,14 @@ fn on_controller(broker: &Broker, asked: &AskedChanges) -> Processed {
     asked.resources.iter().map(process).collect()
 }
 
-fn on_broker(broker: &Broker, asked: &AskedChanges) -> Processed {
+fn on_broker(broker: &Broker, asked: &ConfigChanges) -> Processed {
     let mut times: HashMap<(i8, &StrBytes), usize> = HashMap::new();
     for resource in &asked.resources {
         *times
             .entry((resource.resource_type, &resource.resource_name))
             .or_default() += 1;
     }
-    let process = |resource: &AskedResource| {
+    let process = |resource: &AlterConfigsResource| {
         if times[&(resource.resource_type, &resource.resource_name)] > 1 {
             return Some(Err(invalid_request("Each resource must appear at most once.")));
         }
@@ -211,9 +202,13 @@ fn on_broker(broker: &Broker, asked: &AskedChanges) -> Processed {
 }
 
 /// Whether the resource is done with.
-fn preprocess(broker: &Broker, asked: &AskedChanges, resource: &AskedResource) -> Result<bool, ApiError> {
+fn preprocess(
+    broker: &Broker,
+    asked: &ConfigChanges,
+    resource: &AlterConfigsResource,
+) -> Result<bool, ApiError> {
     check_configs(resource)?;
-    match resource.kind() {
+    match ConfigResourceType::from_id(resource.resource_type) {
         ConfigResourceType::BrokerLogger if asked.is_incremental => {
             alter_loggers(broker, resource, asked.validate_only)?;
             Ok(true)
@@ -235,12 +230,14 @@ fn preprocess(broker: &Broker, asked: &AskedChanges, resource: &AskedResource) -
     }
 }
 
-fn check_configs(resource: &AskedResource) -> Result<(), ApiError> {
+fn check_configs(resource: &AlterConfigsResource) -> Result<(), ApiError> {
     let mut names = HashSet::new();
     if !resource.configs.iter().all(|config| names.insert(&config.name)) {
         return Err(invalid_request("Error due to duplicate config keys"));
     }
-    let needs_value = |config: &&AskedConfig| config.operation() != Some(AlterOperation::Delete);
+    let needs_value = |config: &&AlterableConfig| {
+        AlterOperation::from_id(config.config_operation) != Some(AlterOperation::Delete)
+    };
     let nulls: Vec<&str> = resource
         .configs
         .iter()
@@ -271,12 +268,16 @@ fn check_own_id(broker: &Broker, name: &str) -> Result<(), ApiError> {
 }
 
 /// Whether this broker could take the node's configs as they would be.
-fn check_node_change(broker: &Broker, is_incremental: bool, asked: &AskedResource) -> Result<(), ApiError> {
+fn check_node_change(
+    broker: &Broker,
+    is_incremental: bool,
+    asked: &AlterConfigsResource,
+) -> Result<(), ApiError> {
     let for_one_broker = !asked.resource_name.is_empty();
     let mut proposed = match is_incremental {
         true => {
             let image = broker.metadata.image();
-            let stored = image.configs.get(&asked.resource());
+            let stored = image.configs.get(&resource_of(asked));
             stored.map_or_else(BTreeMap::new, |stored| {
                 dynamic_config::usable(stored, for_one_broker)
             })
@@ -286,8 +287,8 @@ fn check_node_change(broker: &Broker, is_incremental: bool, asked: &AskedResourc
     for config in &asked.configs {
         let name = config.name.to_string();
         let value = config.value.as_deref().unwrap_or_default();
-        let Some(operation) = config.operation() else {
-            let id = config.operation.unwrap_or_default();
+        let Some(operation) = AlterOperation::from_id(config.config_operation) else {
+            let id = config.config_operation;
             return Err(invalid_request(format!("Unknown operations type {id}")));
         };
         let change = match operation {
@@ -310,7 +311,7 @@ fn check_node_change(broker: &Broker, is_incremental: bool, asked: &AskedResourc
 }
 
 /// The levels of this node's log lines; not stored anywhere.
-fn alter_loggers(broker: &Broker, asked: &AskedResource, validate_only: bool) -> Result<(), ApiError> {
+fn alter_loggers(broker: &Broker, asked: &AlterConfigsResource, validate_only: bool) -> Result<(), ApiError> {
     let name = &*asked.resource_name;
     let id: i32 = name
         .parse()
@@ -332,13 +333,13 @@ fn alter_loggers(broker: &Broker, asked: &AskedResource, validate_only: bool) ->
 }
 
 /// The level that is asked for; `None`: the root's.
-fn logger_change(asked: &AskedConfig) -> Result<Option<&str>, ApiError> {
+fn logger_change(asked: &AlterableConfig) -> Result<Option<&str>, ApiError> {
     let name = &*asked.name;
     let exists = || match telemetry::is_logger(name) {
         true => Ok(()),
         false => Err(invalid_config(format!("Logger {name} does not exist!"))),
     };
-    match asked.operation() {
+    match AlterOperation::from_id(asked.config_operation) {
         Some(AlterOperation::Set) => {
             exists()?;
             let level = asked.value.as_deref().unwrap_or_default();
@@ -366,7 +367,7 @@ fn logger_change(asked: &AskedConfig) -> Result<Option<&str>, ApiError> {
         ))),
         None => Err(invalid_request(format!(
             "Unknown operation type {} is not allowed for the BROKER_LOGGER resource",
-            asked.operation.unwrap_or_default()
+            asked.config_operation
         ))),
     }
 }

@@ -10,6 +10,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::auto_topic_creation::AutoTopicCreation;
+use super::router::RequestHead;
+use crate::client::ControllerChannel;
 use crate::config::{CurrentConfig, KafkaConfig};
 use crate::controller::{ControllerContext, ControllerService};
 use crate::coordinator::group::GroupCoordinatorService;
@@ -18,7 +20,7 @@ use crate::coordinator::transaction::{
 };
 use crate::io::clock::Clock;
 use crate::metadata::MetadataCache;
-use crate::protocol::{ApiKey, StrBytes};
+use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 use crate::raft::RaftClient;
 use crate::replica::{ProducerIdManager, ReplicaManager};
 
@@ -33,7 +35,10 @@ pub struct Broker {
     pub clock: Arc<dyn Clock>,
     pub metadata: MetadataCache,
     pub raft: RaftClient,
-    pub controller: ControllerService,
+    /// `None` on a node without the controller role.
+    pub controller: Option<ControllerService>,
+    /// Carries the requests that this broker forwards.
+    pub controller_channel: ControllerChannel,
     pub replica_manager: Arc<ReplicaManager>,
     pub producer_ids: Arc<ProducerIdManager>,
     pub group_coordinator: Arc<GroupCoordinatorService>,
@@ -139,12 +144,41 @@ pub struct RequestContext {
 }
 
 impl RequestContext {
+    pub(super) fn new(
+        broker: &Arc<Broker>,
+        connection: &Arc<ConnectionContext>,
+        head: RequestHead,
+        api_version: i16,
+    ) -> Self {
+        Self {
+            broker: broker.clone(),
+            connection: connection.clone(),
+            api_key: head.api_key,
+            api_version,
+            requested_version: head.api_version,
+            correlation_id: head.correlation_id,
+            client_id: head.client_id,
+            principal: connection.principal.clone(),
+            client_address: connection.peer.ip(),
+            is_forwarded: false,
+            now_ms: broker.clock.now_ms(),
+        }
+    }
+
     pub fn listener_name(&self) -> &str {
         &self.connection.listener_name
     }
 
     pub fn scope(&self) -> ListenerScope {
         self.connection.scope
+    }
+
+    /// Returns the controller of this process, which answers NOT_CONTROLLER unless it is the active one.
+    pub fn controller(&self) -> Result<&ControllerService, ApiError> {
+        self.broker
+            .controller
+            .as_ref()
+            .ok_or(ErrorCode::NotController.into())
     }
 
     /// How this request asks the controller; `timeout_ms` is the request's own.

@@ -12,11 +12,7 @@ pub async fn handle(
     request: ControllerRegistrationRequest,
 ) -> Result<Reply<ControllerRegistrationResponse>, ApiError> {
     let asker = context.for_controller(context.broker.config.controller_quorum_request_timeout_ms);
-    let response = context
-        .broker
-        .controller
-        .register_controller(&asker, request)
-        .await?;
+    let response = context.controller()?.register_controller(&asker, request).await?;
     Ok(Reply::Value(response))
 }
 

@@ -14,11 +14,7 @@ pub async fn handle(
     request: CreatePartitionsRequest,
 ) -> Result<Reply<CreatePartitionsResponse>, ApiError> {
     let asker = context.for_controller(request.timeout_ms);
-    let response = context
-        .broker
-        .controller
-        .create_partitions(&asker, request)
-        .await?;
+    let response = context.controller()?.create_partitions(&asker, request).await?;
     context.broker.wait_until_published().await;
     Ok(Reply::Value(response))
 }

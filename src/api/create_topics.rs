@@ -14,7 +14,7 @@ pub async fn handle(
     request: CreateTopicsRequest,
 ) -> Result<Reply<CreateTopicsResponse>, ApiError> {
     let asker = context.for_controller(request.timeout_ms);
-    let response = context.broker.controller.create_topics(&asker, request).await?;
+    let response = context.controller()?.create_topics(&asker, request).await?;
     context.broker.wait_until_published().await;
     Ok(Reply::Value(response))
 }

@@ -14,7 +14,7 @@ pub async fn handle(
     request: DeleteTopicsRequest,
 ) -> Result<Reply<DeleteTopicsResponse>, ApiError> {
     let asker = context.for_controller(request.timeout_ms);
-    let response = context.broker.controller.delete_topics(&asker, request).await?;
+    let response = context.controller()?.delete_topics(&asker, request).await?;
     context.broker.wait_until_published().await;
     Ok(Reply::Value(response))
 }

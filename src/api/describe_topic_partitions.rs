@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use super::auto_topic_creation::is_internal;
 use super::cluster_view::{ClusterView, broker_ids};
 use super::{ApiError, ErrorResponse, Reply, RequestContext, authorized_operations};
 use crate::controller::topic_name;
 use crate::metadata::{PartitionRegistration, TopicImage};
+use crate::protocol::internal_topics::is_internal;
 use crate::protocol::messages::describe_topic_partitions_request::Cursor as RequestCursor;
 use crate::protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,

@@ -10,11 +10,12 @@ use base64::Engine;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
-use super::auto_topic_creation::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
 use super::cluster_view::{BrokerNode, ClusterView};
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::ControllerContext;
 use crate::coordinator::partition_for::partition_for;
+use crate::protocol::internal_topics::{
+    GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+};
 use crate::protocol::messages::find_coordinator_response::Coordinator;
 use crate::protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use crate::protocol::{ErrorCode, StrBytes};
@@ -100,11 +101,7 @@ fn find<'a>(
         CoordinatorType::Share => partition_for(key, partition_count(view, topic_name)),
     };
     leader_of(view, topic_name, partition).unwrap_or_else(|| {
-        let internal = ControllerContext::internal();
-        context
-            .broker
-            .auto_topic_creation
-            .create(&context.broker, internal, [topic_name.to_owned()]);
+        super::auto_topic_creation::create(context, vec![topic_name.to_owned()]);
         Err(ErrorCode::CoordinatorNotAvailable)
     })
 }

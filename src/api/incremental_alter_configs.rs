@@ -5,51 +5,23 @@
 //!
 //! The checks of a broker are in `config_changes`, the rules of what is stored are the controller's.
 
-use super::config_changes::{self, AnsweredResource, AskedChanges, AskedConfig, AskedResource};
+use super::config_changes::{self, ConfigChanges, resource_response};
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::StrBytes;
-use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use crate::protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 pub async fn handle(
     context: &RequestContext,
     request: IncrementalAlterConfigsRequest,
 ) -> Result<Reply<IncrementalAlterConfigsResponse>, ApiError> {
-    let answered = config_changes::alter(context, asked(&request)).await?;
-    Ok(Reply::Value(response(answered)))
-}
-
-fn asked(request: &IncrementalAlterConfigsRequest) -> AskedChanges {
-    let resources = request.resources.iter().map(|resource| AskedResource {
-        resource_type: resource.resource_type,
-        resource_name: resource.resource_name.clone(),
-        configs: resource
-            .configs
-            .iter()
-            .map(|config| AskedConfig {
-                name: config.name.clone(),
-                operation: Some(config.config_operation),
-                value: config.value.clone(),
-            })
-            .collect(),
-    });
-    AskedChanges {
-        resources: resources.collect(),
+    let changes = ConfigChanges {
+        resources: request.resources,
         validate_only: request.validate_only,
         is_incremental: true,
-    }
-}
-
-fn response(answered: Vec<AnsweredResource>) -> IncrementalAlterConfigsResponse {
-    let responses = answered.into_iter().map(|answered| {
-        let error = answered.result.err();
-        AlterConfigsResourceResponse::default()
-            .with_error_code(error.as_ref().map_or(0, |error| error.code.code()))
-            .with_error_message(error.and_then(|error| error.message).map(StrBytes::from_string))
-            .with_resource_type(answered.resource_type)
-            .with_resource_name(answered.resource_name)
-    });
-    IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
+    };
+    let responses = config_changes::alter(context, changes).await?;
+    Ok(Reply::Value(
+        IncrementalAlterConfigsResponse::default().with_responses(responses),
+    ))
 }
 
 impl ErrorResponse<IncrementalAlterConfigsRequest> for IncrementalAlterConfigsResponse {
@@ -58,10 +30,7 @@ impl ErrorResponse<IncrementalAlterConfigsRequest> for IncrementalAlterConfigsRe
         request: &IncrementalAlterConfigsRequest,
         error: &ApiError,
     ) -> Self {
-        let resources = asked(request).resources;
-        let failed = resources
-            .iter()
-            .map(|resource| AnsweredResource::new(resource, Err(error.clone())));
-        response(failed.collect())
+        let failed = |resource| resource_response(resource, Err(error.clone()));
+        Self::default().with_responses(request.resources.iter().map(failed).collect())
     }
 }

@@ -12,11 +12,11 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
-use super::auto_topic_creation::is_internal;
 use super::cluster_view::{BrokerNode, ClusterView, broker_ids};
 use super::{ApiError, ErrorResponse, Reply, RequestContext, authorized_operations};
 use crate::controller::topic_name;
 use crate::metadata::{PartitionRegistration, TopicImage};
+use crate::protocol::internal_topics::is_internal;
 use crate::protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -44,11 +44,7 @@ pub async fn handle(
     if context.broker.config.auto_create_topics_enable
         && (request.allow_auto_topic_creation || context.api_version < 4)
     {
-        let asker = context.for_controller(context.broker.config.request_timeout_ms);
-        context
-            .broker
-            .auto_topic_creation
-            .create(&context.broker, asker, missing);
+        super::auto_topic_creation::create(context, missing);
     }
     if context.api_version >= 8 && request.include_topic_authorized_operations {
         // Of an unknown id there is no name, and nothing that could be allowed.

@@ -26,6 +26,8 @@ pub mod context;
 pub mod current_leader;
 pub mod error_map;
 pub mod fetch_response;
+mod forwarding;
+mod in_process;
 mod repeats;
 pub mod reply;
 pub mod router;
@@ -57,6 +59,7 @@ pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod end_quorum_epoch;
 pub mod end_txn;
+pub mod envelope;
 pub mod fetch;
 pub mod fetch_snapshot;
 pub mod find_coordinator;
@@ -85,6 +88,7 @@ pub mod write_txn_markers;
 
 pub use crate::protocol::ApiError;
 pub use context::{Broker, ConnectionContext, ListenerScope, Principal, RequestContext};
+pub use in_process::InProcessController;
 pub use reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponsePart};
 pub use router::{RequestError, Router};
 

@@ -83,6 +83,14 @@ impl ResponseFrame {
         self.parts.iter().map(ResponsePart::len).sum()
     }
 
+    /// Returns header and body of a frame that was encoded into one buffer.
+    pub(super) fn without_size_prefix(&self) -> Option<Bytes> {
+        match self.parts.as_slice() {
+            [ResponsePart::Bytes(bytes)] => Some(bytes.slice(ResponseHead::SIZE_PREFIX..)),
+            _ => None,
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

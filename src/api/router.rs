@@ -15,9 +15,10 @@ use tokio::task::JoinHandle;
 
 use super::reply::{EncodeError, ResponseHead};
 use super::{
-    Answer, ApiError, Broker, ConnectionContext, ErrorResponse, ListenerScope, Reply, RequestContext, table,
+    Answer, ApiError, Broker, ConnectionContext, ErrorResponse, ListenerScope, Reply, RequestContext,
+    ResponsePart, forwarding, table,
 };
-use crate::protocol::{ApiKey, Decodable, Encodable, StrBytes, WireError, java_text, layout};
+use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, StrBytes, WireError, java_text, layout};
 
 /// Elements of arrays that one request may carry: about 200 bytes of memory each, once decoded.
 const ELEMENTS_MAX: usize = 2_000_000;
@@ -41,6 +42,9 @@ pub enum RequestError {
     },
     #[error("{0} failed and its client expects no answer")]
     Unanswered(&'static str),
+    /// Only a forwarded request ends so. Its Envelope tells the broker to look for the active controller.
+    #[error("this node is not the active controller")]
+    NotController,
     #[error(transparent)]
     Encode(#[from] EncodeError),
 }
@@ -186,6 +190,7 @@ pub fn check_frame(scope: ListenerScope, mut frame: Bytes) -> Result<(), Request
 pub(super) async fn answer<'a, Request, Response, Handle, Handled>(
     context: &'a RequestContext,
     body: Bytes,
+    is_forwardable: bool,
     handle: Handle,
 ) -> Result<Answer, RequestError>
 where
@@ -202,12 +207,26 @@ where
     } else {
         decode(context.api_key, context.api_version, body.clone())?
     };
-    match handle(context, request).await {
+    let reply = if is_forwardable && context.scope() == ListenerScope::Broker {
+        drop(request);
+        Box::pin(forwarding::forward_unchanged(context, &body))
+            .await
+            .map(|response| match response {
+                Some(body) => Reply::Encoded(vec![ResponsePart::Bytes(body)]),
+                None => Reply::CloseConnection,
+            })
+    } else {
+        handle(context, request).await
+    };
+    match reply {
         Ok(Reply::Value(response)) => Ok(Answer::Ready(head.encode(&response)?)),
         Ok(Reply::Encoded(parts)) => Ok(Answer::Ready(head.frame(parts)?)),
         Ok(Reply::TwoStage(later)) => Ok(Answer::Later(Box::pin(async move { head.encode(&later.await) }))),
         Ok(Reply::Nothing) => Ok(Answer::Nothing),
         Ok(Reply::CloseConnection) => Err(RequestError::Unanswered(context.api_key.name())),
+        Err(error) if context.is_forwarded && error.code == ErrorCode::NotController => {
+            Err(RequestError::NotController)
+        }
         Err(error) => {
             // Errors of a whole request are rare: decoding once more is cheaper than a copy of every request.
             let request = decode(context.api_key, context.api_version, body).unwrap_or_default();
@@ -237,19 +256,8 @@ impl Router {
     ) -> Result<Answer, RequestError> {
         let head = RequestHead::decode(&mut frame)?;
         let (row, api_version) = route(&head, connection.scope)?;
-        let context = RequestContext {
-            broker: self.broker.clone(),
-            connection: connection.clone(),
-            api_key: head.api_key,
-            api_version,
-            requested_version: head.api_version,
-            correlation_id: head.correlation_id,
-            client_id: head.client_id,
-            principal: connection.principal.clone(),
-            client_address: connection.peer.ip(),
-            is_forwarded: false,
-            now_ms: self.broker.clock.now_ms(),
-        };
+        let api_key = head.api_key;
+        let context = RequestContext::new(&self.broker, connection, head, api_version);
         // Records are not looked at one by one: a large produce is no more work than a small one.
         if frame.len() < BULKY_REQUEST || context.api_key == ApiKey::Produce {
             return (row.handler)(&context, frame).await;
@@ -260,7 +268,7 @@ impl Router {
             Ok(answer) => answer,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             // The node shuts down.
-            Err(_) => Err(RequestError::Unanswered(head.api_key.name())),
+            Err(_) => Err(RequestError::Unanswered(api_key.name())),
         }
     }
 }

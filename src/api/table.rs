@@ -50,11 +50,13 @@ impl ApiRow {
     }
 }
 
-/// `Name min..=max [advertised from n] on listeners => handler;`
+/// A row reads `Name min to max [advertised from n] on listeners => handler`. With `on forwarded`, the handler
+/// runs only on controllers, and a broker passes the request to the active controller unchanged.
 macro_rules! table {
-    (@scope broker) => { (true, false) };
-    (@scope controller) => { (false, true) };
-    (@scope both) => { (true, true) };
+    (@scope broker) => { (true, false, false) };
+    (@scope controller) => { (false, true, false) };
+    (@scope both) => { (true, true, false) };
+    (@scope forwarded) => { (true, true, true) };
     (@advertised $min:literal) => { $min };
     (@advertised $min:literal $advertised:literal) => { $advertised };
     ($($key:ident $min:literal to $max:literal $(advertised from $advertised:literal)? on $scope:ident => $module:ident,)*) => {
@@ -65,7 +67,7 @@ macro_rules! table {
             advertised_min_version: table!(@advertised $min $($advertised)?),
             on_broker: table!(@scope $scope).0,
             on_controller: table!(@scope $scope).1,
-            handler: |context, body| Box::pin(answer(context, body, super::$module::handle)),
+            handler: |context, body| Box::pin(answer(context, body, table!(@scope $scope).2, super::$module::handle)),
             check: |key, version, body| decode_for(key, version, body, super::$module::handle),
         },)*]
     };
@@ -87,8 +89,8 @@ pub static TABLE: &[ApiRow] = table! {
     DescribeGroups 0 to 6 on broker => describe_groups,
     ListGroups 0 to 5 on broker => list_groups,
     ApiVersions 0 to 5 on both => api_versions,
-    CreateTopics 2 to 7 on both => create_topics,
-    DeleteTopics 1 to 6 on both => delete_topics,
+    CreateTopics 2 to 7 on forwarded => create_topics,
+    DeleteTopics 1 to 6 on forwarded => delete_topics,
     DeleteRecords 0 to 2 on broker => delete_records,
     InitProducerId 0 to 5 on broker => init_producer_id,
     OffsetForLeaderEpoch 2 to 4 on broker => offset_for_leader_epoch,
@@ -101,15 +103,16 @@ pub static TABLE: &[ApiRow] = table! {
     AlterConfigs 0 to 2 on both => alter_configs,
     AlterReplicaLogDirs 1 to 2 on broker => alter_replica_log_dirs,
     DescribeLogDirs 1 to 5 on broker => describe_log_dirs,
-    CreatePartitions 0 to 3 on both => create_partitions,
+    CreatePartitions 0 to 3 on forwarded => create_partitions,
     DeleteGroups 0 to 3 on broker => delete_groups,
     IncrementalAlterConfigs 0 to 1 on both => incremental_alter_configs,
     OffsetDelete 0 to 0 on broker => offset_delete,
     Vote 0 to 2 on controller => vote,
     BeginQuorumEpoch 0 to 1 on controller => begin_quorum_epoch,
     EndQuorumEpoch 0 to 1 on controller => end_quorum_epoch,
-    DescribeQuorum 0 to 2 on both => describe_quorum,
-    UpdateFeatures 0 to 2 on both => update_features,
+    DescribeQuorum 0 to 2 on forwarded => describe_quorum,
+    UpdateFeatures 0 to 2 on forwarded => update_features,
+    Envelope 0 to 0 on controller => envelope,
     FetchSnapshot 0 to 1 on controller => fetch_snapshot,
     DescribeCluster 0 to 2 on both => describe_cluster,
     DescribeProducers 0 to 0 on broker => describe_producers,

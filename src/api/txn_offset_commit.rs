@@ -6,12 +6,12 @@
 //! Partitions that do not exist are answered here; the coordinator sees the others, after the transaction coordinator was asked
 //! whether the group's partition is in the transaction.
 
-use super::auto_topic_creation::GROUP_METADATA_TOPIC;
 use super::committed_topics::{Answer, CommitTopic};
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::transaction::{ProducerIdAndEpoch, SupportedOperation, Transaction};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponseTopic;
 use crate::protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 

@@ -15,8 +15,7 @@ pub async fn handle(
 ) -> Result<Reply<UpdateFeaturesResponse>, ApiError> {
     let asker = context.for_controller(request.timeout_ms);
     let response = context
-        .broker
-        .controller
+        .controller()?
         .update_features(&asker.without_deadline(), request)
         .await?;
     context.broker.wait_until_published().await;

@@ -63,6 +63,7 @@ pub const ACTED_ON: &[&str] = &[
     "max.connections.per.ip.overrides",
     "max.request.partition.size.limit",
     "queued.max.request.bytes",
+    "socket.connection.setup.timeout.ms",
     "socket.listen.backlog.size",
     "socket.receive.buffer.bytes",
     "socket.request.max.bytes",

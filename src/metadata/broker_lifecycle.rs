@@ -240,6 +240,12 @@ impl BrokerLifecycle {
         }
     }
 
+    /// The broker shows at once that it is alive, because a controller may take a closed connection for a crash.
+    pub fn on_channel_interrupted(&mut self, now_ms: i64) {
+        self.failures = 0;
+        self.next_ms = now_ms;
+    }
+
     /// A log directory failed.
     pub fn add_offline_log_dir(&mut self, now_ms: i64, directory: Uuid) {
         if !self.offline_log_dirs.contains(&directory) {
@@ -290,7 +296,7 @@ impl BrokerLifecycle {
         let doubled = FAILURE_BACKOFF_MIN_MS.saturating_mul(1_i64 << self.failures.min(20));
         self.failures += 1;
         self.next_is_immediate = false;
-        self.next_ms = now_ms + doubled.min(self.config.session_timeout_ms);
+        self.next_ms = now_ms + doubled.min(self.config.heartbeat_interval_ms);
     }
 }
 

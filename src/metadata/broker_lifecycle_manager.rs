@@ -34,6 +34,10 @@ pub trait ControllerChannel: Send + Sync + 'static {
         &self,
         request: BrokerHeartbeatRequest,
     ) -> ChannelFuture<'_, Result<BrokerHeartbeatResponse, ApiError>>;
+    /// Waits until the connection ends or another controller becomes active.
+    fn interrupted(&self) -> ChannelFuture<'_, ()> {
+        Box::pin(std::future::pending())
+    }
 }
 
 enum Order {
@@ -192,11 +196,13 @@ impl Task {
             self.publish_status();
             let Some(wait_ms) = wait else { return };
             let is_waiting_for_metadata = self.lifecycle.is_waiting_for_metadata();
+            let is_idle = in_flight.is_none();
             tokio::select! {
                 answer = answer_of(&mut in_flight) => {
                     in_flight = None;
                     self.take_answer(answer);
                 }
+                () = channel.interrupted(), if is_idle => self.lifecycle.on_channel_interrupted(self.clock.monotonic_ms()),
                 order = orders.recv() => match order {
                     Some(order) => self.obey(order),
                     None => return,

@@ -20,6 +20,7 @@ pub mod configs;
 pub mod delegation_tokens;
 pub mod delta;
 pub mod features;
+pub mod heartbeat_channel;
 pub mod image;
 pub mod image_records;
 pub mod loader;

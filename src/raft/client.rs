@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::config::RaftConfig;
 use super::driver::{Command, Driver, Request};
@@ -26,6 +26,7 @@ use super::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
 use super::{
     BOOTSTRAP_SNAPSHOT_ID, Endpoint, LeaderAndEpoch, OffsetAndEpoch, RaftError, RaftListener, VersionedRecord,
 };
+use crate::client::{Address, ControllerNode};
 use crate::io::clock::Clock;
 use crate::io::disk::Disk;
 use crate::log::UnifiedLog;
@@ -70,6 +71,7 @@ pub(super) struct Shared {
     commands: SyncSender<Command>,
     appends: Mutex<Appends>,
     published: Mutex<Published>,
+    active_controller: watch::Sender<Option<ControllerNode>>,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -78,7 +80,16 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Shared {
     pub(super) fn publish(&self, published: Published) {
+        let active = published.leader.leader_id.map(|id| ControllerNode {
+            id,
+            address: published
+                .leader_endpoints
+                .first()
+                .map(|endpoint| Address::new(endpoint.host.to_string(), endpoint.port)),
+        });
         *locked(&self.published) = published;
+        self.active_controller
+            .send_if_modified(|known| std::mem::replace(known, active.clone()) != active);
     }
 
     pub(super) fn publish_high_watermark(&self, high_watermark: i64) {
@@ -183,6 +194,7 @@ impl RaftClient {
             log,
             clock,
             commands,
+            active_controller: watch::Sender::new(None),
             appends: Mutex::new(Appends {
                 status: AppendStatus::NotLeader { epoch: 0 },
                 next_offset: 0,
@@ -259,6 +271,10 @@ impl RaftClient {
             let _ = self.shared.commands.try_send(Command::Wake);
         }
         Ok(end_offset - 1)
+    }
+
+    pub fn active_controller(&self) -> watch::Receiver<Option<ControllerNode>> {
+        self.shared.active_controller.subscribe()
     }
 
     pub fn leader_and_epoch(&self) -> LeaderAndEpoch {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::controller::{ControllerContext, ControllerService};
+use crate::client::ControllerChannel;
 use crate::metadata::{MetadataCache, MetadataImage};
 use crate::protocol::ApiError;
 use crate::protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
@@ -24,6 +24,7 @@ use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDir
 
 /// `AssignReplicasToDirsRequest.MAX_ASSIGNMENTS_PER_REQUEST`.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2250;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
@@ -46,22 +47,13 @@ pub trait DirectoryAssigner: Send + Sync + 'static {
     ) -> Pin<Box<dyn Future<Output = Result<AssignReplicasToDirsResponse, ApiError>> + Send>>;
 }
 
-/// The controller of this process.
-pub struct ControllerDirectoryAssigner {
-    pub controller: ControllerService,
-}
-
-impl DirectoryAssigner for ControllerDirectoryAssigner {
+impl DirectoryAssigner for ControllerChannel {
     fn assign(
         &self,
         request: AssignReplicasToDirsRequest,
     ) -> Pin<Box<dyn Future<Output = Result<AssignReplicasToDirsResponse, ApiError>> + Send>> {
-        let controller = self.controller.clone();
-        Box::pin(async move {
-            controller
-                .assign_replicas_to_dirs(&ControllerContext::internal(), request)
-                .await
-        })
+        let channel = self.clone();
+        Box::pin(async move { Ok(channel.send(REQUEST_TIMEOUT, |_| request).await?) })
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) mod test_support;
 pub use alter_log_dirs::AlterLogDirError;
 pub use delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
 pub use delayed_produce::{AppendResult, Appended, RecordError, VerificationGuards};
-pub use directory_assignments::{ControllerDirectoryAssigner, DirectoryAssigner, DirectoryAssignments};
+pub use directory_assignments::{DirectoryAssigner, DirectoryAssignments};
 pub use disk_gate::{DiskGate, Pass};
 pub use error::ReplicaError;
 pub use fetch::{

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use crate::controller::{ControllerContext, ControllerService};
+use crate::client::ControllerChannel;
 use crate::io::clock::Clock;
 use crate::metadata::MetadataCache;
 use crate::protocol::ErrorCode;
@@ -26,6 +26,7 @@ const PREFETCH_PERCENT: i64 = 90;
 const RETRY_BACKOFF_MS: i64 = 50;
 /// The clients' default `retry.backoff.ms`: what waiting here saves them.
 const FIRST_BLOCK_WAIT: Duration = Duration::from_millis(100);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Ids `first..first + length`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,9 +173,9 @@ impl Drop for Answered<'_> {
     }
 }
 
-/// Asks the controller of this process.
+/// Asks the active controller.
 pub struct ControllerProducerIdAllocator {
-    pub controller: ControllerService,
+    pub controller: ControllerChannel,
     pub metadata: MetadataCache,
     pub node_id: i32,
 }
@@ -192,10 +193,7 @@ impl ProducerIdAllocator for ControllerProducerIdAllocator {
             .with_broker_id(self.node_id.into())
             .with_broker_epoch(broker_epoch);
         Box::pin(async move {
-            let response = match controller
-                .allocate_producer_ids(&ControllerContext::internal(), request)
-                .await
-            {
+            let response = match controller.send(REQUEST_TIMEOUT, |_| request).await {
                 Ok(response) => response,
                 Err(error) => {
                     tracing::info!(%error, "no producer ids from the controller");

@@ -13,7 +13,8 @@ use super::dynamic_config::DynamicConfigPublisher;
 use super::fatal::Fatal;
 use super::log_tasks::LogTasks;
 use super::registration;
-use crate::api::{Broker, ListenerScope, Router};
+use crate::api::{Broker, InProcessController, ListenerScope, Router};
+use crate::client::{Connector, ControllerChannel, LocalController};
 use crate::config::{ConfigError, CurrentConfig, KafkaConfig, LogConfig, listeners};
 use crate::controller::{ControllerService, ControllerServiceConfig};
 use crate::coordinator::group::{GroupConfig, GroupCoordinatorService};
@@ -26,6 +27,7 @@ use crate::io::clock::Clock;
 use crate::io::disk::Disk;
 use crate::log::meta_properties::{self, LogDirIdentities};
 use crate::log::{LogDirFailureListener, LogManager, LogManagerConfig, Reserve};
+use crate::metadata::heartbeat_channel::HeartbeatChannel;
 use crate::metadata::{
     BrokerLifecycleManager, MetadataCache, MetadataImage, MetadataLoader, MetadataLoaderConfig,
     MetadataPublisher,
@@ -35,8 +37,7 @@ use crate::network::descriptors::DescriptorBudget;
 use crate::network::{BoundListener, NetworkConfig, SocketServer};
 use crate::raft::{self, RaftClient, RaftConfig, storage};
 use crate::replica::{
-    ControllerDirectoryAssigner, ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager,
-    ReplicaManagerConfig,
+    ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
 };
 
 /// How long a controlled shutdown may take, as Kafka's broker server waits.
@@ -62,7 +63,9 @@ pub(super) struct Components {
     log_manager: Arc<LogManager>,
     raft: RaftClient,
     loader: MetadataLoader,
-    controller: ControllerService,
+    controller_channel: ControllerChannel,
+    /// The channels refer to it weakly, because it holds the services that hold the channels.
+    _local_controller: Option<Arc<dyn LocalController>>,
     replica_manager: Arc<ReplicaManager>,
     group_coordinator: Arc<GroupCoordinatorService>,
     transaction_coordinator: Arc<TransactionCoordinatorService>,
@@ -145,30 +148,38 @@ impl Components {
                 identities.cluster_id.clone(),
             )
         };
+        let connect_timeout = Duration::from_millis(config.socket_connection_setup_timeout_ms.unsigned_abs());
+        let connector = Connector::new(config.node_id.to_string(), connect_timeout);
         let raft = RaftClient::start(raft_config, metadata_log, disk.clone(), clock.clone())?;
 
+        let controller_channel =
+            ControllerChannel::new(config.node_id, connector.clone(), raft.active_controller());
         let cache = MetadataCache::new(MetadataImage::empty());
         let loader = start_loader(&config, &raft, &clock, &cache, fatal)?;
         raft.register(loader.listener());
         let ends = fatal.clone();
-        let controller = ControllerService::start(
-            ControllerServiceConfig {
-                config: config.clone(),
-                cluster_id: identities.cluster_id.clone(),
-                bootstrap_records: storage::read_bootstrap_records(&*disk, &config.metadata_log_dir)?
-                    .unwrap_or_default(),
-                own_broker_incarnation: Some(incarnation_id),
-                own_registration: Some(registration::of_controller(
-                    config.node_id,
-                    Uuid::from_u128(fastrand::u128(..)),
-                    &advertised_controllers,
-                )),
-                on_fatal: Box::new(move |reason| ends.end(reason)),
-            },
-            raft.clone(),
-            clock.clone(),
-            control.handle(),
-        );
+        let controller = if config.is_controller() {
+            Some(ControllerService::start(
+                ControllerServiceConfig {
+                    config: config.clone(),
+                    cluster_id: identities.cluster_id.clone(),
+                    bootstrap_records: storage::read_bootstrap_records(&*disk, &config.metadata_log_dir)?
+                        .unwrap_or_default(),
+                    own_broker_incarnation: config.is_broker().then_some(incarnation_id),
+                    own_registration: Some(registration::of_controller(
+                        config.node_id,
+                        Uuid::from_u128(fastrand::u128(..)),
+                        &advertised_controllers,
+                    )),
+                    on_fatal: Box::new(move |reason| ends.end(reason)),
+                },
+                raft.clone(),
+                clock.clone(),
+                control.handle(),
+            ))
+        } else {
+            None
+        };
         let current_config = Arc::new(CurrentConfig::new(config.clone()));
         let replica_manager =
             build_replica_manager(&current_config, &identities, &log_manager, &cache, &clock);
@@ -183,7 +194,7 @@ impl Components {
             data.handle().clone(),
         );
         let allocator = ControllerProducerIdAllocator {
-            controller: controller.clone(),
+            controller: controller_channel.with_own_connection(),
             metadata: cache.clone(),
             node_id: config.node_id,
         };
@@ -215,6 +226,7 @@ impl Components {
             metadata: cache,
             raft: raft.clone(),
             controller: controller.clone(),
+            controller_channel: controller_channel.with_own_connection(),
             replica_manager: replica_manager.clone(),
             published_offset: loader.published_offset(),
             auto_topic_creation: Default::default(),
@@ -232,11 +244,17 @@ impl Components {
             open_connections_max: descriptors.connections,
             ..NetworkConfig::from(&*config)
         };
-        let server = SocketServer::new(
-            network,
-            Arc::new(Router::new(broker, bulk.handle().clone())),
-            clock.clone(),
-        )?;
+        let router = Arc::new(Router::new(broker, bulk.handle().clone()));
+        let local_controller = controller.clone().map(|controller| {
+            let local: Arc<dyn LocalController> = Arc::new(InProcessController::new(
+                router.clone(),
+                controller,
+                config.controller_listener_name(),
+            ));
+            controller_channel.set_local_controller(Arc::downgrade(&local));
+            local
+        });
+        let server = SocketServer::new(network, router, clock.clone())?;
         let dynamic_config = Arc::new(DynamicConfigPublisher {
             current: current_config,
             replica_manager: replica_manager.clone(),
@@ -257,7 +275,8 @@ impl Components {
             log_manager,
             raft,
             loader,
-            controller,
+            controller_channel,
+            _local_controller: local_controller,
             replica_manager,
             group_coordinator,
             transaction_coordinator,
@@ -279,35 +298,11 @@ impl Components {
     /// Registers the broker, loads the logs, and serves once the controller has unfenced it.
     pub(super) async fn start(&self) -> Result<(), ServerError> {
         self.serve_controller_listeners().await?;
-        // What features are finalized decides what the broker has to claim, so the metadata come first.
-        let mut published = self.loader.published_offset();
-        let _ = published.wait_for(|offset| *offset >= 0).await;
-        let lifecycle = self.lifecycle.get_or_init(|| self.start_lifecycle());
-        self.log_dir_failures
-            .tell_controller(lifecycle, &self.identities, &self.log_manager, &self.control);
-        let assigner = ControllerDirectoryAssigner {
-            controller: self.controller.clone(),
-        };
-        let assignments = self.replica_manager.directory_assignments().clone();
-        self.control
-            .spawn(assignments.run(Arc::new(assigner), self.loader.cache().clone()));
-        if !lifecycle.caught_up().await {
-            return Err(ServerError::Fatal(
-                "the controller did not accept this broker's registration".to_owned(),
-            ));
+        if self.config.is_broker() {
+            self.start_broker().await?;
+        } else {
+            self.loader.install_publishers(vec![self.dynamic_config.clone()]);
         }
-        self.loader.install_publishers(self.publishers());
-        self.replica_manager.wait_until_started().await?;
-        lifecycle.set_ready_to_unfence().await;
-        if !lifecycle.unfenced().await {
-            return Err(ServerError::Fatal(
-                "the controller did not unfence this broker".to_owned(),
-            ));
-        }
-        // Leaders are elected together with the unfencing; before this node has heard of it, its partitions are followers that
-        // would answer with the high watermark of the last checkpoint.
-        self.wait_until_published().await;
-        self.serve_broker_listeners().await?;
         let tasks = LogTasks::start(
             &self.dynamic_config.current.load(),
             &self.log_manager,
@@ -328,13 +323,47 @@ impl Components {
         Ok(())
     }
 
-    async fn wait_until_published(&self) {
-        let committed = self.raft.high_watermark().unwrap_or(0);
-        let _ = self
-            .loader
-            .published_offset()
-            .wait_for(|offset| *offset >= committed - 1)
+    async fn start_broker(&self) -> Result<(), ServerError> {
+        // What features are finalized decides what the broker has to claim, so the metadata come first.
+        let mut published = self.loader.published_offset();
+        let _ = published.wait_for(|offset| *offset >= 0).await;
+        let lifecycle = self.lifecycle.get_or_init(|| self.start_lifecycle());
+        self.log_dir_failures
+            .tell_controller(lifecycle, &self.identities, &self.log_manager, &self.control);
+        let assigner = self.controller_channel.with_own_connection();
+        let assignments = self.replica_manager.directory_assignments().clone();
+        self.control
+            .spawn(assignments.run(Arc::new(assigner), self.loader.cache().clone()));
+        if !lifecycle.caught_up().await {
+            return Err(ServerError::Fatal(
+                "the controller did not accept this broker's registration".to_owned(),
+            ));
+        }
+        self.loader.install_publishers(self.publishers());
+        self.replica_manager.wait_until_started().await?;
+        lifecycle.set_ready_to_unfence().await;
+        if !lifecycle.unfenced().await {
+            return Err(ServerError::Fatal(
+                "the controller did not unfence this broker".to_owned(),
+            ));
+        }
+        // Leaders are elected together with the unfencing; before this node has heard of it, its partitions are followers that
+        // would answer with the high watermark of the last checkpoint.
+        self.wait_until_unfencing_is_published(lifecycle.broker_epoch())
             .await;
+        self.serve_broker_listeners().await?;
+        Ok(())
+    }
+
+    async fn wait_until_unfencing_is_published(&self, broker_epoch: i64) {
+        let mut published = self.loader.published_offset();
+        let is_published = |offset: &i64| {
+            let image = self.loader.cache().load();
+            *offset >= image.offset()
+                && image.cluster.is_active(self.config.node_id)
+                && image.cluster.broker_epoch(self.config.node_id) == Some(broker_epoch)
+        };
+        let _ = published.wait_for(is_published).await;
     }
 
     fn publishers(&self) -> Vec<Arc<dyn MetadataPublisher>> {
@@ -358,7 +387,12 @@ impl Components {
         );
         BrokerLifecycleManager::start(
             config,
-            Arc::new(self.controller.clone()),
+            Arc::new(HeartbeatChannel {
+                channel: self.controller_channel.with_own_connection(),
+                request_timeout: Duration::from_millis(
+                    self.config.broker_session_timeout_ms.unsigned_abs().into(),
+                ) / 2,
+            }),
             self.loader.published_offset(),
             self.clock.clone(),
             &self.control,

@@ -15,6 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["metadata"],
     &["raft"],
     &["log"],
+    &["client"],
     &["record"],
     &["protocol"],
     &["io"],

@@ -1,0 +1,64 @@
+//! Serves the requests that the broker of this process sends to the controller of this process.
+//!
+//! They take the same path as requests of other nodes, from the router on, so both get the same answers.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+
+use super::{Answer, ConnectionContext, ListenerScope, Principal, Router, api_versions, table};
+use crate::client::{ClientError, LocalController, LocalResponse};
+use crate::controller::ControllerService;
+use crate::protocol::messages::api_versions_response::ApiVersion;
+
+pub struct InProcessController {
+    router: Arc<Router>,
+    controller: ControllerService,
+    connection: Arc<ConnectionContext>,
+    api_versions: Vec<ApiVersion>,
+}
+
+impl InProcessController {
+    pub fn new(router: Arc<Router>, controller: ControllerService, listener_name: &str) -> Self {
+        let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let connection = Arc::new(ConnectionContext {
+            id: u64::MAX,
+            listener_name: listener_name.into(),
+            scope: ListenerScope::Controller,
+            is_privileged: true,
+            peer: loopback,
+            local: loopback,
+            principal: Principal::anonymous(),
+            client_information: OnceLock::new(),
+        });
+        let api_versions = table::rows(ListenerScope::Controller)
+            .map(api_versions::entry)
+            .collect();
+        Self {
+            router,
+            controller,
+            connection,
+            api_versions,
+        }
+    }
+}
+
+impl LocalController for InProcessController {
+    fn api_versions(&self) -> &[ApiVersion] {
+        &self.api_versions
+    }
+
+    fn exchange(&self, request: Bytes) -> LocalResponse<'_> {
+        Box::pin(async move {
+            // The controller becomes active a moment after raft has won. Waiting for it saves the caller a backoff.
+            let _ = self.controller.active_epoch().wait_for(Option::is_some).await;
+            let response = match self.router.handle(&self.connection, request).await {
+                Ok(Answer::Ready(frame)) => frame.without_size_prefix(),
+                Ok(_) => None,
+                Err(error) => return Err(ClientError::invalid_request(error)),
+            };
+            response.ok_or_else(|| ClientError::invalid_response("the handler returned no value"))
+        })
+    }
+}

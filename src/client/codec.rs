@@ -1,0 +1,61 @@
+//! Encodes requests, decodes responses and chooses the version in which both travel. Pure.
+//!
+//! The frames here have a header and a body, but no size prefix.
+
+use bytes::{Bytes, BytesMut};
+
+use super::ClientError;
+use crate::protocol::messages::api_versions_response::ApiVersion;
+use crate::protocol::messages::{RequestHeader, ResponseHeader};
+use crate::protocol::{ApiKey, Decodable, Encodable, HeaderVersion, Request, StrBytes, layout};
+
+pub fn encode_request<R: Request>(
+    request: &R,
+    version: i16,
+    correlation_id: i32,
+    client_id: Option<StrBytes>,
+) -> Result<Bytes, ClientError> {
+    let mut frame = BytesMut::with_capacity(256);
+    RequestHeader::default()
+        .with_request_api_key(R::KEY)
+        .with_request_api_version(version)
+        .with_correlation_id(correlation_id)
+        .with_client_id(client_id)
+        .encode(&mut frame, R::header_version(version))
+        .and_then(|()| request.encode(&mut frame, version))
+        .map_err(ClientError::invalid_request)?;
+    Ok(frame.freeze())
+}
+
+/// Records in the response are slices of `frame`, not copies.
+pub fn decode_response<R: Request>(
+    mut frame: Bytes,
+    version: i16,
+    correlation_id: i32,
+) -> Result<R::Response, ClientError> {
+    let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version))
+        .map_err(ClientError::invalid_response)?;
+    if header.correlation_id != correlation_id {
+        return Err(ClientError::invalid_response("it belongs to another request"));
+    }
+    // The decoder reserves memory for any array length that it reads, so the lengths are checked first.
+    if let Some(layout) = layout::response(R::KEY) {
+        layout
+            .check(version, &frame)
+            .map_err(ClientError::invalid_response)?;
+    }
+    R::Response::decode(&mut frame, version).map_err(ClientError::invalid_response)
+}
+
+/// Returns the highest stable version up to `max_version` that this node knows and the other one serves.
+pub(super) fn choose_version(key: i16, max_version: i16, served: &[ApiVersion]) -> Result<i16, ClientError> {
+    let own = ApiKey::from_code(key)
+        .ok_or_else(|| ClientError::invalid_request("its API key is unknown"))?
+        .info();
+    let max_version = max_version.min(own.max_version - i16::from(own.latest_version_unstable));
+    served
+        .iter()
+        .find(|api| api.api_key == key)
+        .and_then(|api| (own.min_version.max(api.min_version)..=max_version.min(api.max_version)).next_back())
+        .ok_or(ClientError::UnsupportedVersion { api: own.name })
+}

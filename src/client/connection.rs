@@ -1,0 +1,156 @@
+//! One socket to another node, with the API versions that this node serves.
+//!
+//! After an error or a cancelled call the stream may stand in the middle of a frame, so the owner must drop it.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::{Address, ClientError, codec};
+use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use crate::protocol::{ErrorCode, Request, StrBytes};
+
+const SIZE_PREFIX_BYTES: usize = 4;
+/// Most responses arrive with one read of this size.
+const READ_BYTES_MIN: usize = 4096;
+/// A size prefix makes the buffer grow by at most this much before the bytes have really arrived.
+const READ_BYTES_MAX: usize = 16 << 20;
+/// Version 4 (Kafka 3.9) is the first that lists features whose lowest level is 0. Older nodes get version 3.
+const API_VERSIONS_VERSIONS: [i16; 2] = [4, 3];
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    address: Address,
+    client_id: StrBytes,
+    stream: TcpStream,
+    /// Its memory is used again once the caller has dropped the previous response.
+    received: BytesMut,
+    correlation_id: i32,
+    pub(super) api_versions: ApiVersionsResponse,
+}
+
+impl Connection {
+    pub(super) async fn open(
+        address: &Address,
+        client_id: StrBytes,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let stream = tokio::time::timeout(timeout, connect(address))
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
+            .map_err(|source| ClientError::Connect {
+                address: address.clone(),
+                source,
+            })?;
+        let mut connection = Self {
+            address: address.clone(),
+            client_id,
+            stream,
+            received: BytesMut::new(),
+            correlation_id: 0,
+            api_versions: ApiVersionsResponse::default(),
+        };
+        connection.api_versions = connection.ask_for_api_versions().await?;
+        Ok(connection)
+    }
+
+    async fn ask_for_api_versions(&mut self) -> Result<ApiVersionsResponse, ClientError> {
+        let mut request = ApiVersionsRequest::default();
+        request.client_software_name = StrBytes::from_static_str("kavka");
+        request.client_software_version = StrBytes::from_static_str(env!("CARGO_PKG_VERSION"));
+        for version in API_VERSIONS_VERSIONS {
+            let frame = codec::encode_request(&request, version, 0, Some(self.client_id.clone()))?;
+            let response = self.exchange(frame).await?;
+            // A refusal is encoded in version 0 (KIP-511). In each version the error code follows the header.
+            if response.get(4..6) != Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
+                return codec::decode_response::<ApiVersionsRequest>(response, version, 0);
+            }
+        }
+        Err(ClientError::UnsupportedVersion { api: "ApiVersions" })
+    }
+
+    pub(super) async fn send<R: Request>(
+        &mut self,
+        max_version: i16,
+        build: impl FnOnce(i16) -> R,
+    ) -> Result<R::Response, ClientError> {
+        let version = codec::choose_version(R::KEY, max_version, &self.api_versions.api_keys)?;
+        self.correlation_id = self.correlation_id.checked_add(1).unwrap_or(0);
+        let frame = codec::encode_request(
+            &build(version),
+            version,
+            self.correlation_id,
+            Some(self.client_id.clone()),
+        )?;
+        let response = self.exchange(frame).await?;
+        codec::decode_response::<R>(response, version, self.correlation_id)
+    }
+
+    async fn exchange(&mut self, request: Bytes) -> Result<Bytes, ClientError> {
+        let size = i32::try_from(request.len())
+            .map_err(ClientError::invalid_request)?
+            .to_be_bytes();
+        let written = self
+            .stream
+            .write_all_buf(&mut Buf::chain(&size[..], request))
+            .await;
+        written.map_err(|source| self.disconnected(source))?;
+        self.receive(SIZE_PREFIX_BYTES).await?;
+        let size = usize::try_from(self.received.get_i32())
+            .map_err(|_| ClientError::invalid_response("its size is negative"))?;
+        self.receive(size).await?;
+        Ok(self.received.split_to(size).freeze())
+    }
+
+    /// Reads until the buffer holds at least `size` bytes.
+    async fn receive(&mut self, size: usize) -> Result<(), ClientError> {
+        while self.received.len() < size {
+            // An empty buffer is rewound, so that a large response does not have to be moved later.
+            if self.received.is_empty() {
+                let _ = self.received.try_reclaim(self.received.capacity() + 1);
+                self.received.reserve(READ_BYTES_MIN);
+            }
+            self.received
+                .reserve((size - self.received.len()).min(READ_BYTES_MAX));
+            match self.stream.read_buf(&mut self.received).await {
+                Ok(0) => return Err(self.disconnected(io::ErrorKind::UnexpectedEof.into())),
+                Ok(_) => {}
+                Err(source) => return Err(self.disconnected(source)),
+            }
+        }
+        Ok(())
+    }
+
+    /// False if the other node has closed this idle connection or has sent bytes that nobody asked for.
+    pub(super) fn is_usable(&self) -> bool {
+        self.stream
+            .try_read(&mut [0])
+            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    /// Waits until this idle connection is no longer usable.
+    pub(super) async fn closed(&self) {
+        let _ = self.stream.peek(&mut [0]).await;
+    }
+
+    fn disconnected(&self, source: io::Error) -> ClientError {
+        ClientError::Disconnected {
+            address: self.address.clone(),
+            source,
+        }
+    }
+}
+
+async fn connect(address: &Address) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
+    // While nobody listens on a local port of the ephemeral range, Linux may connect a socket to itself.
+    if stream.local_addr()? == stream.peer_addr()? {
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    stream.set_nodelay(true)?;
+    socket2::SockRef::from(&stream).set_keepalive(true)?;
+    Ok(stream)
+}

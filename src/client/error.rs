@@ -1,0 +1,78 @@
+//! The reasons why a request to another node got no response.
+
+use std::io;
+
+use super::Address;
+use crate::protocol::{ApiError, ErrorCode};
+
+/// An error code inside a response is not a `ClientError`: the caller reads it from the response.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// The request was not sent.
+    #[error("cannot connect to {address}: {source}")]
+    Connect { address: Address, source: io::Error },
+    /// The other node may have acted on the request.
+    #[error("the connection to {address} ended: {source}")]
+    Disconnected { address: Address, source: io::Error },
+    /// The other node may have acted on the request.
+    #[error("no response came in time")]
+    TimedOut,
+    /// The request was not sent.
+    #[error("no active controller is known")]
+    NoController,
+    /// The former controller may have acted on the request.
+    #[error("another controller became active while the request was in flight")]
+    ControllerChanged,
+    #[error("the other node serves no version of {api} that this node can send")]
+    UnsupportedVersion { api: &'static str },
+    #[error("the request cannot be encoded: {reason}")]
+    InvalidRequest { reason: String },
+    #[error("the response is invalid: {reason}")]
+    InvalidResponse { reason: String },
+}
+
+impl ClientError {
+    /// True if the other host refused, reset or closed the connection, as it does when the process has died.
+    /// A timeout or an unreachable host says nothing about the process.
+    pub fn is_peer_gone(&self) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
+        matches!(self, Self::Connect { source, .. } | Self::Disconnected { source, .. }
+            if matches!(source.kind(), ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof))
+    }
+
+    /// True if another attempt may succeed.
+    pub fn is_retriable(&self) -> bool {
+        !matches!(
+            self,
+            Self::UnsupportedVersion { .. } | Self::InvalidRequest { .. } | Self::InvalidResponse { .. }
+        )
+    }
+
+    pub(crate) fn invalid_request(reason: impl ToString) -> Self {
+        Self::InvalidRequest {
+            reason: reason.to_string(),
+        }
+    }
+
+    pub(crate) fn invalid_response(reason: impl ToString) -> Self {
+        Self::InvalidResponse {
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// This serves callers that treat a missing response like an error code in a response.
+impl From<ClientError> for ApiError {
+    fn from(error: ClientError) -> Self {
+        let code = match error {
+            ClientError::Connect { .. } | ClientError::Disconnected { .. } => ErrorCode::NetworkException,
+            ClientError::TimedOut => ErrorCode::RequestTimedOut,
+            ClientError::NoController | ClientError::ControllerChanged => ErrorCode::NotController,
+            ClientError::UnsupportedVersion { .. } => ErrorCode::UnsupportedVersion,
+            ClientError::InvalidRequest { .. } | ClientError::InvalidResponse { .. } => {
+                ErrorCode::UnknownServerError
+            }
+        };
+        Self::new(code, error.to_string())
+    }
+}

@@ -1,0 +1,25 @@
+//! REQUESTS TO OTHER NODES: the Kafka client that raft, replica fetchers and coordinators use.
+//!
+//! ```text
+//! controller_channel   the one door to the active controller, in this process or elsewhere
+//! peer                 one other node: connects when needed, with one request in flight
+//! connection           one socket and the API versions of the node at its other end
+//! codec                requests and responses as bytes
+//! ```
+//!
+//! This layer never sends a request twice. Only the caller knows whether a retry is safe.
+
+mod address;
+mod backoff;
+mod codec;
+mod connection;
+mod controller_channel;
+mod error;
+mod peer;
+
+pub use address::Address;
+pub use backoff::Backoff;
+pub use codec::{decode_response, encode_request};
+pub use controller_channel::{ControllerChannel, ControllerNode, LocalController, LocalResponse};
+pub use error::ClientError;
+pub use peer::{Connector, Peer};

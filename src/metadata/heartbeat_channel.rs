@@ -1,0 +1,58 @@
+//! Sends the registration and the heartbeats of a broker in the versions that the active controller serves.
+
+use std::time::Duration;
+
+use super::broker_lifecycle_manager::{self, ChannelFuture};
+use crate::client::ControllerChannel;
+use crate::protocol::ApiError;
+use crate::protocol::messages::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
+};
+
+pub struct HeartbeatChannel {
+    /// It must have a connection of its own: the controller watches it to notice the death of this broker.
+    pub channel: ControllerChannel,
+    pub request_timeout: Duration,
+}
+
+impl broker_lifecycle_manager::ControllerChannel for HeartbeatChannel {
+    fn ready(&self) -> ChannelFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
+    fn register(
+        &self,
+        mut request: BrokerRegistrationRequest,
+    ) -> ChannelFuture<'_, Result<BrokerRegistrationResponse, ApiError>> {
+        let build = move |version| {
+            // Controllers before Kafka 3.9 cannot read a feature whose lowest level is 0 (KAFKA-17011).
+            request
+                .features
+                .retain(|feature| version >= 4 || feature.min_supported_version > 0);
+            request
+        };
+        Box::pin(async move { Ok(self.channel.send(self.request_timeout, build).await?) })
+    }
+
+    fn heartbeat(
+        &self,
+        mut request: BrokerHeartbeatRequest,
+    ) -> ChannelFuture<'_, Result<BrokerHeartbeatResponse, ApiError>> {
+        let build = move |version| {
+            request.cordoned_log_dirs.take_if(|_| version < 2);
+            request
+        };
+        Box::pin(async move { Ok(self.channel.send(self.request_timeout, build).await?) })
+    }
+
+    fn interrupted(&self) -> ChannelFuture<'_, ()> {
+        let mut active = self.channel.active_controller();
+        active.mark_unchanged();
+        Box::pin(async move {
+            tokio::select! {
+                Ok(()) = active.changed() => {}
+                () = self.channel.closed() => {}
+            }
+        })
+    }
+}
