@@ -18,6 +18,7 @@ mod offsets;
 mod refused_starts;
 mod restart;
 mod restart_topics;
+mod roles;
 mod support;
 mod takeover;
 mod tidy;

@@ -1,6 +1,7 @@
 //! What every integration test needs: a node of its own and a client that speaks raw requests.
 
 pub mod client;
+pub mod cluster;
 pub mod node;
 pub mod ports;
 pub mod process;

@@ -25,6 +25,7 @@ pub struct Node {
     /// What the process is started through: a command that runs its arguments.
     launcher: Vec<String>,
     is_read: bool,
+    is_paused: bool,
     output: Arc<Mutex<String>>,
 }
 
@@ -78,7 +79,7 @@ impl Node {
         node
     }
 
-    fn new(launcher: Vec<String>, overrides: &[(&str, &str)]) -> Node {
+    pub fn new(launcher: Vec<String>, overrides: &[(&str, &str)]) -> Node {
         let ports = [Port::free(), Port::free()];
         let overrides = overrides
             .iter()
@@ -93,6 +94,7 @@ impl Node {
             overrides,
             launcher,
             is_read: true,
+            is_paused: false,
             output: Arc::default(),
         }
     }
@@ -165,7 +167,9 @@ impl Node {
             });
         }
         let deadline = Instant::now() + PATIENCE;
-        while TcpStream::connect(self.address()).is_err() {
+        let address = if self.is_broker() { self.address() } else { self.controller_address() };
+        self.is_paused = false;
+        while TcpStream::connect(address).is_err() {
             if let Some(status) = child.try_wait().unwrap() {
                 panic!("kavka ended with {status}:\n{}", self.output());
             }
@@ -181,6 +185,38 @@ impl Node {
 
     pub fn address(&self) -> SocketAddr {
         SocketAddr::from(([127, 0, 0, 1], self.port))
+    }
+
+    pub fn controller_address(&self) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.controller_port))
+    }
+
+    /// Changes properties for the next start.
+    pub fn configure(&mut self, overrides: &[(&str, &str)]) {
+        self.overrides.extend(overrides.iter().map(|(key, value)| (key.to_string(), value.to_string())));
+        self.write_properties();
+    }
+
+    pub fn is_broker(&self) -> bool {
+        !self.overrides.iter().any(|(key, value)| key == "process.roles" && value == "controller")
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.child.is_some() && !self.is_paused
+    }
+
+    pub fn pause(&mut self) {
+        self.set_paused(true, rustix::process::Signal::STOP);
+    }
+
+    pub fn resume(&mut self) {
+        self.set_paused(false, rustix::process::Signal::CONT);
+    }
+
+    fn set_paused(&mut self, is_paused: bool, signal: rustix::process::Signal) {
+        let pid = rustix::process::Pid::from_child(self.child.as_ref().unwrap());
+        rustix::process::kill_process(pid, signal).unwrap();
+        self.is_paused = is_paused;
     }
 
     /// All that the node has printed.

@@ -24,6 +24,10 @@ pub fn name(topic: &str) -> TopicName {
 
 /// Creates a topic; fails the test when the node refuses.
 pub fn create(client: &mut Client, topic: &str, partitions: i32, configs: &[(&str, &str)]) {
+    create_as(client, creatable(topic, partitions, configs));
+}
+
+pub fn creatable(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> create_topics_request::CreatableTopic {
     let configs = configs
         .iter()
         .map(|(key, value)| {
@@ -32,11 +36,14 @@ pub fn create(client: &mut Client, topic: &str, partitions: i32, configs: &[(&st
                 .with_value(Some(StrBytes::from_string(value.to_string())))
         })
         .collect();
-    let creatable = create_topics_request::CreatableTopic::default()
+    create_topics_request::CreatableTopic::default()
         .with_name(name(topic))
         .with_num_partitions(partitions)
         .with_replication_factor(1)
-        .with_configs(configs);
+        .with_configs(configs)
+}
+
+pub fn create_as(client: &mut Client, creatable: create_topics_request::CreatableTopic) {
     let response = client.call(
         7,
         &CreateTopicsRequest::default()
