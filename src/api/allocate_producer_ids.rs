@@ -1,8 +1,6 @@
-//! AllocateProducerIds (key 67), version 0: a block of producer ids for a broker (KIP-730).
+//! AllocateProducerIds (key 67), version 0: the controller gives a broker a block of producer ids (KIP-730).
 //!
-//! The block belongs to the broker for ever; ids of a block that it did not use are lost, never given twice.
-//!
-//! On controller listeners only; the rules are the controller's.
+//! Ids that the broker does not use are lost. They are never given out again.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};

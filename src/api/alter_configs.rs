@@ -1,9 +1,4 @@
-//! AlterConfigs (key 33), versions 0-2: replaces all configs of a topic, a node, a group or a client metrics subscription. Clients use
-//! IncrementalAlterConfigs since KIP-339.
-//!
-//! - 2: flexible.
-//!
-//! The checks of a broker are in `config_changes`, the rules of what is stored are the controller's.
+//! AlterConfigs (key 33), versions 0-2: replaces all configs of a resource. `config_changes` does the work.
 
 use super::config_changes::{self, ConfigChanges, resource_response};
 use super::{ApiError, ErrorResponse, Reply, RequestContext, forwarding};

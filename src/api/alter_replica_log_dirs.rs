@@ -1,9 +1,8 @@
-//! AlterReplicaLogDirs (key 34), versions 1-2: replicas of this node move to other log directories of it (KIP-113).
+//! AlterReplicaLogDirs (key 34), versions 1-2: moves replicas between this broker's log directories
+//! (KIP-113).
 //!
-//! - 2: flexible.
-//!
-//! Answered when the moves have begun; DescribeLogDirs tells how far they are. A partition that is not here answers REPLICA_NOT_AVAILABLE, and is
-//! made in that directory when it comes.
+//! The response leaves when the moves have begun. A partition that is not on this broker gets
+//! REPLICA_NOT_AVAILABLE, but is created in the requested directory if it is assigned here later.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,9 +20,9 @@ pub async fn handle(
     context: &RequestContext,
     request: AlterReplicaLogDirsRequest,
 ) -> Result<Reply<AlterReplicaLogDirsResponse>, ApiError> {
-    let wishes = wishes_of(&request);
+    let requested = requested_dirs(&request);
     let replicas = context.broker.replica_manager.clone();
-    // Makes folders, and may wait for a cleaning to end.
+    // The call blocks: it creates folders and may wait for the log cleaner.
     let altered = tokio::task::spawn_blocking(move || {
         let alter = |(topic_partition, dir): (TopicPartition, PathBuf)| {
             let outcome = replicas.alter_replica_log_dir(&topic_partition, &dir);
@@ -33,7 +32,7 @@ pub async fn handle(
             let code = outcome.map_or_else(|error| code_of(&error), |()| ErrorCode::None);
             (topic_partition, code)
         };
-        wishes.into_iter().map(alter).collect::<Vec<_>>()
+        requested.into_iter().map(alter).collect::<Vec<_>>()
     });
     let altered = altered
         .await
@@ -41,18 +40,18 @@ pub async fn handle(
     Ok(Reply::Value(response_of(altered)))
 }
 
-/// The last wish for a partition counts.
-fn wishes_of(request: &AlterReplicaLogDirsRequest) -> BTreeMap<TopicPartition, PathBuf> {
-    let mut wishes = BTreeMap::new();
+/// If a partition is named twice, the last directory counts.
+fn requested_dirs(request: &AlterReplicaLogDirsRequest) -> BTreeMap<TopicPartition, PathBuf> {
+    let mut requested = BTreeMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
             for partition in &topic.partitions {
                 let topic_partition = TopicPartition::new(&**topic.name, *partition);
-                wishes.insert(topic_partition, PathBuf::from(&*dir.path));
+                requested.insert(topic_partition, PathBuf::from(&*dir.path));
             }
         }
     }
-    wishes
+    requested
 }
 
 fn code_of(error: &AlterLogDirError) -> ErrorCode {
@@ -66,7 +65,7 @@ fn code_of(error: &AlterLogDirError) -> ErrorCode {
     }
 }
 
-/// `altered` is in the order of the partitions.
+/// `altered` must be sorted by partition.
 fn response_of(altered: Vec<(TopicPartition, ErrorCode)>) -> AlterReplicaLogDirsResponse {
     let mut response = AlterReplicaLogDirsResponse::default();
     for (topic_partition, code) in altered {
@@ -91,7 +90,7 @@ fn response_of(altered: Vec<(TopicPartition, ErrorCode)>) -> AlterReplicaLogDirs
 
 impl ErrorResponse<AlterReplicaLogDirsRequest> for AlterReplicaLogDirsResponse {
     fn error_response(_: &RequestContext, request: &AlterReplicaLogDirsRequest, error: &ApiError) -> Self {
-        let failed = wishes_of(request).into_keys();
+        let failed = requested_dirs(request).into_keys();
         response_of(
             failed
                 .map(|topic_partition| (topic_partition, error.code))

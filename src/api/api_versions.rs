@@ -1,12 +1,10 @@
-//! ApiVersions (key 18), versions 0-5: what this listener serves, and which features the cluster has.
+//! ApiVersions (key 18), versions 0-5: lists the APIs of this listener and the features of the cluster.
 //!
-//! - 1: throttle time. 3: software name and version of the client (KIP-511), flexible, features (KIP-584).
-//! - 4: features whose lowest level is 0 are listed (KIP-1022); older clients cannot read them.
-//! - 5: the client says whom it means to talk to; the wrong cluster or node must bootstrap again (KIP-1242);
-//!   brokers only check it.
+//! - Version 3 adds the client's software (KIP-511) and the features (KIP-584).
+//! - Version 4 lists features whose lowest level is 0 (KIP-1022), which older clients cannot read.
+//! - Version 5 names the cluster and the node that the client expects (KIP-1242). Only brokers check them.
 //!
-//! A request above the range is answered in version 0 with UNSUPPORTED_VERSION and the one entry that helps: ApiVersions' own.
-//! The response's header is always version 0.
+//! A newer version is answered in version 0, with UNSUPPORTED_VERSION and the range of ApiVersions itself.
 
 use super::table::{self, ApiRow};
 use super::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
@@ -114,7 +112,7 @@ pub(super) fn entry(row: &ApiRow) -> ApiVersion {
     entry
 }
 
-/// Letters and digits, with `-` and `.` inside.
+/// True for letters and digits, with `-` and `.` allowed between them.
 fn is_software_token(text: &str) -> bool {
     let bytes = text.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
@@ -135,7 +133,6 @@ fn remember_client(context: &RequestContext, request: &ApiVersionsRequest) {
         });
 }
 
-/// Cluster and node come together or not at all.
 fn is_meant_for_another(context: &RequestContext, request: &ApiVersionsRequest) -> bool {
     match &request.cluster_id {
         Some(cluster_id) => {

@@ -1,6 +1,4 @@
-//! AssignReplicasToDirs (key 73), version 0: in which of its log directories a broker has its replicas (KIP-858).
-//!
-//! On controller listeners only; the rules are the controller's.
+//! AssignReplicasToDirs (key 73), version 0: a broker reports the log directories of its replicas (KIP-858).
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};

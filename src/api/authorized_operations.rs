@@ -1,4 +1,4 @@
-//! What a principal may do with a resource, as bits by Kafka's operation numbers (KIP-430). Without an authorizer: all there is.
+//! The operations that a client may perform, as bits (KIP-430). Without an authorizer all are allowed.
 
 const READ: u8 = 3;
 const WRITE: u8 = 4;
@@ -44,7 +44,6 @@ const fn bits(operations: &[u8]) -> i32 {
 
 #[cfg(test)]
 mod authorized_operations_test {
-    /// As Apache Kafka 4.4 answers without an authorizer.
     #[test]
     fn bits_are_those_of_apache_kafka() {
         assert_eq!((super::TOPIC, super::CLUSTER, super::GROUP), (3576, 8096, 3400));

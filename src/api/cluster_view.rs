@@ -1,11 +1,10 @@
-//! The cluster as a client of one listener sees it: nodes by that listener's endpoints, replicas that are offline for it
-//! (Kafka's `KRaftMetadataCache`). Shared by Metadata, DescribeTopicPartitions, DescribeCluster and FindCoordinator.
+//! Shows the cluster as a client of one listener sees it (Kafka's `KRaftMetadataCache`). A broker that lacks
+//! this listener counts as offline.
 
 use crate::metadata::{BrokerRegistration, Endpoint, MetadataImage, PartitionRegistration};
 use crate::protocol::StrBytes;
 use crate::protocol::messages::BrokerId;
 
-/// An image through a listener.
 #[derive(Clone, Copy)]
 pub struct ClusterView<'a> {
     pub image: &'a MetadataImage,
@@ -40,7 +39,7 @@ impl BrokerNode<'_> {
 }
 
 impl<'a> ClusterView<'a> {
-    /// The broker with this id, fenced or not, if it has the listener.
+    /// Returns the broker, fenced or not, if it has the listener.
     pub fn node(self, id: i32) -> Option<BrokerNode<'a>> {
         let broker: &BrokerRegistration = self.image.cluster.broker(id)?;
         let endpoint = broker.listener(self.listener)?;
@@ -51,7 +50,7 @@ impl<'a> ClusterView<'a> {
         self.node(id).filter(|node| !node.broker.fenced)
     }
 
-    /// In the order of the ids.
+    /// Returns the unfenced brokers, sorted by id.
     pub fn alive_nodes(self) -> impl Iterator<Item = BrokerNode<'a>> {
         self.image
             .cluster
@@ -60,7 +59,7 @@ impl<'a> ClusterView<'a> {
             .filter_map(move |id| self.alive_node(*id))
     }
 
-    /// What a client is told is the controller: any broker that is alive will do, it forwards (KIP-590).
+    /// Clients are told that a random live broker is the controller, because each one forwards (KIP-590).
     pub fn random_alive_broker_id(self) -> Option<i32> {
         let alive: Vec<i32> = self
             .image

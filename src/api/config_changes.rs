@@ -1,8 +1,8 @@
 //! The path that AlterConfigs and IncrementalAlterConfigs share (Kafka's `ConfigAdminManager`).
 //!
-//! Each node changes its own loggers. A broker checks changes of its own configs and of the cluster's defaults
-//! against its configuration, and forwards them with all other resources to the controller, which stores them.
-//! An AlterConfigs request comes here as an incremental one whose operations are all SET.
+//! Each node changes its own loggers. A broker checks changes of its own configs and of the cluster's
+//! defaults against its configuration, and forwards them with all other resources to the controller, which
+//! stores them. An AlterConfigs request comes here as an incremental one whose operations are all SET.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -160,7 +160,7 @@ fn alteration(asked: &AlterConfigsResource, is_incremental: bool) -> Option<Reso
 
 type Processed = Vec<Option<Result<(), ApiError>>>;
 
-/// `None`: for the controller.
+/// Returns `None` for each resource that is still to be stored.
 fn on_controller(broker: &Broker, asked: &ConfigChanges) -> Processed {
     let mut seen = HashSet::new();
     let unsupported = |resource: &AlterConfigsResource| {
@@ -201,7 +201,7 @@ fn on_broker(broker: &Broker, asked: &ConfigChanges) -> Processed {
     asked.resources.iter().map(process).collect()
 }
 
-/// Whether the resource is done with.
+/// Returns true if the resource is finished and need not be forwarded.
 fn preprocess(
     broker: &Broker,
     asked: &ConfigChanges,
@@ -267,7 +267,7 @@ fn check_own_id(broker: &Broker, name: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Whether this broker could take the node's configs as they would be.
+/// Checks that this broker's configuration would be valid after the change.
 fn check_node_change(
     broker: &Broker,
     is_incremental: bool,
@@ -310,7 +310,7 @@ fn check_node_change(
         .map_err(|error| invalid_request(dynamic_config::message_of(&error)))
 }
 
-/// The levels of this node's log lines; not stored anywhere.
+/// Changes the log levels of this node. They are not stored, so a restart resets them.
 fn alter_loggers(broker: &Broker, asked: &AlterConfigsResource, validate_only: bool) -> Result<(), ApiError> {
     let name = &*asked.resource_name;
     let id: i32 = name
@@ -332,7 +332,7 @@ fn alter_loggers(broker: &Broker, asked: &AlterConfigsResource, validate_only: b
     Ok(())
 }
 
-/// The level that is asked for; `None`: the root's.
+/// Returns the requested level, or `None` if the logger is to follow the root logger.
 fn logger_change(asked: &AlterableConfig) -> Result<Option<&str>, ApiError> {
     let name = &*asked.name;
     let exists = || match telemetry::is_logger(name) {

@@ -1,6 +1,4 @@
-//! What a handler knows beside its request: the node, the connection that asked, and the request's header.
-//!
-//! [`Broker`] is a plain struct that `server.rs` builds once; handlers reach every service through it. Nothing here decides.
+//! Holds what a handler needs beside its request: the services of the node, the connection and the header.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -24,13 +22,13 @@ use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 use crate::raft::RaftClient;
 use crate::replica::{ProducerIdManager, ReplicaManager};
 
-/// The node's services, as handlers see them.
+/// The services of the node. A node of the controller role alone has them too, but they stay empty.
 pub struct Broker {
     pub node_id: i32,
     pub cluster_id: String,
-    /// What the node was started with.
+    /// The configuration with which the node was started.
     pub config: Arc<KafkaConfig>,
-    /// The same under what the metadata log sets.
+    /// The configuration with the dynamic configs of the metadata log applied.
     pub current_config: Arc<CurrentConfig>,
     pub clock: Arc<dyn Clock>,
     pub metadata: MetadataCache,
@@ -48,35 +46,32 @@ pub struct Broker {
     pub markers: Arc<LocalMarkerWriter>,
     /// The last metadata offset that this node's broker has acted on.
     pub published_offset: watch::Receiver<i64>,
-    /// Starts empty: `Default`.
     pub auto_topic_creation: AutoTopicCreation,
 }
 
-/// How long an answer waits for this node's own broker to see what the controller has committed.
 const PUBLISHED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl Broker {
-    /// Waits until this node's broker acts on all that is committed now. Kafka answers a creation before its broker has heard of the
-    /// topic, and clients that use it at once see UNKNOWN_TOPIC_OR_PARTITION; with controller and broker in one process that need not be.
+    /// Waits until this node has acted on all metadata that is committed now. Kafka does not wait, so a
+    /// client that uses a new topic at once must retry. On a single node kavka spares it that.
     pub async fn wait_until_published(&self) {
         let Some(high_watermark) = self.raft.high_watermark() else {
             return;
         };
         let mut published = self.published_offset.clone();
         let seen = published.wait_for(|offset| *offset >= high_watermark - 1);
-        // A loader that is behind for so long has said why; the answer is true all the same.
+        // The change is committed, so the response is right even if the wait times out.
         let _ = tokio::time::timeout(PUBLISHED_WAIT_MAX, seen).await;
     }
 }
 
-/// Which requests a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListenerScope {
     Broker,
     Controller,
 }
 
-/// Who asks (`KafkaPrincipal`).
+/// The identity of a client (`KafkaPrincipal`).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Principal {
     pub principal_type: StrBytes,
@@ -84,7 +79,6 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// `User:ANONYMOUS`: whoever comes without authentication.
     pub fn anonymous() -> Self {
         Self {
             principal_type: StrBytes::from_static_str("User"),
@@ -106,10 +100,10 @@ pub struct ClientInformation {
     pub software_version: StrBytes,
 }
 
-/// One connection: what stays the same over its requests.
+/// The facts that stay the same for all requests of a connection.
 #[derive(Debug)]
 pub struct ConnectionContext {
-    /// Unique in this process.
+    /// The id is unique in this process.
     pub id: u64,
     pub listener_name: Arc<str>,
     pub scope: ListenerScope,
@@ -118,28 +112,27 @@ pub struct ConnectionContext {
     pub peer: SocketAddr,
     pub local: SocketAddr,
     pub principal: Principal,
-    /// Set once, by the first ApiVersions request that names it.
+    /// The first ApiVersions request that names the software sets it.
     pub client_information: OnceLock<ClientInformation>,
 }
 
-/// One request's surroundings.
 pub struct RequestContext {
     pub broker: Arc<Broker>,
     pub connection: Arc<ConnectionContext>,
     pub api_key: ApiKey,
-    /// The version of the body; for an ApiVersions request above the range that is 0 (see `requested_version`).
+    /// The version of the body. It is 0 for an ApiVersions request whose `requested_version` is too new.
     pub api_version: i16,
     /// The version that the header named.
     pub requested_version: i16,
     pub correlation_id: i32,
     pub client_id: Option<StrBytes>,
-    /// Who asks: the connection's principal, or the one that a forwarding broker vouches for.
+    /// The principal of the connection, or the one that the Envelope names.
     pub principal: Principal,
-    /// The connection's peer, or the address that a forwarding broker vouches for.
+    /// The peer of the connection, or the address that the Envelope names.
     pub client_address: IpAddr,
     /// The request came in an Envelope from another broker.
     pub is_forwarded: bool,
-    /// Wall clock at arrival.
+    /// The wall clock when the request arrived.
     pub now_ms: i64,
 }
 
@@ -181,7 +174,6 @@ impl RequestContext {
             .ok_or(ErrorCode::NotController.into())
     }
 
-    /// How this request asks the controller; `timeout_ms` is the request's own.
     pub fn for_controller(&self, timeout_ms: i32) -> ControllerContext {
         ControllerContext {
             api_version: self.api_version,
@@ -190,12 +182,11 @@ impl RequestContext {
         }
     }
 
-    /// Kafka's text for the client id: empty where the header has null.
     pub fn client_id_or_empty(&self) -> &str {
         self.client_id.as_deref().unwrap_or("")
     }
 
-    /// `/127.0.0.1`, as Java prints an address: what groups remember of a member's host.
+    /// Formats the address as Java does (`/127.0.0.1`), because groups store it in this form.
     pub fn client_host(&self) -> String {
         match self.client_address.to_canonical() {
             IpAddr::V4(address) => format!("/{address}"),

@@ -1,8 +1,4 @@
 //! ControllerRegistration (key 70), version 0: a controller announces its endpoints and features (KIP-919).
-//!
-//! Needs metadata.version 3.7-IV0.
-//!
-//! On controller listeners only; the rules are the controller's.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};

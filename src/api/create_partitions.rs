@@ -1,8 +1,4 @@
-//! CreatePartitions (key 37), versions 0-3: done by the controller, answered when the records are committed.
-//!
-//! - 2: flexible. 3: quota errors.
-//!
-//! The rules are the controller's; the same on broker and controller listeners.
+//! CreatePartitions (key 37), versions 0-3: the active controller adds partitions to topics.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;

@@ -1,8 +1,6 @@
-//! CreateTopics (key 19), versions 2-7: made by the controller, answered when the records are committed.
+//! CreateTopics (key 19), versions 2-7: the active controller creates topics.
 //!
-//! - 4: -1 asks for the defaults (KIP-464). 5: the configs come back (KIP-525), flexible. 6: quota errors. 7: topic ids.
-//!
-//! The rules are the controller's; the same on broker and controller listeners.
+//! Version 4 lets -1 ask for the defaults (KIP-464), 5 returns the configs (KIP-525), and 7 the topic ids.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;

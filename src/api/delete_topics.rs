@@ -1,8 +1,6 @@
-//! DeleteTopics (key 20), versions 1-6: done by the controller, answered when the records are committed.
+//! DeleteTopics (key 20), versions 1-6: the active controller deletes topics.
 //!
-//! - 3: TOPIC_DELETION_DISABLED. 4: flexible. 5: messages. 6: topics by name or by id (KIP-516).
-//!
-//! The rules are the controller's; the same on broker and controller listeners.
+//! Version 3 adds TOPIC_DELETION_DISABLED, 5 adds error messages, and 6 names topics by id, too (KIP-516).
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;

@@ -1,7 +1,7 @@
-//! DescribeCluster (key 60), versions 0-2: the cluster's id, its controller and its brokers, or on a controller listener its
-//! controllers.
+//! DescribeCluster (key 60), versions 0-2: lists the brokers or, on a controller listener, the controllers.
 //!
-//! - 1: the endpoint type that the client means to talk to (KIP-919). 2: fenced brokers on demand (KIP-1073).
+//! Version 1 names the kind of endpoint that the client expects (KIP-919), and 2 lists fenced brokers on
+//! demand (KIP-1073).
 
 use super::cluster_view::{BrokerNode, ClusterView};
 use super::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext, authorized_operations};
@@ -54,7 +54,7 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-/// Version 0 cannot say which it means, and means brokers; its clients know neither of the two codes.
+/// Version 0 always asks for brokers. Its clients do not know the two error codes of endpoint types.
 fn check_endpoint_type(own: i8, wanted: i8, api_version: i16) -> Result<(), ApiError> {
     let code = |code| match api_version {
         0 => ErrorCode::InvalidRequest,

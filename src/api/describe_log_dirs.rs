@@ -1,8 +1,7 @@
-//! DescribeLogDirs (key 35), versions 1-5: what lies in each log directory of this node, and how much room is left.
+//! DescribeLogDirs (key 35), versions 1-5: lists the replicas and the free space of each log directory.
 //!
-//! - 2: flexible. 3: a top-level error. 4: total and usable bytes (KIP-827). 5: whether a directory is cordoned (KIP-1066).
-//!
-//! A directory that is offline answers KAFKA_STORAGE_ERROR alone. No directory is cordoned here: `cordoned.log.dirs` is refused at start.
+//! Version 4 adds total and usable bytes (KIP-827). Version 5 says whether a directory is cordoned
+//! (KIP-1066), which is never so, because `cordoned.log.dirs` is refused at start.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -32,7 +31,7 @@ pub async fn handle(
         topics.into_iter().flat_map(of_topic).collect::<HashSet<_>>()
     });
     let logs = context.broker.replica_manager.log_manager().clone();
-    // Asks the file systems, one of which may be slow.
+    // The call blocks if a file system is slow.
     let described = tokio::task::spawn_blocking(move || logs.describe_log_dirs(wanted.as_ref())).await;
     let described =
         described.map_err(|error| ApiError::new(ErrorCode::UnknownServerError, error.to_string()))?;
@@ -53,7 +52,7 @@ fn result_of(dir: LogDirDescription) -> DescribeLogDirsResult {
     result.total_bytes = content.total_bytes;
     result.usable_bytes = content.usable_bytes;
     let mut topic = DescribeLogDirsTopic::default();
-    // In the order of the partitions.
+    // The replicas are sorted, so those of one topic follow each other.
     for replica in content.replicas {
         let mut partition = DescribeLogDirsPartition::default();
         partition.partition_index = replica.topic_partition.partition;

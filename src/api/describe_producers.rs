@@ -1,4 +1,4 @@
-//! DescribeProducers (key 61), version 0: which producers a partition knows, and since where their transactions are open (KIP-664).
+//! DescribeProducers (key 61), version 0: lists a partition's producers and open transactions (KIP-664).
 
 use std::collections::HashSet;
 

@@ -1,7 +1,7 @@
-//! DescribeTopicPartitions (key 75), version 0 (KIP-966): partitions with their eligible leader replicas, in pages.
+//! DescribeTopicPartitions (key 75), version 0: lists partitions and eligible leader replicas (KIP-966).
 //!
-//! Topics come sorted by name, as Java sorts; a page ends at the lesser of the request's limit and
-//! `max.request.partition.size.limit`, and the cursor says where the next begins.
+//! Topics are sorted by name, as Java sorts. A page ends at the limit of the request or at
+//! `max.request.partition.size.limit`, and the cursor says where the next page begins.
 
 use std::collections::BTreeSet;
 
@@ -44,7 +44,7 @@ pub async fn handle(
     )))
 }
 
-/// From the cursor's topic on, sorted.
+/// Returns the requested topics from the cursor on, sorted by name.
 fn wanted_topics(
     view: ClusterView<'_>,
     request: &DescribeTopicPartitionsRequest,

@@ -1,7 +1,8 @@
 //! Envelope (key 58), version 0: a broker forwards the request of a client to the controller (KIP-590).
 //!
 //! The inner request runs with the principal and the address of the client. If this controller is not the
-//! active one, the envelope itself gets NOT_CONTROLLER, so that the broker retries and the client sees nothing.
+//! active one, the envelope itself gets NOT_CONTROLLER, so that the broker retries and the client sees
+//! nothing.
 
 use std::net::IpAddr;
 

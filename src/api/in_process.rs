@@ -51,7 +51,8 @@ impl LocalController for InProcessController {
 
     fn exchange(&self, request: Bytes) -> LocalResponse<'_> {
         Box::pin(async move {
-            // The controller becomes active a moment after raft has won. Waiting for it saves the caller a backoff.
+            // The controller becomes active a moment after raft has won. Waiting for it saves the caller a
+            // backoff.
             let _ = self.controller.active_epoch().wait_for(Option::is_some).await;
             let response = match self.router.handle(&self.connection, request).await {
                 Ok(Answer::Ready(frame)) => frame.without_size_prefix(),

@@ -1,9 +1,5 @@
-//! IncrementalAlterConfigs (key 44), versions 0-1: sets, deletes and changes single configs of topics, nodes, loggers, groups and
-//! client metrics subscriptions (KIP-339).
-//!
-//! - 1: flexible.
-//!
-//! The checks of a broker are in `config_changes`, the rules of what is stored are the controller's.
+//! IncrementalAlterConfigs (key 44), versions 0-1: changes single configs of a resource (KIP-339).
+//! `config_changes` does the work.
 
 use super::config_changes::{self, ConfigChanges, resource_response};
 use super::{ApiError, ErrorResponse, Reply, RequestContext};

@@ -1,6 +1,6 @@
-//! ListConfigResources (key 74), versions 0-1: the names of what has configs, by kind (KIP-714, KIP-1142).
+//! ListConfigResources (key 74), versions 0-1: lists the resources that have configs (KIP-714, KIP-1142).
 //!
-//! - 0: subscriptions to clients' metrics only. 1: kinds of resource; none named: all.
+//! Version 0 lists only client metrics subscriptions. Version 1 lists the requested types, or all of them.
 
 use super::cluster_view::ClusterView;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
@@ -9,7 +9,7 @@ use crate::protocol::messages::list_config_resources_response::ConfigResource;
 use crate::protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use crate::protocol::{ErrorCode, StrBytes};
 
-/// In the order of the answer.
+/// The response lists the types in this order.
 const KINDS: [ConfigResourceType; 5] = [
     ConfigResourceType::Group,
     ConfigResourceType::ClientMetrics,

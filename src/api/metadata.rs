@@ -1,12 +1,10 @@
-//! Metadata (key 3), versions 0-13: brokers, topics and partitions as this listener's clients see them.
+//! Metadata (key 3), versions 0-13: lists brokers, topics and partitions for the clients of this listener.
 //!
-//! - 0: no topics means all topics; a partition with an unavailable replica is an error. 1: controller, rack, null means all.
-//! - 4: the client may forbid auto-creation. 5: offline replicas. 6: LISTENER_NOT_FOUND. 7: leader epochs.
-//! - 8: authorized operations (KIP-430; of the cluster in 8-10 only). 9: flexible. 10: topic ids (KIP-516). 12: topics by id.
-//! - 13: an error code of the whole response (KIP-1102).
+//! - In version 0 an empty list means all topics, and an unavailable replica is an error of its partition.
+//! - Version 4 lets the client forbid auto-creation, 5 adds offline replicas, and 7 adds leader epochs.
+//! - Version 8 adds authorized operations (KIP-430), 10 adds topic ids, and 12 finds topics by id (KIP-516).
 //!
-//! The controller id is that of any live broker: brokers forward (KIP-590). An unknown topic that may be created is answered
-//! UNKNOWN_TOPIC_OR_PARTITION while it comes to be.
+//! A topic that is being auto-created gets UNKNOWN_TOPIC_OR_PARTITION until this broker knows it.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +45,7 @@ pub async fn handle(
         super::auto_topic_creation::create(context, missing);
     }
     if context.api_version >= 8 && request.include_topic_authorized_operations {
-        // Of an unknown id there is no name, and nothing that could be allowed.
+        // A topic whose id is unknown has no name and gets no operations.
         for topic in topics.iter_mut().filter(|topic| topic.name.is_some()) {
             topic.topic_authorized_operations = authorized_operations::TOPIC;
         }
@@ -63,10 +61,9 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-/// Which topics a request names.
 enum Wanted {
     All,
-    /// Some topic has an id: names play no part then.
+    /// If any topic has an id, all names are ignored.
     Ids(BTreeSet<Uuid>),
     Names(BTreeSet<StrBytes>),
 }
@@ -106,7 +103,7 @@ impl Wanted {
             .map(|topic| topic.name.as_ref().map(|name| name.0.clone()))
             .collect::<Option<BTreeSet<_>>>()
             .map(Self::Names)
-            // Neither a name nor an id: Kafka trips over it.
+            // Kafka fails with this error if a topic has neither a name nor an id.
             .ok_or_else(|| ErrorCode::UnknownServerError.into())
     }
 }
@@ -134,7 +131,7 @@ fn topics_by_id(api_version: i16, view: ClusterView<'_>, ids: BTreeSet<Uuid>) ->
     ids.into_iter().map(topic).collect()
 }
 
-/// `missing` gets the names of those that could be created.
+/// Adds the unknown topics that have valid names to `missing`.
 fn topics_by_name(
     api_version: i16,
     view: ClusterView<'_>,
@@ -182,7 +179,7 @@ fn partition(
     index: i32,
     registration: &PartitionRegistration,
 ) -> MetadataResponsePartition {
-    // Version 0 tells of live replicas only.
+    // Version 0 lists only live replicas.
     let visible = |ids: &[i32]| match api_version {
         0 => ids
             .iter()

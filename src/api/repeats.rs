@@ -1,5 +1,5 @@
-//! A bound on what an answer repeats: a request of a few kilobytes may name the same thing thousands of times, and each time its
-//! description is the same hundreds of kilobytes. Apache Kafka answers that as long as its heap lasts.
+//! Limits how much a response repeats. A small request may name one group thousands of times, and each
+//! description may have hundreds of kilobytes. Apache Kafka answers such requests until its heap is full.
 
 use std::collections::{HashMap, HashSet};
 
@@ -8,7 +8,7 @@ use crate::protocol::messages::GroupId;
 use crate::protocol::{ErrorCode, StrBytes};
 
 pub(super) const ENTRY_BYTES: usize = 200;
-/// Entries of descriptions that one answer gives again; about [`ENTRY_BYTES`] each.
+/// One response may repeat this many entries, of about [`ENTRY_BYTES`] each.
 const REPEATED_ENTRIES_MAX: usize = 100_000;
 
 #[derive(Debug)]
@@ -23,7 +23,7 @@ impl Repeats {
         }
     }
 
-    /// So many entries are given once more; the error is of the whole request.
+    /// Counts repeated entries. The error fails the whole request.
     pub fn add(&mut self, entries: usize) -> Result<(), ApiError> {
         match self.left.checked_sub(entries) {
             Some(left) => {
@@ -38,14 +38,14 @@ impl Repeats {
     }
 }
 
-/// The groups that are named, each once.
+/// Returns the group ids without duplicates.
 pub(super) fn each_once(group_ids: &[GroupId]) -> Vec<GroupId> {
     let mut seen = HashSet::with_capacity(group_ids.len());
     let first = |group_id: &&GroupId| seen.insert((*group_id).clone());
     group_ids.iter().filter(first).cloned().collect()
 }
 
-/// What was described of each group once, as often and in the order as they are `named`. `entries`: how much a description repeats.
+/// Repeats and orders the descriptions to match `named`. `entries` measures the size of a description.
 pub(super) fn as_named<T: Clone>(
     described: Vec<T>,
     named: impl Iterator<Item = StrBytes>,

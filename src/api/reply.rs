@@ -1,4 +1,4 @@
-//! What a handler gives back, and the encoded answer that the network writes.
+//! Defines the reply that a handler returns and the encoded response that the network writes.
 
 use std::fmt;
 use std::future::Future;
@@ -10,19 +10,17 @@ use super::{ApiError, RequestContext};
 use crate::io::disk::FileSlice;
 use crate::protocol::Encodable;
 
-/// A future that owns all it needs.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What a handler returns.
 pub enum Reply<T> {
     Value(T),
-    /// The request's order is fixed (a produce is appended): the connection's next request may start while this one waits.
+    /// The records are appended, so the next request of the connection may start while this one waits.
     TwoStage(BoxFuture<T>),
     /// A body that the handler encoded itself, with file ranges in it (fetch).
     Encoded(Vec<ResponsePart>),
     /// The client expects no answer (produce with acks=0).
     Nothing,
-    /// The client expects no answer and must hear of an error: only the end of the connection can tell.
+    /// The client expects no response, so closing the connection is the only way to report an error.
     CloseConnection,
 }
 
@@ -44,11 +42,10 @@ impl<T> fmt::Debug for Reply<T> {
     }
 }
 
-/// A piece of a response, in the order of sending.
 #[derive(Debug, Clone)]
 pub enum ResponsePart {
     Bytes(Bytes),
-    /// Sent from the page cache by sendfile where the transport allows.
+    /// The range is sent from the page cache by sendfile.
     File(FileSlice),
 }
 
@@ -72,7 +69,6 @@ pub struct ResponseFrame {
 }
 
 impl ResponseFrame {
-    /// A frame without files, for tests and small answers.
     pub fn from_bytes(bytes: Bytes) -> Self {
         Self {
             parts: vec![ResponsePart::Bytes(bytes)],
@@ -96,20 +92,20 @@ impl ResponseFrame {
     }
 }
 
-/// What the network does with a handled request.
+/// A [`Reply`] after encoding.
 pub enum Answer {
     Ready(ResponseFrame),
-    /// The next request of the connection may start now; this answer keeps its place. An error closes the connection.
+    /// The next request may start, but responses keep their order. An error closes the connection.
     Later(BoxFuture<Result<ResponseFrame, EncodeError>>),
     Nothing,
 }
 
-/// The form that a response gives to an error of the whole request (`AbstractRequest.getErrorResponse`).
+/// Builds the response for an error of the whole request (`AbstractRequest.getErrorResponse`).
 pub trait ErrorResponse<Request>: Sized {
     fn error_response(context: &RequestContext, request: &Request, error: &ApiError) -> Self;
 }
 
-/// A response that its version cannot carry: a mistake of the handler's.
+/// A handler has set a field that the version of the response lacks. That is a bug in the handler.
 #[derive(Debug, thiserror::Error)]
 #[error("the response to {api} version {version} cannot be encoded: {reason}")]
 pub struct EncodeError {
@@ -124,7 +120,7 @@ pub struct ResponseHead {
     pub api: &'static str,
     pub api_version: i16,
     pub correlation_id: i32,
-    /// 0, or 1 with an (empty) set of tagged fields.
+    /// Version 1 adds tagged fields, which are always empty.
     pub header_version: i16,
 }
 
@@ -155,7 +151,7 @@ impl ResponseHead {
         }
     }
 
-    /// Size prefix, header and body in one buffer.
+    /// Encodes size prefix, header and body into one buffer.
     pub fn encode<T: Encodable>(&self, response: &T) -> Result<ResponseFrame, EncodeError> {
         let mut buffer = BytesMut::with_capacity(128);
         buffer.put_i32(0);
@@ -168,7 +164,7 @@ impl ResponseHead {
         Ok(ResponseFrame::from_bytes(buffer.freeze()))
     }
 
-    /// Size prefix and header in front of a body that is encoded already.
+    /// Puts size prefix and header in front of an encoded body.
     pub fn frame(&self, body: Vec<ResponsePart>) -> Result<ResponseFrame, EncodeError> {
         let body_size: usize = body.iter().map(ResponsePart::len).sum();
         let mut buffer = BytesMut::with_capacity(16);

@@ -1,10 +1,7 @@
-//! From a frame to an answer: header, row of the table, decoding, handler, encoding.
+//! Turns a request frame into a response: it finds the row of the table, decodes, calls the handler, encodes.
 //!
-//! What Kafka does with what it cannot serve: an unknown key, a key that the listener does not serve, a version out of range and a
-//! body that does not decode close the connection; only ApiVersions out of its range is answered, in version 0 (KIP-511).
-//!
-//! Bytes are checked against the request's layout before a decoder sees them (see `protocol::layout`), so that no count or length
-//! that they name is ever reserved on trust. What is not UTF-8 in strings is replaced first, as Java does when it reads them.
+//! As in Kafka, the connection is closed if the listener does not serve the key or the version, or if the
+//! body does not decode. Bytes after the body are ignored, and invalid UTF-8 is replaced as Java does.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,12 +17,12 @@ use super::{
 };
 use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, StrBytes, WireError, java_text, layout};
 
-/// Elements of arrays that one request may carry: about 200 bytes of memory each, once decoded.
+/// One request may carry this many array elements. Each takes about 200 bytes once it is decoded.
 const ELEMENTS_MAX: usize = 2_000_000;
-/// From this size on a request that carries no records has so many elements that its handling takes milliseconds, up to a second.
+/// A request of this size without records has so many elements that it may take a second to handle.
 const BULKY_REQUEST: usize = 256 * 1024;
 
-/// Why a connection is closed instead of answered.
+/// The reason why a connection is closed instead of answered.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     #[error("the request header is cut short or malformed: {0}")]
@@ -49,7 +46,6 @@ pub enum RequestError {
     Encode(#[from] EncodeError),
 }
 
-/// A request's header (versions 1 and 2; version 0 left with ControlledShutdown).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestHead {
     pub api_key: ApiKey,
@@ -92,8 +88,7 @@ impl RequestHead {
         if length > frame.len() {
             return Err(RequestError::Header("the client id is longer than the frame"));
         }
-        // A copy: the id outlives the frame (group members keep it), which may be megabytes of records.
-        // What is not UTF-8 is replaced, as Java does: there are clients that take another encoding for theirs.
+        // The id is copied, because a group member keeps it and must not keep the whole frame in memory.
         let text = java_text::decode(&frame[..length]);
         frame.advance(length);
         Ok(Some(StrBytes::from_string(text)))
@@ -126,7 +121,7 @@ fn unsigned_varint(frame: &mut Bytes) -> Option<u32> {
     None
 }
 
-/// Which row serves this header, and in which version of the body. ApiVersions is always served: out of its range, as version 0.
+/// Returns the row and the version of the body. A too new ApiVersions is served as version 0 (KIP-511).
 pub fn route(
     head: &RequestHead,
     scope: ListenerScope,
@@ -142,7 +137,7 @@ pub fn route(
     }
 }
 
-/// Decodes a request's body, or says why it is none. Never reserves more than the body can fill.
+/// Checks the body against its layout before it decodes it, so that no claimed length is reserved on trust.
 pub fn decode<T: Decodable>(api_key: ApiKey, version: i16, mut body: Bytes) -> Result<T, RequestError> {
     let failed = |reason: String| RequestError::Body {
         api: api_key.name(),
@@ -161,7 +156,7 @@ pub fn decode<T: Decodable>(api_key: ApiKey, version: i16, mut body: Bytes) -> R
     T::decode(&mut body, version).map_err(|error| failed(error.to_string()))
 }
 
-/// [`decode`] into what `handle` takes.
+/// Decodes the body into the request type of the given handler.
 pub(super) fn decode_for<'a, Request, Response, Handle, Handled>(
     api_key: ApiKey,
     version: i16,
@@ -176,7 +171,7 @@ where
     decode::<Request>(api_key, version, body).map(drop)
 }
 
-/// Everything that happens to a frame before its handler runs: for fuzzers and tests.
+/// Does all that happens to a frame before its handler runs. Fuzzers and tests call it.
 pub fn check_frame(scope: ListenerScope, mut frame: Bytes) -> Result<(), RequestError> {
     let head = RequestHead::decode(&mut frame)?;
     let (row, version) = route(&head, scope)?;
@@ -186,7 +181,7 @@ pub fn check_frame(scope: ListenerScope, mut frame: Bytes) -> Result<(), Request
     }
 }
 
-/// What a row does: decode, handle, encode. An error of the whole request takes the response's error form.
+/// Decodes the request, handles or forwards it, and encodes the response.
 pub(super) async fn answer<'a, Request, Response, Handle, Handled>(
     context: &'a RequestContext,
     body: Bytes,
@@ -202,7 +197,7 @@ where
     let head = ResponseHead::of(context);
     let is_unsupported_api_versions = context.requested_version != context.api_version;
     let request: Request = if is_unsupported_api_versions {
-        // Its body is of a version that nobody here knows: it is not read.
+        // The body has an unknown version, so it is not read.
         Request::default()
     } else {
         decode(context.api_key, context.api_version, body.clone())?
@@ -243,7 +238,7 @@ pub struct Router {
 }
 
 impl Router {
-    /// Bulky requests are handled on `bulk`, a runtime of one thread: one at a time, while those of others have their own threads.
+    /// Bulky requests take turns on `bulk`, a runtime of one thread, so that they delay no other request.
     pub fn new(broker: Arc<Broker>, bulk: Handle) -> Self {
         Self { broker, bulk }
     }
@@ -258,7 +253,7 @@ impl Router {
         let (row, api_version) = route(&head, connection.scope)?;
         let api_key = head.api_key;
         let context = RequestContext::new(&self.broker, connection, head, api_version);
-        // Records are not looked at one by one: a large produce is no more work than a small one.
+        // A produce is large because of its records, which are cheap to handle.
         if frame.len() < BULKY_REQUEST || context.api_key == ApiKey::Produce {
             return (row.handler)(&context, frame).await;
         }
@@ -273,7 +268,7 @@ impl Router {
     }
 }
 
-/// A connection that ends takes the request that it is at with it, wherever that runs.
+/// Cancels a bulky request when its connection ends.
 struct AbortOnDrop(JoinHandle<Result<Answer, RequestError>>);
 
 impl Drop for AbortOnDrop {

@@ -1,9 +1,6 @@
-//! THE ROUTER TABLE: every API that kavka serves, with its versions, listeners and handler.
+//! THE ROUTER TABLE lists every API that kavka serves, with its versions, listeners and handler.
 //!
-//! ApiVersions, the router and the README's table come from it; a version number stands nowhere else. An API is here only
-//! when it works in full: what needs a later issue is absent, and so neither advertised nor routed.
-//!
-//! A handler in a row fixes the types of its request and response; `answer` does the rest.
+//! ApiVersions, the router and `docs/requests.md` are made from it. An API is here only if it works in full.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,22 +11,19 @@ use super::router::{answer, decode_for};
 use super::{Answer, ListenerScope, RequestContext, RequestError};
 use crate::protocol::ApiKey;
 
-/// The future of one handled request.
 pub type Handling<'a> = Pin<Box<dyn Future<Output = Result<Answer, RequestError>> + Send + 'a>>;
 
-/// Decodes a body, runs the handler and encodes what it says.
+/// Decodes a body, runs the handler and encodes its response.
 pub type Handler = for<'a> fn(&'a RequestContext, Bytes) -> Handling<'a>;
 
-/// Decodes a body into the type that the handler takes, and drops it: what fuzzers and tests run.
+/// Decodes a body and drops it, for fuzzers and tests.
 pub type Check = fn(ApiKey, i16, Bytes) -> Result<(), RequestError>;
 
-/// One row.
 pub struct ApiRow {
     pub key: ApiKey,
-    /// Served from; see `advertised_min_version`.
     pub min_version: i16,
     pub max_version: i16,
-    /// Below `min_version` only for Produce: old librdkafka takes the absence of Produce 0 for a broker without compression (KIP-896).
+    /// Produce is advertised from version 0, because old librdkafka does not compress otherwise (KIP-896).
     pub advertised_min_version: i16,
     pub on_broker: bool,
     pub on_controller: bool,
@@ -50,8 +44,8 @@ impl ApiRow {
     }
 }
 
-/// A row reads `Name min to max [advertised from n] on listeners => handler`. With `on forwarded`, the handler
-/// runs only on controllers, and a broker passes the request to the active controller unchanged.
+/// A row reads `Name min to max [advertised from n] on listeners => handler`. With `on forwarded`, the
+/// handler runs only on controllers, and a broker passes the request to the active controller unchanged.
 macro_rules! table {
     (@scope broker) => { (true, false, false) };
     (@scope controller) => { (false, true, false) };
@@ -73,7 +67,7 @@ macro_rules! table {
     };
 }
 
-/// In the order of the keys.
+/// The rows are sorted by key.
 pub static TABLE: &[ApiRow] = table! {
     Produce 3 to 13 advertised from 0 on broker => produce,
     Fetch 4 to 18 on both => fetch,
@@ -129,7 +123,6 @@ pub static TABLE: &[ApiRow] = table! {
     DescribeTopicPartitions 0 to 0 on broker => describe_topic_partitions,
 };
 
-/// The row of a key, whatever the listener.
 pub fn row(key: ApiKey) -> Option<&'static ApiRow> {
     TABLE
         .binary_search_by_key(&key, |row| row.key)
@@ -137,12 +130,11 @@ pub fn row(key: ApiKey) -> Option<&'static ApiRow> {
         .map(|index| &TABLE[index])
 }
 
-/// The rows that a listener of this kind serves.
 pub fn rows(scope: ListenerScope) -> impl Iterator<Item = &'static ApiRow> {
     TABLE.iter().filter(move |row| row.is_on(scope))
 }
 
-/// The table for the README; a test compares.
+/// Returns the table for `docs/requests.md`, which a test compares with it.
 pub fn markdown() -> String {
     let mut text = String::from("| key | API | versions | listeners |\n| ---: | --- | --- | --- |\n");
     for row in TABLE {

@@ -1,9 +1,7 @@
-//! UpdateFeatures (key 57), versions 0-2: raises and lowers finalized feature levels (KIP-584, KIP-778).
+//! UpdateFeatures (key 57), versions 0-2: the active controller changes feature levels (KIP-584, KIP-778).
 //!
-//! - 1: upgrade types and validateOnly; version 0 cannot ask for a downgrade (its flag says nothing, as in Kafka).
-//!   2: no results by feature.
-//!
-//! The rules are the controller's; the same on broker and controller listeners.
+//! Version 0 cannot downgrade: its flag is ignored, as in Kafka. Version 1 adds upgrade types and
+//! `validate_only`. Version 2 has one result for the whole request.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;

@@ -1,6 +1,7 @@
 //! One socket to another node, with the API versions that this node serves.
 //!
-//! After an error or a cancelled call the stream may stand in the middle of a frame, so the owner must drop it.
+//! After an error or a cancelled call the stream may stand in the middle of a frame, so the owner must drop
+//! it.
 
 use std::io;
 use std::time::Duration;

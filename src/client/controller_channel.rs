@@ -1,7 +1,7 @@
 //! The one door to the active controller.
 //!
-//! Raft says which node that is. If it is this node, the request goes to the router without a socket: a single
-//! node must work even if it cannot reach the address that it advertises.
+//! Raft says which node that is. If it is this node, the request goes to the router without a socket: a
+//! single node must work even if it cannot reach the address that it advertises.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -50,8 +50,8 @@ impl Peer {
         &self.address
     }
 
-    /// Sends the request that `build` makes for the highest version that both nodes know. The timeout includes
-    /// the time to connect. `build` must leave the fields that this version lacks at their defaults.
+    /// Sends the request that `build` makes for the highest version that both nodes know. The timeout
+    /// includes the time to connect. `build` must leave the fields that this version lacks at their defaults.
     pub async fn send<R: Request>(
         &mut self,
         timeout: Duration,
