@@ -9,6 +9,7 @@
 //! The control plane (raft, loader, controller, heartbeats, timers) has threads of its own; requests run on the data plane's, so that
 //! neither load nor a slow disk there delays a heartbeat. Bulky requests have a thread to themselves.
 
+pub(crate) mod cluster_checks;
 mod components;
 mod dynamic_config;
 mod fatal;

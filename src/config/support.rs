@@ -29,6 +29,7 @@ pub const ACTED_ON: &[&str] = &[
     "listener.security.protocol.map",
     "listeners",
     "log.dir",
+    "log.dir.failure.timeout.ms",
     "log.dirs",
     "metadata.log.dir",
     "node.id",
@@ -123,6 +124,7 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.log.scrub.io.max.bytes.per.second",
     "kavka.metadata.log.reserve.bytes",
     "kavka.metrics.listener",
+    "kavka.unserved.features.allowed",
     // Groups and offsets
     "group.consumer.assignment.interval.ms",
     "group.consumer.assignors",

@@ -12,6 +12,7 @@
 
 use uuid::Uuid;
 
+use super::MetadataImage;
 use super::cluster::sorted_directories;
 use crate::protocol::messages::broker_registration_request::{Feature, Listener};
 use crate::protocol::messages::{
@@ -31,10 +32,10 @@ pub enum BrokerState {
     ShuttingDown = 7,
 }
 
-/// Soon again while starting: there is often nothing to recover.
+/// The broker asks this often whether it has caught up with the metadata.
 const STARTING_INTERVAL_MS: i64 = 10;
-/// Once sooner than usual in controlled shutdown: leaders move quickly.
-const FIRST_SHUTDOWN_INTERVAL_MS: i64 = 50;
+/// The broker asks this often whether its controlled shutdown is complete.
+const SHUTDOWN_INTERVAL_MS: i64 = 50;
 const FAILURE_BACKOFF_MIN_MS: i64 = 100;
 
 /// Who the broker is.
@@ -91,7 +92,13 @@ pub struct BrokerLifecycle {
     next_is_immediate: bool,
     failures: u32,
     give_up_ms: i64,
-    got_controlled_shutdown_response: bool,
+    last_response_ms: i64,
+    /// The controller waits to hear how far this broker has read the metadata.
+    is_offset_awaited: bool,
+    /// The number of offline directories in the last heartbeat that was sent, and in the last that was answered.
+    sent_offline_dirs: usize,
+    reported_offline_dirs: usize,
+    must_register_again: bool,
 }
 
 impl BrokerLifecycle {
@@ -110,7 +117,11 @@ impl BrokerLifecycle {
             next_ms: now_ms,
             next_is_immediate: false,
             failures: 0,
-            got_controlled_shutdown_response: false,
+            last_response_ms: now_ms,
+            is_offset_awaited: false,
+            sent_offline_dirs: 0,
+            reported_offline_dirs: 0,
+            must_register_again: false,
         }
     }
 
@@ -125,11 +136,24 @@ impl BrokerLifecycle {
 
     /// Whether the broker waits for its metadata: then a newly published offset is worth a heartbeat at once.
     pub fn is_waiting_for_metadata(&self) -> bool {
-        self.is_registered && self.state == BrokerState::Starting
+        self.is_registered && (self.state == BrokerState::Starting || self.is_offset_awaited)
+    }
+
+    /// Returns how many failed log directories the controller has heard of.
+    pub fn reported_offline_dirs(&self) -> usize {
+        self.reported_offline_dirs
     }
 
     /// What to do at `now_ms`; a request counts as sent.
     pub fn next_action(&mut self, now_ms: i64, published_offset: i64) -> Action {
+        // When a whole cluster is stopped, the last nodes have no quorum to hand their partitions to. Apache
+        // Kafka then waits five minutes and is usually killed, which costs it the clean shutdown.
+        let silence_ms = now_ms - self.last_response_ms;
+        if self.state == BrokerState::PendingControlledShutdown
+            && silence_ms >= self.config.session_timeout_ms / 2
+        {
+            self.state = BrokerState::ShuttingDown;
+        }
         if self.state == BrokerState::ShuttingDown {
             return Action::Stop;
         }
@@ -143,7 +167,8 @@ impl BrokerLifecycle {
             return Action::WaitUntil(self.next_ms);
         }
         self.in_flight = true;
-        if self.is_registered {
+        if self.is_registered && !std::mem::take(&mut self.must_register_again) {
+            self.sent_offline_dirs = self.offline_log_dirs.len();
             Action::Heartbeat(Box::new(self.heartbeat(published_offset)))
         } else {
             Action::Register(Box::new(self.registration()))
@@ -195,6 +220,8 @@ impl BrokerLifecycle {
             return self.schedule_after_failure(now_ms);
         };
         self.failures = 0;
+        self.last_response_ms = now_ms;
+        self.reported_offline_dirs = self.sent_offline_dirs;
         let interval_ms = self.config.heartbeat_interval_ms;
         match self.state {
             BrokerState::Starting => {
@@ -213,13 +240,7 @@ impl BrokerLifecycle {
                 self.state = BrokerState::ShuttingDown;
             }
             BrokerState::PendingControlledShutdown => {
-                let is_first = !std::mem::replace(&mut self.got_controlled_shutdown_response, true);
-                let wait_ms = if is_first {
-                    FIRST_SHUTDOWN_INTERVAL_MS
-                } else {
-                    interval_ms
-                };
-                self.schedule(now_ms, wait_ms);
+                self.schedule(now_ms, SHUTDOWN_INTERVAL_MS);
             }
             BrokerState::Running | BrokerState::NotRunning | BrokerState::ShuttingDown => {
                 self.schedule(now_ms, interval_ms);
@@ -230,13 +251,40 @@ impl BrokerLifecycle {
     /// Logs are loaded, managers started: the broker may lead.
     pub fn set_ready_to_unfence(&mut self, now_ms: i64) {
         self.ready_to_unfence = true;
-        self.say_it_now(now_ms);
+        self.send_heartbeat_now(now_ms);
     }
 
     /// Newly published metadata, while somebody waits for it.
     pub fn on_published(&mut self, now_ms: i64) {
         if self.is_waiting_for_metadata() {
-            self.say_it_now(now_ms);
+            self.send_heartbeat_now(now_ms);
+        }
+    }
+
+    /// Looks at the registrations in the metadata that this broker has just acted on.
+    pub fn on_image(&mut self, now_ms: i64, image: &MetadataImage) {
+        let Some(own) = image
+            .cluster
+            .broker(self.config.broker_id)
+            .filter(|own| own.epoch == self.broker_epoch)
+        else {
+            return;
+        };
+        // A controlled shutdown ends only when all other brokers have reported that they know the new leaders.
+        let is_any_leaving = image
+            .cluster
+            .brokers
+            .values()
+            .any(|broker| broker.in_controlled_shutdown && !broker.fenced);
+        self.is_offset_awaited = is_any_leaving || (own.fenced && self.ready_to_unfence);
+        // A registration from before metadata.version 3.7-IV2 lacks the log directories (KIP-858).
+        self.must_register_again = own.directories.is_empty()
+            && image
+                .features
+                .metadata_version_or_minimum()
+                .is_directory_assignment_supported();
+        if self.is_offset_awaited {
+            self.send_heartbeat_now(now_ms);
         }
     }
 
@@ -250,7 +298,7 @@ impl BrokerLifecycle {
     pub fn add_offline_log_dir(&mut self, now_ms: i64, directory: Uuid) {
         if !self.offline_log_dirs.contains(&directory) {
             self.offline_log_dirs.push(directory);
-            self.say_it_now(now_ms);
+            self.send_heartbeat_now(now_ms);
         }
     }
 
@@ -259,7 +307,8 @@ impl BrokerLifecycle {
         match self.state {
             BrokerState::Running => {
                 self.state = BrokerState::PendingControlledShutdown;
-                self.say_it_now(now_ms);
+                self.last_response_ms = now_ms;
+                self.send_heartbeat_now(now_ms);
             }
             BrokerState::PendingControlledShutdown | BrokerState::ShuttingDown => {}
             BrokerState::NotRunning | BrokerState::Starting | BrokerState::Recovery => {
@@ -274,7 +323,7 @@ impl BrokerLifecycle {
     }
 
     /// A registered broker says it with a heartbeat; before that the registration is on its way anyway.
-    fn say_it_now(&mut self, now_ms: i64) {
+    fn send_heartbeat_now(&mut self, now_ms: i64) {
         if self.in_flight {
             self.next_is_immediate = true;
         } else if self.is_registered {

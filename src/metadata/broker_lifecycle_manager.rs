@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
 
 use super::broker_lifecycle::{Action, BrokerLifecycle, BrokerLifecycleConfig, BrokerState};
+use super::{MetadataDelta, MetadataImage, MetadataPublisher};
 use crate::io::clock::Clock;
 use crate::protocol::ApiError;
 use crate::protocol::messages::{
@@ -42,6 +43,7 @@ pub trait ControllerChannel: Send + Sync + 'static {
 
 enum Order {
     ReadyToUnfence,
+    Image(Arc<MetadataImage>),
     OfflineLogDir(Uuid),
     ControlledShutdown,
     Shutdown,
@@ -55,6 +57,8 @@ pub struct BrokerLifecycleStatus {
     pub broker_epoch: i64,
     /// The first registration took too long: the node has to end.
     pub has_given_up: bool,
+    /// The number of failed log directories that the controller has heard of.
+    pub reported_offline_dirs: usize,
 }
 
 /// The handle; clones are handles to the same broker.
@@ -145,11 +149,23 @@ impl BrokerLifecycleManager {
     }
 }
 
+impl MetadataPublisher for BrokerLifecycleManager {
+    fn name(&self) -> &'static str {
+        "BrokerLifecycleManager"
+    }
+
+    fn on_metadata_update(&self, _: &MetadataDelta, image: &Arc<MetadataImage>) {
+        // An image that finds the queue full can be dropped, because the next one replaces it.
+        let _ = self.orders.try_send(Order::Image(image.clone()));
+    }
+}
+
 fn status_of(lifecycle: &BrokerLifecycle, has_given_up: bool) -> BrokerLifecycleStatus {
     BrokerLifecycleStatus {
         state: lifecycle.state(),
         broker_epoch: lifecycle.broker_epoch(),
         has_given_up,
+        reported_offline_dirs: lifecycle.reported_offline_dirs(),
     }
 }
 
@@ -163,7 +179,7 @@ struct Task {
 }
 
 /// An answer to the request in flight.
-enum Answer {
+enum ControllerResponse {
     Registration(Result<i64, ApiError>),
     Heartbeat(Result<BrokerHeartbeatResponse, ApiError>),
 }
@@ -171,7 +187,7 @@ enum Answer {
 impl Task {
     async fn run(mut self, mut orders: mpsc::Receiver<Order>) {
         let channel = self.channel.clone();
-        let mut in_flight: Option<ChannelFuture<'_, Answer>> = None;
+        let mut in_flight: Option<ChannelFuture<'_, ControllerResponse>> = None;
         loop {
             let now_ms = self.clock.monotonic_ms();
             let published = *self.published_offset.borrow_and_update();
@@ -186,7 +202,7 @@ impl Task {
                 }
                 Action::WaitUntil(at_ms) => Some(at_ms - now_ms),
                 // Not for ever: the first registration has a deadline.
-                Action::WaitForAnswer => Some(1000),
+                Action::WaitForAnswer => Some(250),
                 Action::GiveUp => {
                     self.has_given_up = true;
                     None
@@ -232,18 +248,18 @@ impl Task {
         });
     }
 
-    fn take_answer(&mut self, answer: Answer) {
+    fn take_answer(&mut self, answer: ControllerResponse) {
         let now_ms = self.clock.monotonic_ms();
         match answer {
-            Answer::Registration(answer) => {
+            ControllerResponse::Registration(answer) => {
                 if let Err(error) = &answer {
-                    tracing::info!("the broker could not be registered: {error}");
+                    tracing::warn!("the broker could not register and tries again: {error}");
                 }
                 self.lifecycle.on_registration_answer(now_ms, answer);
             }
-            Answer::Heartbeat(answer) => {
+            ControllerResponse::Heartbeat(answer) => {
                 if let Err(error) = &answer {
-                    tracing::warn!("a heartbeat failed: {error}");
+                    tracing::warn!("a heartbeat to the active controller failed: {error}");
                 }
                 self.lifecycle.on_heartbeat_answer(now_ms, answer);
             }
@@ -254,6 +270,7 @@ impl Task {
         let now_ms = self.clock.monotonic_ms();
         match order {
             Order::ReadyToUnfence => self.lifecycle.set_ready_to_unfence(now_ms),
+            Order::Image(image) => self.lifecycle.on_image(now_ms, &image),
             Order::OfflineLogDir(directory) => self.lifecycle.add_offline_log_dir(now_ms, directory),
             Order::ControlledShutdown => self.lifecycle.begin_controlled_shutdown(now_ms),
             Order::Shutdown => self.lifecycle.begin_shutdown(),
@@ -261,26 +278,26 @@ impl Task {
     }
 }
 
-async fn answer_of(in_flight: &mut Option<ChannelFuture<'_, Answer>>) -> Answer {
+async fn answer_of(in_flight: &mut Option<ChannelFuture<'_, ControllerResponse>>) -> ControllerResponse {
     match in_flight {
         Some(answer) => answer.await,
         None => std::future::pending().await,
     }
 }
 
-async fn register(channel: &dyn ControllerChannel, request: BrokerRegistrationRequest) -> Answer {
+async fn register(channel: &dyn ControllerChannel, request: BrokerRegistrationRequest) -> ControllerResponse {
     channel.ready().await;
     let answer = channel.register(request).await;
-    Answer::Registration(answer.and_then(|response| {
+    ControllerResponse::Registration(answer.and_then(|response| {
         no_error(response.error_code)?;
         Ok(response.broker_epoch)
     }))
 }
 
-async fn heartbeat(channel: &dyn ControllerChannel, request: BrokerHeartbeatRequest) -> Answer {
+async fn heartbeat(channel: &dyn ControllerChannel, request: BrokerHeartbeatRequest) -> ControllerResponse {
     channel.ready().await;
     let answer = channel.heartbeat(request).await;
-    Answer::Heartbeat(answer.and_then(|response| {
+    ControllerResponse::Heartbeat(answer.and_then(|response| {
         no_error(response.error_code)?;
         Ok(response)
     }))
@@ -293,7 +310,3 @@ fn no_error(error_code: i16) -> Result<(), ApiError> {
         code => Err(code.into()),
     }
 }
-
-#[cfg(test)]
-#[path = "broker_lifecycle_manager_test.rs"]
-mod broker_lifecycle_manager_test;

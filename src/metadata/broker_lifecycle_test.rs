@@ -135,11 +135,27 @@ fn running_broker_shuts_down_when_the_controller_allows() {
     assert_eq!(lifecycle.next_action(101, 9), Action::WaitUntil(151));
     heartbeat(lifecycle.next_action(151, 9));
     lifecycle.on_heartbeat_answer(152, Ok(answer(true, false, false)));
-    assert_eq!(lifecycle.next_action(152, 9), Action::WaitUntil(2152));
-    heartbeat(lifecycle.next_action(2152, 9));
-    lifecycle.on_heartbeat_answer(2153, Ok(answer(true, true, true)));
+    assert_eq!(lifecycle.next_action(152, 9), Action::WaitUntil(202));
+    heartbeat(lifecycle.next_action(202, 9));
+    lifecycle.on_heartbeat_answer(203, Ok(answer(true, true, true)));
     assert_eq!(lifecycle.state(), BrokerState::ShuttingDown);
-    assert_eq!(lifecycle.next_action(2153, 9), Action::Stop);
+    assert_eq!(lifecycle.next_action(203, 9), Action::Stop);
+}
+
+#[test]
+fn controlled_shutdown_ends_when_no_controller_answers() {
+    let mut lifecycle = running();
+    lifecycle.begin_controlled_shutdown(1000);
+    heartbeat(lifecycle.next_action(1000, 9));
+    assert_eq!(lifecycle.next_action(5499, 9), Action::WaitForAnswer);
+    assert_eq!(lifecycle.next_action(5500, 9), Action::Stop);
+}
+
+#[test]
+fn interrupted_channel_gets_a_heartbeat_at_once() {
+    let mut lifecycle = running();
+    lifecycle.on_channel_interrupted(50);
+    heartbeat(lifecycle.next_action(50, 9));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::ServerError;
 use super::dynamic_config::DynamicConfigPublisher;
 use super::fatal::Fatal;
 use super::log_tasks::LogTasks;
-use super::registration;
+use super::{cluster_checks, registration};
 use crate::api::{Broker, InProcessController, ListenerScope, Router};
 use crate::client::{Connector, ControllerChannel, LocalController};
 use crate::config::{ConfigError, CurrentConfig, KafkaConfig, LogConfig, listeners};
@@ -324,9 +324,8 @@ impl Components {
     }
 
     async fn start_broker(&self) -> Result<(), ServerError> {
-        // What features are finalized decides what the broker has to claim, so the metadata come first.
-        let mut published = self.loader.published_offset();
-        let _ = published.wait_for(|offset| *offset >= 0).await;
+        self.wait_for_first_image().await?;
+        self.check_features()?;
         let lifecycle = self.lifecycle.get_or_init(|| self.start_lifecycle());
         self.log_dir_failures
             .tell_controller(lifecycle, &self.identities, &self.log_manager, &self.control);
@@ -339,7 +338,9 @@ impl Components {
                 "the controller did not accept this broker's registration".to_owned(),
             ));
         }
-        self.loader.install_publishers(self.publishers());
+        let mut publishers = self.publishers();
+        publishers.push(Arc::new(lifecycle.clone()));
+        self.loader.install_publishers(publishers);
         self.replica_manager.wait_until_started().await?;
         lifecycle.set_ready_to_unfence().await;
         if !lifecycle.unfenced().await {
@@ -351,7 +352,47 @@ impl Components {
         // would answer with the high watermark of the last checkpoint.
         self.wait_until_unfencing_is_published(lifecycle.broker_epoch())
             .await;
-        self.serve_broker_listeners().await?;
+        for warning in cluster_checks::replication_factor_warnings(&self.config, &self.loader.cache().load())
+        {
+            tracing::warn!("{warning}");
+        }
+        self.serve_broker_listeners().await
+    }
+
+    /// The broker needs the metadata before it registers, because it must claim each finalized feature level.
+    async fn wait_for_first_image(&self) -> Result<(), ServerError> {
+        let timeout = Duration::from_millis(
+            self.config
+                .initial_broker_registration_timeout_ms
+                .unsigned_abs()
+                .into(),
+        );
+        let mut published = self.loader.published_offset();
+        let mut log_end_offset = self.raft.log_end_offset();
+        while tokio::time::timeout(timeout, published.wait_for(|offset| *offset >= 0))
+            .await
+            .is_err()
+        {
+            // A broker that is still copying a long metadata log has found the quorum.
+            if std::mem::replace(&mut log_end_offset, self.raft.log_end_offset()) == log_end_offset {
+                return Err(ServerError::Fatal(cluster_checks::no_quorum(&self.config)));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_features(&self) -> Result<(), ServerError> {
+        let unserved = cluster_checks::unserved_features(&self.loader.cache().load().features.finalized);
+        match unserved.filter(|_| !self.config.kavka_unserved_features_allowed) {
+            // The only controller must start, or nobody could switch the features off.
+            Some(advice)
+                if self.config.is_controller() && self.raft.voters().ids().eq([self.config.node_id]) =>
+            {
+                tracing::warn!("{advice}")
+            }
+            Some(advice) => return Err(ServerError::Unsupported(advice)),
+            None => {}
+        }
         Ok(())
     }
 

@@ -1,7 +1,10 @@
 //! Nodes of one role, and the way of a request from a broker to the active controller.
 
 use bytes::Bytes;
-use kavka::protocol::messages::{AlterConfigsRequest, CreateTopicsRequest, EnvelopeRequest, FindCoordinatorRequest, MetadataRequest, alter_configs_request, metadata_request};
+use kavka::protocol::messages::{
+    AlterConfigsRequest, CreateTopicsRequest, EnvelopeRequest, FindCoordinatorRequest, MetadataRequest,
+    alter_configs_request, metadata_request,
+};
 use kavka::protocol::{ErrorCode, Request};
 
 use crate::support::client::{Client, encode_request};
@@ -10,7 +13,9 @@ use crate::support::node::{Node, kavka_command, wait_until};
 use crate::support::topic::{self, Producer};
 
 fn create_request(name: &str) -> CreateTopicsRequest {
-    CreateTopicsRequest::default().with_timeout_ms(30_000).with_topics(vec![topic::creatable(name, 1, &[])])
+    CreateTopicsRequest::default()
+        .with_timeout_ms(30_000)
+        .with_topics(vec![topic::creatable(name, 1, &[])])
 }
 
 fn envelope(version: i16, request: &impl Request) -> EnvelopeRequest {
@@ -28,19 +33,39 @@ fn broker_gets_topics_configs_and_producer_ids_from_a_controller_elsewhere() {
     client.call(12, &MetadataRequest::default().with_topics(Some(vec![unknown])));
     assert_eq!(cluster.produce("auto", 0, "first"), 0);
     let resource = |resource_type, name: &'static str| {
-        let config = alter_configs_request::AlterableConfig::default().with_name("max.message.bytes".into()).with_value(Some("100".into()));
-        alter_configs_request::AlterConfigsResource::default().with_resource_type(resource_type).with_resource_name(name.into()).with_configs(vec![config])
+        let config = alter_configs_request::AlterableConfig::default()
+            .with_name("max.message.bytes".into())
+            .with_value(Some("100".into()));
+        alter_configs_request::AlterConfigsResource::default()
+            .with_resource_type(resource_type)
+            .with_resource_name(name.into())
+            .with_configs(vec![config])
     };
     // The broker refuses the second resource itself and forwards the others.
     let resources = vec![resource(2, "absent"), resource(4, "1"), resource(2, "auto")];
     let response = client.call(2, &AlterConfigsRequest::default().with_resources(resources));
-    let codes: Vec<_> = response.responses.iter().map(|resource| ErrorCode::from_code(resource.error_code)).collect();
-    assert_eq!(codes, [ErrorCode::UnknownTopicOrPartition, ErrorCode::InvalidRequest, ErrorCode::None]);
+    let codes: Vec<_> = response
+        .responses
+        .iter()
+        .map(|resource| ErrorCode::from_code(resource.error_code))
+        .collect();
+    assert_eq!(
+        codes,
+        [
+            ErrorCode::UnknownTopicOrPartition,
+            ErrorCode::InvalidRequest,
+            ErrorCode::None
+        ]
+    );
     let mut leader = cluster.client(cluster.leader("auto", 0));
     wait_until("the leader acts on the config", || {
-        topic::produce(&mut leader, "auto", 0, topic::large_batch(200)) == Err(ErrorCode::MessageTooLarge.code())
+        topic::produce(&mut leader, "auto", 0, topic::large_batch(200))
+            == Err(ErrorCode::MessageTooLarge.code())
     });
-    assert_ne!(Producer::initialize(&mut client).id, Producer::initialize(&mut cluster.client(1)).id);
+    assert_ne!(
+        Producer::initialize(&mut client).id,
+        Producer::initialize(&mut cluster.client(1)).id
+    );
 }
 
 #[test]
@@ -92,15 +117,28 @@ fn bad_envelopes_get_kafkas_errors() {
     let cluster = &mut Cluster::of_combined_nodes(2, &[]);
     let active = cluster.active_controller();
     let mut error_from = |id, request: &EnvelopeRequest| {
-        ErrorCode::from_code(Client::connect(cluster.node(id).controller_address()).call(0, request).error_code)
+        ErrorCode::from_code(
+            Client::connect(cluster.node(id).controller_address())
+                .call(0, request)
+                .error_code,
+        )
     };
     let good = envelope(7, &create_request("t"));
     assert_eq!(error_from(3 - active, &good), ErrorCode::NotController);
     for (request, code) in [
         (envelope(0, &good), ErrorCode::InvalidRequest),
-        (good.clone().with_client_host_address(Bytes::new()), ErrorCode::InvalidRequest),
-        (good.clone().with_request_principal(Some(Bytes::new())), ErrorCode::PrincipalDeserializationFailure),
-        (good.clone().with_request_data(good.request_data.slice(..25)), ErrorCode::UnsupportedVersion),
+        (
+            good.clone().with_client_host_address(Bytes::new()),
+            ErrorCode::InvalidRequest,
+        ),
+        (
+            good.clone().with_request_principal(Some(Bytes::new())),
+            ErrorCode::PrincipalDeserializationFailure,
+        ),
+        (
+            good.clone().with_request_data(good.request_data.slice(..25)),
+            ErrorCode::UnsupportedVersion,
+        ),
         (good, ErrorCode::None),
     ] {
         assert_eq!(error_from(active, &request), code);
@@ -111,17 +149,29 @@ fn bad_envelopes_get_kafkas_errors() {
 fn broker_that_finds_no_controller_gives_up_and_names_the_address() {
     let timeout = [("initial.broker.registration.timeout.ms", "200")];
     let mut cluster = Cluster::formatted(&[(1, "broker"), (2, "controller")], &timeout);
-    let output = kavka_command(&[&cluster.node(1).properties_path()]).output().unwrap();
+    let output = kavka_command(&[&cluster.node(1).properties_path()])
+        .output()
+        .unwrap();
     assert_eq!(output.status.code(), Some(1));
     let message = String::from_utf8_lossy(&output.stderr);
-    assert!(message.contains(&cluster.node(2).controller_address().to_string()), "{message}");
+    assert!(
+        message.contains(&cluster.node(2).controller_address().to_string()),
+        "{message}"
+    );
 }
 
 #[test]
 fn replication_factor_above_the_number_of_brokers_is_reported() {
-    let node = Node::start(&[("offsets.topic.replication.factor", "3"), ("default.replication.factor", "2")]);
+    let node = Node::start(&[
+        ("offsets.topic.replication.factor", "3"),
+        ("default.replication.factor", "2"),
+    ]);
     Client::connect(node.address()).call(3, &FindCoordinatorRequest::default().with_key("group".into()));
-    for warning in ["offsets.topic.replication.factor is 3", "default.replication.factor is 2", "lower offsets.topic.replication.factor"] {
+    for warning in [
+        "offsets.topic.replication.factor is 3",
+        "default.replication.factor is 2",
+        "lower offsets.topic.replication.factor",
+    ] {
         wait_until(warning, || node.output().contains(warning));
     }
 }

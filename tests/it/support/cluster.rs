@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use kavka::protocol::messages::metadata_response::MetadataResponsePartition;
-use kavka::protocol::messages::{BrokerId, DescribeQuorumRequest, MetadataRequest, create_topics_request, describe_quorum_request};
+use kavka::protocol::messages::{
+    BrokerId, DescribeQuorumRequest, MetadataRequest, create_topics_request, describe_quorum_request,
+};
 
 use super::client::Client;
 use super::node::{Node, kavka_command, wait_until};
@@ -21,7 +23,9 @@ pub struct Cluster {
 impl Cluster {
     /// Starts `brokers` nodes of the broker role and one node of the controller role.
     pub fn with_own_controller(brokers: i32, overrides: &[(&str, &str)]) -> Cluster {
-        let roles = (1..=brokers).map(|id| (id, "broker")).chain([(CONTROLLER_ID, "controller")]);
+        let roles = (1..=brokers)
+            .map(|id| (id, "broker"))
+            .chain([(CONTROLLER_ID, "controller")]);
         Cluster::formatted(&roles.collect::<Vec<_>>(), overrides).started()
     }
 
@@ -33,15 +37,23 @@ impl Cluster {
 
     /// Formats nodes with the given ids and roles for a static quorum, and starts none of them.
     pub fn formatted(roles: &[(i32, &str)], overrides: &[(&str, &str)]) -> Cluster {
-        let mut nodes: BTreeMap<_, _> = roles.iter().map(|(id, _)| (*id, Node::new(Vec::new(), &[]))).collect();
+        let mut nodes: BTreeMap<_, _> = roles
+            .iter()
+            .map(|(id, _)| (*id, Node::new(Vec::new(), &[])))
+            .collect();
         let with_role = |role| roles.iter().filter(move |(_, roles)| roles.contains(role));
-        let voters: Vec<_> = with_role("controller").map(|(id, _)| format!("{id}@{}", nodes[id].controller_address())).collect();
+        let voters: Vec<_> = with_role("controller")
+            .map(|(id, _)| format!("{id}@{}", nodes[id].controller_address()))
+            .collect();
         let replication_factor = with_role("broker").count().clamp(1, 3).to_string();
         for (id, roles) in roles {
             let node = nodes.get_mut(id).unwrap();
             let listeners = roles
                 .replace("broker", &format!("PLAINTEXT://{}", node.address()))
-                .replace("controller", &format!("CONTROLLER://{}", node.controller_address()));
+                .replace(
+                    "controller",
+                    &format!("CONTROLLER://{}", node.controller_address()),
+                );
             node.configure(&[
                 ("node.id", &id.to_string()),
                 ("process.roles", roles),
@@ -67,7 +79,9 @@ impl Cluster {
         let brokers = self.running_brokers();
         for id in &brokers {
             let mut client = self.client(*id);
-            wait_until("all brokers are unfenced", || client.call(12, &MetadataRequest::default()).brokers.len() == brokers.len());
+            wait_until("all brokers are unfenced", || {
+                client.call(12, &MetadataRequest::default()).brokers.len() == brokers.len()
+            });
         }
         self
     }
@@ -82,7 +96,10 @@ impl Cluster {
 
     /// Returns the brokers that are neither ended nor paused.
     pub fn running_brokers(&self) -> Vec<i32> {
-        let running = self.nodes.iter().filter(|(_, node)| node.is_broker() && node.is_running());
+        let running = self
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.is_broker() && node.is_running());
         running.map(|(id, _)| *id).collect()
     }
 
@@ -93,19 +110,32 @@ impl Cluster {
                 .with_partition_index(index)
                 .with_broker_ids(ids.iter().copied().map(BrokerId).collect())
         });
-        let creatable = topic::creatable(name, -1, configs).with_replication_factor(-1).with_assignments(assignments.collect());
+        let creatable = topic::creatable(name, -1, configs)
+            .with_replication_factor(-1)
+            .with_assignments(assignments.collect());
         topic::create_as(&mut self.client(self.running_brokers()[0]), creatable);
         self.wait_for_partition(name, 0, "the topic is known", |_| true);
     }
 
     /// Waits until each running broker describes the partition so that `condition` holds.
-    pub fn wait_for_partition(&self, name: &str, index: i32, what: &str, condition: impl Fn(&MetadataResponsePartition) -> bool) -> MetadataResponsePartition {
+    pub fn wait_for_partition(
+        &self,
+        name: &str,
+        index: i32,
+        what: &str,
+        condition: impl Fn(&MetadataResponsePartition) -> bool,
+    ) -> MetadataResponsePartition {
         let mut described = None;
         for id in self.running_brokers() {
             let mut client = self.client(id);
             wait_until(what, || {
-                let topics = client.call(12, &MetadataRequest::default().with_topics(None)).topics.into_iter();
-                let mut partitions = topics.filter(|topic| topic.name == Some(topic::name(name))).flat_map(|topic| topic.partitions);
+                let topics = client
+                    .call(12, &MetadataRequest::default().with_topics(None))
+                    .topics
+                    .into_iter();
+                let mut partitions = topics
+                    .filter(|topic| topic.name == Some(topic::name(name)))
+                    .flat_map(|topic| topic.partitions);
                 described = partitions.find(|partition| partition.partition_index == index);
                 described.as_ref().is_some_and(&condition)
             });
@@ -117,7 +147,9 @@ impl Cluster {
     pub fn leader(&self, name: &str, index: i32) -> i32 {
         let running = self.running_brokers();
         let is_led = |partition: &MetadataResponsePartition| running.contains(&partition.leader_id.0);
-        self.wait_for_partition(name, index, "a running broker leads", is_led).leader_id.0
+        self.wait_for_partition(name, index, "a running broker leads", is_led)
+            .leader_id
+            .0
     }
 
     pub fn wait_for_isr(&self, name: &str, index: i32, isr: &[i32]) {
@@ -140,7 +172,10 @@ impl Cluster {
     /// Reads all values of the partition from its leader.
     pub fn values(&self, name: &str, index: i32) -> Vec<String> {
         let leader = self.nodes[&self.leader(name, index)].address();
-        topic::read_all(leader, name, index).iter().map(topic::value_of).collect()
+        topic::read_all(leader, name, index)
+            .iter()
+            .map(topic::value_of)
+            .collect()
     }
 
     pub fn active_controller(&self) -> i32 {

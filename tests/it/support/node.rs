@@ -167,7 +167,11 @@ impl Node {
             });
         }
         let deadline = Instant::now() + PATIENCE;
-        let address = if self.is_broker() { self.address() } else { self.controller_address() };
+        let address = if self.is_broker() {
+            self.address()
+        } else {
+            self.controller_address()
+        };
         self.is_paused = false;
         while TcpStream::connect(address).is_err() {
             if let Some(status) = child.try_wait().unwrap() {
@@ -193,12 +197,19 @@ impl Node {
 
     /// Changes properties for the next start.
     pub fn configure(&mut self, overrides: &[(&str, &str)]) {
-        self.overrides.extend(overrides.iter().map(|(key, value)| (key.to_string(), value.to_string())));
+        self.overrides.extend(
+            overrides
+                .iter()
+                .map(|(key, value)| (key.to_string(), value.to_string())),
+        );
         self.write_properties();
     }
 
     pub fn is_broker(&self) -> bool {
-        !self.overrides.iter().any(|(key, value)| key == "process.roles" && value == "controller")
+        !self
+            .overrides
+            .iter()
+            .any(|(key, value)| key == "process.roles" && value == "controller")
     }
 
     pub fn is_running(&self) -> bool {

@@ -27,7 +27,11 @@ pub fn create(client: &mut Client, topic: &str, partitions: i32, configs: &[(&st
     create_as(client, creatable(topic, partitions, configs));
 }
 
-pub fn creatable(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> create_topics_request::CreatableTopic {
+pub fn creatable(
+    topic: &str,
+    partitions: i32,
+    configs: &[(&str, &str)],
+) -> create_topics_request::CreatableTopic {
     let configs = configs
         .iter()
         .map(|(key, value)| {

@@ -1,0 +1,78 @@
+//! Compares a starting broker with the cluster that it joins, and words what does not fit. Pure.
+
+use crate::config::KafkaConfig;
+use crate::metadata::MetadataImage;
+use crate::metadata::features::SUPPORTED_FEATURES;
+use crate::protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+
+/// Describes the finalized features that kavka does not serve and how to switch them off.
+///
+/// Clients and other brokers take a finalized feature as served by every broker. A share or streams group
+/// would stop working as soon as its coordinator moved to this broker.
+pub(crate) fn unserved_features<'a>(
+    finalized: impl IntoIterator<Item = (&'a String, &'a i16)>,
+) -> Option<String> {
+    let (mut levels, mut flags) = (Vec::new(), String::new());
+    for (name, level) in finalized {
+        let served = SUPPORTED_FEATURES
+            .iter()
+            .find(|(known, _)| known == name)
+            .map_or(0, |(_, range)| range.max);
+        if *level > served {
+            levels.push(format!("{name}={level}"));
+            flags.push_str(&format!(" --feature {name}={served}"));
+        }
+    }
+    (!levels.is_empty()).then(|| {
+        format!(
+            "The cluster has finalized {}, which kavka does not serve. If no client uses these features, run \
+             `kafka-features.sh --bootstrap-server BROKER downgrade{flags}`, or set \
+             kavka.unserved.features.allowed=true on this node.",
+            levels.join(" and ")
+        )
+    })
+}
+
+/// Returns a warning for each replication factor that keeps topics from being created on first use.
+pub(super) fn replication_factor_warnings(config: &KafkaConfig, image: &MetadataImage) -> Vec<String> {
+    let brokers = i32::try_from(image.cluster.brokers.len()).unwrap_or(i32::MAX);
+    let unless_created = |topic, factor: i16| image.topics.by_name(topic).map_or(factor.into(), |_| 0);
+    let groups = unless_created(GROUP_METADATA_TOPIC, config.offsets_topic_replication_factor);
+    let transactions = unless_created(
+        TRANSACTION_STATE_TOPIC,
+        config.transaction_state_log_replication_factor,
+    );
+    [
+        ("offsets.topic", groups, "Consumer groups"),
+        ("transaction.state.log", transactions, "Transactions"),
+        ("default", config.default_replication_factor, "New topics"),
+    ]
+    .into_iter()
+    .filter(|(_, factor, _)| *factor > brokers)
+    .map(|(prefix, factor, affected)| {
+        format!(
+            "{prefix}.replication.factor is {factor}, but only {brokers} broker(s) have registered so far. \
+             {affected} do not work until more brokers start or the setting is lowered."
+        )
+    })
+    .collect()
+}
+
+/// Says why a broker gives up that has got no metadata from the quorum.
+pub(super) fn no_quorum(config: &KafkaConfig) -> String {
+    let settings: Vec<String> = ["controller.quorum.bootstrap.servers", "controller.quorum.voters"]
+        .into_iter()
+        .filter_map(|key| {
+            Some(format!(
+                "{key}={}",
+                config.original(key).filter(|value| !value.is_empty())?
+            ))
+        })
+        .collect();
+    format!(
+        "no active controller was found within initial.broker.registration.timeout.ms ({} ms). Check that a \
+         majority of the controllers runs with this cluster id and can be reached at {}",
+        config.initial_broker_registration_timeout_ms,
+        settings.join(" or ")
+    )
+}
