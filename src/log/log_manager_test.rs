@@ -323,7 +323,7 @@ fn kill_between_a_deletion_and_the_checkpoints_leaves_nothing_to_the_next_log_of
     manager.checkpoint_log_start_offsets().unwrap();
     let deleted = format!(
         "/d/{}",
-        super::log_folder::Folder::deleted_name(&tp(), Uuid::from_u128(1))
+        crate::log::dirs::folder::Folder::deleted_name(&tp(), Uuid::from_u128(1))
     );
     disk.rename(&log.dir(), Path::new(&deleted)).unwrap();
     drop((log, manager));

@@ -25,61 +25,32 @@ pub mod validator;
 use std::fmt;
 use std::sync::Arc;
 
-mod batch_scanner;
 pub mod checkpoint;
-mod damage;
+mod cleaner;
+mod dirs;
 mod error;
-mod index_file;
-mod known_bad;
 pub mod leader_epoch_cache;
-mod log_append;
-mod log_background;
-mod log_cleaner;
-mod log_cleaner_filter;
-mod log_cleaner_manager;
-mod log_cleaner_pass;
-mod log_cleaner_transactions;
-mod log_dir;
-mod log_dir_description;
-mod log_folder;
-mod log_maintenance;
-mod log_manager;
-mod log_metrics;
-mod log_move;
-mod log_read;
-mod log_replace;
-mod log_scrubber;
-mod log_segment;
-mod offset_index;
-mod offset_map;
-mod offset_order;
-mod open_file_cache;
-mod producer_files;
+mod manager;
 pub mod producer_state;
-mod published;
 mod recovery;
-mod reserve;
-mod time_index;
-mod transaction_index;
+mod segment;
 mod types;
 mod unified_log;
-mod unsynced;
-mod verification;
 
 pub use crate::config::LogConfig;
+pub use cleaner::LogCleanerConfig;
+pub use dirs::reserve::Reserve;
 pub use error::LogError;
-pub use log_background::BackgroundIntervals;
-pub use log_cleaner::LogCleanerConfig;
-pub use log_dir_description::{LogDescription, LogDirContent, LogDirDescription};
-pub use log_manager::{LogDirFailureListener, LogManager, LogManagerConfig};
-pub use log_scrubber::{LogScrubConfig, ScrubStats};
-pub use reserve::Reserve;
+pub use manager::background::BackgroundIntervals;
+pub use manager::description::{LogDescription, LogDirContent, LogDirDescription};
+pub use manager::scrub::{LogScrubConfig, ScrubStats};
+pub use manager::{LogDirFailureListener, LogManager, LogManagerConfig};
+pub use producer_state::verification::{TransactionCheck, VerificationGuard, VerificationRequest};
 pub use types::{
     AbortedTransaction, AppendOrigin, FetchDataInfo, FetchIsolation, LogAppendInfo, LogOffsetMetadata,
     ProducerStateSummary, TimestampAndOffset, UNKNOWN_FILE_POSITION,
 };
 pub use unified_log::UnifiedLog;
-pub use verification::{TransactionCheck, VerificationGuard, VerificationRequest};
 
 /// A topic's name and a partition's index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

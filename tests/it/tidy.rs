@@ -28,7 +28,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[];
 const PURE: &[&str] = &[
     "src/record/",
     "src/log/validator.rs",
-    "src/log/producer_state.rs",
+    "src/log/producer_state/mod.rs",
     "src/log/leader_epoch_cache.rs",
     "src/replica/fetch_session.rs",
     "src/replica/replica_state.rs",
