@@ -3,7 +3,7 @@
 //! Pure. An empty log gets the bootstrap records in one metadata transaction; a transaction that the leader before left open
 //! is aborted.
 
-use super::shard::Shard;
+use super::state::ControllerState;
 use crate::metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, MetadataVersion};
 use crate::metadata::{ConfigResourceType, image_records};
 use crate::protocol::StrBytes;
@@ -28,11 +28,11 @@ pub struct Activation {
     pub is_atomic: bool,
 }
 
-impl Shard {
+impl ControllerState {
     /// `bootstrap` is what `kavka format` wrote (FeatureLevel and SCRAM records); without any, the newest production level of
     /// `metadata.version`.
     pub fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Result<Activation, ActivationError> {
-        match self.image().features.metadata_version {
+        match self.image_before_transaction().features.metadata_version {
             None => self.records_for_empty_log(bootstrap),
             Some(version) => self.records_for_log(version),
         }

@@ -3,7 +3,7 @@ use crate::controller::test_support::*;
 use crate::protocol::records::metadata::{BeginTransactionRecord, MetadataRecord};
 
 fn activation(fixture: &Fixture, bootstrap: &[crate::raft::VersionedRecord]) -> Activation {
-    fixture.shard.activation_records(bootstrap).unwrap()
+    fixture.state.activation_records(bootstrap).unwrap()
 }
 
 #[test]
@@ -81,10 +81,10 @@ fn open_transaction_is_aborted_and_its_records_do_not_count() {
     fixture.write(&[begin, feature_level("group.version", 1)]);
     let records = activation(&fixture, &[]).records;
     assert_eq!(names(&records), [("AbortTransactionRecord", 0)]);
-    assert_eq!(fixture.shard.image().features.level("group.version"), 1);
+    assert_eq!(fixture.state.image().features.level("group.version"), 1);
     fixture.write(&records);
-    assert_eq!(fixture.shard.image().features.level("group.version"), 0);
-    assert_eq!(fixture.shard.transaction_start_offset(), None);
+    assert_eq!(fixture.state.image().features.level("group.version"), 0);
+    assert_eq!(fixture.state.transaction_start_offset(), None);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn open_transaction_below_the_level_of_transactions_cannot_be_led() {
     let offset = fixture.next_offset();
     fixture.write(&[(BeginTransactionRecord::default().into(), 0)]);
     assert_eq!(
-        fixture.shard.activation_records(&[]),
+        fixture.state.activation_records(&[]),
         Err(ActivationError::TransactionNotSupported { offset, level: 12 })
     );
 }

@@ -7,9 +7,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use uuid::Uuid;
 
 use super::context::ControllerContext;
-use super::elections::BrokerChange;
+use super::elections::{BrokerChange, registration_change};
 use super::heartbeats::{BrokerControlState, HeartbeatWish};
-use super::shard::{Effect, Inputs, Outcome, Shard};
+use super::state::{ControllerState, Effect, Inputs, Outcome};
 use crate::log::meta_properties::directory_id_text;
 use crate::metadata::metadata_version::{KRAFT_VERSION, MetadataVersion};
 use crate::metadata::partition::directory_id;
@@ -18,15 +18,15 @@ use crate::protocol::messages::broker_registration_request::Feature;
 use crate::protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
+use crate::protocol::records::metadata::RegisterBrokerRecord;
 use crate::protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
-use crate::protocol::records::metadata::{BrokerRegistrationChangeRecord, RegisterBrokerRecord};
 use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::VersionedRecord;
 
 /// From this request version on a broker says whether it was shut down cleanly.
 const FIRST_VERSION_WITH_PREVIOUS_BROKER_EPOCH: i16 = 3;
 
-impl Shard {
+impl ControllerState {
     /// Registers a broker, or amends the registration of the same incarnation.
     pub fn register_broker(
         &self,
@@ -69,7 +69,11 @@ impl Shard {
             let stored_epoch = existing.map_or(-2, |broker| broker.epoch);
             let is_clean_shutdown = context.api_version >= FIRST_VERSION_WITH_PREVIOUS_BROKER_EPOCH
                 && stored_epoch == request.previous_broker_epoch;
-            self.broker_shut_down(broker_id, is_clean_shutdown, &mut records);
+            if is_clean_shutdown {
+                self.remove_from_isrs(broker_id, &mut records);
+            } else {
+                self.remove_from_isrs_and_elrs(broker_id, &mut records);
+            }
             record.broker_epoch = inputs.next_write_offset;
         }
         let mut response = BrokerRegistrationResponse::default();
@@ -184,7 +188,7 @@ impl Shard {
         Ok(())
     }
 
-    /// The heartbeat itself counts before it is decided: see [`Shard::note_heartbeat`].
+    /// The heartbeat itself counts before it is decided: see [`ControllerState::note_heartbeat`].
     pub fn broker_heartbeat(
         &self,
         request: &BrokerHeartbeatRequest,
@@ -197,13 +201,18 @@ impl Shard {
                 format!("Receive a heartbeat from broker {broker_id} before registration"),
             ));
         };
-        self.check_broker_epoch(broker_id, broker_epoch)?;
+        let broker = self.check_broker_epoch(broker_id, broker_epoch)?;
         let wish = HeartbeatWish {
             current_metadata_offset: request.current_metadata_offset,
             want_fence: request.want_fence,
             want_shut_down: request.want_shut_down,
         };
-        let has_leaderships = self.indexes().has_leaderships(broker_id);
+        // Only a shutdown depends on this, so ordinary heartbeats skip the scan.
+        let has_leaderships = (request.want_shut_down || broker.in_controlled_shutdown)
+            && self
+                .partitions_where(|partition| partition.leader == broker_id)
+                .next()
+                .is_some();
         let states = self
             .heartbeats
             .as_ref()
@@ -215,15 +224,15 @@ impl Shard {
         if current != next {
             match next {
                 BrokerControlState::Fenced | BrokerControlState::ShutdownNow => {
-                    self.broker_fenced(broker_id, &mut records);
+                    self.fence_broker(broker, &mut records);
                 }
-                BrokerControlState::Unfenced => self.broker_unfenced(broker_id, broker_epoch, &mut records),
+                BrokerControlState::Unfenced => self.unfence_broker(broker, &mut records),
                 BrokerControlState::ControlledShutdown => {
-                    self.broker_in_controlled_shutdown(broker_id, broker_epoch, &mut records);
+                    self.begin_controlled_shutdown(broker, &mut records);
                 }
             }
         }
-        self.change_directories(request, &mut records);
+        self.change_directories(broker, request, &mut records);
         let mut effects = vec![Effect::Touch {
             broker_id,
             fenced: next.is_fenced(),
@@ -241,10 +250,12 @@ impl Shard {
         Ok(Outcome::of(records, response).with_effects(effects))
     }
 
-    fn change_directories(&self, request: &BrokerHeartbeatRequest, records: &mut Vec<VersionedRecord>) {
-        let Some(broker) = self.image().cluster.broker(request.broker_id.0) else {
-            return;
-        };
+    fn change_directories(
+        &self,
+        broker: &BrokerRegistration,
+        request: &BrokerHeartbeatRequest,
+        records: &mut Vec<VersionedRecord>,
+    ) {
         let version = self.metadata_version();
         if version.is_directory_assignment_supported() {
             self.directories_offline(broker, &request.offline_log_dirs, records);
@@ -256,12 +267,8 @@ impl Shard {
             let known = broker.cordoned_directories.as_ref();
             let is_known = known.is_some_and(|known| known.iter().collect::<BTreeSet<_>>() == new);
             if !is_known {
-                let record = BrokerRegistrationChangeRecord {
-                    broker_id: broker.id,
-                    broker_epoch: broker.epoch,
-                    cordoned_log_dirs: Some(cordoned.clone()),
-                    ..BrokerRegistrationChangeRecord::default()
-                };
+                let mut record = registration_change(broker);
+                record.cordoned_log_dirs = Some(cordoned.clone());
                 records.push((record.into(), 3));
             }
         }
@@ -274,41 +281,19 @@ impl Shard {
         records: &mut Vec<VersionedRecord>,
     ) {
         let offline: HashSet<Uuid> = offline.iter().copied().collect();
-        let newly_offline: HashSet<Uuid> = broker
-            .directories
-            .iter()
-            .copied()
-            .filter(|id| offline.contains(id))
-            .collect();
-        if newly_offline.is_empty() {
+        let (failed, remaining): (Vec<Uuid>, Vec<Uuid>) =
+            broker.directories.iter().partition(|id| offline.contains(id));
+        if failed.is_empty() {
             return;
         }
-        // A failed disk is rare: a walk over all partitions is cheaper than an index of their directories.
-        let is_there = |directory: Option<Uuid>| directory.is_some_and(|id| newly_offline.contains(&id));
-        let mut partitions = Vec::new();
-        for topic in self.image().topics.iter() {
-            for (partition, registration) in &topic.partitions {
-                if is_there(registration.directory_of(broker.id)) {
-                    partitions.push((topic.id, *partition));
-                }
-            }
-        }
-        let change = BrokerChange {
-            remove: Some(broker.id),
-            ..BrokerChange::default()
-        };
-        self.leader_and_isr_updates(change, &partitions, records);
-        let remaining = broker
-            .directories
-            .iter()
-            .copied()
-            .filter(|id| !newly_offline.contains(id));
-        let record = BrokerRegistrationChangeRecord {
-            broker_id: broker.id,
-            broker_epoch: broker.epoch,
-            log_dirs: remaining.collect(),
-            ..BrokerRegistrationChangeRecord::default()
-        };
+        let partitions = self.partitions_where(|partition| {
+            partition
+                .directory_of(broker.id)
+                .is_some_and(|id| failed.contains(&id))
+        });
+        self.leader_and_isr_updates(BrokerChange::Leaves(broker.id), partitions, records);
+        let mut record = registration_change(broker);
+        record.log_dirs = remaining;
         records.push((record.into(), 2));
     }
 
@@ -325,7 +310,7 @@ impl Shard {
         self.note_heartbeat(now_ms - session_timeout_ms - 1, broker_id, broker_epoch);
     }
 
-    /// Takes one broker whose session is over; the caller fences it by [`Shard::fence_stale_broker`].
+    /// Takes one broker whose session is over; the caller fences it by [`ControllerState::fence_stale_broker`].
     pub fn take_stale_broker(&mut self, now_ms: i64) -> Option<(i32, i64)> {
         self.heartbeats.as_mut()?.maybe_remove_expired(now_ms)
     }
@@ -337,7 +322,7 @@ impl Shard {
         match self.image().cluster.broker(broker_id) {
             None => effects.push(Effect::Remove { broker_id }),
             Some(broker) if broker.epoch == broker_epoch => {
-                self.broker_fenced(broker_id, &mut records);
+                self.fence_broker(broker, &mut records);
                 effects.push(Effect::Fence { broker_id });
             }
             Some(_) => {}

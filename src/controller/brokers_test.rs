@@ -39,7 +39,7 @@ fn first_registration_is_fenced_and_its_epoch_is_the_offset() {
 #[test]
 fn same_incarnation_again_amends_and_keeps_epoch_and_fencing() {
     let mut fixture = Fixture::with_brokers(1);
-    let epoch = fixture.shard.image().cluster.broker_epoch(1).unwrap();
+    let epoch = fixture.state.image().cluster.broker_epoch(1).unwrap();
     let (records, again) = fixture.register_with_records(&registration(1, 1)).unwrap();
     assert_eq!(again, epoch);
     let MetadataRecord::RegisterBroker(record) = &records[0].0 else {
@@ -69,7 +69,7 @@ fn other_incarnation_is_refused_while_the_session_lives_and_taken_after_it() {
     assert_eq!(error.code, ErrorCode::DuplicateBrokerRegistration);
     fixture.now_ms = 9001;
     fixture.register(&registration(1, 2)).unwrap();
-    assert!(fixture.shard.image().cluster.broker(1).unwrap().fenced);
+    assert!(fixture.state.image().cluster.broker(1).unwrap().fenced);
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn caught_up_broker_that_does_not_want_to_be_fenced_is_unfenced() {
 fn sole_replica_in_controlled_shutdown_stays_eligible_and_leads_again_after_a_clean_return() {
     let mut fixture = Fixture::with_brokers(1);
     fixture.create_topic("foo", 1, 1);
-    let epoch = fixture.shard.image().cluster.broker_epoch(1).unwrap();
+    let epoch = fixture.state.image().cluster.broker_epoch(1).unwrap();
     let (records, response) = fixture.want_shut_down(1);
     assert_eq!(
         names(&records),
@@ -280,12 +280,12 @@ fn sole_replica_that_crashed_leads_again_by_an_unclean_election() {
     );
     assert_eq!(
         epoch,
-        fixture.shard.latest_offset() - 1,
+        fixture.state.latest_offset() - 1,
         "the epoch is the batch's first offset"
     );
     assert_eq!(
-        fixture.shard.register_broker_record_offset(1),
-        Some(fixture.shard.latest_offset())
+        fixture.state.register_broker_record_offset(1),
+        Some(fixture.state.latest_offset())
     );
     let partition = fixture.partition("foo", 0);
     assert_eq!(
@@ -309,7 +309,7 @@ fn request_too_old_to_say_so_counts_as_a_crash() {
     fixture.now_ms = 100_000;
     fixture.context.api_version = 2;
     let mut request = registration(1, 2);
-    request.previous_broker_epoch = fixture.shard.image().cluster.broker_epoch(1).unwrap();
+    request.previous_broker_epoch = fixture.state.image().cluster.broker_epoch(1).unwrap();
     fixture.register(&request).unwrap();
     assert!(fixture.partition("foo", 0).elr.is_empty());
 }
@@ -340,11 +340,11 @@ fn ended_session_fences_and_moves_leaderships() {
     fixture.now_ms = 5000;
     let request = fixture.heartbeat_request(follower);
     fixture.heartbeat(request).unwrap();
-    assert_eq!(fixture.shard.take_stale_broker(9000), None);
-    let (stale, epoch) = fixture.shard.take_stale_broker(9001).unwrap();
+    assert_eq!(fixture.state.take_stale_broker(9000), None);
+    let (stale, epoch) = fixture.state.take_stale_broker(9001).unwrap();
     assert_eq!(stale, leader);
     let records = fixture
-        .run(|shard, _, _| Ok(shard.fence_stale_broker(stale, epoch)))
+        .run(|state, _, _| Ok(state.fence_stale_broker(stale, epoch)))
         .unwrap()
         .0;
     assert_eq!(
@@ -355,9 +355,9 @@ fn ended_session_fences_and_moves_leaderships() {
         ]
     );
     assert_eq!(fixture.partition("foo", 0).leader, follower);
-    assert_eq!(fixture.shard.take_stale_broker(9001), None);
+    assert_eq!(fixture.state.take_stale_broker(9001), None);
     // An epoch that is over fences nobody.
-    let outcome = fixture.shard.fence_stale_broker(follower, 0);
+    let outcome = fixture.state.fence_stale_broker(follower, 0);
     assert!(outcome.records.is_empty());
 }
 
@@ -373,7 +373,7 @@ fn offline_directory_moves_its_leaderships() {
     fixture.unfence(2);
     fixture.create_topic("foo", 1, 2);
     // Which directory the partition is in is the broker's to say.
-    let topic_id = fixture.shard.image().topics.id_of("foo").unwrap();
+    let topic_id = fixture.state.image().topics.id_of("foo").unwrap();
     let partition = fixture.partition("foo", 0);
     let directories = partition
         .replicas
@@ -406,10 +406,10 @@ fn offline_directory_moves_its_leaderships() {
 fn broker_of_this_process_need_not_wait_for_the_session_of_its_crashed_self() {
     let mut fixture = Fixture::with_brokers(1);
     let own = Uuid::from_u128(77);
-    fixture.shard.deactivate();
-    fixture.shard.config.own_broker_incarnation = Some(own);
-    assert_eq!(fixture.shard.node_id(), 1);
-    fixture.shard.activate(0);
+    fixture.state.deactivate();
+    fixture.state.config.own_broker_incarnation = Some(own);
+    assert_eq!(fixture.state.node_id(), 1);
+    fixture.state.activate(0);
     let mut request = registration(1, 77);
     request.incarnation_id = own;
     fixture.register(&request).unwrap();

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::shard::{Outcome, Shard, check_batch_size};
+use super::state::{ControllerState, Outcome, check_batch_size};
 use super::topic_name;
 use crate::config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
 use crate::config::definition::ConfigKey;
@@ -82,7 +82,7 @@ struct Change {
     value: Option<String>,
 }
 
-impl Shard {
+impl ControllerState {
     /// Answers are in the order asked.
     pub fn alter_configs(
         &self,

@@ -37,7 +37,7 @@ type Answer = Result<(), (ErrorCode, String)>;
 /// Records written, and the answers.
 fn alter(fixture: &mut Fixture, alterations: &[ResourceAlteration]) -> (Vec<VersionedRecord>, Vec<Answer>) {
     let (records, answers) = fixture
-        .run(|shard, _, _| shard.alter_configs(alterations, false))
+        .run(|state, _, _| state.alter_configs(alterations, false))
         .unwrap();
     let answer = |answer: Result<(), ApiError>| {
         answer.map_err(|error| (error.code, error.message.unwrap_or_default()))
@@ -58,7 +58,7 @@ fn change(
 }
 
 fn value_of(fixture: &Fixture, resource: &ConfigResource, name: &str) -> Option<String> {
-    let settings = fixture.shard.image().configs.get(resource)?;
+    let settings = fixture.state.image().configs.get(resource)?;
     settings.get(name).cloned()
 }
 
@@ -219,7 +219,7 @@ fn complete_configs_replace_what_was_there() {
     assert_eq!(value_of(&fixture, &topic, "retention.ms"), None);
     assert_eq!(value_of(&fixture, &topic, "segment.ms").as_deref(), Some("2"));
     alter(&mut fixture, &[complete(&topic, &[])]);
-    assert_eq!(fixture.shard.image().configs.get(&topic), None);
+    assert_eq!(fixture.state.image().configs.get(&topic), None);
 }
 
 #[test]
@@ -330,7 +330,7 @@ fn value_that_is_too_long_is_refused_and_validate_only_writes_nothing() {
     );
     let alteration = incremental(&topic, &[("retention.ms", SET, Some("1"))]);
     let (records, answers) = fixture
-        .run(|shard, _, _| shard.alter_configs(&[alteration], true))
+        .run(|state, _, _| state.alter_configs(&[alteration], true))
         .unwrap();
     assert_eq!((records.len(), answers), (0, vec![Ok(())]));
     assert_eq!(value_of(&fixture, &topic, "retention.ms"), None);

@@ -2,13 +2,13 @@
 //!
 //! Pure.
 
-use super::shard::{Outcome, Shard};
+use super::state::{ControllerState, Outcome};
 use crate::protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 use crate::protocol::records::metadata::RegisterControllerRecord;
 use crate::protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
 use crate::protocol::{ApiError, ErrorCode};
 
-impl Shard {
+impl ControllerState {
     pub fn register_controller(
         &self,
         request: &ControllerRegistrationRequest,

@@ -3,22 +3,13 @@
 //! Pure. What it says goes into the partitions' registrations, so that a failed directory takes its leaderships away, and those only. A replica
 //! that is put into a directory which is offline leaves its ISR and its leadership at once.
 
-use std::collections::BTreeSet;
-
-use uuid::Uuid;
-
 use super::elections::BrokerChange;
-use super::indexes::TopicIdAndPartition;
-use super::partition_change::{PartitionChangeBuilder, PartitionChangeContext};
-use super::shard::{Outcome, Shard};
-use crate::metadata::TopicImage;
-use crate::protocol::messages::assign_replicas_to_dirs_request::DirectoryData as AskedDirectory;
+use super::state::{ControllerState, Outcome};
 use crate::protocol::messages::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
 use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
 
-impl Shard {
+impl ControllerState {
     pub fn assign_replicas_to_dirs(
         &self,
         request: &AssignReplicasToDirsRequest,
@@ -29,88 +20,54 @@ impl Shard {
                 "Directory assignment is not supported yet.",
             ));
         }
-        let broker_id = request.broker_id.0;
-        self.check_broker_epoch(broker_id, request.broker_epoch)?;
+        let broker = self.check_broker_epoch(request.broker_id.0, request.broker_epoch)?;
         let mut records = Vec::new();
-        let mut offline = BTreeSet::new();
-        let mut response = AssignReplicasToDirsResponse::default();
-        for asked in &request.directories {
-            response
-                .directories
-                .push(self.assign_directory(broker_id, asked, &mut records, &mut offline));
-        }
-        let offline: Vec<TopicIdAndPartition> = offline.into_iter().collect();
-        let change = BrokerChange {
-            remove: Some(broker_id),
-            ..BrokerChange::default()
-        };
-        self.leader_and_isr_updates(change, &offline, &mut records);
-        Ok(Outcome::of(records, response))
-    }
-
-    fn assign_directory(
-        &self,
-        broker_id: i32,
-        asked: &AskedDirectory,
-        records: &mut Vec<VersionedRecord>,
-        offline: &mut BTreeSet<TopicIdAndPartition>,
-    ) -> DirectoryData {
-        let broker = self.image().cluster.broker(broker_id);
-        let is_online = broker.is_some_and(|broker| broker.has_online_directory(asked.id));
-        let mut directory = DirectoryData::default();
-        directory.id = asked.id;
-        for asked_topic in &asked.topics {
-            let mut answered = TopicData::default();
-            answered.topic_id = asked_topic.topic_id;
-            let topic = self.image().topics.by_id(asked_topic.topic_id);
-            for asked_partition in &asked_topic.partitions {
-                let index = asked_partition.partition_index;
-                let error = match topic {
-                    None => ErrorCode::UnknownTopicId,
-                    Some(topic) => self.assign_replica(broker_id, topic, index, asked.id, records),
-                };
-                if error == ErrorCode::None && !is_online {
-                    offline.insert((asked_topic.topic_id, index));
-                }
-                let mut partition = PartitionData::default();
-                partition.partition_index = index;
-                partition.error_code = error.code();
-                answered.partitions.push(partition);
+        let (mut offline, mut leaderless) = (Vec::new(), Vec::new());
+        let mut assign = |topic_id, index, directory| {
+            let topic = self
+                .image()
+                .topics
+                .by_id(topic_id)
+                .ok_or(ErrorCode::UnknownTopicId)?;
+            let partition = topic
+                .partitions
+                .get(&index)
+                .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            if !partition.replicas.contains(&broker.id) {
+                return Err(ErrorCode::NotLeaderOrFollower);
             }
-            directory.topics.push(answered);
-        }
-        directory
-    }
-
-    fn assign_replica(
-        &self,
-        broker_id: i32,
-        topic: &TopicImage,
-        index: i32,
-        directory: Uuid,
-        records: &mut Vec<VersionedRecord>,
-    ) -> ErrorCode {
-        let Some(partition) = topic.partitions.get(&index) else {
-            return ErrorCode::UnknownTopicOrPartition;
+            let found = (&**topic, index, &**partition);
+            let built = self.change_partition(found, BrokerChange::None, |builder| {
+                builder.directory(broker.id, directory)
+            });
+            records.extend(built.map(|(record, version)| (record.into(), version)));
+            if !broker.has_online_directory(directory) {
+                offline.push(found);
+            } else if !partition.has_leader() {
+                leaderless.push(found);
+            }
+            Ok(())
         };
-        if !partition.replicas.contains(&broker_id) {
-            return ErrorCode::NotLeaderOrFollower;
+        let mut response = AssignReplicasToDirsResponse::default();
+        for directory in &request.directories {
+            let topics = directory.topics.iter().map(|topic| {
+                let partitions = topic.partitions.iter().map(|partition| {
+                    let error = assign(topic.topic_id, partition.partition_index, directory.id).err();
+                    PartitionData::default()
+                        .with_partition_index(partition.partition_index)
+                        .with_error_code(error.map_or(0, ErrorCode::code))
+                });
+                TopicData::default()
+                    .with_topic_id(topic.topic_id)
+                    .with_partitions(partitions.collect())
+            });
+            let result = DirectoryData::default().with_id(directory.id);
+            response.directories.push(result.with_topics(topics.collect()));
         }
-        let is_acceptable_leader = |id: i32| self.is_acceptable_leader(id, partition);
-        let context = PartitionChangeContext {
-            is_acceptable_leader: &is_acceptable_leader,
-            default_directory: &|id| self.default_directory(id),
-            metadata_version: self.metadata_version(),
-            min_isr: self.effective_min_isr(topic),
-            elr_enabled: self.image().features.is_elr_enabled(),
-        };
-        let built = PartitionChangeBuilder::new(partition, topic.id, index, context)
-            .directory(broker_id, directory)
-            .build();
-        if let Some((record, version)) = built {
-            records.push((record.into(), version));
-        }
-        ErrorCode::None
+        self.leader_and_isr_updates(BrokerChange::Leaves(broker.id), offline, &mut records);
+        // A replica that is back in an online directory may be the only one that can lead.
+        self.leader_and_isr_updates(BrokerChange::None, leaderless, &mut records);
+        Ok(Outcome::of(records, response))
     }
 }
 

@@ -31,7 +31,7 @@ fn request(fixture: &Fixture, broker_id: i32, asked: &[(Uuid, Uuid, &[i32])]) ->
     let mut request = AssignReplicasToDirsRequest::default();
     request.broker_id = BrokerId(broker_id);
     request.broker_epoch = fixture
-        .shard
+        .state
         .image()
         .cluster
         .broker_epoch(broker_id)
@@ -75,7 +75,7 @@ fn replicas_of_a_broker_with_several_directories_lie_where_it_says() {
         &[(directory_of(1), topic, &[0, 2]), (second_of(1), topic, &[1])],
     );
     let (records, response) = fixture
-        .run(|shard, _, _| shard.assign_replicas_to_dirs(&asked))
+        .run(|state, _, _| state.assign_replicas_to_dirs(&asked))
         .unwrap();
     assert_eq!(names(&records), [("PartitionChangeRecord", 2); 3]);
     assert_eq!(errors(&response), [0, 0, 0]);
@@ -92,7 +92,7 @@ fn replicas_of_a_broker_with_several_directories_lie_where_it_says() {
         (1, 0)
     );
     let (records, _) = fixture
-        .run(|shard, _, _| shard.assign_replicas_to_dirs(&asked))
+        .run(|state, _, _| state.assign_replicas_to_dirs(&asked))
         .unwrap();
     assert_eq!(names(&records), []);
 }
@@ -107,7 +107,7 @@ fn directory_that_fails_takes_the_leadership_of_its_own_replicas_only() {
         &[(directory_of(1), topic, &[0]), (second_of(1), topic, &[1])],
     );
     fixture
-        .run(|shard, _, _| shard.assign_replicas_to_dirs(&asked))
+        .run(|state, _, _| state.assign_replicas_to_dirs(&asked))
         .unwrap();
     let mut heartbeat = fixture.heartbeat_request(1);
     heartbeat.offline_log_dirs = vec![directory_of(1)];
@@ -123,7 +123,7 @@ fn replica_put_into_a_directory_that_is_not_online_loses_its_leadership() {
     let before = fixture.partition("t", 0);
     let asked = request(&fixture, before.leader, &[(GONE, topic, &[0])]);
     let (_, response) = fixture
-        .run(|shard, _, _| shard.assign_replicas_to_dirs(&asked))
+        .run(|state, _, _| state.assign_replicas_to_dirs(&asked))
         .unwrap();
     assert_eq!(errors(&response), [0]);
     let after = fixture.partition("t", 0);
@@ -147,7 +147,7 @@ fn what_is_not_the_brokers_is_answered_by_partition() {
         ],
     );
     let (records, response) = fixture
-        .run(|shard, _, _| shard.assign_replicas_to_dirs(&asked))
+        .run(|state, _, _| state.assign_replicas_to_dirs(&asked))
         .unwrap();
     assert_eq!(names(&records), []);
     assert_eq!(
@@ -167,14 +167,14 @@ fn stale_broker_epoch_and_old_metadata_version_are_refused() {
     let mut asked = request(&fixture, 1, &[(directory_of(1), topic, &[0])]);
     asked.broker_epoch -= 1;
     let error = fixture
-        .run(|shard, _, _| shard.assign_replicas_to_dirs(&asked))
+        .run(|state, _, _| state.assign_replicas_to_dirs(&asked))
         .unwrap_err();
     assert_eq!(error.code, ErrorCode::StaleBrokerEpoch);
 
     // 3.7-IV1: one level before directories are assigned.
     let mut fixture = Fixture::with_features(&[], vec![feature_level("metadata.version", 16)]);
     let error = fixture
-        .run(|shard, _, _| shard.assign_replicas_to_dirs(&asked))
+        .run(|state, _, _| state.assign_replicas_to_dirs(&asked))
         .unwrap_err();
     assert_eq!(error.code, ErrorCode::UnsupportedVersion);
 }

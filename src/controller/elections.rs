@@ -1,217 +1,219 @@
-//! Who leads when brokers come and go: the PartitionChange records of a fenced, leaving, returning or crashed broker.
+//! Chooses leaders when a broker is fenced, unfenced, shuts down or restarts, and in the periodic elections.
 //!
-//! Pure (`ReplicationControlManager.generateLeaderAndIsrUpdates`).
+//! Pure. The affected partitions are found by a scan of the image. These events are rare, and a scan is
+//! cheaper than indexes that every controller would have to update with every record.
 
-use super::indexes::TopicIdAndPartition;
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
 use super::partition_change::{Election, PartitionChangeBuilder, PartitionChangeContext};
-use super::shard::Shard;
-use crate::metadata::{PartitionRegistration, TopicImage};
-use crate::protocol::records::metadata::BrokerRegistrationChangeRecord;
+use super::state::ControllerState;
+use crate::metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
+use crate::protocol::records::metadata::{
+    BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord,
+};
 use crate::raft::VersionedRecord;
 
-/// The part that a broker plays in an update.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct BrokerChange {
-    /// Leaves every ISR, but stays eligible.
-    pub remove: Option<i32>,
-    /// May lead, whatever its registration says now.
-    pub add: Option<i32>,
-    /// Leaves every ISR and is not eligible any more: it may have lost records.
-    pub unclean: Option<i32>,
+/// A topic, the index of one of its partitions, and that partition's state.
+pub(super) type PartitionRef<'a> = (&'a TopicImage, i32, &'a PartitionRegistration);
+
+/// What happens to a broker in the same decision, which the image does not show yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum BrokerChange {
+    None,
+    /// The broker may lead again.
+    Returns(i32),
+    /// The broker leaves the ISR, but stays an eligible leader.
+    Leaves(i32),
+    /// The broker may have lost records, so it is not an eligible leader either.
+    LeavesUncleanly(i32),
 }
 
-impl Shard {
-    /// `min(min.insync.replicas, replication factor)`.
-    pub(super) fn effective_min_isr(&self, topic: &TopicImage) -> usize {
+/// The partitions that a decision has already changed. A second change must build on the first.
+#[derive(Default)]
+pub(super) struct ChangedPartitions(BTreeMap<(Uuid, i32), PartitionRegistration>);
+
+impl ChangedPartitions {
+    pub fn current<'a>(&'a self, topic: &'a TopicImage, index: i32) -> Option<&'a PartitionRegistration> {
+        self.0
+            .get(&(topic.id, index))
+            .or_else(|| topic.partitions.get(&index).map(|partition| &**partition))
+    }
+
+    pub fn apply(&mut self, topic: &TopicImage, record: &PartitionChangeRecord) {
+        // A record that cannot be merged fails the whole decision when its batch is prepared.
+        if let Some(Ok(merged)) = self
+            .current(topic, record.partition_id)
+            .map(|current| current.merge(record))
+        {
+            self.0.insert((topic.id, record.partition_id), merged);
+        }
+    }
+}
+
+/// A record that changes nothing yet.
+pub(super) fn registration_change(broker: &BrokerRegistration) -> BrokerRegistrationChangeRecord {
+    BrokerRegistrationChangeRecord {
+        broker_id: broker.id,
+        broker_epoch: broker.epoch,
+        ..BrokerRegistrationChangeRecord::default()
+    }
+}
+
+impl ControllerState {
+    /// The smaller of `min.insync.replicas` and the replication factor.
+    fn effective_min_isr(&self, topic: &TopicImage) -> usize {
         let overrides = self.image().configs.topic_overrides(&topic.name);
         let configured = overrides
             .get("min.insync.replicas")
             .and_then(|value| value.trim().parse().ok())
             .unwrap_or(self.effective_config().min_insync_replicas);
-        let replication_factor = topic
-            .partitions
-            .values()
-            .next()
-            .map_or(1, |partition| partition.replicas.len());
+        let first = topic.partitions.values().next();
+        let replication_factor = first.map_or(1, |partition| partition.replicas.len());
         usize::try_from(configured).unwrap_or(0).min(replication_factor)
     }
 
-    fn is_unclean_election_enabled(&self, topic: &TopicImage) -> bool {
+    /// The kind of election that the topic's `unclean.leader.election.enable` allows.
+    pub(super) fn allowed_election(&self, topic: &TopicImage) -> Election {
         let overrides = self.image().configs.topic_overrides(&topic.name);
-        match overrides.get("unclean.leader.election.enable") {
+        let is_unclean = match overrides.get("unclean.leader.election.enable") {
             Some(value) => value.trim().eq_ignore_ascii_case("true"),
             None => self.effective_config().unclean_leader_election_enable,
+        };
+        if is_unclean {
+            Election::Unclean
+        } else {
+            Election::Online
         }
     }
 
-    fn is_directory_online(&self, broker_id: i32, partition: &PartitionRegistration) -> bool {
-        let (Some(broker), Some(directory)) = (
-            self.image().cluster.broker(broker_id),
-            partition.directory_of(broker_id),
-        ) else {
-            return false;
+    /// Builds the record for the change that `edit` describes. It is `None` if nothing changes.
+    pub(super) fn change_partition(
+        &self,
+        (topic, index, partition): PartitionRef<'_>,
+        change: BrokerChange,
+        edit: impl FnOnce(PartitionChangeBuilder<'_>) -> PartitionChangeBuilder<'_>,
+    ) -> Option<(PartitionChangeRecord, i16)> {
+        let is_acceptable_leader = |id: i32| {
+            let replica = self.image().cluster.broker(id).zip(partition.directory_of(id));
+            replica.is_some_and(|(broker, directory)| {
+                change != BrokerChange::Leaves(id)
+                    && change != BrokerChange::LeavesUncleanly(id)
+                    && (broker.is_active() || change == BrokerChange::Returns(id))
+                    && broker.may_serve_from(directory)
+            })
         };
-        broker.may_serve_from(directory)
+        let context = PartitionChangeContext {
+            is_acceptable_leader: &is_acceptable_leader,
+            default_directory: &|id| self.default_directory(id),
+            metadata_version: self.metadata_version(),
+            min_isr: self.effective_min_isr(topic),
+            elr_enabled: self.image().features.is_elr_enabled(),
+        };
+        edit(PartitionChangeBuilder::new(partition, topic.id, index, context)).build()
     }
 
-    pub(super) fn is_acceptable_leader(&self, broker_id: i32, partition: &PartitionRegistration) -> bool {
-        self.image().cluster.is_active(broker_id) && self.is_directory_online(broker_id, partition)
+    pub(super) fn partitions_where(
+        &self,
+        is_wanted: impl Fn(&PartitionRegistration) -> bool,
+    ) -> impl Iterator<Item = PartitionRef<'_>> {
+        self.image()
+            .topics
+            .partitions()
+            .filter(move |(_, _, partition)| is_wanted(partition))
     }
 
-    /// The changes of `partitions` when a broker goes or comes.
-    pub(super) fn leader_and_isr_updates(
+    /// Appends what `change` does to `partitions`, on top of the changes that are already in `records`.
+    pub(super) fn leader_and_isr_updates<'a>(
         &self,
         change: BrokerChange,
-        partitions: &[TopicIdAndPartition],
+        partitions: impl IntoIterator<Item = PartitionRef<'a>>,
         records: &mut Vec<VersionedRecord>,
     ) {
-        let is_gone = |id: i32| Some(id) == change.remove || Some(id) == change.unclean;
-        let metadata_version = self.metadata_version();
-        let elr_enabled = self.image().features.is_elr_enabled();
-        for (topic_id, partition_id) in partitions {
-            let Some(topic) = self.image().topics.by_id(*topic_id) else {
-                continue;
-            };
-            let Some(partition) = topic.partitions.get(partition_id) else {
-                continue;
-            };
-            let is_acceptable_leader = |id: i32| {
-                !is_gone(id)
-                    && (Some(id) == change.add || self.image().cluster.is_active(id))
-                    && self.is_directory_online(id, partition)
-            };
-            let context = PartitionChangeContext {
-                is_acceptable_leader: &is_acceptable_leader,
-                default_directory: &|id| self.default_directory(id),
-                metadata_version,
-                min_isr: self.effective_min_isr(topic),
-                elr_enabled,
-            };
-            let election = if self.is_unclean_election_enabled(topic) {
-                Election::Unclean
-            } else {
-                Election::Online
-            };
-            let isr = partition.isr.iter().copied().filter(|id| !is_gone(*id)).collect();
-            let built = PartitionChangeBuilder::new(partition, *topic_id, *partition_id, context)
-                .election(election)
-                .unclean_shutdown_replicas(change.unclean.into_iter().collect())
-                .target_isr(isr)
-                .build();
-            if let Some((record, version)) = built {
-                records.push((record.into(), version));
+        let mut changed = ChangedPartitions::default();
+        for (record, _) in records.iter() {
+            if let MetadataRecord::PartitionChange(record) = record
+                && let Some(topic) = self.image().topics.by_id(record.topic_id)
+            {
+                changed.apply(topic, record);
             }
+        }
+        let (leaving, unclean) = match change {
+            BrokerChange::None | BrokerChange::Returns(_) => (None, None),
+            BrokerChange::Leaves(id) => (Some(id), None),
+            BrokerChange::LeavesUncleanly(id) => (Some(id), Some(id)),
+        };
+        for (topic, index, partition) in partitions {
+            let partition = changed.0.get(&(topic.id, index)).unwrap_or(partition);
+            let isr = partition.isr.iter().copied().filter(|id| Some(*id) != leaving);
+            let built = self.change_partition((topic, index, partition), change, |builder| {
+                builder
+                    .election(self.allowed_election(topic))
+                    .unclean_shutdown_replicas(unclean.into_iter().collect())
+                    .target_isr(isr.collect())
+            });
+            records.extend(built.map(|(record, version)| (record.into(), version)));
         }
     }
 
-    pub(super) fn broker_fenced(&self, broker_id: i32, records: &mut Vec<VersionedRecord>) {
-        let Some(broker) = self.image().cluster.broker(broker_id) else {
-            return;
-        };
-        self.remove_from_isrs(broker_id, records);
-        records.push((
-            BrokerRegistrationChangeRecord {
-                broker_id,
-                broker_epoch: broker.epoch,
-                fenced: 1,
-                ..BrokerRegistrationChangeRecord::default()
-            }
-            .into(),
-            0,
-        ));
+    pub(super) fn fence_broker(&self, broker: &BrokerRegistration, records: &mut Vec<VersionedRecord>) {
+        self.remove_from_isrs(broker.id, records);
+        let mut record = registration_change(broker);
+        record.fenced = 1;
+        records.push((record.into(), 0));
     }
 
-    fn remove_from_isrs(&self, broker_id: i32, records: &mut Vec<VersionedRecord>) {
-        let change = BrokerChange {
-            remove: Some(broker_id),
-            ..BrokerChange::default()
-        };
-        let partitions = self.indexes().partitions_with_broker_in_isr(broker_id);
-        self.leader_and_isr_updates(change, &partitions, records);
+    pub(super) fn unfence_broker(&self, broker: &BrokerRegistration, records: &mut Vec<VersionedRecord>) {
+        let mut record = registration_change(broker);
+        record.fenced = -1;
+        records.push((record.into(), 0));
+        let leaderless = self.partitions_where(|partition| !partition.has_leader());
+        self.leader_and_isr_updates(BrokerChange::Returns(broker.id), leaderless, records);
     }
 
-    pub(super) fn broker_unfenced(
+    pub(super) fn begin_controlled_shutdown(
         &self,
-        broker_id: i32,
-        broker_epoch: i64,
+        broker: &BrokerRegistration,
         records: &mut Vec<VersionedRecord>,
     ) {
-        records.push((
-            BrokerRegistrationChangeRecord {
-                broker_id,
-                broker_epoch,
-                fenced: -1,
-                ..BrokerRegistrationChangeRecord::default()
-            }
-            .into(),
-            0,
-        ));
-        let change = BrokerChange {
-            add: Some(broker_id),
-            ..BrokerChange::default()
-        };
-        let partitions = self.indexes().partitions_without_leader();
-        self.leader_and_isr_updates(change, &partitions, records);
+        if !broker.in_controlled_shutdown {
+            let mut record = registration_change(broker);
+            record.in_controlled_shutdown = 1;
+            records.push((record.into(), 1));
+        }
+        self.remove_from_isrs(broker.id, records);
     }
 
-    pub(super) fn broker_in_controlled_shutdown(
-        &self,
-        broker_id: i32,
-        broker_epoch: i64,
-        records: &mut Vec<VersionedRecord>,
-    ) {
-        let is_known = self
-            .image()
-            .cluster
-            .broker(broker_id)
-            .is_some_and(|broker| broker.in_controlled_shutdown);
-        if !is_known {
-            records.push((
-                BrokerRegistrationChangeRecord {
-                    broker_id,
-                    broker_epoch,
-                    in_controlled_shutdown: 1,
-                    ..BrokerRegistrationChangeRecord::default()
-                }
-                .into(),
-                1,
-            ));
-        }
-        self.remove_from_isrs(broker_id, records);
+    pub(super) fn remove_from_isrs(&self, id: i32, records: &mut Vec<VersionedRecord>) {
+        let partitions = self.partitions_where(|partition| partition.isr.contains(&id));
+        self.leader_and_isr_updates(BrokerChange::Leaves(id), partitions, records);
     }
 
-    /// A new incarnation registered: what the old one still holds is taken from it.
-    pub(super) fn broker_shut_down(
-        &self,
-        broker_id: i32,
-        is_clean_shutdown: bool,
-        records: &mut Vec<VersionedRecord>,
-    ) {
-        if !self.image().features.is_elr_enabled() || is_clean_shutdown {
-            self.remove_from_isrs(broker_id, records);
-            return;
-        }
-        let change = BrokerChange {
-            unclean: Some(broker_id),
-            ..BrokerChange::default()
-        };
-        let in_isr = self.indexes().partitions_with_broker_in_isr(broker_id);
-        self.leader_and_isr_updates(change, &in_isr, records);
-        let in_elr = self.indexes().partitions_with_broker_in_elr(broker_id);
-        self.leader_and_isr_updates(change, &in_elr, records);
+    pub(super) fn remove_from_isrs_and_elrs(&self, id: i32, records: &mut Vec<VersionedRecord>) {
+        let partitions =
+            self.partitions_where(|partition| partition.isr.contains(&id) || partition.elr.contains(&id));
+        self.leader_and_isr_updates(BrokerChange::LeavesUncleanly(id), partitions, records);
     }
 
-    /// Leaderless partitions that may be led by who lacks records, at most `max` of them.
-    pub(super) fn unclean_elections(&self, max: usize, records: &mut Vec<VersionedRecord>) {
-        for key in self.indexes().partitions_without_leader() {
-            if records.len() >= max {
-                return;
-            }
-            let topic = self.image().topics.by_id(key.0);
-            if topic.is_some_and(|topic| self.is_unclean_election_enabled(topic)) {
-                self.leader_and_isr_updates(BrokerChange::default(), &[key], records);
-            }
-        }
+    pub(super) fn elect(&self, partition: PartitionRef<'_>, election: Election) -> Option<VersionedRecord> {
+        let built = self.change_partition(partition, BrokerChange::None, |builder| {
+            builder.election(election)
+        });
+        built.map(|(record, version)| (record.into(), version))
+    }
+
+    /// Elects any live replica for the leaderless partitions whose topics allow that.
+    pub(super) fn unclean_elections(&self) -> impl Iterator<Item = VersionedRecord> {
+        self.partitions_where(|partition| !partition.has_leader())
+            .filter(|(topic, ..)| self.allowed_election(topic) == Election::Unclean)
+            .filter_map(|partition| self.elect(partition, Election::Unclean))
+    }
+
+    /// Gives partitions back to their preferred replicas, where those are in sync.
+    pub(super) fn preferred_elections(&self) -> impl Iterator<Item = VersionedRecord> {
+        self.partitions_where(|partition| !partition.has_preferred_leader())
+            .filter_map(|partition| self.elect(partition, Election::Preferred))
     }
 }
 

@@ -20,8 +20,8 @@ fn minimum_is_the_topics_then_the_clusters_and_never_above_the_replicas() {
     fixture.create_topic("single", 1, 1);
     cluster_minimum(&mut fixture, "2");
     let minimum = |name: &str| {
-        let topic = fixture.shard.image().topics.by_name(name).unwrap().clone();
-        fixture.shard.effective_min_isr(&topic)
+        let topic = fixture.state.image().topics.by_name(name).unwrap().clone();
+        fixture.state.effective_min_isr(&topic)
     };
     assert_eq!((minimum("plain"), minimum("own"), minimum("single")), (2, 3, 1));
 }
@@ -78,7 +78,7 @@ fn unclean_topic_elects_who_is_alive_in_the_periodic_run() {
     };
     fixture.write(&[(record.into(), 0)]);
     let mut records = Vec::new();
-    fixture.shard.unclean_elections(1000, &mut records);
+    records.extend(fixture.state.unclean_elections());
     fixture.write(&records);
     let partition = fixture.partition("foo", 0);
     assert_eq!((partition.leader, partition.isr), (follower, vec![follower]));

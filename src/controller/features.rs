@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::shard::{Inputs, Outcome, Shard};
+use super::state::{ControllerState, Inputs, Outcome};
 use crate::config::java_order::sort_as_java_hash_map;
 use crate::metadata::features::SUPPORTED_FEATURES;
 use crate::metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
@@ -43,7 +43,7 @@ const DISABLED: VersionRange = VersionRange { min: 0, max: 0 };
 /// Version of the request from which there are no results by feature.
 const WITHOUT_RESULTS: i16 = 2;
 
-impl Shard {
+impl ControllerState {
     pub fn update_features(
         &self,
         inputs: &Inputs<'_>,

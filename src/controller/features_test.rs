@@ -24,7 +24,7 @@ fn request(updates: &[(&str, i16, i8)]) -> UpdateFeaturesRequest {
 fn update(fixture: &mut Fixture, updates: &[(&str, i16, i8)]) -> Result<Vec<(String, i16)>, String> {
     let request = request(updates);
     let (records, response) = fixture
-        .run(|shard, inputs, _| Ok(shard.update_features(inputs, 2, &request)))
+        .run(|state, inputs, _| Ok(state.update_features(inputs, 2, &request)))
         .unwrap();
     assert!(response.results.is_empty());
     match response.error_message {
@@ -137,7 +137,7 @@ fn downgrade_has_to_be_asked_for_as_one() {
             update(&mut fixture, &[(elr, 0, downgrade)]),
             Ok(vec![(elr.to_owned(), 0)])
         );
-        assert_eq!(fixture.shard.image().features.level(elr), 0);
+        assert_eq!(fixture.state.image().features.level(elr), 0);
     }
     assert_eq!(
         update(&mut fixture, &[(elr, 1, SAFE_DOWNGRADE)]),
@@ -229,7 +229,7 @@ fn all_updates_are_made_or_none() {
         &[(elr, 1, UPGRADE), ("metadata.version", 23, UPGRADE)],
     );
     assert_eq!(both.map(|levels| levels.len()), Ok(2));
-    let features = &fixture.shard.image().features;
+    let features = &fixture.state.image().features;
     assert_eq!(
         (features.level(elr), features.metadata_version),
         (1, Some(MetadataVersion(23)))
@@ -252,7 +252,7 @@ fn eligible_leader_replicas_make_one_minimum_for_the_cluster() {
     fixture.write(&[(of_broker.into(), 0)]);
     let request = request(&[("eligible.leader.replicas.version", 1, UPGRADE)]);
     let (records, _) = fixture
-        .run(|shard, inputs, _| Ok(shard.update_features(inputs, 2, &request)))
+        .run(|state, inputs, _| Ok(state.update_features(inputs, 2, &request)))
         .unwrap();
     assert_eq!(
         names(&records),
@@ -262,7 +262,7 @@ fn eligible_leader_replicas_make_one_minimum_for_the_cluster() {
             ("FeatureLevelRecord", 0)
         ]
     );
-    let configs = &fixture.shard.image().configs;
+    let configs = &fixture.state.image().configs;
     let whole_cluster = configs.get(&ConfigResource::broker_default()).unwrap();
     assert_eq!(
         whole_cluster.get("min.insync.replicas").map(String::as_str),
@@ -278,7 +278,7 @@ fn validate_only_writes_nothing_and_old_versions_name_each_feature() {
     let request = request(&[(elr, 0, SAFE_DOWNGRADE)]).with_validate_only(true);
     for (api_version, results) in [(0, 1), (1, 1), (2, 0)] {
         let (records, response) = fixture
-            .run(|shard, inputs, _| Ok(shard.update_features(inputs, api_version, &request)))
+            .run(|state, inputs, _| Ok(state.update_features(inputs, api_version, &request)))
             .unwrap();
         assert!(records.is_empty());
         assert_eq!(
@@ -294,7 +294,7 @@ fn validate_only_writes_nothing_and_old_versions_name_each_feature() {
             assert_eq!(result.error_message.as_deref(), Some("NONE"));
         }
     }
-    assert_eq!(fixture.shard.image().features.level(elr), 1);
+    assert_eq!(fixture.state.image().features.level(elr), 1);
 }
 
 #[test]
@@ -310,7 +310,7 @@ fn many_names_take_no_longer_each_and_the_last_of_a_name_counts() {
         .collect();
     let request = UpdateFeaturesRequest::default().with_feature_updates(updates);
     let (records, response) = Fixture::with_brokers(1)
-        .run(|shard, inputs, _| Ok(shard.update_features(inputs, 2, &request)))
+        .run(|state, inputs, _| Ok(state.update_features(inputs, 2, &request)))
         .unwrap();
     assert_eq!((response.error_code, records.len()), (95, 0));
     assert!(

@@ -25,20 +25,11 @@ pub enum Election {
     Unclean,
 }
 
-/// Whether a broker can lead at all: alive, its directory online.
-pub type IsAcceptableLeader<'a> = &'a dyn Fn(i32) -> bool;
-
-/// See the module's words.
 pub struct PartitionChangeBuilder<'a> {
     partition: &'a PartitionRegistration,
     topic_id: Uuid,
     partition_id: i32,
-    is_acceptable_leader: IsAcceptableLeader<'a>,
-    /// The directory of a replica that is new.
-    default_directory: &'a dyn Fn(i32) -> Uuid,
-    metadata_version: MetadataVersion,
-    min_isr: usize,
-    elr_enabled: bool,
+    context: PartitionChangeContext<'a>,
     election: Election,
     target_isr: Vec<i32>,
     target_replicas: Vec<i32>,
@@ -53,7 +44,9 @@ pub struct PartitionChangeBuilder<'a> {
 
 /// What the builder must know of the cluster.
 pub struct PartitionChangeContext<'a> {
-    pub is_acceptable_leader: IsAcceptableLeader<'a>,
+    /// True if the broker is active and its replica's directory is online.
+    pub is_acceptable_leader: &'a dyn Fn(i32) -> bool,
+    /// The directory that a new replica gets on a broker.
     pub default_directory: &'a dyn Fn(i32) -> Uuid,
     pub metadata_version: MetadataVersion,
     pub min_isr: usize,
@@ -70,11 +63,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         Self {
             topic_id,
             partition_id,
-            is_acceptable_leader: context.is_acceptable_leader,
-            default_directory: context.default_directory,
-            metadata_version: context.metadata_version,
-            min_isr: context.min_isr,
-            elr_enabled: context.elr_enabled,
+            context,
             election: Election::Online,
             target_isr: partition.isr.clone(),
             target_replicas: partition.replicas.clone(),
@@ -90,6 +79,13 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     pub fn target_isr(mut self, isr: Vec<i32>) -> Self {
         self.target_isr = isr;
+        self
+    }
+
+    pub fn target_assignment(mut self, replicas: Vec<i32>, adding: Vec<i32>, removing: Vec<i32>) -> Self {
+        self.target_replicas = replicas;
+        self.target_adding = adding;
+        self.target_removing = removing;
         self
     }
 
@@ -133,7 +129,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         if self.target_leader_recovery_state != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.target_leader_recovery_state.value();
         }
-        (!is_no_op(&record)).then(|| (record, self.metadata_version.partition_record_version()))
+        (!is_no_op(&record)).then(|| (record, self.context.metadata_version.partition_record_version()))
     }
 
     fn complete_reassignment_if_due(&mut self) {
@@ -162,10 +158,10 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     fn populate_target_elr(&mut self) {
-        if !self.elr_enabled {
+        if !self.context.elr_enabled {
             return;
         }
-        if self.target_isr.len() >= self.min_isr {
+        if self.target_isr.len() >= self.context.min_isr {
             self.target_elr.clear();
             return;
         }
@@ -178,22 +174,24 @@ impl<'a> PartitionChangeBuilder<'a> {
         self.target_elr = candidates
             .into_iter()
             .filter(|id| !self.target_isr.contains(id) && !self.unclean_shutdown_replicas.contains(id))
+            // A removed replica deletes its log, so it must not be eligible if it is added again.
+            .filter(|id| self.target_replicas.contains(id))
             .collect();
     }
 
     fn is_valid_new_leader(&self, replica: i32) -> bool {
         let is_eligible = self.target_isr.contains(&replica)
             || self.target_isr.is_empty() && self.target_elr.contains(&replica);
-        is_eligible && (self.is_acceptable_leader)(replica)
+        is_eligible && (self.context.is_acceptable_leader)(replica)
     }
 
     /// The last leader, when nobody else can be: it may lack records, so the election is unclean.
     fn last_known_leader(&self) -> Option<i32> {
-        if !self.elr_enabled || !self.target_elr.is_empty() || !self.target_isr.is_empty() {
+        if !self.context.elr_enabled || !self.target_elr.is_empty() || !self.target_isr.is_empty() {
             return None;
         }
         match self.partition.last_known_elr.as_slice() {
-            [leader] if (self.is_acceptable_leader)(*leader) => Some(*leader),
+            [leader] if (self.context.is_acceptable_leader)(*leader) => Some(*leader),
             _ => None,
         }
     }
@@ -218,7 +216,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             let alive = self
                 .target_replicas
                 .iter()
-                .find(|id| (self.is_acceptable_leader)(**id));
+                .find(|id| (self.context.is_acceptable_leader)(**id));
             if let Some(leader) = alive {
                 return (*leader, true);
             }
@@ -258,7 +256,10 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     /// Needed below metadata.version 3.6 only (KAFKA-15021).
     fn bump_leader_epoch_if_isr_shrank(&self, record: &mut PartitionChangeRecord) {
-        if !self.metadata_version.is_leader_epoch_bump_on_isr_shrink_needed()
+        if !self
+            .context
+            .metadata_version
+            .is_leader_epoch_bump_on_isr_shrink_needed()
             || record.leader != NO_LEADER_CHANGE
         {
             return;
@@ -272,7 +273,7 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     fn set_elr(&mut self, record: &mut PartitionChangeRecord) {
         let is_unclean = record.isr.is_some();
-        if is_unclean || !self.elr_enabled {
+        if is_unclean || !self.context.elr_enabled {
             self.target_elr.clear();
         }
         if self.target_elr != self.partition.elr {
@@ -281,14 +282,14 @@ impl<'a> PartitionChangeBuilder<'a> {
     }
 
     fn set_isr(&self, record: &mut PartitionChangeRecord) {
-        let may_be_set = !self.target_isr.is_empty() || self.elr_enabled;
+        let may_be_set = !self.target_isr.is_empty() || self.context.elr_enabled;
         if record.isr.is_none() && may_be_set && self.target_isr != self.partition.isr {
             record.isr = Some(self.target_isr.clone());
         }
     }
 
     fn set_last_known_leader(&self, record: &mut PartitionChangeRecord) {
-        if !self.elr_enabled {
+        if !self.context.elr_enabled {
             return;
         }
         if record.leader == NO_LEADER && self.partition.last_known_elr.is_empty() {
@@ -300,7 +301,7 @@ impl<'a> PartitionChangeBuilder<'a> {
 
     fn set_assignment(&self, record: &mut PartitionChangeRecord) {
         if !self.target_replicas.is_empty() {
-            if self.metadata_version.is_directory_assignment_supported() {
+            if self.context.metadata_version.is_directory_assignment_supported() {
                 let directories: Vec<Uuid> = self
                     .target_replicas
                     .iter()
@@ -309,7 +310,7 @@ impl<'a> PartitionChangeBuilder<'a> {
                         wanted
                             .map(|(_, directory)| directory)
                             .or_else(|| self.partition.directory_of(*id))
-                            .unwrap_or_else(|| (self.default_directory)(*id))
+                            .unwrap_or_else(|| (self.context.default_directory)(*id))
                     })
                     .collect();
                 if directories != self.partition.directories {

@@ -2,7 +2,7 @@
 //!
 //! Pure. The next block only moves when its record is replayed, so a block that was never committed is handed out again.
 
-use super::shard::{Outcome, Shard};
+use super::state::{ControllerState, Outcome};
 use crate::protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId};
 use crate::protocol::records::metadata::ProducerIdsRecord;
 use crate::protocol::{ApiError, ErrorCode};
@@ -10,7 +10,7 @@ use crate::protocol::{ApiError, ErrorCode};
 /// Ids in a block (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
 
-impl Shard {
+impl ControllerState {
     pub fn allocate_producer_ids(
         &self,
         request: &AllocateProducerIdsRequest,

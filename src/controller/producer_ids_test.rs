@@ -7,7 +7,7 @@ fn request(fixture: &Fixture, broker_id: i32) -> AllocateProducerIdsRequest {
     let mut request = AllocateProducerIdsRequest::default();
     request.broker_id = BrokerId(broker_id);
     request.broker_epoch = fixture
-        .shard
+        .state
         .image()
         .cluster
         .broker_epoch(broker_id)
@@ -21,7 +21,7 @@ fn blocks_follow_each_other() {
     let request = request(&fixture, 1);
     for start in [0, 1000, 2000] {
         let (records, response) = fixture
-            .run(|shard, _, _| shard.allocate_producer_ids(&request))
+            .run(|state, _, _| state.allocate_producer_ids(&request))
             .unwrap();
         assert_eq!(names(&records), [("ProducerIdsRecord", 0)]);
         let MetadataRecord::ProducerIds(record) = &records[0].0 else {
@@ -40,16 +40,16 @@ fn blocks_follow_each_other() {
 fn block_that_was_never_committed_is_handed_out_again() {
     let mut fixture = Fixture::with_brokers(1);
     let request = request(&fixture, 1);
-    let outcome = fixture.shard.allocate_producer_ids(&request).unwrap();
+    let outcome = fixture.state.allocate_producer_ids(&request).unwrap();
     let base_offset = fixture.next_offset();
     fixture
-        .shard
+        .state
         .replay_written(base_offset, &outcome.records)
         .unwrap();
-    assert_eq!(fixture.shard.image().producer_ids.next_producer_id, 1000);
-    fixture.shard.deactivate();
-    fixture.shard.activate(0);
-    let again = fixture.shard.allocate_producer_ids(&request).unwrap();
+    assert_eq!(fixture.state.image().producer_ids.next_producer_id, 1000);
+    fixture.state.deactivate();
+    fixture.state.activate(0);
+    let again = fixture.state.allocate_producer_ids(&request).unwrap();
     assert_eq!(again.response.producer_id_start.0, 0);
 }
 
@@ -58,13 +58,13 @@ fn stale_broker_gets_none() {
     let mut fixture = Fixture::with_brokers(1);
     let unknown = request(&fixture, 5);
     let error = fixture
-        .run(|shard, _, _| shard.allocate_producer_ids(&unknown))
+        .run(|state, _, _| state.allocate_producer_ids(&unknown))
         .unwrap_err();
     assert_eq!(error.code, ErrorCode::StaleBrokerEpoch);
     let mut stale = request(&fixture, 1);
     stale.broker_epoch -= 1;
     let error = fixture
-        .run(|shard, _, _| shard.allocate_producer_ids(&stale))
+        .run(|state, _, _| state.allocate_producer_ids(&stale))
         .unwrap_err();
     assert_eq!(error.code, ErrorCode::StaleBrokerEpoch);
 }

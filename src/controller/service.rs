@@ -1,6 +1,6 @@
 //! The service around the controller's state machine: requests in, records to raft, replies when they are committed.
 //!
-//! One task owns the shard. It takes raft's calls before requests, one event a turn. A request is decided on the newest
+//! One task owns the state. It takes raft's calls before requests, one event a turn. A request is decided on the newest
 //! state, its records are replayed and handed to raft at once, its reply waits until they are committed; a request
 //! without records waits too if what it saw is not committed yet. When the leadership ends, everything that waits is
 //! answered NOT_CONTROLLER and the state returns to the last committed one.
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::configs::ResourceAlteration;
 use super::context::ControllerContext;
-use super::shard::{Effect, Inputs, Outcome, Shard, ShardConfig};
+use super::state::{ControllerState, ControllerStateConfig, Effect, Inputs, Outcome};
 use super::worker::{RaftEvent, Worker, WorkerConfig};
 use crate::config::KafkaConfig;
 use crate::io::clock::Clock;
@@ -115,7 +115,8 @@ pub(super) struct Operation {
     pub run: RunOperation,
 }
 
-type RunOperation = Box<dyn FnOnce(Result<(&mut Shard, &mut Inputs<'_>), ApiError>) -> Decided + Send>;
+type RunOperation =
+    Box<dyn FnOnce(Result<(&mut ControllerState, &mut Inputs<'_>), ApiError>) -> Decided + Send>;
 
 /// Called with the outcome of the commit.
 pub(super) type Complete = Box<dyn FnOnce(Result<(), ApiError>) + Send>;
@@ -177,14 +178,14 @@ impl ControllerService {
         let (requests, request_queue) = mpsc::channel(REQUESTS_MAX);
         let (events, event_queue) = mpsc::channel(RAFT_EVENTS_MAX);
         let (active_sender, active_epoch) = watch::channel(None);
-        let shard = Shard::new(ShardConfig {
+        let state = ControllerState::new(ControllerStateConfig {
             config: config.config,
             cluster_id: config.cluster_id,
             own_broker_incarnation: config.own_broker_incarnation,
         });
         let contacts = Arc::new(Contacts::default());
         let worker = Worker::new(
-            shard,
+            state,
             WorkerConfig {
                 bootstrap_records: config.bootstrap_records,
                 own_registration: config.own_registration,
@@ -219,11 +220,12 @@ impl ControllerService {
     async fn submit<T, Decide>(&self, context: &ControllerContext, decide: Decide) -> Result<T, ApiError>
     where
         T: Send + 'static,
-        Decide: FnOnce(&mut Shard, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
+        Decide:
+            FnOnce(&mut ControllerState, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
     {
         let (reply, answer) = oneshot::channel::<Result<T, ApiError>>();
         let run: RunOperation = Box::new(move |state| {
-            let decided = state.and_then(|(shard, inputs)| decide(shard, inputs));
+            let decided = state.and_then(|(state, inputs)| decide(state, inputs));
             match decided {
                 Ok(outcome) => Decided {
                     records: outcome.records,
@@ -258,8 +260,8 @@ impl ControllerService {
         context: &ControllerContext,
         request: CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, ApiError> {
-        self.submit(context, move |shard, inputs| {
-            shard.create_topics(inputs, &request)
+        self.submit(context, move |state, inputs| {
+            state.create_topics(inputs, &request)
         })
         .await
     }
@@ -271,7 +273,7 @@ impl ControllerService {
         request: DeleteTopicsRequest,
     ) -> Result<DeleteTopicsResponse, ApiError> {
         let caller = context.clone();
-        self.submit(context, move |shard, _| shard.delete_topics(&caller, &request))
+        self.submit(context, move |state, _| state.delete_topics(&caller, &request))
             .await
     }
 
@@ -280,8 +282,8 @@ impl ControllerService {
         context: &ControllerContext,
         request: CreatePartitionsRequest,
     ) -> Result<CreatePartitionsResponse, ApiError> {
-        self.submit(context, move |shard, inputs| {
-            shard.create_partitions(inputs, &request)
+        self.submit(context, move |state, inputs| {
+            state.create_partitions(inputs, &request)
         })
         .await
     }
@@ -292,8 +294,8 @@ impl ControllerService {
         request: BrokerRegistrationRequest,
     ) -> Result<BrokerRegistrationResponse, ApiError> {
         let caller = context.clone();
-        self.submit(context, move |shard, inputs| {
-            let outcome = shard.register_broker(inputs, &caller, &request)?;
+        self.submit(context, move |state, inputs| {
+            let outcome = state.register_broker(inputs, &caller, &request)?;
             tracing::info!(
                 broker_id = request.broker_id.0,
                 broker_epoch = outcome.response.broker_epoch,
@@ -314,7 +316,7 @@ impl ControllerService {
         let now_ms = self.clock.monotonic_ms();
         self.contacts
             .note(request.broker_id.0, request.broker_epoch, now_ms);
-        self.submit(context, move |shard, _| shard.broker_heartbeat(&request))
+        self.submit(context, move |state, _| state.broker_heartbeat(&request))
             .await
     }
 
@@ -323,7 +325,7 @@ impl ControllerService {
         context: &ControllerContext,
         request: AllocateProducerIdsRequest,
     ) -> Result<AllocateProducerIdsResponse, ApiError> {
-        self.submit(context, move |shard, _| shard.allocate_producer_ids(&request))
+        self.submit(context, move |state, _| state.allocate_producer_ids(&request))
             .await
     }
 
@@ -332,7 +334,7 @@ impl ControllerService {
         context: &ControllerContext,
         request: AssignReplicasToDirsRequest,
     ) -> Result<AssignReplicasToDirsResponse, ApiError> {
-        self.submit(context, move |shard, _| shard.assign_replicas_to_dirs(&request))
+        self.submit(context, move |state, _| state.assign_replicas_to_dirs(&request))
             .await
     }
 
@@ -341,7 +343,7 @@ impl ControllerService {
         context: &ControllerContext,
         request: ControllerRegistrationRequest,
     ) -> Result<ControllerRegistrationResponse, ApiError> {
-        self.submit(context, move |shard, _| shard.register_controller(&request))
+        self.submit(context, move |state, _| state.register_controller(&request))
             .await
     }
 
@@ -352,8 +354,8 @@ impl ControllerService {
         request: UpdateFeaturesRequest,
     ) -> Result<UpdateFeaturesResponse, ApiError> {
         let api_version = context.api_version;
-        self.submit(context, move |shard, inputs| {
-            Ok(shard.update_features(inputs, api_version, &request))
+        self.submit(context, move |state, inputs| {
+            Ok(state.update_features(inputs, api_version, &request))
         })
         .await
     }
@@ -365,8 +367,8 @@ impl ControllerService {
         alterations: Vec<ResourceAlteration>,
         validate_only: bool,
     ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
-        self.submit(context, move |shard, _| {
-            shard.alter_configs(&alterations, validate_only)
+        self.submit(context, move |state, _| {
+            state.alter_configs(&alterations, validate_only)
         })
         .await
     }

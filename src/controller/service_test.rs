@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::{ControllerLog, ControllerService, ControllerServiceConfig};
 use crate::config::KafkaConfig;
 use crate::controller::context::ControllerContext;
-use crate::controller::shard::{Inputs, Outcome, Shard};
+use crate::controller::state::{ControllerState, Inputs, Outcome};
 use crate::controller::test_support::*;
 use crate::io::clock::SystemClock;
 use crate::metadata::broker_lifecycle_manager::BrokerLifecycleManager;
@@ -465,7 +465,7 @@ fn heartbeat_that_waits_past_its_deadline_behind_long_work_keeps_the_session() {
         let (release, released) = std::sync::mpsc::channel::<()>();
         let busy = service.clone();
         let long_work = tokio::spawn(async move {
-            let work = move |_: &mut Shard, _: &mut Inputs<'_>| {
+            let work = move |_: &mut ControllerState, _: &mut Inputs<'_>| {
                 released.recv().ok();
                 Ok(Outcome::of(Vec::new(), ()))
             };

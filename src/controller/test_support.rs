@@ -1,11 +1,11 @@
-//! A shard with brokers, for tests of decisions: `run` writes and commits what was decided.
+//! A state with brokers, for tests of decisions: `run` writes and commits what was decided.
 
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::context::ControllerContext;
-use super::shard::{Inputs, Outcome, Shard, ShardConfig};
+use super::state::{ControllerState, ControllerStateConfig, Inputs, Outcome};
 use crate::config::KafkaConfig;
 use crate::metadata::PartitionRegistration;
 use crate::protocol::messages::broker_registration_request::Feature;
@@ -21,7 +21,7 @@ use crate::raft::VersionedRecord;
 pub const CLUSTER_ID: &str = "test-cluster";
 
 pub struct Fixture {
-    pub shard: Shard,
+    pub state: ControllerState,
     pub now_ms: i64,
     pub random: fastrand::Rng,
     pub kraft_version: i16,
@@ -67,6 +67,17 @@ pub fn registration(broker_id: i32, incarnation: u128) -> BrokerRegistrationRequ
     request
 }
 
+impl ControllerState {
+    pub fn replay_written(
+        &mut self,
+        base_offset: i64,
+        records: &[VersionedRecord],
+    ) -> Result<(), crate::metadata::ReplayError> {
+        self.prepare(base_offset, records)
+            .map(|prepared| self.advance(prepared))
+    }
+}
+
 impl Fixture {
     /// An active controller on an empty log, features finalized as `kavka format` does.
     pub fn new(config: &[(&str, &str)]) -> Self {
@@ -80,20 +91,20 @@ impl Fixture {
     }
 
     pub fn with_features(config: &[(&str, &str)], features: Vec<VersionedRecord>) -> Self {
-        let shard = Shard::new(ShardConfig {
+        let state = ControllerState::new(ControllerStateConfig {
             config: Arc::new(KafkaConfig::development_with(config).unwrap()),
             cluster_id: CLUSTER_ID.to_owned(),
             own_broker_incarnation: None,
         });
         let mut fixture = Self {
-            shard,
+            state,
             now_ms: 0,
             random: fastrand::Rng::with_seed(42),
             kraft_version: 1,
             context: ControllerContext::internal(),
         };
         fixture.write(&features);
-        fixture.shard.activate(0);
+        fixture.state.activate(0);
         fixture
     }
 
@@ -110,32 +121,32 @@ impl Fixture {
     }
 
     pub fn next_offset(&self) -> i64 {
-        self.shard.latest_offset() + 1
+        self.state.latest_offset() + 1
     }
 
     pub fn write(&mut self, records: &[VersionedRecord]) {
         if !records.is_empty() {
             let base_offset = self.next_offset();
-            self.shard.replay_written(base_offset, records).unwrap();
+            self.state.replay_written(base_offset, records).unwrap();
         }
-        self.shard.commit(self.shard.latest_offset());
+        self.state.commit(self.state.latest_offset());
     }
 
     /// Decides, writes, commits; the records and the response.
     pub fn run<T>(
         &mut self,
-        decide: impl FnOnce(&Shard, &mut Inputs<'_>, &ControllerContext) -> Result<Outcome<T>, ApiError>,
+        decide: impl FnOnce(&ControllerState, &mut Inputs<'_>, &ControllerContext) -> Result<Outcome<T>, ApiError>,
     ) -> Result<(Vec<VersionedRecord>, T), ApiError> {
         let mut inputs = Inputs {
             now_ms: self.now_ms,
-            next_write_offset: self.shard.latest_offset() + 1,
+            next_write_offset: self.state.latest_offset() + 1,
             kraft_version: self.kraft_version,
             random: &mut self.random,
         };
-        let outcome = decide(&self.shard, &mut inputs, &self.context)?;
+        let outcome = decide(&self.state, &mut inputs, &self.context)?;
         self.write(&outcome.records);
-        let end_offset = self.shard.latest_offset();
-        self.shard.apply_effects(outcome.effects, end_offset);
+        let end_offset = self.state.latest_offset();
+        self.state.apply_effects(outcome.effects, end_offset);
         Ok((outcome.records, outcome.response))
     }
 
@@ -149,7 +160,7 @@ impl Fixture {
         request: &BrokerRegistrationRequest,
     ) -> Result<(Vec<VersionedRecord>, i64), ApiError> {
         let (records, response) =
-            self.run(|shard, inputs, context| shard.register_broker(inputs, context, request))?;
+            self.run(|state, inputs, context| state.register_broker(inputs, context, request))?;
         Ok((records, response.broker_epoch))
     }
 
@@ -157,17 +168,17 @@ impl Fixture {
         &mut self,
         request: BrokerHeartbeatRequest,
     ) -> Result<(Vec<VersionedRecord>, BrokerHeartbeatResponse), ApiError> {
-        self.shard
+        self.state
             .note_heartbeat(self.now_ms, request.broker_id.0, request.broker_epoch);
-        self.run(|shard, _, _| shard.broker_heartbeat(&request))
+        self.run(|state, _, _| state.broker_heartbeat(&request))
     }
 
     /// A heartbeat of a broker that has read everything and knows its epoch.
     pub fn heartbeat_request(&self, broker_id: i32) -> BrokerHeartbeatRequest {
         BrokerHeartbeatRequest {
             broker_id: BrokerId(broker_id),
-            broker_epoch: self.shard.image().cluster.broker_epoch(broker_id).unwrap(),
-            current_metadata_offset: self.shard.latest_offset(),
+            broker_epoch: self.state.image().cluster.broker_epoch(broker_id).unwrap(),
+            current_metadata_offset: self.state.latest_offset(),
             ..BrokerHeartbeatRequest::default()
         }
     }
@@ -180,8 +191,8 @@ impl Fixture {
 
     /// Fences as an ended session does.
     pub fn fence(&mut self, broker_id: i32) -> Vec<VersionedRecord> {
-        let epoch = self.shard.image().cluster.broker_epoch(broker_id).unwrap();
-        self.run(|shard, _, _| Ok(shard.fence_stale_broker(broker_id, epoch)))
+        let epoch = self.state.image().cluster.broker_epoch(broker_id).unwrap();
+        self.run(|state, _, _| Ok(state.fence_stale_broker(broker_id, epoch)))
             .unwrap()
             .0
     }
@@ -198,7 +209,7 @@ impl Fixture {
         &mut self,
         request: &CreateTopicsRequest,
     ) -> Result<(Vec<VersionedRecord>, CreateTopicsResponse), ApiError> {
-        self.run(|shard, inputs, _| shard.create_topics(inputs, request))
+        self.run(|state, inputs, _| state.create_topics(inputs, request))
     }
 
     pub fn create_topic(&mut self, name: &str, partitions: i32, replication_factor: i16) -> Uuid {
@@ -213,7 +224,7 @@ impl Fixture {
     }
 
     pub fn partition(&self, topic: &str, partition: i32) -> PartitionRegistration {
-        let topic = self.shard.image().topics.by_name(topic).unwrap();
+        let topic = self.state.image().topics.by_name(topic).unwrap();
         (*topic.partitions[&partition]).clone()
     }
 }

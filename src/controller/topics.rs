@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::context::ControllerContext;
 use super::placement::{self, ControllerRandom, UsableBroker};
-use super::shard::{Inputs, Outcome, Shard, check_batch_size};
+use super::state::{ControllerState, Inputs, Outcome, check_batch_size};
 use super::topic_name;
 use crate::config::describe::{self, DescribedConfig};
 use crate::config::{KafkaConfig, topic_config};
@@ -34,12 +34,12 @@ const MAX_PARTITIONS_PER_REQUEST: i64 = 10_000;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-fn text(text: impl Into<String>) -> StrBytes {
+pub(super) fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
 }
 
 /// As Java's `new ApiError(error)`: with the code's own message.
-fn with_default_message(code: ErrorCode) -> ApiError {
+pub(super) fn with_default_message(code: ErrorCode) -> ApiError {
     ApiError::new(code, code.message())
 }
 
@@ -50,7 +50,7 @@ fn excessive(what: &str) -> ApiError {
     )
 }
 
-impl Shard {
+impl ControllerState {
     /// Kafka's CreateTopics, as the controller listener serves it.
     pub fn create_topics(
         &self,
@@ -161,7 +161,7 @@ impl Shard {
                 format!("Topic '{name}' already exists."),
             ));
         }
-        if let Some(existing) = self.indexes().colliding_topic(name) {
+        if let Some(existing) = self.colliding_names().find(name) {
             return Err(ApiError::new(
                 ErrorCode::InvalidTopicException,
                 format!("Topic '{name}' collides with existing topic: {existing}"),
@@ -353,7 +353,7 @@ impl Shard {
             .collect()
     }
 
-    fn check_manual_assignment(
+    pub(super) fn check_manual_assignment(
         &self,
         replicas: &[i32],
         replication_factor: Option<usize>,

@@ -90,7 +90,7 @@ fn create_writes_topic_configs_and_partitions_in_kafkas_order() {
     let result = &response.topics[0];
     assert_eq!((result.error_code, &result.error_message), (0, &None));
     assert_eq!((result.num_partitions, result.replication_factor), (2, 1));
-    assert_eq!(Some(result.topic_id), fixture.shard.image().topics.id_of("foo"));
+    assert_eq!(Some(result.topic_id), fixture.state.image().topics.id_of("foo"));
     let configs = result.configs.as_ref().unwrap();
     assert!(configs.is_sorted_by(|left, right| left.name <= right.name));
     let of = |name: &str| {
@@ -110,7 +110,7 @@ fn create_writes_topic_configs_and_partitions_in_kafkas_order() {
         (1, false, false)
     );
     assert_eq!(of("cleanup.policy").config_source, 5);
-    assert_eq!(fixture.shard.image().configs.topic_overrides("foo").len(), 2);
+    assert_eq!(fixture.state.image().configs.topic_overrides("foo").len(), 2);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn validate_only_answers_the_same_and_writes_nothing() {
     assert!(records.is_empty());
     assert_eq!(response.topics[0].error_code, 0);
     assert!(!response.topics[0].topic_id.is_nil());
-    assert!(fixture.shard.image().topics.is_empty());
+    assert!(fixture.state.image().topics.is_empty());
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn existing_and_colliding_names_are_refused() {
         ]
     );
     // Gone, the name is free again.
-    let id = fixture.shard.image().topics.id_of("foo.bar").unwrap();
+    let id = fixture.state.image().topics.id_of("foo.bar").unwrap();
     delete(&mut fixture, &by_id(&[id])).unwrap();
     fixture.create_topic("foo_bar", 1, 1);
 }
@@ -252,7 +252,7 @@ fn duplicates_and_the_metadata_topic_are_refused_beside_a_good_topic() {
             )
         ]
     );
-    assert_eq!(fixture.shard.image().topics.len(), 1);
+    assert_eq!(fixture.state.image().topics.len(), 1);
 }
 
 #[test]
@@ -448,7 +448,7 @@ fn delete(
     fixture: &mut Fixture,
     request: &DeleteTopicsRequest,
 ) -> Result<(Vec<VersionedRecord>, DeleteTopicsResponse), ApiError> {
-    fixture.run(|shard, _, context| shard.delete_topics(context, request))
+    fixture.run(|state, _, context| state.delete_topics(context, request))
 }
 
 fn state(name: Option<&str>, topic_id: Uuid) -> DeleteTopicState {
@@ -487,7 +487,7 @@ fn delete_by_name_and_by_id_removes_topics_with_their_configs() {
     let mut fixture = Fixture::with_brokers(1);
     let request = create_request(vec![with_config(topic("foo", 2, 1), "retention.ms", Some("5"))]);
     fixture.create(&request).unwrap();
-    let foo = fixture.shard.image().topics.id_of("foo").unwrap();
+    let foo = fixture.state.image().topics.id_of("foo").unwrap();
     let bar = fixture.create_topic("bar", 1, 1);
     let mut request = by_id(&[bar]);
     request.topics.push(state(Some("foo"), Uuid::nil()));
@@ -500,16 +500,16 @@ fn delete_by_name_and_by_id_removes_topics_with_their_configs() {
             (Some("foo".into()), foo, 0, None)
         ]
     );
-    assert!(fixture.shard.image().topics.is_empty());
+    assert!(fixture.state.image().topics.is_empty());
     assert!(
         fixture
-            .shard
+            .state
             .image()
             .configs
             .get(&ConfigResource::topic("foo"))
             .is_none()
     );
-    assert!(!fixture.shard.indexes().has_leaderships(1));
+    assert!(!fixture.state.indexes().has_leaderships(1));
 }
 
 #[test]
@@ -558,7 +558,7 @@ fn delete_answers_what_is_unknown_or_ambiguous() {
     ];
     expected.sort();
     assert_eq!(results(&response), expected);
-    assert_eq!(fixture.shard.image().topics.len(), 1);
+    assert_eq!(fixture.state.image().topics.len(), 1);
 }
 
 #[test]
@@ -597,7 +597,7 @@ fn grow(
 ) -> Result<(Vec<VersionedRecord>, CreatePartitionsResponse), ApiError> {
     let mut request = CreatePartitionsRequest::default();
     request.topics = topics;
-    fixture.run(|shard, inputs, _| shard.create_partitions(inputs, &request))
+    fixture.run(|state, inputs, _| state.create_partitions(inputs, &request))
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The controller's task: it alone touches the shard.
+//! The controller's task: it alone touches the state.
 //!
 //! ```text
 //! standby --this node leads--> active: bootstrap or abort records, own registration, timers
@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::placement::ControllerRandom;
 use super::service::{Complete, Contacts, ControllerLog, Decided, Operation};
-use super::shard::{Inputs, MAX_RECORDS_PER_BATCH, Outcome, Shard};
+use super::state::{ControllerState, Inputs, MAX_RECORDS_PER_BATCH, Outcome};
 use crate::io::clock::Clock;
 use crate::metadata::{MetadataDelta, MetadataImage, MetadataProvenance, MetadataVersion};
 use crate::protocol::messages::ControllerRegistrationRequest;
@@ -48,7 +48,7 @@ struct Timers {
 }
 
 pub(super) struct Worker {
-    shard: Shard,
+    state: ControllerState,
     config: WorkerConfig,
     log: Arc<dyn ControllerLog>,
     clock: Arc<dyn Clock>,
@@ -66,7 +66,7 @@ pub(super) struct Worker {
 
 impl Worker {
     pub fn new(
-        shard: Shard,
+        state: ControllerState,
         config: WorkerConfig,
         log: Arc<dyn ControllerLog>,
         clock: Arc<dyn Clock>,
@@ -74,7 +74,7 @@ impl Worker {
         active_epoch: watch::Sender<Option<i32>>,
     ) -> Self {
         Self {
-            shard,
+            state,
             config,
             log,
             clock,
@@ -140,18 +140,15 @@ impl Worker {
     }
 
     fn handle_committed(&mut self, batch: &CommittedBatch) {
-        let is_own = self.epoch.is_some() && batch.last_offset <= self.shard.latest_offset();
+        let is_own = self.epoch.is_some() && batch.last_offset <= self.state.latest_offset();
         if is_own || batch.records.is_empty() && self.epoch.is_some() {
-            self.shard.commit(batch.last_offset);
+            self.state.commit(batch.last_offset);
         } else if let Some(epoch) = self.epoch {
             let offset = batch.base_offset;
             return self.fail(&format!(
                 "a batch at offset {offset} was committed in epoch {epoch} that this controller did not write"
             ));
-        } else if let Err(error) =
-            self.shard
-                .replay_committed(batch.base_offset, batch.last_offset, batch.records.iter())
-        {
+        } else if let Err(error) = self.state.replay_committed(std::slice::from_ref(batch)) {
             let offset = batch.base_offset;
             return self.fail(&format!(
                 "the batch at offset {offset} cannot be applied: {error}"
@@ -193,12 +190,12 @@ impl Worker {
                 return self.fail(&format!("snapshot {id} cannot be applied: {error}"));
             }
         }
-        self.shard.load_snapshot(delta.apply(provenance));
+        self.state.load_snapshot(delta.apply(provenance));
     }
 
     fn change_leader(&mut self, leader: LeaderAndEpoch) {
         self.leader = leader;
-        let node_id = self.shard.node_id();
+        let node_id = self.state.node_id();
         if leader.is_leader(node_id) {
             if self.epoch != Some(leader.epoch) {
                 self.deactivate();
@@ -211,16 +208,16 @@ impl Worker {
 
     fn activate(&mut self, epoch: i32) {
         let now_ms = self.clock.monotonic_ms();
-        self.shard.activate(now_ms);
+        self.state.activate(now_ms);
         self.epoch = Some(epoch);
-        let config = self.shard.static_config();
+        let config = self.state.static_config();
         let idle_ms = i64::from(config.metadata_max_idle_interval_ms);
         self.timers = Timers {
             no_op_ms: (idle_ms > 0).then_some(now_ms + idle_ms),
             sessions_ms: now_ms + self.session_check_interval_ms(),
             unclean_elections_ms: now_ms + config.unclean_leader_election_interval_ms,
         };
-        match self.shard.activation_records(&self.config.bootstrap_records) {
+        match self.state.activation_records(&self.config.bootstrap_records) {
             Ok(activation) => {
                 tracing::info!(
                     epoch,
@@ -247,7 +244,7 @@ impl Worker {
         let Some(registration) = &self.config.own_registration else {
             return;
         };
-        let controllers = &self.shard.image().cluster.controllers;
+        let controllers = &self.state.image().cluster.controllers;
         let is_known = controllers
             .get(&registration.controller_id)
             .is_some_and(|known| known.incarnation_id == registration.incarnation_id);
@@ -255,7 +252,7 @@ impl Worker {
             return;
         }
         // Too low a metadata.version: there are no controller registrations.
-        if let Ok(outcome) = self.shard.register_controller(registration) {
+        if let Ok(outcome) = self.state.register_controller(registration) {
             self.write(Decided::unattended(Outcome {
                 records: outcome.records,
                 is_atomic: outcome.is_atomic,
@@ -271,7 +268,7 @@ impl Worker {
         }
         tracing::info!("controller: this node is not the active controller any more");
         self.active_epoch.send_replace(None);
-        self.shard.deactivate();
+        self.state.deactivate();
         self.timers = Timers {
             no_op_ms: None,
             sessions_ms: i64::MAX,
@@ -285,7 +282,7 @@ impl Worker {
 
     fn not_controller(&self) -> ApiError {
         let message = match self.leader.leader_id {
-            Some(id) if id != self.shard.node_id() => {
+            Some(id) if id != self.state.node_id() => {
                 format!("The active controller appears to be node {id}.")
             }
             Some(_) | None => "No controller appears to be active.".to_owned(),
@@ -296,7 +293,7 @@ impl Worker {
     /// Heartbeats that came while this task was at other things keep their brokers' sessions.
     fn note_contacts(&mut self) {
         for ((broker_id, broker_epoch), at_ms) in self.contacts.take() {
-            self.shard.note_heartbeat(at_ms, broker_id, broker_epoch);
+            self.state.note_heartbeat(at_ms, broker_id, broker_epoch);
         }
     }
 
@@ -320,7 +317,7 @@ impl Worker {
             kraft_version: self.log.kraft_version(),
             random: &mut self.random,
         };
-        let decided = (operation.run)(Ok((&mut self.shard, &mut inputs)));
+        let decided = (operation.run)(Ok((&mut self.state, &mut inputs)));
         let is_upgrade = decided.records.iter().any(|(record, _)| {
             matches!(record, MetadataRecord::FeatureLevel(record) if *record.name == *MetadataVersion::FEATURE_NAME)
         });
@@ -333,7 +330,7 @@ impl Worker {
 
     /// Behind what this controller handed over (raft may not have written it yet) and what raft wrote by itself.
     fn next_write_offset(&self) -> i64 {
-        self.log.log_end_offset().max(self.shard.latest_offset() + 1)
+        self.log.log_end_offset().max(self.state.latest_offset() + 1)
     }
 
     /// Replays and appends what was decided; the reply waits for the commit. `false`: the append was refused.
@@ -345,7 +342,7 @@ impl Worker {
             complete,
         } = decided;
         if records.is_empty() {
-            self.shard.apply_effects(effects, self.next_write_offset() - 1);
+            self.state.apply_effects(effects, self.next_write_offset() - 1);
             // What it saw may not be committed yet.
             match (complete, self.deferred.back().map(|(offset, _)| *offset)) {
                 (None, _) => {}
@@ -356,7 +353,7 @@ impl Worker {
         }
         match self.append(records, is_atomic) {
             Ok(last_offset) => {
-                self.shard.apply_effects(effects, last_offset);
+                self.state.apply_effects(effects, last_offset);
                 // Also for nobody: replies behind this wait for it.
                 let complete = complete.unwrap_or_else(|| Box::new(|_| {}));
                 self.deferred.push_back((last_offset, complete));
@@ -416,7 +413,11 @@ impl Worker {
             }
         };
         let base_offset = last_offset + 1 - records.len() as i64;
-        if let Err(error) = self.shard.replay_written(base_offset, &records) {
+        if let Err(error) = self
+            .state
+            .prepare(base_offset, &records)
+            .map(|prepared| self.state.advance(prepared))
+        {
             self.fail(&format!(
                 "the records written at offset {base_offset} cannot be applied: {error}"
             ));
@@ -426,7 +427,7 @@ impl Worker {
     }
 
     fn session_check_interval_ms(&self) -> i64 {
-        let session_timeout_ms = i64::from(self.shard.static_config().broker_session_timeout_ms);
+        let session_timeout_ms = i64::from(self.state.static_config().broker_session_timeout_ms);
         (session_timeout_ms / 8).max(1)
     }
 
@@ -446,7 +447,7 @@ impl Worker {
         self.note_contacts();
         let now_ms = self.clock.monotonic_ms();
         if self.timers.no_op_ms.is_some_and(|at_ms| at_ms <= now_ms) {
-            let idle_ms = i64::from(self.shard.static_config().metadata_max_idle_interval_ms);
+            let idle_ms = i64::from(self.state.static_config().metadata_max_idle_interval_ms);
             self.timers.no_op_ms = Some(now_ms + idle_ms);
             // As long as something waits to be committed, another record tells nobody more.
             if self.deferred.is_empty() {
@@ -455,17 +456,17 @@ impl Worker {
             }
         }
         if self.timers.sessions_ms <= now_ms {
-            match self.shard.take_stale_broker(now_ms) {
+            match self.state.take_stale_broker(now_ms) {
                 Some((broker_id, broker_epoch)) => {
                     tracing::info!(
                         broker_id,
                         broker_epoch,
                         "controller: a broker's session has ended"
                     );
-                    let outcome = self.shard.fence_stale_broker(broker_id, broker_epoch);
+                    let outcome = self.state.fence_stale_broker(broker_id, broker_epoch);
                     if !self.write(Decided::unattended(outcome)) {
                         // A full disk: fenced when there is room, if it is not heard of until then.
-                        self.shard
+                        self.state
                             .put_back_stale_broker(now_ms, (broker_id, broker_epoch));
                         self.timers.sessions_ms = now_ms + self.session_check_interval_ms();
                     }
@@ -475,10 +476,13 @@ impl Worker {
             }
         }
         if self.timers.unclean_elections_ms <= now_ms {
-            let interval_ms = self.shard.static_config().unclean_leader_election_interval_ms;
+            let interval_ms = self.state.static_config().unclean_leader_election_interval_ms;
             self.timers.unclean_elections_ms = now_ms + interval_ms.max(1);
-            let mut records = Vec::new();
-            self.shard.unclean_elections(ELECTIONS_PER_RUN_MAX, &mut records);
+            let records = self
+                .state
+                .unclean_elections()
+                .take(ELECTIONS_PER_RUN_MAX)
+                .collect();
             self.write(Decided::unattended(Outcome::of(records, ())));
         }
     }

@@ -26,6 +26,7 @@ pub struct MetadataDelta {
     changed_controllers: BTreeSet<i32>,
     changed_configs: BTreeSet<ConfigResource>,
     features_changed: bool,
+    lists_partitions: bool,
 }
 
 /// Topics and partitions that were touched.
@@ -85,7 +86,14 @@ impl MetadataDelta {
             changed_controllers: BTreeSet::new(),
             changed_configs: BTreeSet::new(),
             features_changed: false,
+            lists_partitions: true,
         }
+    }
+
+    /// Saves listing the changed partitions, for a caller that only wants the resulting image.
+    pub fn without_partition_changes(mut self) -> Self {
+        self.lists_partitions = false;
+        self
     }
 
     /// A delta that a snapshot is replayed into: what it does not mention is gone. Ends with [`Self::finish_snapshot`].
@@ -258,7 +266,9 @@ impl MetadataDelta {
         self.next
             .topics
             .put_partition(topic_id, partition, registration.clone())?;
-        self.note_partition(topic_id, partition, registration);
+        if self.lists_partitions {
+            self.note_partition(topic_id, partition, registration);
+        }
         Ok(())
     }
 

@@ -376,23 +376,23 @@ fn image_of_a_cluster_has_the_topics_that_the_brokers_named() {
 
 #[test]
 fn shard_makes_the_same_image_as_the_loader() {
-    use crate::controller::shard::{Shard, ShardConfig};
+    use crate::controller::state::{ControllerState, ControllerStateConfig};
     for folder in FOLDERS {
-        let mut shard = Shard::new(ShardConfig {
+        let mut state = ControllerState::new(ControllerStateConfig {
             config: Arc::new(crate::config::KafkaConfig::development_defaults().unwrap()),
             cluster_id: "any".to_owned(),
             own_broker_incarnation: None,
         });
         for batch in log_of(folder) {
-            shard
+            state
                 .replay_committed(batch.base_offset, batch.last_offset, batch.records.iter())
                 .unwrap();
         }
         let image = image_of(folder);
-        assert_same(shard.image(), &image, folder);
-        assert_eq!(shard.committed_offset(), image.offset());
+        assert_same(state.image(), &image, folder);
+        assert_eq!(state.committed_offset(), image.offset());
         assert_eq!(
-            shard.indexes(),
+            state.indexes(),
             &crate::controller::indexes::Indexes::of(&image),
             "{folder}"
         );

@@ -82,6 +82,14 @@ impl PartitionRegistration {
         self.replicas.first().copied().unwrap_or(NO_LEADER)
     }
 
+    pub fn has_preferred_leader(&self) -> bool {
+        self.leader == self.preferred_replica()
+    }
+
+    pub fn is_reassigning(&self) -> bool {
+        !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
+    }
+
     /// Where `replica`'s log lies; `None` if it is no replica.
     pub fn directory_of(&self, replica: i32) -> Option<Uuid> {
         let index = self.replicas.iter().position(|id| *id == replica)?;

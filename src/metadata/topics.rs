@@ -52,6 +52,14 @@ impl TopicsImage {
         self.by_id.values()
     }
 
+    /// Every partition with its topic and index.
+    pub fn partitions(&self) -> impl Iterator<Item = (&TopicImage, i32, &PartitionRegistration)> {
+        self.iter().flat_map(|topic| {
+            let partitions = topic.partitions.iter();
+            partitions.map(move |(index, partition)| (&**topic, *index, &**partition))
+        })
+    }
+
     /// All topics by name.
     pub fn sorted_by_name(&self) -> Vec<&Arc<TopicImage>> {
         let mut topics: Vec<_> = self.by_id.values().collect();

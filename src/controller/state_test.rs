@@ -1,4 +1,4 @@
-use super::{Inputs, Shard};
+use super::{ControllerState, Inputs};
 use crate::controller::indexes::Indexes;
 use crate::controller::test_support::*;
 use crate::metadata::{MetadataImage, MetadataProvenance};
@@ -11,17 +11,17 @@ fn write_uncommitted(fixture: &mut Fixture, name: &str) {
         random: &mut fixture.random,
     };
     let request = create_request(vec![topic(name, 1, 1)]);
-    let outcome = fixture.shard.create_topics(&mut inputs, &request).unwrap();
+    let outcome = fixture.state.create_topics(&mut inputs, &request).unwrap();
     assert_eq!(outcome.response.topics[0].error_code, 0);
-    let base_offset = fixture.shard.latest_offset() + 1;
+    let base_offset = fixture.state.latest_offset() + 1;
     fixture
-        .shard
+        .state
         .replay_written(base_offset, &outcome.records)
         .unwrap();
 }
 
-fn topics_of(shard: &Shard) -> Vec<String> {
-    shard
+fn topics_of(state: &ControllerState) -> Vec<String> {
+    state
         .image()
         .topics
         .sorted_by_name()
@@ -33,17 +33,17 @@ fn topics_of(shard: &Shard) -> Vec<String> {
 #[test]
 fn lost_leadership_returns_to_what_was_committed() {
     let mut fixture = Fixture::with_brokers(1);
-    let committed = fixture.shard.image().clone();
+    let committed = fixture.state.image().clone();
     write_uncommitted(&mut fixture, "a.b");
-    let after_first = fixture.shard.latest_offset();
+    let after_first = fixture.state.latest_offset();
     write_uncommitted(&mut fixture, "c");
-    assert_eq!(topics_of(&fixture.shard), ["a.b", "c"]);
-    fixture.shard.commit(after_first);
-    assert_eq!(fixture.shard.committed_offset(), after_first);
-    fixture.shard.deactivate();
-    assert_eq!(topics_of(&fixture.shard), ["a.b"]);
-    assert_eq!(fixture.shard.latest_offset(), after_first);
-    assert_eq!(fixture.shard.indexes(), &Indexes::of(fixture.shard.image()));
+    assert_eq!(topics_of(&fixture.state), ["a.b", "c"]);
+    fixture.state.commit(after_first);
+    assert_eq!(fixture.state.committed_offset(), after_first);
+    fixture.state.deactivate();
+    assert_eq!(topics_of(&fixture.state), ["a.b"]);
+    assert_eq!(fixture.state.latest_offset(), after_first);
+    assert_eq!(fixture.state.indexes(), &Indexes::of(fixture.state.image()));
     assert!(committed.topics.is_empty(), "an image handed out never changes");
 }
 
@@ -67,16 +67,16 @@ fn snapshot_replaces_the_state() {
             last_contained_log_time_ms: 9,
             is_offset_batch_aligned: true,
         },
-        ..(**fixture.shard.image()).clone()
+        ..(**fixture.state.image()).clone()
     };
     let mut other = Fixture::new(&[]);
-    other.shard.load_snapshot(image);
-    assert_eq!(other.shard.latest_offset(), 77);
-    assert_eq!(other.shard.register_broker_record_offset(1), Some(77));
-    assert_eq!(other.shard.indexes(), fixture.shard.indexes());
+    other.state.load_snapshot(image);
+    assert_eq!(other.state.latest_offset(), 77);
+    assert_eq!(other.state.register_broker_record_offset(1), Some(77));
+    assert_eq!(other.state.indexes(), fixture.state.indexes());
     assert_eq!(
         other
-            .shard
+            .state
             .indexes()
             .colliding_topic("foo_bar")
             .map(|name| &**name),
@@ -98,10 +98,10 @@ fn dynamic_configs_of_the_cluster_apply_and_bad_ones_do_not() {
         [(record.into(), 0)]
     };
     fixture.write(&set("3"));
-    assert_eq!(fixture.shard.effective_config().min_insync_replicas, 3);
+    assert_eq!(fixture.state.effective_config().min_insync_replicas, 3);
     // As on a broker what makes no sense is left out: the file's value counts.
     fixture.write(&set("many"));
-    assert_eq!(fixture.shard.effective_config().min_insync_replicas, 1);
+    assert_eq!(fixture.state.effective_config().min_insync_replicas, 1);
 }
 
 /// Any sequence of what can happen leaves indexes that are those of the image, and ISR and ELR apart.
@@ -120,7 +120,7 @@ fn random_histories_keep_the_indexes_true() {
                     fixture.create(&request).unwrap();
                 }
                 1 => {
-                    let doomed = fixture.shard.image().topics.iter().next().map(|topic| topic.id);
+                    let doomed = fixture.state.image().topics.iter().next().map(|topic| topic.id);
                     let mut request = crate::protocol::messages::DeleteTopicsRequest::default();
                     let mut state =
                         crate::protocol::messages::delete_topics_request::DeleteTopicState::default();
@@ -128,7 +128,7 @@ fn random_histories_keep_the_indexes_true() {
                     state.topic_id = doomed.unwrap_or_default();
                     request.topics.push(state);
                     fixture
-                        .run(|shard, _, context| shard.delete_topics(context, &request))
+                        .run(|state, _, context| state.delete_topics(context, &request))
                         .unwrap();
                 }
                 2 => {
@@ -142,7 +142,7 @@ fn random_histories_keep_the_indexes_true() {
                     let mut request = registration(broker, 1000 + step);
                     if dice.bool() {
                         request.previous_broker_epoch =
-                            fixture.shard.image().cluster.broker_epoch(broker).unwrap();
+                            fixture.state.image().cluster.broker_epoch(broker).unwrap();
                     }
                     fixture.register(&request).unwrap();
                 }
@@ -152,11 +152,11 @@ fn random_histories_keep_the_indexes_true() {
                 }
             }
             assert_eq!(
-                fixture.shard.indexes(),
-                &Indexes::of(fixture.shard.image()),
+                fixture.state.indexes(),
+                &Indexes::of(fixture.state.image()),
                 "seed {seed} step {step}"
             );
-            for topic in fixture.shard.image().topics.iter() {
+            for topic in fixture.state.image().topics.iter() {
                 for partition in topic.partitions.values() {
                     assert!(
                         partition.isr.iter().all(|id| !partition.elr.contains(id)),

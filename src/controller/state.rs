@@ -1,8 +1,8 @@
 //! The controller's state: the metadata image at the end of what was written, what is derived from it, and soft state
 //! while active.
 //!
-//! Pure. `decide` functions (in the files of their concern) borrow `&Shard` and yield an [`Outcome`]; only
-//! [`Shard::replay`] changes the image, only [`Shard::apply_effects`] the soft state.
+//! Pure. `decide` functions (in the files of their concern) borrow `&ControllerState` and yield an [`Outcome`]; only
+//! replaying records changes the image, only [`ControllerState::apply_effects`] the soft state.
 //!
 //! ```text
 //! committed image  <=  images after each appended batch ...  <=  latest image
@@ -15,24 +15,24 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::colliding_names::CollidingNames;
 use super::heartbeats::Heartbeats;
-use super::indexes::Indexes;
 use super::placement::ControllerRandom;
 use crate::config::{KafkaConfig, dynamic_config};
 use crate::metadata::{
-    ConfigResource, ConfigResourceType, MetadataDelta, MetadataImage, MetadataProvenance, MetadataVersion,
-    ReplayError,
+    BrokerRegistration, ConfigResource, ConfigResourceType, MetadataDelta, MetadataImage, MetadataProvenance,
+    MetadataVersion, ReplayError,
 };
 use crate::protocol::records::metadata::MetadataRecord;
 use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::VersionedRecord;
+use crate::raft::{CommittedBatch, VersionedRecord};
 
 /// Records of one atomic batch at most (`QuorumController.MAX_RECORDS_PER_USER_OP`).
 pub const MAX_RECORDS_PER_BATCH: usize = 10_000;
 
 /// What does not change while the controller lives.
 #[derive(Debug, Clone)]
-pub struct ShardConfig {
+pub struct ControllerStateConfig {
     pub config: Arc<KafkaConfig>,
     pub cluster_id: String,
     /// The broker of this process and its incarnation. An older incarnation of it cannot be alive: this process holds the
@@ -113,44 +113,44 @@ pub enum Effect {
     Remove { broker_id: i32 },
 }
 
-/// What records make; cheap to clone.
+/// Everything that follows from the records up to one offset. It is cheap to clone.
 #[derive(Debug, Clone)]
-struct Replayed {
+pub struct Replayed {
     image: Arc<MetadataImage>,
-    /// Offset of each broker's RegisterBroker record.
+    /// The offset of each broker's RegisterBroker record.
     register_offsets: Arc<BTreeMap<i32, i64>>,
-    /// An open metadata transaction and the state before it.
+    colliding_names: CollidingNames,
+    /// The node's configuration with the image's dynamic configs applied.
+    effective_config: Arc<KafkaConfig>,
+    /// The first offset of an open metadata transaction, and the state before it.
     transaction: Option<Arc<(i64, Replayed)>>,
 }
 
-/// See the module's words.
 #[derive(Debug)]
-pub struct Shard {
-    pub(super) config: ShardConfig,
-    /// `config` under the dynamic configs of the image.
-    effective_config: Arc<KafkaConfig>,
+pub struct ControllerState {
+    pub(super) config: ControllerStateConfig,
     latest: Replayed,
     latest_offset: i64,
-    indexes: Indexes,
     committed: Replayed,
     committed_offset: i64,
-    uncommitted: VecDeque<(i64, Replayed)>,
+    uncommitted: VecDeque<Replayed>,
+    /// `None` on a standby.
     pub(super) heartbeats: Option<Heartbeats>,
 }
 
-impl Shard {
-    pub fn new(config: ShardConfig) -> Self {
+impl ControllerState {
+    pub fn new(config: ControllerStateConfig) -> Self {
         let empty = Replayed {
-            image: Arc::new(MetadataImage::empty()),
+            image: Arc::default(),
             register_offsets: Arc::default(),
+            colliding_names: CollidingNames::default(),
+            effective_config: config.config.clone(),
             transaction: None,
         };
         Self {
-            effective_config: config.config.clone(),
             config,
             latest: empty.clone(),
             latest_offset: -1,
-            indexes: Indexes::default(),
             committed: empty,
             committed_offset: -1,
             uncommitted: VecDeque::new(),
@@ -158,13 +158,25 @@ impl Shard {
         }
     }
 
-    /// The state that decisions look at: with all that was written, committed or not.
+    /// The image that decisions are based on. It includes records that are not committed yet.
     pub fn image(&self) -> &Arc<MetadataImage> {
         &self.latest.image
     }
 
-    pub fn indexes(&self) -> &Indexes {
-        &self.indexes
+    pub fn committed_image(&self) -> &Arc<MetadataImage> {
+        &self.committed.image
+    }
+
+    /// The image that remains if an open metadata transaction is aborted.
+    pub(super) fn image_before_transaction(&self) -> &MetadataImage {
+        self.latest
+            .transaction
+            .as_ref()
+            .map_or(self.image(), |transaction| &transaction.1.image)
+    }
+
+    pub fn colliding_names(&self) -> &CollidingNames {
+        &self.latest.colliding_names
     }
 
     /// The last offset that was replayed.
@@ -200,7 +212,7 @@ impl Shard {
 
     /// The node's configs under the dynamic ones.
     pub fn effective_config(&self) -> &Arc<KafkaConfig> {
-        &self.effective_config
+        &self.latest.effective_config
     }
 
     pub fn is_active(&self) -> bool {
@@ -228,159 +240,135 @@ impl Shard {
     /// Ends a leadership: what was not committed may never have been.
     pub fn deactivate(&mut self) {
         self.heartbeats = None;
-        if !self.uncommitted.is_empty() {
-            self.uncommitted.clear();
-            self.latest = self.committed.clone();
-            self.latest_offset = self.committed_offset;
-            self.rebuild();
-        }
+        self.uncommitted.clear();
+        self.latest = self.committed.clone();
+        self.latest_offset = self.committed_offset;
     }
 
-    fn rebuild(&mut self) {
-        self.indexes = Indexes::of(&self.latest.image);
-        self.update_effective_config();
-    }
-
-    /// Applies a batch that was just handed to raft (`base_offset` is its first record's).
-    pub fn replay_written(
-        &mut self,
-        base_offset: i64,
-        records: &[VersionedRecord],
-    ) -> Result<(), ReplayError> {
+    /// Computes the state after a batch without changing anything. A batch may go to raft only after this has
+    /// succeeded: a committed record that cannot be applied would stop every controller at every start.
+    pub fn prepare(&self, base_offset: i64, records: &[VersionedRecord]) -> Result<Replayed, ReplayError> {
         let last_offset = base_offset + records.len() as i64 - 1;
-        self.replay(base_offset, last_offset, records.iter().map(|(record, _)| record))?;
-        self.uncommitted.push_back((last_offset, self.latest.clone()));
-        Ok(())
+        self.replay(
+            (base_offset..).zip(records.iter().map(|(record, _)| record)),
+            last_offset,
+        )
     }
 
-    /// All up to `offset` is committed.
+    /// Moves on to a prepared state, whose batch raft has accepted.
+    pub fn advance(&mut self, prepared: Replayed) {
+        self.latest_offset = prepared.image.offset();
+        self.uncommitted.push_back(prepared.clone());
+        self.latest = prepared;
+    }
+
+    /// Notes that everything up to and including `offset` is committed.
     pub fn commit(&mut self, offset: i64) {
-        while let Some((last_offset, _)) = self.uncommitted.front()
-            && *last_offset <= offset
-        {
-            if let Some((last_offset, state)) = self.uncommitted.pop_front() {
-                self.committed = state;
-                self.committed_offset = last_offset;
-            }
+        let count = self
+            .uncommitted
+            .partition_point(|state| state.image.offset() <= offset);
+        if let Some(state) = self.uncommitted.drain(..count).next_back() {
+            self.committed = state;
         }
-        if self.uncommitted.is_empty() {
-            self.committed_offset = self.committed_offset.max(offset);
-            self.latest_offset = self.latest_offset.max(offset);
-        }
+        self.committed_offset = self.committed_offset.max(offset);
+        self.latest_offset = self.latest_offset.max(offset);
     }
 
-    /// Applies a committed batch of another controller, or of the log at start.
-    pub fn replay_committed<'a>(
-        &mut self,
-        base_offset: i64,
-        last_offset: i64,
-        records: impl Iterator<Item = &'a MetadataRecord>,
-    ) -> Result<(), ReplayError> {
-        self.replay(base_offset, last_offset, records)?;
-        self.committed = self.latest.clone();
-        self.committed_offset = last_offset;
+    /// Applies committed batches on a standby.
+    pub fn replay_committed(&mut self, batches: &[CommittedBatch]) -> Result<(), ReplayError> {
+        if let Some(last) = batches.last() {
+            let records = batches
+                .iter()
+                .flat_map(|batch| (batch.base_offset..).zip(&batch.records));
+            self.advance(self.replay(records, last.last_offset)?);
+            self.commit(last.last_offset);
+        }
         Ok(())
     }
 
-    /// Starts over from a snapshot's image.
+    /// Replaces the whole state by a snapshot's image.
     pub fn load_snapshot(&mut self, image: MetadataImage) {
         let offset = image.offset();
-        let register_offsets = image.cluster.brokers.keys().map(|id| (*id, offset)).collect();
-        self.latest = Replayed {
-            image: Arc::new(image),
-            register_offsets: Arc::new(register_offsets),
-            transaction: None,
-        };
-        self.latest_offset = offset;
-        self.committed = self.latest.clone();
-        self.committed_offset = offset;
         self.uncommitted.clear();
-        self.rebuild();
+        self.advance(Replayed {
+            register_offsets: Arc::new(image.cluster.brokers.keys().map(|id| (*id, offset)).collect()),
+            colliding_names: CollidingNames::of(&image),
+            effective_config: self.effective_config_of(&image),
+            image: Arc::new(image),
+            transaction: None,
+        });
+        self.commit(offset);
     }
 
     fn replay<'a>(
-        &mut self,
-        base_offset: i64,
+        &self,
+        records: impl Iterator<Item = (i64, &'a MetadataRecord)>,
         last_offset: i64,
-        records: impl Iterator<Item = &'a MetadataRecord>,
-    ) -> Result<(), ReplayError> {
-        let mut delta = MetadataDelta::new(self.latest.image.clone());
-        for (offset, record) in (base_offset..).zip(records) {
+    ) -> Result<Replayed, ReplayError> {
+        let delta_from =
+            |state: &Replayed| MetadataDelta::new(state.image.clone()).without_partition_changes();
+        let mut next = self.latest.clone();
+        let mut delta = delta_from(&next);
+        for (offset, record) in records {
+            delta.replay(record)?;
             match record {
                 MetadataRecord::BeginTransaction(_) => {
-                    self.apply_delta(delta, offset - 1);
-                    if self.latest.transaction.is_some() {
+                    if next.transaction.is_some() {
                         return Err(ReplayError::Transaction("begin inside of another transaction"));
                     }
-                    let before = self.latest.clone();
-                    self.latest.transaction = Some(Arc::new((offset, before)));
-                    delta = MetadataDelta::new(self.latest.image.clone());
+                    self.apply_delta(&mut next, &delta, offset - 1);
+                    next.transaction = Some(Arc::new((offset, next.clone())));
+                    delta = delta_from(&next);
                 }
                 MetadataRecord::EndTransaction(_) => {
-                    if self.latest.transaction.take().is_none() {
-                        return Err(ReplayError::Transaction("end without a begin"));
-                    }
+                    next.transaction
+                        .take()
+                        .ok_or(ReplayError::Transaction("end without a begin"))?;
                 }
                 MetadataRecord::AbortTransaction(_) => {
-                    let Some(transaction) = self.latest.transaction.take() else {
-                        return Err(ReplayError::Transaction("abort without a begin"));
-                    };
-                    self.latest = transaction.1.clone();
-                    self.rebuild();
-                    delta = MetadataDelta::new(self.latest.image.clone());
+                    let transaction = next
+                        .transaction
+                        .ok_or(ReplayError::Transaction("abort without a begin"))?;
+                    next = transaction.1.clone();
+                    delta = delta_from(&next);
                 }
-                record => {
-                    delta.replay(record)?;
-                    self.replay_register_offset(offset, record);
+                MetadataRecord::RegisterBroker(record) => {
+                    Arc::make_mut(&mut next.register_offsets).insert(record.broker_id, offset);
                 }
+                MetadataRecord::UnregisterBroker(record) => {
+                    Arc::make_mut(&mut next.register_offsets).remove(&record.broker_id);
+                }
+                _ => {}
             }
         }
-        self.apply_delta(delta, last_offset);
-        self.latest_offset = last_offset;
-        Ok(())
+        self.apply_delta(&mut next, &delta, last_offset);
+        Ok(next)
     }
 
-    fn replay_register_offset(&mut self, offset: i64, record: &MetadataRecord) {
-        if let MetadataRecord::RegisterBroker(record) = record {
-            Arc::make_mut(&mut self.latest.register_offsets).insert(record.broker_id, offset);
-        } else if let MetadataRecord::UnregisterBroker(record) = record {
-            Arc::make_mut(&mut self.latest.register_offsets).remove(&record.broker_id);
-        }
-    }
-
-    fn apply_delta(&mut self, delta: MetadataDelta, offset: i64) {
-        self.indexes.update(&delta);
-        let configs_changed = delta
-            .changed_configs()
-            .iter()
-            .any(|resource| resource.resource_type == ConfigResourceType::Broker);
-        self.latest.image = Arc::new(delta.apply(MetadataProvenance {
+    fn apply_delta(&self, state: &mut Replayed, delta: &MetadataDelta, offset: i64) {
+        state.colliding_names.update(delta);
+        state.image = Arc::new(delta.apply(MetadataProvenance {
             last_contained_offset: offset,
-            ..self.latest.image.provenance
+            ..state.image.provenance
         }));
-        if configs_changed {
-            self.update_effective_config();
+        let mut changed = delta.changed_configs().iter();
+        if changed.any(|resource| resource.resource_type == ConfigResourceType::Broker) {
+            state.effective_config = self.effective_config_of(&state.image);
         }
     }
 
-    fn update_effective_config(&mut self) {
-        let settings = |resource: ConfigResource| -> BTreeMap<String, String> {
-            self.image()
-                .configs
-                .get(&resource)
-                .map(|settings| (**settings).clone())
-                .unwrap_or_default()
-        };
+    fn effective_config_of(&self, image: &MetadataImage) -> Arc<KafkaConfig> {
+        let settings = |resource| image.configs.get(&resource).cloned().unwrap_or_default();
         let cluster = settings(ConfigResource::broker_default());
-        let own = settings(ConfigResource::broker(self.config.config.node_id));
+        let own = settings(ConfigResource::broker(self.node_id()));
         let effective = dynamic_config::effective(&self.config.config, &cluster, &own);
-        // A node that is a broker, too, says it as such.
+        // On a combined node the broker logs this.
         if !self.config.config.is_broker() {
             for left_out in &effective.left_out {
                 tracing::error!("a stored configuration is not in force: {left_out}");
             }
         }
-        self.effective_config = Arc::new(effective.config);
+        Arc::new(effective.config)
     }
 
     /// Makes the soft changes of a decision; its last record has `end_offset` (without records: the end of the log).
@@ -414,7 +402,11 @@ impl Shard {
         }
     }
 
-    pub(super) fn check_broker_epoch(&self, broker_id: i32, broker_epoch: i64) -> Result<(), ApiError> {
+    pub(super) fn check_broker_epoch(
+        &self,
+        broker_id: i32,
+        broker_epoch: i64,
+    ) -> Result<&BrokerRegistration, ApiError> {
         let Some(registration) = self.image().cluster.broker(broker_id) else {
             return Err(ApiError::new(
                 ErrorCode::StaleBrokerEpoch,
@@ -430,7 +422,7 @@ impl Shard {
                 ),
             ));
         }
-        Ok(())
+        Ok(registration)
     }
 }
 
@@ -446,5 +438,5 @@ pub(super) fn check_batch_size(records: &[VersionedRecord]) -> Result<(), ApiErr
 }
 
 #[cfg(test)]
-#[path = "shard_test.rs"]
-mod shard_test;
+#[path = "state_test.rs"]
+mod state_test;
