@@ -12,7 +12,10 @@ pub async fn handle(
     request: BrokerHeartbeatRequest,
 ) -> Result<Reply<BrokerHeartbeatResponse>, ApiError> {
     let asker = context.for_controller(context.broker.config.broker_heartbeat_interval_ms / 2);
-    let response = context.controller()?.broker_heartbeat(&asker, request).await?;
+    let response = context
+        .controller()?
+        .broker_heartbeat(&asker, request, &context.connection.heartbeats)
+        .await?;
     Ok(Reply::Value(response))
 }
 

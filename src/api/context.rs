@@ -11,7 +11,7 @@ use super::auto_topic_creation::AutoTopicCreation;
 use super::router::RequestHead;
 use crate::client::ControllerChannel;
 use crate::config::{CurrentConfig, KafkaConfig};
-use crate::controller::{ControllerContext, ControllerService};
+use crate::controller::{ControllerContext, ControllerService, HeartbeatConnection};
 use crate::coordinator::group::GroupCoordinatorService;
 use crate::coordinator::transaction::{
     LocalMarkerWriter, TransactionCoordinatorService, TransactionVerifier,
@@ -114,6 +114,8 @@ pub struct ConnectionContext {
     pub principal: Principal,
     /// The first ApiVersions request that names the software sets it.
     pub client_information: OnceLock<ClientInformation>,
+    /// Set by the first BrokerHeartbeat request.
+    pub heartbeats: OnceLock<HeartbeatConnection>,
 }
 
 pub struct RequestContext {

@@ -31,6 +31,7 @@ impl InProcessController {
             local: loopback,
             principal: Principal::anonymous(),
             client_information: OnceLock::new(),
+            heartbeats: OnceLock::new(),
         });
         let api_versions = table::rows(ListenerScope::Controller)
             .map(api_versions::entry)

@@ -99,12 +99,16 @@ pub static TABLE: &[ApiRow] = table! {
     DescribeLogDirs 1 to 5 on broker => describe_log_dirs,
     CreatePartitions 0 to 3 on forwarded => create_partitions,
     DeleteGroups 0 to 3 on broker => delete_groups,
+    ElectLeaders 0 to 2 on forwarded => elect_leaders,
     IncrementalAlterConfigs 0 to 1 on both => incremental_alter_configs,
+    AlterPartitionReassignments 0 to 1 on forwarded => alter_partition_reassignments,
+    ListPartitionReassignments 0 to 0 on forwarded => list_partition_reassignments,
     OffsetDelete 0 to 0 on broker => offset_delete,
     Vote 0 to 2 on controller => vote,
     BeginQuorumEpoch 0 to 1 on controller => begin_quorum_epoch,
     EndQuorumEpoch 0 to 1 on controller => end_quorum_epoch,
     DescribeQuorum 0 to 2 on forwarded => describe_quorum,
+    AlterPartition 2 to 3 on controller => alter_partition,
     UpdateFeatures 0 to 2 on forwarded => update_features,
     Envelope 0 to 0 on controller => envelope,
     FetchSnapshot 0 to 1 on controller => fetch_snapshot,
@@ -112,6 +116,7 @@ pub static TABLE: &[ApiRow] = table! {
     DescribeProducers 0 to 0 on broker => describe_producers,
     BrokerRegistration 0 to 4 on controller => broker_registration,
     BrokerHeartbeat 0 to 2 on controller => broker_heartbeat,
+    UnregisterBroker 0 to 0 on forwarded => unregister_broker,
     DescribeTransactions 0 to 0 on broker => describe_transactions,
     ListTransactions 0 to 2 on broker => list_transactions,
     AllocateProducerIds 0 to 0 on controller => allocate_producer_ids,
@@ -121,6 +126,7 @@ pub static TABLE: &[ApiRow] = table! {
     AssignReplicasToDirs 0 to 0 on controller => assign_replicas_to_dirs,
     ListConfigResources 0 to 1 on broker => list_config_resources,
     DescribeTopicPartitions 0 to 0 on broker => describe_topic_partitions,
+    UnregisterController 0 to 0 on forwarded => unregister_controller,
 };
 
 pub fn row(key: ApiKey) -> Option<&'static ApiRow> {

@@ -37,6 +37,7 @@ pub const ACTED_ON: &[&str] = &[
     "security.inter.broker.protocol",
     // Controller and metadata log
     "auto.create.topics.enable",
+    "auto.leader.rebalance.enable",
     "broker.heartbeat.interval.ms",
     "broker.session.timeout.ms",
     "controlled.shutdown.enable",
@@ -46,6 +47,7 @@ pub const ACTED_ON: &[&str] = &[
     "internal.metadata.delete.delay.millis",
     "internal.metadata.log.segment.bytes",
     "internal.metadata.max.batch.size.in.bytes",
+    "leader.imbalance.check.interval.seconds",
     "metadata.log.max.record.bytes.between.snapshots",
     "metadata.log.max.snapshot.interval.ms",
     "metadata.log.segment.bytes",

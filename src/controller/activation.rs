@@ -3,7 +3,7 @@
 //! Pure. An empty log gets the bootstrap records in one metadata transaction; a transaction that the leader before left open
 //! is aborted.
 
-use super::state::ControllerState;
+use super::state::{ControllerState, Outcome};
 use crate::metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, MetadataVersion};
 use crate::metadata::{ConfigResourceType, image_records};
 use crate::protocol::StrBytes;
@@ -21,20 +21,13 @@ pub enum ActivationError {
     TransactionNotSupported { offset: i64, level: i16 },
 }
 
-/// The records, and whether they have to be one batch.
-#[derive(Debug, PartialEq)]
-pub struct Activation {
-    pub records: Vec<VersionedRecord>,
-    pub is_atomic: bool,
-}
-
 impl ControllerState {
     /// `bootstrap` is what `kavka format` wrote (FeatureLevel and SCRAM records); without any, the newest production level of
     /// `metadata.version`.
-    pub fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Result<Activation, ActivationError> {
+    pub fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Result<Outcome<()>, ActivationError> {
         match self.image_before_transaction().features.metadata_version {
             None => self.records_for_empty_log(bootstrap),
-            Some(version) => self.records_for_log(version),
+            Some(version) => Ok(Outcome::atomic(self.abort_open_transaction(version)?, ())),
         }
     }
 
@@ -58,14 +51,7 @@ impl ControllerState {
         Ok(vec![(record.into(), 0)])
     }
 
-    fn records_for_log(&self, version: MetadataVersion) -> Result<Activation, ActivationError> {
-        Ok(Activation {
-            records: self.abort_open_transaction(version)?,
-            is_atomic: true,
-        })
-    }
-
-    fn records_for_empty_log(&self, bootstrap: &[VersionedRecord]) -> Result<Activation, ActivationError> {
+    fn records_for_empty_log(&self, bootstrap: &[VersionedRecord]) -> Result<Outcome<()>, ActivationError> {
         let mut bootstrap = bootstrap.to_vec();
         if level_in(&bootstrap, MetadataVersion::FEATURE_NAME) == 0 {
             let level = MetadataVersion::LATEST_PRODUCTION.level();
@@ -101,9 +87,9 @@ impl ControllerState {
         if in_transaction {
             records.push((EndTransactionRecord::default().into(), 0));
         }
-        Ok(Activation {
-            records,
+        Ok(Outcome {
             is_atomic: !in_transaction,
+            ..Outcome::of(records, ())
         })
     }
 }

@@ -1,8 +1,8 @@
-use super::{Activation, ActivationError};
+use super::{Outcome, ActivationError};
 use crate::controller::test_support::*;
 use crate::protocol::records::metadata::{BeginTransactionRecord, MetadataRecord};
 
-fn activation(fixture: &Fixture, bootstrap: &[crate::raft::VersionedRecord]) -> Activation {
+fn activation(fixture: &Fixture, bootstrap: &[crate::raft::VersionedRecord]) -> Outcome<()> {
     fixture.state.activation_records(bootstrap).unwrap()
 }
 
@@ -13,7 +13,7 @@ fn empty_log_gets_the_bootstrap_records_in_a_transaction_and_the_clusters_minimu
         feature_level("metadata.version", 33),
         feature_level("eligible.leader.replicas.version", 1),
     ];
-    let Activation { records, is_atomic } = activation(&fixture, &bootstrap);
+    let Outcome { response: (), effects: Vec::new(), records, is_atomic } = activation(&fixture, &bootstrap);
     assert!(!is_atomic);
     assert_eq!(
         names(&records),
@@ -57,7 +57,7 @@ fn level_without_transactions_gets_one_atomic_batch() {
     let bootstrap = [feature_level("metadata.version", 12)];
     assert_eq!(
         activation(&fixture, &bootstrap),
-        Activation {
+        Outcome { response: (), effects: Vec::new(),
             records: bootstrap.to_vec(),
             is_atomic: true
         }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::context::ControllerContext;
 use super::elections::{BrokerChange, registration_change};
-use super::heartbeats::{BrokerControlState, HeartbeatWish};
+use super::heartbeats::{BrokerControlState, BrokerIdAndEpoch, HeartbeatWish};
 use super::state::{ControllerState, Effect, Inputs, Outcome};
 use crate::log::meta_properties::directory_id_text;
 use crate::metadata::metadata_version::{KRAFT_VERSION, MetadataVersion};
@@ -18,8 +18,8 @@ use crate::protocol::messages::broker_registration_request::Feature;
 use crate::protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
-use crate::protocol::records::metadata::RegisterBrokerRecord;
 use crate::protocol::records::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
+use crate::protocol::records::metadata::{RegisterBrokerRecord, UnregisterBrokerRecord};
 use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::VersionedRecord;
 
@@ -95,7 +95,11 @@ impl ControllerState {
     ) -> Result<(), ApiError> {
         let has_valid_session = |broker: &BrokerRegistration| {
             self.heartbeats.as_ref().is_some_and(|heartbeats| {
-                heartbeats.has_valid_session(broker.id, broker.epoch, inputs.now_ms)
+                // The old process has lost its connection and the new one holds the lock on one of its log
+                // directories. That is a restart, which need not wait for the old session to expire.
+                let is_restart = !heartbeats.may_be_connected((broker.id, broker.epoch), inputs.now_ms)
+                    && request.log_dirs.iter().any(|id| broker.has_online_directory(*id));
+                !is_restart && heartbeats.has_valid_session(broker.id, broker.epoch, inputs.now_ms)
             })
         };
         match existing {
@@ -304,30 +308,47 @@ impl ControllerState {
         }
     }
 
-    /// It could not be fenced now: its session stays over.
-    pub fn put_back_stale_broker(&mut self, now_ms: i64, (broker_id, broker_epoch): (i32, i64)) {
-        let session_timeout_ms = i64::from(self.static_config().broker_session_timeout_ms);
-        self.note_heartbeat(now_ms - session_timeout_ms - 1, broker_id, broker_epoch);
+    /// One broker whose session has expired.
+    pub fn expired_broker(&self, now_ms: i64) -> Option<BrokerIdAndEpoch> {
+        self.heartbeats.as_ref()?.first_expired(now_ms)
     }
 
-    /// Takes one broker whose session is over; the caller fences it by [`ControllerState::fence_stale_broker`].
-    pub fn take_stale_broker(&mut self, now_ms: i64) -> Option<(i32, i64)> {
-        self.heartbeats.as_mut()?.maybe_remove_expired(now_ms)
+    /// The brokers that have a session but no connection to this controller. A standby knows none.
+    pub fn disconnected_brokers(&self) -> Vec<BrokerIdAndEpoch> {
+        self.heartbeats
+            .iter()
+            .flat_map(|heartbeats| heartbeats.disconnected())
+            .collect()
     }
 
-    /// The records that fence the broker, if it is still of that epoch.
+    /// Ends a session, and fences the broker if it is unfenced and still has that epoch.
     pub fn fence_stale_broker(&self, broker_id: i32, broker_epoch: i64) -> Outcome<()> {
         let mut records = Vec::new();
-        let mut effects = Vec::new();
-        match self.image().cluster.broker(broker_id) {
-            None => effects.push(Effect::Remove { broker_id }),
-            Some(broker) if broker.epoch == broker_epoch => {
-                self.fence_broker(broker, &mut records);
-                effects.push(Effect::Fence { broker_id });
-            }
-            Some(_) => {}
+        let mut effects = vec![Effect::EndSession((broker_id, broker_epoch))];
+        if let Some(broker) = self.image().cluster.alive_broker(broker_id)
+            && broker.epoch == broker_epoch
+        {
+            self.fence_broker(broker, &mut records);
+            effects.push(Effect::Fence { broker_id });
         }
         Outcome::of(records, ()).with_effects(effects)
+    }
+
+    /// Removes a registration. The broker stays in the replica lists until its partitions are reassigned.
+    pub fn unregister_broker(&self, broker_id: i32) -> Result<Outcome<()>, ApiError> {
+        let Some(broker_epoch) = self.image().cluster.broker_epoch(broker_id) else {
+            let message = format!("Broker ID {broker_id} is not currently registered");
+            return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, message));
+        };
+        let mut records = Vec::new();
+        self.remove_from_isrs_and_elrs(broker_id, &mut records);
+        let record = UnregisterBrokerRecord {
+            broker_id,
+            broker_epoch,
+            ..UnregisterBrokerRecord::default()
+        };
+        records.push((record.into(), 0));
+        Ok(Outcome::of(records, ()).with_effects(vec![Effect::Remove { broker_id }]))
     }
 }
 

@@ -340,8 +340,8 @@ fn ended_session_fences_and_moves_leaderships() {
     fixture.now_ms = 5000;
     let request = fixture.heartbeat_request(follower);
     fixture.heartbeat(request).unwrap();
-    assert_eq!(fixture.state.take_stale_broker(9000), None);
-    let (stale, epoch) = fixture.state.take_stale_broker(9001).unwrap();
+    assert_eq!(fixture.state.expired_broker(9000), None);
+    let (stale, epoch) = fixture.state.expired_broker(9001).unwrap();
     assert_eq!(stale, leader);
     let records = fixture
         .run(|state, _, _| Ok(state.fence_stale_broker(stale, epoch)))
@@ -355,7 +355,7 @@ fn ended_session_fences_and_moves_leaderships() {
         ]
     );
     assert_eq!(fixture.partition("foo", 0).leader, follower);
-    assert_eq!(fixture.state.take_stale_broker(9001), None);
+    assert_eq!(fixture.state.expired_broker(9001), None);
     // An epoch that is over fences nobody.
     let outcome = fixture.state.fence_stale_broker(follower, 0);
     assert!(outcome.records.is_empty());

@@ -3,12 +3,41 @@
 //! Pure.
 
 use super::state::{ControllerState, Outcome};
+use crate::metadata::MetadataImage;
 use crate::protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
-use crate::protocol::records::metadata::RegisterControllerRecord;
 use crate::protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
+use crate::protocol::records::metadata::{RegisterControllerRecord, UnregisterControllerRecord};
 use crate::protocol::{ApiError, ErrorCode};
 
+/// True if the metadata version has controller registrations and the image lacks this incarnation's.
+pub(super) fn needs_registration(image: &MetadataImage, own: &ControllerRegistrationRequest) -> bool {
+    let version = image.features.metadata_version_or_minimum();
+    let known = image.cluster.controllers.get(&own.controller_id);
+    version.is_controller_registration_supported()
+        && known.is_none_or(|known| known.incarnation_id != own.incarnation_id)
+}
+
 impl ControllerState {
+    pub fn unregister_controller(&self, controller_id: i32) -> Result<Outcome<()>, ApiError> {
+        if controller_id == self.node_id() {
+            let message = "Controller cannot unregister itself while it is active.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        }
+        if !self.metadata_version().is_controller_unregistration_supported() {
+            let message = "The current MetadataVersion is too old to support controller unregistration.";
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+        }
+        if !self.image().cluster.controllers.contains_key(&controller_id) {
+            let message = format!("Controller ID {controller_id} is not currently registered.");
+            return Err(ApiError::new(ErrorCode::ControllerIdNotRegistered, message));
+        }
+        let record = UnregisterControllerRecord {
+            controller_id,
+            ..UnregisterControllerRecord::default()
+        };
+        Ok(Outcome::atomic(vec![(record.into(), 0)], ()))
+    }
+
     pub fn register_controller(
         &self,
         request: &ControllerRegistrationRequest,

@@ -12,7 +12,25 @@
 
 use std::collections::BTreeMap;
 
-/// `BrokerControlState`.
+pub type BrokerIdAndEpoch = (i32, i64);
+
+/// How long a new active controller waits for a live broker before it lets another process take its place.
+const RECONNECT_GRACE_MS: i64 = 250;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SessionConnection {
+    Open,
+    Closed,
+    /// The broker has sent no heartbeat since this controller became active.
+    NotSeen,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct BrokerSession {
+    last_contact_ms: i64,
+    connection: SessionConnection,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BrokerControlState {
     Fenced,
@@ -49,7 +67,7 @@ pub struct Heartbeats {
     session_timeout_ms: i64,
     brokers: BTreeMap<i32, BrokerHeartbeatState>,
     /// Last contact, by broker and its epoch: a heartbeat of an older incarnation keeps no newer one alive.
-    contacts: BTreeMap<(i32, i64), i64>,
+    sessions: BTreeMap<BrokerIdAndEpoch, BrokerSession>,
 }
 
 impl Heartbeats {
@@ -57,7 +75,7 @@ impl Heartbeats {
         Self {
             session_timeout_ms,
             brokers: BTreeMap::new(),
-            contacts: BTreeMap::new(),
+            sessions: BTreeMap::new(),
         }
     }
 
@@ -92,6 +110,7 @@ impl Heartbeats {
     pub fn fence(&mut self, broker_id: i32) {
         if let Some(broker) = self.brokers.get_mut(&broker_id) {
             broker.fenced = true;
+            broker.controlled_shutdown_offset = None;
         }
     }
 
@@ -111,28 +130,62 @@ impl Heartbeats {
     }
 
     pub fn update_contact_time(&mut self, broker_id: i32, broker_epoch: i64, now_ms: i64) {
-        self.contacts.insert((broker_id, broker_epoch), now_ms);
+        self.set_session((broker_id, broker_epoch), now_ms, SessionConnection::Open);
+    }
+
+    /// Gives a whole session to a broker that was unfenced under the previous controller.
+    pub fn inherit_session(&mut self, broker: BrokerIdAndEpoch, now_ms: i64) {
+        self.set_session(broker, now_ms, SessionConnection::NotSeen);
+    }
+
+    fn set_session(&mut self, broker: BrokerIdAndEpoch, last_contact_ms: i64, connection: SessionConnection) {
+        let session = BrokerSession {
+            last_contact_ms,
+            connection,
+        };
+        self.sessions.insert(broker, session);
+    }
+
+    /// Does nothing if a later heartbeat has come over another connection.
+    pub fn note_closed_connection(&mut self, broker: BrokerIdAndEpoch, last_heartbeat_ms: i64) {
+        if let Some(session) = self.sessions.get_mut(&broker)
+            && session.last_contact_ms <= last_heartbeat_ms
+        {
+            session.connection = SessionConnection::Closed;
+        }
+    }
+
+    /// The brokers that have a session but no open connection (see `liveness.rs`).
+    pub fn disconnected(&self) -> impl Iterator<Item = BrokerIdAndEpoch> {
+        self.sessions
+            .iter()
+            .filter(|(_, session)| session.connection != SessionConnection::Open)
+            .map(|(broker, _)| *broker)
+    }
+
+    /// True if the broker is connected, or has not had the time to connect to this controller yet.
+    pub fn may_be_connected(&self, broker: BrokerIdAndEpoch, now_ms: i64) -> bool {
+        self.sessions
+            .get(&broker)
+            .is_some_and(|session| match session.connection {
+                SessionConnection::Open => true,
+                SessionConnection::Closed => false,
+                SessionConnection::NotSeen => now_ms < session.last_contact_ms + RECONNECT_GRACE_MS,
+            })
     }
 
     pub fn has_valid_session(&self, broker_id: i32, broker_epoch: i64, now_ms: i64) -> bool {
-        self.contacts
-            .get(&(broker_id, broker_epoch))
-            .is_some_and(|contact| !self.is_expired(*contact, now_ms))
+        let session = self.sessions.get(&(broker_id, broker_epoch));
+        session.is_some_and(|session| now_ms <= session.last_contact_ms + self.session_timeout_ms)
     }
 
-    fn is_expired(&self, contact_ms: i64, now_ms: i64) -> bool {
-        contact_ms + self.session_timeout_ms < now_ms
+    pub fn first_expired(&self, now_ms: i64) -> Option<BrokerIdAndEpoch> {
+        let mut brokers = self.sessions.keys().copied();
+        brokers.find(|(id, epoch)| !self.has_valid_session(*id, *epoch, now_ms))
     }
 
-    /// Forgets one contact that is too old, and says whose.
-    pub fn maybe_remove_expired(&mut self, now_ms: i64) -> Option<(i32, i64)> {
-        let expired = self
-            .contacts
-            .iter()
-            .find(|(_, contact)| self.is_expired(**contact, now_ms))
-            .map(|(broker, _)| *broker)?;
-        self.contacts.remove(&expired);
-        Some(expired)
+    pub fn end_session(&mut self, broker: BrokerIdAndEpoch) {
+        self.sessions.remove(&broker);
     }
 
     /// The lowest offset that any active broker has read up to.

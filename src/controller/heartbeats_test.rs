@@ -88,10 +88,11 @@ fn session_expires_after_the_timeout_and_once() {
     heartbeats.update_contact_time(1, 7, 1000);
     assert!(heartbeats.has_valid_session(1, 7, 10_000));
     assert!(!heartbeats.has_valid_session(1, 8, 10_000));
-    assert_eq!(heartbeats.maybe_remove_expired(10_000), None);
+    assert_eq!(heartbeats.first_expired(10_000), None);
     assert!(!heartbeats.has_valid_session(1, 7, 10_001));
-    assert_eq!(heartbeats.maybe_remove_expired(10_001), Some((1, 7)));
-    assert_eq!(heartbeats.maybe_remove_expired(10_001), None);
+    assert_eq!(heartbeats.first_expired(10_001), Some((1, 7)));
+    heartbeats.end_session((1, 7));
+    assert_eq!(heartbeats.first_expired(10_001), None);
 }
 
 #[test]

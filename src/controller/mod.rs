@@ -13,26 +13,35 @@
 //! replayed but is not committed yet is thrown away when the leadership ends.
 
 pub mod activation;
+mod alter_partition;
 pub mod brokers;
 pub mod colliding_names;
 pub mod configs;
 pub mod context;
 pub mod controllers;
 pub mod directories;
+mod elect_leaders;
 pub mod elections;
 pub mod features;
 pub mod heartbeats;
+mod liveness;
+mod metrics;
 pub mod partition_change;
 pub mod placement;
 pub mod producer_ids;
+mod reassignments;
+mod registration;
 pub mod service;
 pub mod state;
 pub mod topic_name;
 pub mod topics;
-mod worker;
+pub mod worker;
 
 pub use context::ControllerContext;
+pub use liveness::HeartbeatConnection;
 pub use service::{ControllerLog, ControllerService, ControllerServiceConfig};
 
 #[cfg(test)]
-mod test_support;
+mod random_test;
+#[cfg(test)]
+pub(crate) mod test_support;

@@ -1,24 +1,28 @@
-//! The service around the controller's state machine: requests in, records to raft, replies when they are committed.
+//! The handle through which requests reach the controller, and the task that feeds its worker.
 //!
-//! One task owns the state. It takes raft's calls before requests, one event a turn. A request is decided on the newest
-//! state, its records are replayed and handed to raft at once, its reply waits until they are committed; a request
-//! without records waits too if what it saw is not committed yet. When the leadership ends, everything that waits is
-//! answered NOT_CONTROLLER and the state returns to the last committed one.
+//! The task takes raft's events first, then timers, then requests.
 
 use std::collections::HashMap;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 use super::configs::ResourceAlteration;
 use super::context::ControllerContext;
-use super::state::{ControllerState, ControllerStateConfig, Effect, Inputs, Outcome};
-use super::worker::{RaftEvent, Worker, WorkerConfig};
+use super::heartbeats::BrokerIdAndEpoch;
+use super::liveness::HeartbeatConnection;
+use super::metrics::ControllerCounters;
+use super::state::{ControllerState, Inputs, Outcome};
+use super::worker::{ControllerEvent, ControllerOperation, ControllerWorker};
 use crate::config::KafkaConfig;
 use crate::io::clock::Clock;
 use crate::metadata::ControllerChannel;
+use crate::metadata::MetadataImage;
 use crate::metadata::broker_lifecycle_manager::ChannelFuture;
 use crate::protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AssignReplicasToDirsRequest,
@@ -36,6 +40,8 @@ use crate::raft::{
 const REQUESTS_MAX: usize = 1024;
 /// Calls of raft that may wait for the task; raft waits when there are more.
 const RAFT_EVENTS_MAX: usize = 1024;
+/// The ids in heartbeats are not checked yet when their arrival is noted.
+const CONTACTS_MAX: usize = 10_000;
 
 /// What the controller needs of raft.
 pub trait ControllerLog: Send + Sync + 'static {
@@ -83,71 +89,90 @@ pub struct ControllerServiceConfig {
 /// are committed; NOT_CONTROLLER when another node is active.
 #[derive(Clone)]
 pub struct ControllerService {
-    requests: mpsc::Sender<Operation>,
-    clock: Arc<dyn Clock>,
-    contacts: Arc<Contacts>,
+    pub(super) requests: mpsc::Sender<ControllerEvent>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) status: watch::Receiver<ControllerStatus>,
+    pub(super) own_registration: Option<Arc<ControllerRegistrationRequest>>,
+    contacts: Contacts,
     active_epoch: watch::Receiver<Option<i32>>,
 }
 
-/// When brokers were heard of, for the task to take: a heartbeat that waits behind other requests is one all the same.
-#[derive(Debug, Default)]
-pub(super) struct Contacts(Mutex<HashMap<(i32, i64), i64>>);
+/// The arrival times of heartbeats. They bypass the queue, so that a busy controller fences no live broker.
+type Contacts = Arc<Mutex<HashMap<BrokerIdAndEpoch, i64>>>;
 
-impl Contacts {
-    /// Of brokers and their epochs, which nobody has checked yet.
-    const UNTAKEN_MAX: usize = 10_000;
-
-    fn note(&self, broker_id: i32, broker_epoch: i64, now_ms: i64) {
-        let mut contacts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if contacts.len() < Self::UNTAKEN_MAX {
-            contacts.insert((broker_id, broker_epoch), now_ms);
-        }
-    }
-
-    pub fn take(&self) -> HashMap<(i32, i64), i64> {
-        std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
+/// The state after the last turn. Receivers wake only if nodes, features or `disconnected_brokers` change.
+#[derive(Clone, Default)]
+pub(super) struct ControllerStatus {
+    /// The committed image.
+    pub image: Arc<MetadataImage>,
+    pub disconnected_brokers: Vec<BrokerIdAndEpoch>,
+    pub latest_offset: i64,
+    pub committed_offset: i64,
+    pub counters: ControllerCounters,
 }
 
-/// A request for the task, its type erased: `run` gets the state, or why it will not be decided.
-pub(super) struct Operation {
-    pub deadline_ms: Option<i64>,
-    pub run: RunOperation,
+struct ControllerTask {
+    worker: ControllerWorker,
+    clock: Arc<dyn Clock>,
+    contacts: Contacts,
+    status: watch::Sender<ControllerStatus>,
+    active_epoch: watch::Sender<Option<i32>>,
 }
 
-type RunOperation =
-    Box<dyn FnOnce(Result<(&mut ControllerState, &mut Inputs<'_>), ApiError>) -> Decided + Send>;
-
-/// Called with the outcome of the commit.
-pub(super) type Complete = Box<dyn FnOnce(Result<(), ApiError>) + Send>;
-
-/// A decision, its response inside of `complete`.
-pub(super) struct Decided {
-    pub records: Vec<VersionedRecord>,
-    pub is_atomic: bool,
-    pub effects: Vec<Effect>,
-    /// `None`: answered already.
-    pub complete: Option<Complete>,
-}
-
-impl Decided {
-    fn answered() -> Self {
-        Self {
-            records: Vec::new(),
-            is_atomic: true,
-            effects: Vec::new(),
-            complete: None,
+impl ControllerTask {
+    /// Runs until raft shuts down.
+    async fn run(
+        mut self,
+        mut raft_events: mpsc::Receiver<ControllerEvent>,
+        mut requests: mpsc::Receiver<ControllerEvent>,
+    ) {
+        let mut deadline_ms: Option<i64> = None;
+        loop {
+            let wait_ms = deadline_ms.map(|at_ms| (at_ms - self.clock.monotonic_ms()).max(0));
+            let timer = async {
+                match wait_ms {
+                    // A sleep of zero is not ready at once, and a stream of requests would starve it.
+                    Some(0) => {}
+                    Some(wait_ms) => tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let event = tokio::select! {
+                biased;
+                event = raft_events.recv() => event,
+                () = timer => Some(ControllerEvent::Tick),
+                Some(event) = requests.recv() => Some(event),
+            };
+            let Some(event) = event else { break };
+            for (broker, at_ms) in self.contacts.lock().drain() {
+                self.worker.note_heartbeat(broker, at_ms);
+            }
+            deadline_ms = self.worker.turn(event);
+            self.publish();
         }
+        self.worker
+            .turn(ControllerEvent::LeaderChange(LeaderAndEpoch::UNKNOWN));
+        self.publish();
     }
 
-    /// Of an outcome that nobody waits for.
-    pub fn unattended(outcome: Outcome<()>) -> Self {
-        Self {
-            records: outcome.records,
-            is_atomic: outcome.is_atomic,
-            effects: outcome.effects,
-            complete: None,
-        }
+    fn publish(&self) {
+        let state = self.worker.state();
+        let next = ControllerStatus {
+            image: state.committed_image().clone(),
+            disconnected_brokers: state.disconnected_brokers(),
+            latest_offset: state.latest_offset(),
+            committed_offset: state.committed_offset(),
+            counters: self.worker.counters,
+        };
+        self.status.send_if_modified(|status| {
+            let previous = std::mem::replace(status, next);
+            previous.image.cluster != status.image.cluster
+                || previous.image.features != status.image.features
+                || previous.disconnected_brokers != status.disconnected_brokers
+        });
+        let epoch = self.worker.active_epoch();
+        self.active_epoch
+            .send_if_modified(|active| std::mem::replace(active, epoch) != epoch);
     }
 }
 
@@ -178,32 +203,27 @@ impl ControllerService {
         let (requests, request_queue) = mpsc::channel(REQUESTS_MAX);
         let (events, event_queue) = mpsc::channel(RAFT_EVENTS_MAX);
         let (active_sender, active_epoch) = watch::channel(None);
-        let state = ControllerState::new(ControllerStateConfig {
-            config: config.config,
-            cluster_id: config.cluster_id,
-            own_broker_incarnation: config.own_broker_incarnation,
-        });
-        let contacts = Arc::new(Contacts::default());
-        let worker = Worker::new(
-            state,
-            WorkerConfig {
-                bootstrap_records: config.bootstrap_records,
-                own_registration: config.own_registration,
-                on_fatal: config.on_fatal,
-            },
-            log,
-            clock.clone(),
-            contacts.clone(),
-            active_sender,
-        );
+        let (status_sender, status) = watch::channel(ControllerStatus::default());
         let service = Self {
             requests,
-            clock,
-            contacts,
+            clock: clock.clone(),
+            status,
+            own_registration: config.own_registration.clone().map(Arc::new),
+            contacts: Contacts::default(),
             active_epoch,
         };
-        let task = worker.run(event_queue, request_queue);
-        (service, Box::new(Listener { events }), task)
+        let watchers = service.clone().watch_brokers(config.config.node_id);
+        let task = ControllerTask {
+            worker: ControllerWorker::new(config, log, clock.clone(), fastrand::u64(..)),
+            clock,
+            contacts: service.contacts.clone(),
+            status: status_sender,
+            active_epoch: active_sender,
+        };
+        let task = async {
+            tokio::join!(task.run(event_queue, request_queue), watchers);
+        };
+        (service, Box::new(ControllerListener(Some(events))), task)
     }
 
     /// Whether this node is the active controller.
@@ -217,38 +237,19 @@ impl ControllerService {
     }
 
     /// Hands a decision to the task and waits for its commit.
-    async fn submit<T, Decide>(&self, context: &ControllerContext, decide: Decide) -> Result<T, ApiError>
+    pub async fn submit<T, Decide>(&self, context: &ControllerContext, decide: Decide) -> Result<T, ApiError>
     where
         T: Send + 'static,
-        Decide:
-            FnOnce(&mut ControllerState, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
+        Decide: FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
     {
         let (reply, answer) = oneshot::channel::<Result<T, ApiError>>();
-        let run: RunOperation = Box::new(move |state| {
-            let decided = state.and_then(|(state, inputs)| decide(state, inputs));
-            match decided {
-                Ok(outcome) => Decided {
-                    records: outcome.records,
-                    is_atomic: outcome.is_atomic,
-                    effects: outcome.effects,
-                    complete: Some(Box::new(move |committed| {
-                        // Nobody listens when the caller's connection is gone.
-                        let _ = reply.send(committed.map(|()| outcome.response));
-                    })),
-                },
-                Err(error) => {
-                    let _ = reply.send(Err(error));
-                    Decided::answered()
-                }
-            }
+        let operation = ControllerOperation::new(context.deadline_ms, decide, |result| {
+            // Nobody listens if the caller's connection has closed.
+            let _ = reply.send(result);
         });
-        let operation = Operation {
-            deadline_ms: context.deadline_ms,
-            run,
-        };
         let not_controller = || ApiError::from(ErrorCode::NotController);
         self.requests
-            .send(operation)
+            .send(ControllerEvent::Request(operation))
             .await
             .map_err(|_| not_controller())?;
         answer.await.unwrap_or_else(|_| Err(not_controller()))
@@ -307,15 +308,23 @@ impl ControllerService {
         .await
     }
 
+    /// `connection` belongs to the connection that carried the request, and must be dropped when that closes.
     pub async fn broker_heartbeat(
         &self,
         context: &ControllerContext,
         request: BrokerHeartbeatRequest,
+        connection: &OnceLock<HeartbeatConnection>,
     ) -> Result<BrokerHeartbeatResponse, ApiError> {
-        // It counts however long the task is at other things, and whatever becomes of the request.
         let now_ms = self.clock.monotonic_ms();
-        self.contacts
-            .note(request.broker_id.0, request.broker_epoch, now_ms);
+        let broker = (request.broker_id.0, request.broker_epoch);
+        let connection = connection.get_or_init(|| self.heartbeat_connection(broker));
+        connection.last_heartbeat_ms.store(now_ms, Ordering::Relaxed);
+        {
+            let mut contacts = self.contacts.lock();
+            if contacts.len() < CONTACTS_MAX {
+                contacts.insert(broker, now_ms);
+            }
+        }
         self.submit(context, move |state, _| state.broker_heartbeat(&request))
             .await
     }
@@ -399,48 +408,47 @@ impl ControllerChannel for ControllerService {
         request: BrokerHeartbeatRequest,
     ) -> ChannelFuture<'_, Result<BrokerHeartbeatResponse, ApiError>> {
         Box::pin(async move {
-            self.broker_heartbeat(&ControllerContext::internal(), request)
+            self.broker_heartbeat(&ControllerContext::internal(), request, &OnceLock::new())
                 .await
         })
     }
 }
 
-/// What raft calls.
-struct Listener {
-    events: mpsc::Sender<RaftEvent>,
-}
+/// Dropping the sender ends the task.
+struct ControllerListener(Option<mpsc::Sender<ControllerEvent>>);
 
-impl Listener {
-    fn hand_over(&self, event: RaftEvent) {
-        match self.events.try_send(event) {
+impl ControllerListener {
+    fn hand_over(&self, event: ControllerEvent) {
+        let Some(events) = &self.0 else { return };
+        match events.try_send(event) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
             // Raft's own thread: it may wait.
             Err(mpsc::error::TrySendError::Full(event)) => {
-                let _ = self.events.blocking_send(event);
+                let _ = events.blocking_send(event);
             }
         }
     }
 }
 
-impl RaftListener for Listener {
+impl RaftListener for ControllerListener {
     fn handle_commit(&mut self, batches: Vec<CommittedBatch>) {
-        self.hand_over(RaftEvent::Commit(batches));
+        self.hand_over(ControllerEvent::Commit(batches));
     }
 
     fn handle_load_snapshot(&mut self, snapshot: SnapshotContents) {
-        self.hand_over(RaftEvent::Snapshot(snapshot));
+        self.hand_over(ControllerEvent::Snapshot(snapshot));
     }
 
     fn handle_leader_change(&mut self, leader: LeaderAndEpoch) {
-        self.hand_over(RaftEvent::LeaderChange(leader));
+        self.hand_over(ControllerEvent::LeaderChange(leader));
     }
 
     fn handle_fatal_error(&mut self, error: &RaftError) {
-        self.hand_over(RaftEvent::Fatal(error.to_string()));
+        self.hand_over(ControllerEvent::Fatal(error.to_string()));
     }
 
     fn begin_shutdown(&mut self) {
-        self.hand_over(RaftEvent::Shutdown);
+        self.0 = None;
     }
 }
 

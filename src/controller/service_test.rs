@@ -1,12 +1,14 @@
 //! The service over a raft of memory: what is appended is committed when the test says so.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use tokio::net::TcpListener;
 use uuid::Uuid;
 
 use super::{ControllerLog, ControllerService, ControllerServiceConfig};
 use crate::config::KafkaConfig;
+use crate::controller::HeartbeatConnection;
 use crate::controller::context::ControllerContext;
 use crate::controller::state::{ControllerState, Inputs, Outcome};
 use crate::controller::test_support::*;
@@ -189,7 +191,7 @@ impl crate::metadata::loader::SnapshotDoor for MemoryRaft {
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
-        .enable_time()
+        .enable_all()
         .build()
         .unwrap()
 }
@@ -271,7 +273,10 @@ async fn broker(service: &ControllerService) -> i64 {
         current_metadata_offset: i64::MAX,
         ..Default::default()
     };
-    let answer = service.broker_heartbeat(&context(), heartbeat).await.unwrap();
+    let answer = service
+        .broker_heartbeat(&context(), heartbeat, &Default::default())
+        .await
+        .unwrap();
     assert!(!answer.is_fenced);
     response.broker_epoch
 }
@@ -452,7 +457,7 @@ fn registration_changes(raft: &MemoryRaft) -> usize {
 fn heartbeat_that_waits_past_its_deadline_behind_long_work_keeps_the_session() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
-        .enable_time()
+        .enable_all()
         .build()
         .unwrap();
     let raft = MemoryRaft::eager();
@@ -465,7 +470,7 @@ fn heartbeat_that_waits_past_its_deadline_behind_long_work_keeps_the_session() {
         let (release, released) = std::sync::mpsc::channel::<()>();
         let busy = service.clone();
         let long_work = tokio::spawn(async move {
-            let work = move |_: &mut ControllerState, _: &mut Inputs<'_>| {
+            let work = move |_: &ControllerState, _: &mut Inputs<'_>| {
                 released.recv().ok();
                 Ok(Outcome::of(Vec::new(), ()))
             };
@@ -483,9 +488,11 @@ fn heartbeat_that_waits_past_its_deadline_behind_long_work_keeps_the_session() {
                 broker_epoch,
                 ..Default::default()
             };
-            waiting.broker_heartbeat(&context, request).await
+            waiting
+                .broker_heartbeat(&context, request, &Default::default())
+                .await
         });
-        until(|| !service.contacts.0.lock().unwrap().is_empty()).await;
+        until(|| !service.contacts.lock().is_empty()).await;
         drop(release);
         long_work.await.unwrap().unwrap();
         let error = heartbeat.await.unwrap().unwrap_err();
@@ -914,5 +921,133 @@ fn node_starts_and_stops() {
         let image = loader.cache().image();
         let partition = &image.topics.by_name("foo").unwrap().partitions[&0];
         assert_eq!((partition.leader, partition.elr.as_slice()), (-1, &[1][..]));
+    });
+}
+
+/// Once committed, such a record would stop every controller at every start.
+#[test]
+fn record_that_cannot_be_applied_never_reaches_the_log() {
+    let runtime = runtime();
+    let raft = MemoryRaft::eager();
+    let service = start(&raft, &runtime, &[]);
+    runtime.block_on(async {
+        raft.lead(1);
+        broker(&service).await;
+        let before = raft.appended();
+        let unknown_topic = MetadataRecord::RemoveTopic(Default::default());
+        let refused = service
+            .submit(&context(), |_, _| Ok(Outcome::of(vec![(unknown_topic, 0)], ())))
+            .await;
+        assert_eq!(raft.appended(), before);
+        assert_eq!(refused.unwrap_err().code, ErrorCode::UnknownServerError);
+        service.create_topics(&context(), create("foo")).await.unwrap();
+    });
+}
+
+#[test]
+fn commit_of_a_later_epoch_does_not_confirm_lost_records_at_the_same_offsets() {
+    let runtime = runtime();
+    let raft = MemoryRaft::eager();
+    let service = start(&raft, &runtime, &[]);
+    runtime.block_on(async {
+        raft.lead(1);
+        broker(&service).await;
+        raft.state.lock().unwrap().is_eager = false;
+        let created = tokio::spawn(async move { service.create_topics(&context(), create("foo")).await });
+        until(|| raft.pending() == 1).await;
+        raft.state.lock().unwrap().pending[0].epoch = 2;
+        raft.state.lock().unwrap().pending[0]
+            .records
+            .fill(MetadataRecord::NoOp(Default::default()));
+        raft.commit_all();
+        assert_eq!(created.await.unwrap().unwrap_err().code, ErrorCode::NotController);
+    });
+}
+
+/// Unfences broker 2. Returns its listener, which the controller has tried once, and its connection.
+async fn remote_broker(service: &ControllerService) -> (TcpListener, OnceLock<HeartbeatConnection>) {
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut request = registration(2, 2).with_listeners(vec![Default::default()]);
+    request.listeners[0].host = text("127.0.0.1");
+    request.listeners[0].port = socket.local_addr().unwrap().port();
+    let heartbeat = crate::protocol::messages::BrokerHeartbeatRequest {
+        broker_id: BrokerId(2),
+        broker_epoch: service
+            .register_broker(&context(), request)
+            .await
+            .unwrap()
+            .broker_epoch,
+        current_metadata_offset: i64::MAX,
+        ..Default::default()
+    };
+    let connection = OnceLock::new();
+    service
+        .broker_heartbeat(&context(), heartbeat, &connection)
+        .await
+        .unwrap();
+    accept_probe(&socket).await;
+    (socket, connection)
+}
+
+async fn accept_probe(socket: &TcpListener) {
+    tokio::time::timeout(Duration::from_secs(20), socket.accept())
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+#[test]
+fn disconnected_broker_is_fenced_only_when_its_listener_is_gone() {
+    for is_failover in [false, true] {
+        let runtime = runtime();
+        let raft = MemoryRaft::eager();
+        let service = start(&raft, &runtime, &[("broker.session.timeout.ms", "600000")]);
+        runtime.block_on(async {
+            raft.lead(1);
+            let (socket, mut connection) = remote_broker(&service).await;
+            let before = registration_changes(&raft);
+            if is_failover {
+                raft.lose(2);
+                raft.lead(3);
+            } else {
+                connection.take();
+            }
+            for _ in 0..3 {
+                accept_probe(&socket).await;
+            }
+            assert_eq!(registration_changes(&raft), before);
+            drop(socket);
+            until(|| !service.status.borrow().image.cluster.is_active(2)).await;
+            let mut page = crate::metrics::Page::default();
+            service.collect_metrics(&mut page);
+            assert!(
+                page.into_text()
+                    .contains("kafka_controller_kafkacontroller_fencedbrokercount 1")
+            );
+        });
+    }
+}
+
+#[test]
+fn restarted_broker_need_not_wait_for_its_old_session() {
+    let runtime = runtime();
+    let raft = MemoryRaft::eager();
+    let service = start(&raft, &runtime, &[("broker.session.timeout.ms", "600000")]);
+    runtime.block_on(async {
+        raft.lead(1);
+        let (_socket, connection) = remote_broker(&service).await;
+        let error_of = async |request| {
+            service
+                .register_broker(&context(), request)
+                .await
+                .err()
+                .map(|error| error.code)
+        };
+        let duplicate = Some(ErrorCode::DuplicateBrokerRegistration);
+        assert_eq!(error_of(registration(2, 22)).await, duplicate);
+        drop(connection);
+        let other_disk = registration(2, 22).with_log_dirs(vec![directory_of(7)]);
+        assert_eq!(error_of(other_disk).await, duplicate);
+        assert_eq!(error_of(registration(2, 22)).await, None);
     });
 }

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::colliding_names::CollidingNames;
-use super::heartbeats::Heartbeats;
+use super::heartbeats::{BrokerIdAndEpoch, Heartbeats};
 use super::placement::ControllerRandom;
 use crate::config::{KafkaConfig, dynamic_config};
 use crate::metadata::{
@@ -52,7 +52,7 @@ pub struct Inputs<'a> {
 }
 
 /// A decision: what to write, what to answer when it is committed, and what changes in the soft state now.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub struct Outcome<T> {
     pub records: Vec<VersionedRecord>,
     /// All records in one batch, or none. Else they may be cut into several.
@@ -83,6 +83,31 @@ impl<T> Outcome<T> {
         self
     }
 
+    /// Separates what is written from what is answered.
+    pub fn split(self) -> (Outcome<()>, T) {
+        let Self {
+            records,
+            is_atomic,
+            response,
+            effects,
+        } = self;
+        (
+            Outcome {
+                is_atomic,
+                ..Outcome::of(records, ()).with_effects(effects)
+            },
+            response,
+        )
+    }
+
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Outcome<U> {
+        let is_atomic = self.is_atomic;
+        Outcome {
+            is_atomic,
+            ..Outcome::of(self.records, convert(self.response)).with_effects(self.effects)
+        }
+    }
+
     /// For `validateOnly`.
     pub fn without_records(mut self) -> Self {
         self.records.clear();
@@ -109,6 +134,8 @@ pub enum Effect {
     ControlledShutdown { broker_id: i32 },
     /// The session is over.
     Fence { broker_id: i32 },
+    /// The session has expired, or the broker is known to be dead.
+    EndSession(BrokerIdAndEpoch),
     /// An unregistered broker.
     Remove { broker_id: i32 },
 }
@@ -184,6 +211,10 @@ impl ControllerState {
         self.latest_offset
     }
 
+    pub fn has_uncommitted_records(&self) -> bool {
+        !self.uncommitted.is_empty()
+    }
+
     pub fn committed_offset(&self) -> i64 {
         self.committed_offset
     }
@@ -231,7 +262,7 @@ impl ControllerState {
                     .own_broker_incarnation
                     .is_some_and(|incarnation| incarnation != broker.incarnation_id);
             if !broker.fenced && !died_with_this_process {
-                heartbeats.update_contact_time(broker.id, broker.epoch, now_ms);
+                heartbeats.inherit_session((broker.id, broker.epoch), now_ms);
             }
         }
         self.heartbeats = Some(heartbeats);
@@ -397,6 +428,7 @@ impl ControllerState {
                     heartbeats.maybe_set_controlled_shutdown_offset(broker_id, end_offset);
                 }
                 Effect::Fence { broker_id } => heartbeats.fence(broker_id),
+                Effect::EndSession(broker) => heartbeats.end_session(broker),
                 Effect::Remove { broker_id } => heartbeats.remove(broker_id),
             }
         }
@@ -429,12 +461,16 @@ impl ControllerState {
 /// Refuses what does not fit one batch.
 pub(super) fn check_batch_size(records: &[VersionedRecord]) -> Result<(), ApiError> {
     if records.len() > MAX_RECORDS_PER_BATCH {
-        return Err(ApiError::new(
-            ErrorCode::PolicyViolation,
-            "Unable to perform excessively large batch operation.",
-        ));
+        return Err(batch_too_large());
     }
     Ok(())
+}
+
+pub(super) fn batch_too_large() -> ApiError {
+    ApiError::new(
+        ErrorCode::PolicyViolation,
+        "Unable to perform excessively large batch operation.",
+    )
 }
 
 #[cfg(test)]

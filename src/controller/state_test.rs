@@ -1,5 +1,5 @@
 use super::{ControllerState, Inputs};
-use crate::controller::indexes::Indexes;
+use crate::controller::colliding_names::CollidingNames;
 use crate::controller::test_support::*;
 use crate::metadata::{MetadataImage, MetadataProvenance};
 
@@ -43,7 +43,10 @@ fn lost_leadership_returns_to_what_was_committed() {
     fixture.state.deactivate();
     assert_eq!(topics_of(&fixture.state), ["a.b"]);
     assert_eq!(fixture.state.latest_offset(), after_first);
-    assert_eq!(fixture.state.indexes(), &Indexes::of(fixture.state.image()));
+    assert_eq!(
+        fixture.state.colliding_names(),
+        &CollidingNames::of(fixture.state.image())
+    );
     assert!(committed.topics.is_empty(), "an image handed out never changes");
 }
 
@@ -73,13 +76,9 @@ fn snapshot_replaces_the_state() {
     other.state.load_snapshot(image);
     assert_eq!(other.state.latest_offset(), 77);
     assert_eq!(other.state.register_broker_record_offset(1), Some(77));
-    assert_eq!(other.state.indexes(), fixture.state.indexes());
+    assert_eq!(other.state.colliding_names(), fixture.state.colliding_names());
     assert_eq!(
-        other
-            .state
-            .indexes()
-            .colliding_topic("foo_bar")
-            .map(|name| &**name),
+        other.state.colliding_names().find("foo_bar").map(|name| &**name),
         Some("foo.bar")
     );
 }
@@ -152,8 +151,8 @@ fn random_histories_keep_the_indexes_true() {
                 }
             }
             assert_eq!(
-                fixture.state.indexes(),
-                &Indexes::of(fixture.state.image()),
+                fixture.state.colliding_names(),
+                &CollidingNames::of(fixture.state.image()),
                 "seed {seed} step {step}"
             );
             for topic in fixture.state.image().topics.iter() {

@@ -8,11 +8,18 @@ use super::context::ControllerContext;
 use super::state::{ControllerState, ControllerStateConfig, Inputs, Outcome};
 use crate::config::KafkaConfig;
 use crate::metadata::PartitionRegistration;
+use crate::protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use crate::protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use crate::protocol::messages::broker_registration_request::Feature;
-use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use crate::protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
 use crate::protocol::messages::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,
-    CreateTopicsRequest, CreateTopicsResponse, TopicName,
+    AlterPartitionReassignmentsRequest, AlterPartitionRequest, BrokerHeartbeatRequest,
+    BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest, CreateTopicsRequest, CreateTopicsResponse,
+    TopicName,
 };
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord};
 use crate::protocol::{ApiError, StrBytes};
@@ -269,4 +276,67 @@ pub fn partition_changes(
             _ => None,
         })
         .collect()
+}
+
+pub fn assigned_topic(name: &str, replicas: &[i32]) -> CreatableTopic {
+    let assignment = CreatableReplicaAssignment::default().with_broker_ids(broker_ids(replicas));
+    topic(name, -1, -1).with_assignments(vec![assignment])
+}
+
+pub fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().copied().map(BrokerId).collect()
+}
+
+/// A `target` of `None` cancels the move.
+pub fn reassignment(name: &str, index: i32, target: Option<&[i32]>) -> AlterPartitionReassignmentsRequest {
+    let partition = ReassignablePartition::default()
+        .with_partition_index(index)
+        .with_replicas(target.map(broker_ids));
+    let topic = ReassignableTopic::default()
+        .with_name(TopicName(text(name)))
+        .with_partitions(vec![partition]);
+    AlterPartitionReassignmentsRequest::default().with_topics(vec![topic])
+}
+
+impl Fixture {
+    /// Brokers 1 to 5, and the topic `t` with one partition on 1, 2 and 3 and `min.insync.replicas=2`.
+    pub fn with_replicated_topic() -> Self {
+        let mut fixture = Self::with_brokers(5);
+        let topic = with_config(assigned_topic("t", &[1, 2, 3]), "min.insync.replicas", Some("2"));
+        fixture.create(&create_request(vec![topic])).unwrap();
+        fixture
+    }
+
+    /// The request of a leader that knows all current epochs.
+    pub fn isr_request(&self, name: &str, index: i32, isr: &[i32]) -> AlterPartitionRequest {
+        let (image, partition) = (self.state.image(), self.partition(name, index));
+        let epoch_of = |id| image.cluster.broker_epoch(id).unwrap_or(-1);
+        let member = |id: &i32| {
+            BrokerState::default()
+                .with_broker_id(BrokerId(*id))
+                .with_broker_epoch(epoch_of(*id))
+        };
+        let proposal = PartitionData::default()
+            .with_partition_index(index)
+            .with_leader_epoch(partition.leader_epoch)
+            .with_partition_epoch(partition.partition_epoch)
+            .with_new_isr_with_epochs(isr.iter().map(member).collect());
+        let topic = TopicData::default().with_topic_id(image.topics.id_of(name).unwrap());
+        AlterPartitionRequest::default()
+            .with_broker_id(BrokerId(partition.leader))
+            .with_broker_epoch(epoch_of(partition.leader))
+            .with_topics(vec![topic.with_partitions(vec![proposal])])
+    }
+
+    /// Returns the error code of the request, or else that of its last partition.
+    pub fn alter_partition(&mut self, request: &AlterPartitionRequest) -> i16 {
+        match self.run(|state, _, _| state.alter_partition(request)) {
+            Ok((_, response)) => response.topics[0].partitions.last().unwrap().error_code,
+            Err(error) => error.code.code(),
+        }
+    }
+
+    pub fn set_isr(&mut self, isr: &[i32]) -> i16 {
+        self.alter_partition(&self.isr_request("t", 0, isr))
+    }
 }

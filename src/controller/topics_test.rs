@@ -509,7 +509,7 @@ fn delete_by_name_and_by_id_removes_topics_with_their_configs() {
             .get(&ConfigResource::topic("foo"))
             .is_none()
     );
-    assert!(!fixture.state.indexes().has_leaderships(1));
+    assert_eq!(fixture.state.image().topics.partitions().count(), 0);
 }
 
 #[test]

@@ -1,186 +1,226 @@
-//! The controller's task: it alone touches the state.
+//! Runs the controller's state over raft, one event a turn. It has no thread: the service's task or a
+//! simulation calls [`ControllerWorker::turn`].
 //!
 //! ```text
-//! standby --this node leads--> active: bootstrap or abort records, own registration, timers
-//! active  --another leads, append refused--> standby: waiting requests NOT_CONTROLLER, state back to the committed one
+//! standby --this node leads--> active     writes the activation records and its registration, starts timers
+//! active  --another epoch----> standby    answers NOT_CONTROLLER to all that wait, drops uncommitted state
 //! ```
+//!
+//! A response waits until every record that its decision could see is committed, even if it wrote none.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
-
+use super::heartbeats::BrokerIdAndEpoch;
+use super::metrics::ControllerCounters;
 use super::placement::ControllerRandom;
-use super::service::{Complete, Contacts, ControllerLog, Decided, Operation};
-use super::state::{ControllerState, Inputs, MAX_RECORDS_PER_BATCH, Outcome};
+use super::service::{ControllerLog, ControllerServiceConfig};
+use super::state::{ControllerState, ControllerStateConfig, Inputs, MAX_RECORDS_PER_BATCH, Outcome};
 use crate::io::clock::Clock;
-use crate::metadata::{MetadataDelta, MetadataImage, MetadataProvenance, MetadataVersion};
-use crate::protocol::messages::ControllerRegistrationRequest;
-use crate::protocol::records::metadata::{MetadataRecord, NoOpRecord};
+use crate::metadata::{MetadataDelta, MetadataProvenance};
+use crate::protocol::records::metadata::NoOpRecord;
 use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::{CommittedBatch, LeaderAndEpoch, RaftError, SnapshotContents, VersionedRecord};
 
-/// Unclean elections of one run at most, as Kafka's `MAX_ELECTIONS_PER_IMBALANCE`.
-const ELECTIONS_PER_RUN_MAX: usize = 1000;
+/// Periodic elections come in rounds of this size, so that brokers are not flooded with leader changes.
+const ELECTIONS_PER_ROUND_MAX: usize = 1000;
+const ELECTION_ROUND_PAUSE_MS: i64 = 10;
 
-/// A call of raft.
-pub(super) enum RaftEvent {
+pub enum ControllerEvent {
     Commit(Vec<CommittedBatch>),
     Snapshot(SnapshotContents),
     LeaderChange(LeaderAndEpoch),
     Fatal(String),
-    Shutdown,
+    Request(ControllerOperation),
+    /// The connection that carried the broker's heartbeat of that time has closed.
+    BrokerDisconnected {
+        broker: BrokerIdAndEpoch,
+        last_heartbeat_ms: i64,
+    },
+    /// A listener of the broker that used to accept connections no longer does.
+    BrokerUnreachable(BrokerIdAndEpoch),
+    /// The deadline that the last turn returned has come.
+    Tick,
 }
 
-pub(super) struct WorkerConfig {
-    pub bootstrap_records: Vec<VersionedRecord>,
-    pub own_registration: Option<ControllerRegistrationRequest>,
-    pub on_fatal: Box<dyn Fn(&str) + Send + Sync>,
+/// Sends a response that was already decided, or the error that kept its records from being committed.
+type Respond = Box<dyn FnOnce(Result<(), ApiError>) + Send>;
+type Decide =
+    Box<dyn FnOnce(Result<(&ControllerState, &mut Inputs<'_>), ApiError>) -> Option<Outcome<Respond>> + Send>;
+
+/// A request of any type.
+pub struct ControllerOperation {
+    deadline_ms: Option<i64>,
+    decide: Decide,
 }
 
-/// Monotonic times of what an active controller does by itself; `None` is never.
+impl ControllerOperation {
+    pub fn new<T: Send + 'static>(
+        deadline_ms: Option<i64>,
+        decide: impl FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
+        respond: impl FnOnce(Result<T, ApiError>) + Send + 'static,
+    ) -> Self {
+        let decide: Decide =
+            Box::new(
+                move |state| match state.and_then(|(state, inputs)| decide(state, inputs)) {
+                    Ok(outcome) => Some(outcome.map(|response| -> Respond {
+                        Box::new(move |committed| respond(committed.map(|()| response)))
+                    })),
+                    Err(error) => {
+                        respond(Err(error));
+                        None
+                    }
+                },
+            );
+        Self { deadline_ms, decide }
+    }
+}
+
+/// What the active controller does without being asked.
 #[derive(Debug, Clone, Copy)]
-struct Timers {
-    no_op_ms: Option<i64>,
-    sessions_ms: i64,
-    unclean_elections_ms: i64,
+enum PeriodicTask {
+    WriteNoOp,
+    FenceExpiredBrokers,
+    UncleanElections,
+    PreferredElections,
 }
 
-pub(super) struct Worker {
+pub struct ControllerWorker {
     state: ControllerState,
-    config: WorkerConfig,
+    config: ControllerServiceConfig,
     log: Arc<dyn ControllerLog>,
     clock: Arc<dyn Clock>,
-    contacts: Arc<Contacts>,
     random: fastrand::Rng,
-    /// The epoch in which this node is active.
+    /// The epoch in which this node is the active controller.
     epoch: Option<i32>,
-    active_epoch: watch::Sender<Option<i32>>,
     leader: LeaderAndEpoch,
-    /// Replies by the offset that has to be committed first; offsets never fall.
-    deferred: VecDeque<(i64, Complete)>,
-    timers: Timers,
+    /// Responses with the offset that must be committed first, in ascending order.
+    deferred: VecDeque<(i64, Respond)>,
+    /// Each task with the monotonic time at which it is due. A standby has none.
+    timers: Vec<(i64, PeriodicTask)>,
+    pub(super) counters: ControllerCounters,
     has_failed: bool,
 }
 
-impl Worker {
+impl ControllerWorker {
     pub fn new(
-        state: ControllerState,
-        config: WorkerConfig,
+        config: ControllerServiceConfig,
         log: Arc<dyn ControllerLog>,
         clock: Arc<dyn Clock>,
-        contacts: Arc<Contacts>,
-        active_epoch: watch::Sender<Option<i32>>,
+        seed: u64,
     ) -> Self {
         Self {
-            state,
+            state: ControllerState::new(ControllerStateConfig {
+                config: config.config.clone(),
+                cluster_id: config.cluster_id.clone(),
+                own_broker_incarnation: config.own_broker_incarnation,
+            }),
             config,
             log,
             clock,
-            contacts,
-            random: fastrand::Rng::new(),
+            random: fastrand::Rng::with_seed(seed),
             epoch: None,
-            active_epoch,
             leader: LeaderAndEpoch::UNKNOWN,
             deferred: VecDeque::new(),
-            timers: Timers {
-                no_op_ms: None,
-                sessions_ms: i64::MAX,
-                unclean_elections_ms: i64::MAX,
-            },
+            timers: Vec::new(),
+            counters: ControllerCounters::default(),
             has_failed: false,
         }
     }
 
-    /// Until raft shuts down or is gone.
-    pub async fn run(
-        mut self,
-        mut events: mpsc::Receiver<RaftEvent>,
-        mut requests: mpsc::Receiver<Operation>,
-    ) {
-        loop {
-            let timer = self.next_timer();
-            tokio::select! {
-                biased;
-                event = events.recv() => match event {
-                    None | Some(RaftEvent::Shutdown) => break,
-                    Some(event) => self.handle_raft_event(event),
-                },
-                () = sleep(timer) => self.run_timers(),
-                Some(operation) = requests.recv() => self.run_operation(operation),
-            }
-        }
-        self.deactivate();
+    pub fn state(&self) -> &ControllerState {
+        &self.state
     }
 
-    fn handle_raft_event(&mut self, event: RaftEvent) {
+    pub fn active_epoch(&self) -> Option<i32> {
+        self.epoch
+    }
+
+    /// Extends a session. The caller reports each heartbeat here when it arrives, apart from its request.
+    pub fn note_heartbeat(&mut self, (broker_id, broker_epoch): BrokerIdAndEpoch, at_ms: i64) {
+        self.state.note_heartbeat(at_ms, broker_id, broker_epoch);
+    }
+
+    /// Handles one event and returns the monotonic time at which a [`ControllerEvent::Tick`] is due.
+    pub fn turn(&mut self, event: ControllerEvent) -> Option<i64> {
         match event {
-            RaftEvent::Commit(batches) => {
-                for batch in &batches {
-                    self.handle_committed(batch);
+            ControllerEvent::Commit(batches) => self.handle_commit(&batches),
+            ControllerEvent::Snapshot(snapshot) => self.load_snapshot(snapshot),
+            ControllerEvent::LeaderChange(leader) => self.change_leader(leader),
+            ControllerEvent::Fatal(reason) => self.fail(&reason),
+            ControllerEvent::Request(operation) => self.handle_request(operation),
+            ControllerEvent::BrokerDisconnected {
+                broker,
+                last_heartbeat_ms,
+            } => {
+                if let Some(heartbeats) = &mut self.state.heartbeats {
+                    heartbeats.note_closed_connection(broker, last_heartbeat_ms);
                 }
             }
-            RaftEvent::Snapshot(snapshot) => self.load_snapshot(snapshot),
-            RaftEvent::LeaderChange(leader) => self.change_leader(leader),
-            RaftEvent::Fatal(reason) => self.fail(&reason),
-            RaftEvent::Shutdown => {}
+            ControllerEvent::BrokerUnreachable(broker) => {
+                if self.state.disconnected_brokers().contains(&broker) {
+                    self.fence(
+                        broker,
+                        "it has no connection to the controller and its listener is gone",
+                    );
+                }
+            }
+            ControllerEvent::Tick => self.run_due_task(),
         }
+        self.timers.iter().map(|(due_ms, _)| *due_ms).min()
     }
 
     fn fail(&mut self, reason: &str) {
-        if let Some(epoch) = self.epoch {
-            self.deactivate();
-            self.log.resign(epoch);
-        }
+        self.resign();
         if !std::mem::replace(&mut self.has_failed, true) {
             tracing::error!("controller: {reason}");
             (self.config.on_fatal)(reason);
         }
     }
 
-    fn handle_committed(&mut self, batch: &CommittedBatch) {
-        let is_own = self.epoch.is_some() && batch.last_offset <= self.state.latest_offset();
-        if is_own || batch.records.is_empty() && self.epoch.is_some() {
-            self.state.commit(batch.last_offset);
-        } else if let Some(epoch) = self.epoch {
-            let offset = batch.base_offset;
-            return self.fail(&format!(
-                "a batch at offset {offset} was committed in epoch {epoch} that this controller did not write"
-            ));
-        } else if let Err(error) = self.state.replay_committed(std::slice::from_ref(batch)) {
-            let offset = batch.base_offset;
-            return self.fail(&format!(
-                "the batch at offset {offset} cannot be applied: {error}"
-            ));
+    fn resign(&mut self) {
+        if let Some(epoch) = self.epoch {
+            self.deactivate();
+            self.log.resign(epoch);
         }
-        self.complete_deferred(batch.last_offset);
     }
 
-    fn complete_deferred(&mut self, committed_offset: i64) {
-        while let Some((offset, _)) = self.deferred.front()
-            && *offset <= committed_offset
-        {
-            if let Some((_, complete)) = self.deferred.pop_front() {
-                complete(Ok(()));
+    fn handle_commit(&mut self, batches: &[CommittedBatch]) {
+        let own_count = batches.partition_point(|batch| self.epoch.is_some_and(|epoch| batch.epoch <= epoch));
+        let (own, foreign) = batches.split_at(own_count);
+        for batch in own {
+            let offset = batch.last_offset;
+            if !batch.records.is_empty() && offset > self.state.latest_offset() {
+                return self.fail(&format!(
+                    "the active controller did not write committed offset {offset}"
+                ));
             }
+            self.state.commit(offset);
+            let count = self.deferred.partition_point(|(awaited, _)| *awaited <= offset);
+            for (_, respond) in self.deferred.drain(..count) {
+                respond(Ok(()));
+            }
+        }
+        if let Some(first) = foreign.first() {
+            // A batch of a later epoch may have the offsets of records that this node wrote and lost.
+            self.deactivate();
+            if let Err(error) = self.state.replay_committed(foreign) {
+                let offset = first.base_offset;
+                self.fail(&format!(
+                    "the batches from offset {offset} cannot be applied: {error}"
+                ));
+            }
+        }
+        if let Some(last) = batches.last() {
+            self.counters.last_record_timestamp = last.append_timestamp;
         }
     }
 
     fn load_snapshot(&mut self, snapshot: SnapshotContents) {
+        self.resign();
         let id = snapshot.snapshot_id;
-        if self.epoch.is_some() {
-            return self.fail(&format!(
-                "asked to load snapshot {id} while being the active controller"
-            ));
-        }
-        let provenance = MetadataProvenance {
-            last_contained_offset: snapshot.last_contained_log_offset(),
-            last_contained_epoch: id.epoch,
-            last_contained_log_time_ms: snapshot.last_contained_log_timestamp,
-            is_offset_batch_aligned: true,
-        };
-        let mut delta = MetadataDelta::for_snapshot(Arc::new(MetadataImage::empty()));
+        let provenance = MetadataProvenance::of_snapshot(&snapshot);
+        let mut delta = MetadataDelta::new(Arc::default()).without_partition_changes();
         for batch in snapshot {
             let replayed = match batch {
                 Ok(batch) => batch.records.iter().try_for_each(|record| delta.replay(record)),
@@ -190,75 +230,54 @@ impl Worker {
                 return self.fail(&format!("snapshot {id} cannot be applied: {error}"));
             }
         }
+        self.counters.last_record_timestamp = provenance.last_contained_log_time_ms;
         self.state.load_snapshot(delta.apply(provenance));
     }
 
     fn change_leader(&mut self, leader: LeaderAndEpoch) {
-        self.leader = leader;
-        let node_id = self.state.node_id();
-        if leader.is_leader(node_id) {
-            if self.epoch != Some(leader.epoch) {
-                self.deactivate();
-                self.activate(leader.epoch);
-            }
-        } else {
-            self.deactivate();
+        if std::mem::replace(&mut self.leader, leader) == leader {
+            return;
+        }
+        self.counters.new_active_controllers += i64::from(leader.leader_id.is_some());
+        self.deactivate();
+        if leader.is_leader(self.state.node_id()) && !self.has_failed {
+            self.activate(leader.epoch);
         }
     }
 
     fn activate(&mut self, epoch: i32) {
+        use PeriodicTask::{FenceExpiredBrokers, PreferredElections, UncleanElections, WriteNoOp};
+        tracing::info!(epoch, "controller: this node is the active controller");
         let now_ms = self.clock.monotonic_ms();
         self.state.activate(now_ms);
         self.epoch = Some(epoch);
-        let config = self.state.static_config();
-        let idle_ms = i64::from(config.metadata_max_idle_interval_ms);
-        self.timers = Timers {
-            no_op_ms: (idle_ms > 0).then_some(now_ms + idle_ms),
-            sessions_ms: now_ms + self.session_check_interval_ms(),
-            unclean_elections_ms: now_ms + config.unclean_leader_election_interval_ms,
-        };
-        match self.state.activation_records(&self.config.bootstrap_records) {
-            Ok(activation) => {
-                tracing::info!(
-                    epoch,
-                    records = activation.records.len(),
-                    "controller: this node is the active controller"
-                );
-                self.write(Decided {
-                    records: activation.records,
-                    is_atomic: activation.is_atomic,
-                    effects: Vec::new(),
-                    complete: None,
-                });
-            }
+        self.timers = [
+            WriteNoOp,
+            FenceExpiredBrokers,
+            UncleanElections,
+            PreferredElections,
+        ]
+        .map(|task| (now_ms.saturating_add(self.interval_ms(task)), task))
+        .to_vec();
+        let activation = match self.state.activation_records(&self.config.bootstrap_records) {
+            Ok(activation) => activation,
             Err(error) => return self.fail(&error.to_string()),
-        }
-        self.register_self();
-        if self.epoch == Some(epoch) {
-            self.active_epoch.send_replace(Some(epoch));
+        };
+        match self.write(activation) {
+            Ok(()) => self.register_self(),
+            Err(error) if error.code == ErrorCode::NotController => self.resign(),
+            Err(_) => self.fail("the bootstrap records cannot be written to the metadata log"),
         }
     }
 
-    /// A standby's registration reaches the active controller as a request; the active one writes its own.
+    /// The active controller writes its own registration. A standby sends a request (`registration.rs`).
     fn register_self(&mut self) {
-        let Some(registration) = &self.config.own_registration else {
-            return;
-        };
-        let controllers = &self.state.image().cluster.controllers;
-        let is_known = controllers
-            .get(&registration.controller_id)
-            .is_some_and(|known| known.incarnation_id == registration.incarnation_id);
-        if is_known {
-            return;
-        }
-        // Too low a metadata.version: there are no controller registrations.
-        if let Ok(outcome) = self.state.register_controller(registration) {
-            self.write(Decided::unattended(Outcome {
-                records: outcome.records,
-                is_atomic: outcome.is_atomic,
-                response: (),
-                effects: outcome.effects,
-            }));
+        if let Some(registration) = &self.config.own_registration
+            && super::controllers::needs_registration(self.state.image(), registration)
+            && let Ok(outcome) = self.state.register_controller(registration)
+        {
+            // If the append is refused, it is tried again after the next request.
+            let _ = self.write(outcome.map(drop));
         }
     }
 
@@ -267,16 +286,10 @@ impl Worker {
             return;
         }
         tracing::info!("controller: this node is not the active controller any more");
-        self.active_epoch.send_replace(None);
         self.state.deactivate();
-        self.timers = Timers {
-            no_op_ms: None,
-            sessions_ms: i64::MAX,
-            unclean_elections_ms: i64::MAX,
-        };
-        let error = self.not_controller();
-        for (_, complete) in std::mem::take(&mut self.deferred) {
-            complete(Err(error.clone()));
+        self.timers.clear();
+        for (_, respond) in std::mem::take(&mut self.deferred) {
+            respond(Err(self.not_controller()));
         }
     }
 
@@ -290,25 +303,19 @@ impl Worker {
         ApiError::new(ErrorCode::NotController, message)
     }
 
-    /// Heartbeats that came while this task was at other things keep their brokers' sessions.
-    fn note_contacts(&mut self) {
-        for ((broker_id, broker_epoch), at_ms) in self.contacts.take() {
-            self.state.note_heartbeat(at_ms, broker_id, broker_epoch);
-        }
-    }
-
-    fn run_operation(&mut self, operation: Operation) {
-        self.note_contacts();
+    fn handle_request(&mut self, operation: ControllerOperation) {
         let now_ms = self.clock.monotonic_ms();
         if operation
             .deadline_ms
             .is_some_and(|deadline_ms| deadline_ms < now_ms)
         {
-            (operation.run)(Err(ErrorCode::RequestTimedOut.into()));
+            self.counters.operations_timed_out += 1;
+            (operation.decide)(Err(ErrorCode::RequestTimedOut.into()));
             return;
         }
+        self.counters.operations_started += 1;
         if self.epoch.is_none() {
-            (operation.run)(Err(self.not_controller()));
+            (operation.decide)(Err(self.not_controller()));
             return;
         }
         let mut inputs = Inputs {
@@ -317,174 +324,139 @@ impl Worker {
             kraft_version: self.log.kraft_version(),
             random: &mut self.random,
         };
-        let decided = (operation.run)(Ok((&mut self.state, &mut inputs)));
-        let is_upgrade = decided.records.iter().any(|(record, _)| {
-            matches!(record, MetadataRecord::FeatureLevel(record) if *record.name == *MetadataVersion::FEATURE_NAME)
-        });
-        self.write(decided);
-        if is_upgrade && self.epoch.is_some() {
-            // The new level may be the first that has registrations of controllers.
-            self.register_self();
+        let Some(outcome) = (operation.decide)(Ok((&self.state, &mut inputs))) else {
+            return;
+        };
+        let (outcome, respond) = outcome.split();
+        match self.write(outcome) {
+            Ok(()) if self.state.has_uncommitted_records() => {
+                self.deferred.push_back((self.state.latest_offset(), respond))
+            }
+            result => respond(result),
         }
+        // The request may have raised metadata.version to a level with controller registrations.
+        self.register_self();
     }
 
-    /// Behind what this controller handed over (raft may not have written it yet) and what raft wrote by itself.
+    /// Raft also writes control records of its own, which the state learns of only when they are committed.
     fn next_write_offset(&self) -> i64 {
         self.log.log_end_offset().max(self.state.latest_offset() + 1)
     }
 
-    /// Replays and appends what was decided; the reply waits for the commit. `false`: the append was refused.
-    fn write(&mut self, decided: Decided) -> bool {
-        let Decided {
-            records,
-            is_atomic,
-            effects,
-            complete,
-        } = decided;
-        if records.is_empty() {
-            self.state.apply_effects(effects, self.next_write_offset() - 1);
-            // What it saw may not be committed yet.
-            match (complete, self.deferred.back().map(|(offset, _)| *offset)) {
-                (None, _) => {}
-                (Some(complete), Some(offset)) => self.deferred.push_back((offset, complete)),
-                (Some(complete), None) => complete(Ok(())),
-            }
-            return true;
-        }
-        match self.append(records, is_atomic) {
-            Ok(last_offset) => {
-                self.state.apply_effects(effects, last_offset);
-                // Also for nobody: replies behind this wait for it.
-                let complete = complete.unwrap_or_else(|| Box::new(|_| {}));
-                self.deferred.push_back((last_offset, complete));
-                true
-            }
-            Err(error) => {
-                if let Some(complete) = complete {
-                    complete(Err(error));
-                }
-                false
-            }
-        }
-    }
-
-    /// The offset of the last record. The leadership may be over after an error; see [`Self::append_batch`].
-    fn append(&mut self, mut records: Vec<VersionedRecord>, is_atomic: bool) -> Result<i64, ApiError> {
-        let mut last_offset = self.next_write_offset() - 1;
-        while !records.is_empty() {
-            let cut = if is_atomic {
-                records.len()
-            } else {
-                records.len().min(MAX_RECORDS_PER_BATCH)
-            };
-            let rest = records.split_off(cut);
-            last_offset = self.append_batch(std::mem::replace(&mut records, rest))?;
-        }
-        Ok(last_offset)
-    }
-
-    fn append_batch(&mut self, records: Vec<VersionedRecord>) -> Result<i64, ApiError> {
-        let Some(epoch) = self.epoch else {
-            return Err(self.not_controller());
+    /// Appends the records of a decision and applies its effects. An error may have ended the leadership.
+    fn write(&mut self, outcome: Outcome<()>) -> Result<(), ApiError> {
+        let batch_size = if outcome.is_atomic {
+            usize::MAX
+        } else {
+            MAX_RECORDS_PER_BATCH
         };
-        let last_offset = match self.log.append(epoch, records.clone()) {
-            Ok(last_offset) => last_offset,
-            Err(RaftError::NotLeader { .. } | RaftError::ShutDown) => {
-                self.deactivate();
-                return Err(self.not_controller());
-            }
-            Err(error @ RaftError::RecordBatchTooLarge { .. }) => {
-                // One request asks for too much. Nothing was replayed, and no other controller could write it: unlike Apache
-                // Kafka's, which gives the same answer, this one goes on.
-                tracing::error!("controller: append in epoch {epoch} refused: {error}");
-                return Err(ErrorCode::UnknownServerError.into());
-            }
-            Err(error @ RaftError::BufferFull { .. }) => {
-                // A full disk: no election makes room. Whoever asked tries again.
-                tracing::error!("controller: append in epoch {epoch} refused: {error}");
-                return Err(self.not_controller());
-            }
-            Err(error) => {
-                // Another controller may do better; the log is as it was.
-                tracing::error!("controller: append in epoch {epoch} failed: {error}");
-                self.deactivate();
-                self.log.resign(epoch);
-                return Err(self.not_controller());
-            }
-        };
-        let base_offset = last_offset + 1 - records.len() as i64;
-        if let Err(error) = self
-            .state
-            .prepare(base_offset, &records)
-            .map(|prepared| self.state.advance(prepared))
-        {
-            self.fail(&format!(
-                "the records written at offset {base_offset} cannot be applied: {error}"
-            ));
-            return Err(self.not_controller());
+        for batch in outcome.records.chunks(batch_size) {
+            self.append_batch(batch)?;
         }
-        Ok(last_offset)
+        self.state
+            .apply_effects(outcome.effects, self.state.latest_offset());
+        Ok(())
     }
 
-    fn session_check_interval_ms(&self) -> i64 {
-        let session_timeout_ms = i64::from(self.state.static_config().broker_session_timeout_ms);
-        (session_timeout_ms / 8).max(1)
+    fn append_batch(&mut self, records: &[VersionedRecord]) -> Result<(), ApiError> {
+        let epoch = self.epoch.ok_or_else(|| self.not_controller())?;
+        let prepare = |state: &ControllerState, base_offset| {
+            state.prepare(base_offset, records).map_err(|error| {
+                tracing::error!("controller: dropping records that cannot be applied: {error}");
+                ApiError::from(ErrorCode::UnknownServerError)
+            })
+        };
+        let expected_offset = self.next_write_offset();
+        let mut prepared = prepare(&self.state, expected_offset)?;
+        let appended = self.log.append(epoch, records.to_vec());
+        let base_offset =
+            appended.map_err(|error| self.handle_append_error(&error))? + 1 - records.len() as i64;
+        if base_offset != expected_offset {
+            // A control record came in between. Whether records apply does not depend on their offsets.
+            prepared = prepare(&self.state, base_offset)?;
+        }
+        self.counters.count_elections(self.state.image(), records);
+        self.state.advance(prepared);
+        Ok(())
     }
 
-    /// How long until the next timer; `None` on a standby.
-    fn next_timer(&self) -> Option<Duration> {
-        self.epoch?;
-        let timers = &self.timers;
-        let next_ms = timers
-            .sessions_ms
-            .min(timers.no_op_ms.unwrap_or(i64::MAX))
-            .min(timers.unclean_elections_ms);
-        let wait_ms = next_ms.saturating_sub(self.clock.monotonic_ms()).max(0);
-        Some(Duration::from_millis(wait_ms.unsigned_abs()))
+    fn handle_append_error(&mut self, error: &RaftError) -> ApiError {
+        if matches!(error, RaftError::NotLeader { .. } | RaftError::ShutDown) {
+            self.deactivate();
+            return self.not_controller();
+        }
+        tracing::error!("controller: cannot append to the metadata log: {error}");
+        match error {
+            // No other controller could write it either. Kafka gives the same answer, but resigns.
+            RaftError::RecordBatchTooLarge { .. } => return ErrorCode::UnknownServerError.into(),
+            // The disk is full or slow. The client retries.
+            RaftError::BufferFull { .. } => {}
+            _ => self.resign(),
+        }
+        self.not_controller()
     }
 
-    fn run_timers(&mut self) {
-        self.note_contacts();
+    /// The interval of a task that is switched off is `i64::MAX`.
+    fn interval_ms(&self, task: PeriodicTask) -> i64 {
+        let config = &self.config.config;
+        match task {
+            PeriodicTask::WriteNoOp if config.metadata_max_idle_interval_ms == 0 => i64::MAX,
+            PeriodicTask::WriteNoOp => config.metadata_max_idle_interval_ms.into(),
+            PeriodicTask::FenceExpiredBrokers => i64::from(config.broker_session_timeout_ms / 8).max(1),
+            PeriodicTask::UncleanElections => config.unclean_leader_election_interval_ms,
+            PeriodicTask::PreferredElections if !config.auto_leader_rebalance_enable => i64::MAX,
+            PeriodicTask::PreferredElections => config
+                .leader_imbalance_check_interval_seconds
+                .saturating_mul(1000),
+        }
+    }
+
+    /// Runs one task only, so that heartbeats that arrive meanwhile are noted before the next one.
+    fn run_due_task(&mut self) {
         let now_ms = self.clock.monotonic_ms();
-        if self.timers.no_op_ms.is_some_and(|at_ms| at_ms <= now_ms) {
-            let idle_ms = i64::from(self.state.static_config().metadata_max_idle_interval_ms);
-            self.timers.no_op_ms = Some(now_ms + idle_ms);
-            // As long as something waits to be committed, another record tells nobody more.
-            if self.deferred.is_empty() {
-                let records = vec![(NoOpRecord::default().into(), 0)];
-                self.write(Decided::unattended(Outcome::of(records, ())));
-            }
-        }
-        if self.timers.sessions_ms <= now_ms {
-            match self.state.take_stale_broker(now_ms) {
-                Some((broker_id, broker_epoch)) => {
-                    tracing::info!(
-                        broker_id,
-                        broker_epoch,
-                        "controller: a broker's session has ended"
-                    );
-                    let outcome = self.state.fence_stale_broker(broker_id, broker_epoch);
-                    if !self.write(Decided::unattended(outcome)) {
-                        // A full disk: fenced when there is room, if it is not heard of until then.
-                        self.state
-                            .put_back_stale_broker(now_ms, (broker_id, broker_epoch));
-                        self.timers.sessions_ms = now_ms + self.session_check_interval_ms();
-                    }
-                    // There may be more: at once again, after other events.
+        self.timers.sort_by_key(|(due_ms, _)| *due_ms);
+        let Some(&(_, task)) = self.timers.first().filter(|(due_ms, _)| *due_ms <= now_ms) else {
+            return;
+        };
+        let mut delay_ms = self.interval_ms(task);
+        let mut records = Vec::new();
+        match task {
+            PeriodicTask::WriteNoOp if self.state.has_uncommitted_records() => {}
+            PeriodicTask::WriteNoOp => records.push((NoOpRecord::default().into(), 0)),
+            PeriodicTask::FenceExpiredBrokers => {
+                if let Some(broker) = self.state.expired_broker(now_ms)
+                    && self.fence(broker, "its session has expired")
+                {
+                    delay_ms = 0;
                 }
-                None => self.timers.sessions_ms = now_ms + self.session_check_interval_ms(),
+            }
+            PeriodicTask::UncleanElections => {
+                records.extend(self.state.unclean_elections().take(ELECTIONS_PER_ROUND_MAX))
+            }
+            PeriodicTask::PreferredElections => {
+                records.extend(self.state.preferred_elections().take(ELECTIONS_PER_ROUND_MAX))
             }
         }
-        if self.timers.unclean_elections_ms <= now_ms {
-            let interval_ms = self.state.static_config().unclean_leader_election_interval_ms;
-            self.timers.unclean_elections_ms = now_ms + interval_ms.max(1);
-            let records = self
-                .state
-                .unclean_elections()
-                .take(ELECTIONS_PER_RUN_MAX)
-                .collect();
-            self.write(Decided::unattended(Outcome::of(records, ())));
+        let is_full_round = records.len() == ELECTIONS_PER_ROUND_MAX;
+        if self.write(Outcome::of(records, ())).is_ok() && is_full_round {
+            delay_ms = ELECTION_ROUND_PAUSE_MS;
         }
+        if let Some((due_ms, _)) = self.timers.first_mut() {
+            *due_ms = self.clock.monotonic_ms().saturating_add(delay_ms);
+        }
+    }
+
+    /// Ends a session. Returns false if the append was refused; the session then stays for the next check.
+    fn fence(&mut self, (broker_id, broker_epoch): BrokerIdAndEpoch, reason: &str) -> bool {
+        let outcome = self.state.fence_stale_broker(broker_id, broker_epoch);
+        if !outcome.records.is_empty() {
+            tracing::info!(
+                broker_id,
+                broker_epoch,
+                "controller: fencing a broker because {reason}"
+            );
+        }
+        self.write(outcome).is_ok()
     }
 }
 
@@ -495,12 +467,5 @@ impl ControllerRandom for fastrand::Rng {
 
     fn next_u128(&mut self) -> u128 {
         self.u128(..)
-    }
-}
-
-async fn sleep(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
     }
 }

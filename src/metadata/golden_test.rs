@@ -384,16 +384,14 @@ fn shard_makes_the_same_image_as_the_loader() {
             own_broker_incarnation: None,
         });
         for batch in log_of(folder) {
-            state
-                .replay_committed(batch.base_offset, batch.last_offset, batch.records.iter())
-                .unwrap();
+            state.replay_committed(&[batch]).unwrap();
         }
         let image = image_of(folder);
         assert_same(state.image(), &image, folder);
         assert_eq!(state.committed_offset(), image.offset());
         assert_eq!(
-            state.indexes(),
-            &crate::controller::indexes::Indexes::of(&image),
+            state.colliding_names(),
+            &crate::controller::colliding_names::CollidingNames::of(&image),
             "{folder}"
         );
     }

@@ -16,6 +16,7 @@ use super::features::FeaturesImage;
 use super::producer_ids::ProducerIdsImage;
 use super::scram::ScramImage;
 use super::topics::TopicsImage;
+use crate::raft::SnapshotContents;
 
 /// Where in the log an image ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +35,15 @@ impl MetadataProvenance {
         last_contained_log_time_ms: -1,
         is_offset_batch_aligned: false,
     };
+
+    pub fn of_snapshot(snapshot: &SnapshotContents) -> Self {
+        Self {
+            last_contained_offset: snapshot.last_contained_log_offset(),
+            last_contained_epoch: snapshot.snapshot_id.epoch,
+            last_contained_log_time_ms: snapshot.last_contained_log_timestamp,
+            is_offset_batch_aligned: true,
+        }
+    }
 }
 
 impl Default for MetadataProvenance {

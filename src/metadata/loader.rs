@@ -5,12 +5,12 @@
 //! published before the loader has caught up once: the high watermark is known, all below it is applied, and at least
 //! one record that says something was seen. It also decides when a snapshot is due; a thread writes it from the image.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::batch_loader::{BatchLoader, LoadFault, Publication};
@@ -28,7 +28,7 @@ use crate::raft::{
 /// Commits and the like that may wait for the loader; raft waits when there are more.
 const QUEUE_LENGTH: usize = 1024;
 /// How often to look again whether the loader has caught up, when no commit comes to wake it.
-const CATCH_UP_POLL: Duration = Duration::from_millis(10);
+const CATCH_UP_POLL_MS: i64 = 10;
 
 /// What the loader needs of raft.
 pub trait SnapshotDoor: Send + Sync + 'static {
@@ -69,27 +69,28 @@ pub struct MetadataLoaderConfig {
     pub on_fatal: Box<dyn Fn(&str) + Send>,
 }
 
-enum Event {
+pub enum LoaderEvent {
     Commit(Vec<CommittedBatch>),
     Snapshot(SnapshotContents),
     LeaderChange(LeaderAndEpoch),
     Install(Vec<Arc<dyn MetadataPublisher>>),
     Fatal(String),
+    Tick,
     Shutdown,
 }
 
 /// The handle; clones are handles to the same loader.
 #[derive(Clone)]
 pub struct MetadataLoader {
-    events: SyncSender<Event>,
+    events: SyncSender<LoaderEvent>,
     published: watch::Receiver<i64>,
     cache: MetadataCache,
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
 /// What raft calls.
-struct Listener {
-    events: SyncSender<Event>,
+struct LoaderListener {
+    events: SyncSender<LoaderEvent>,
 }
 
 impl MetadataLoader {
@@ -101,24 +102,8 @@ impl MetadataLoader {
         cache: MetadataCache,
     ) -> std::io::Result<Self> {
         let (events, queue) = sync_channel(QUEUE_LENGTH);
-        let (published_sender, published) = watch::channel(-1);
-        let mut worker = Worker {
-            last_snapshot_ms: clock.monotonic_ms(),
-            config,
-            raft,
-            clock,
-            cache: cache.clone(),
-            published: published_sender,
-            batches: BatchLoader::new(Arc::new(MetadataImage::empty())),
-            catching_up: true,
-            leader: LeaderAndEpoch::UNKNOWN,
-            waiting: Vec::new(),
-            publishers: Vec::new(),
-            bytes_since_snapshot: 0,
-            snapshots_off: false,
-            snapshot_running: Arc::new(AtomicBool::new(false)),
-            has_failed: false,
-        };
+        let mut worker = LoaderWorker::new(config, raft, clock, cache.clone());
+        let published = worker.published_offset();
         let thread = std::thread::Builder::new()
             .name("metadata-loader".to_owned())
             .spawn(move || {
@@ -138,7 +123,7 @@ impl MetadataLoader {
 
     /// For `RaftClient::register`.
     pub fn listener(&self) -> Box<dyn RaftListener> {
-        Box::new(Listener {
+        Box::new(LoaderListener {
             events: self.events.clone(),
         })
     }
@@ -147,7 +132,7 @@ impl MetadataLoader {
     /// up.
     pub fn install_publishers(&self, publishers: Vec<Arc<dyn MetadataPublisher>>) {
         // An error means that the loader has ended, and with it the node.
-        let _ = self.events.send(Event::Install(publishers));
+        let _ = self.events.send(LoaderEvent::Install(publishers));
     }
 
     /// The last offset that every publisher has seen; -1 before the first publication. What a heartbeat reports.
@@ -166,12 +151,12 @@ impl MetadataLoader {
 
     /// Ends the thread after what is queued.
     pub fn shutdown(&self) {
-        let _ = self.events.send(Event::Shutdown);
+        let _ = self.events.send(LoaderEvent::Shutdown);
     }
 
     /// Waits for the thread's end after [`Self::shutdown`]: no publisher is called any more.
     pub fn wait_until_ended(&self) {
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread {
             // Its panic was told as a fatal error.
             let _ = thread.join();
@@ -179,25 +164,26 @@ impl MetadataLoader {
     }
 }
 
-impl RaftListener for Listener {
+impl RaftListener for LoaderListener {
     fn handle_commit(&mut self, batches: Vec<CommittedBatch>) {
-        let _ = self.events.send(Event::Commit(batches));
+        let _ = self.events.send(LoaderEvent::Commit(batches));
     }
 
     fn handle_load_snapshot(&mut self, snapshot: SnapshotContents) {
-        let _ = self.events.send(Event::Snapshot(snapshot));
+        let _ = self.events.send(LoaderEvent::Snapshot(snapshot));
     }
 
     fn handle_leader_change(&mut self, leader: LeaderAndEpoch) {
-        let _ = self.events.send(Event::LeaderChange(leader));
+        let _ = self.events.send(LoaderEvent::LeaderChange(leader));
     }
 
     fn handle_fatal_error(&mut self, error: &RaftError) {
-        let _ = self.events.send(Event::Fatal(error.to_string()));
+        let _ = self.events.send(LoaderEvent::Fatal(error.to_string()));
     }
 }
 
-struct Worker {
+/// The loader without its thread, so that a simulation can run it.
+pub struct LoaderWorker {
     config: MetadataLoaderConfig,
     raft: Arc<dyn SnapshotDoor>,
     clock: Arc<dyn Clock>,
@@ -212,35 +198,74 @@ struct Worker {
     bytes_since_snapshot: usize,
     last_snapshot_ms: i64,
     snapshots_off: bool,
-    snapshot_running: Arc<AtomicBool>,
     has_failed: bool,
 }
 
-impl Worker {
-    fn run(&mut self, queue: &Receiver<Event>) {
+impl LoaderWorker {
+    pub fn new(
+        config: MetadataLoaderConfig,
+        raft: Arc<dyn SnapshotDoor>,
+        clock: Arc<dyn Clock>,
+        cache: MetadataCache,
+    ) -> Self {
+        Self {
+            last_snapshot_ms: clock.monotonic_ms(),
+            config,
+            raft,
+            clock,
+            cache,
+            published: watch::Sender::new(-1),
+            batches: BatchLoader::new(Arc::default()),
+            catching_up: true,
+            leader: LeaderAndEpoch::UNKNOWN,
+            waiting: Vec::new(),
+            publishers: Vec::new(),
+            bytes_since_snapshot: 0,
+            snapshots_off: false,
+            has_failed: false,
+        }
+    }
+
+    pub fn published_offset(&self) -> watch::Receiver<i64> {
+        self.published.subscribe()
+    }
+
+    /// Handles one event and returns the monotonic time at which a [`LoaderEvent::Tick`] is due.
+    pub fn turn(&mut self, event: LoaderEvent) -> Option<i64> {
+        match event {
+            LoaderEvent::Commit(batches) => self.load_commit(&batches),
+            LoaderEvent::Snapshot(snapshot) => self.load_snapshot(snapshot),
+            LoaderEvent::LeaderChange(leader) => self.change_leader(leader),
+            LoaderEvent::Install(publishers) => self.waiting.extend(publishers),
+            LoaderEvent::Fatal(reason) => self.fail(&reason),
+            LoaderEvent::Tick | LoaderEvent::Shutdown => {}
+        }
+        self.initialize_publishers();
+        let awaits_high_watermark = self.catching_up && !self.batches.image().is_empty();
+        awaits_high_watermark.then(|| self.clock.monotonic_ms() + CATCH_UP_POLL_MS)
+    }
+
+    fn run(&mut self, queue: &Receiver<LoaderEvent>) {
+        let mut snapshot_thread: Option<JoinHandle<()>> = None;
+        let mut wait = Duration::MAX;
         loop {
-            let event = if self.catching_up && !self.batches.image().is_empty() {
-                match queue.recv_timeout(CATCH_UP_POLL) {
-                    Ok(event) => Some(event),
-                    Err(RecvTimeoutError::Timeout) => None,
-                    Err(RecvTimeoutError::Disconnected) => return,
-                }
-            } else {
-                match queue.recv() {
-                    Ok(event) => Some(event),
-                    Err(_) => return,
-                }
+            let deadline_ms = match queue.recv_timeout(wait) {
+                Ok(LoaderEvent::Shutdown) | Err(RecvTimeoutError::Disconnected) => return,
+                Ok(event) => self.turn(event),
+                Err(RecvTimeoutError::Timeout) => self.turn(LoaderEvent::Tick),
             };
-            match event {
-                Some(Event::Commit(batches)) => self.load_commit(&batches),
-                Some(Event::Snapshot(snapshot)) => self.load_snapshot(snapshot),
-                Some(Event::LeaderChange(leader)) => self.change_leader(leader),
-                Some(Event::Install(publishers)) => self.waiting.extend(publishers),
-                Some(Event::Fatal(reason)) => self.fail(&reason),
-                Some(Event::Shutdown) => return,
-                None => {}
+            wait = deadline_ms.map_or(Duration::MAX, |at_ms| {
+                Duration::from_millis((at_ms - self.clock.monotonic_ms()).max(0).unsigned_abs())
+            });
+            if snapshot_thread.as_ref().is_none_or(JoinHandle::is_finished)
+                && let Some(write) = self.take_due_snapshot()
+            {
+                snapshot_thread = std::thread::Builder::new()
+                    .name("metadata-snapshot".to_owned())
+                    .spawn(write)
+                    .inspect_err(|error| tracing::error!("metadata: cannot start a snapshot: {error}"))
+                    .ok();
             }
-            self.initialize_publishers();
         }
     }
 
@@ -296,19 +321,17 @@ impl Worker {
             if !is_first {
                 self.publish(&publication);
             }
-            self.maybe_snapshot(&publication);
+            self.bytes_since_snapshot += publication.size_in_bytes;
         }
     }
 
     fn load_snapshot(&mut self, snapshot: SnapshotContents) {
         let id = snapshot.snapshot_id;
-        let provenance = MetadataProvenance {
-            last_contained_offset: snapshot.last_contained_log_offset(),
-            last_contained_epoch: id.epoch,
-            last_contained_log_time_ms: snapshot.last_contained_log_timestamp,
-            is_offset_batch_aligned: true,
-        };
+        let provenance = MetadataProvenance::of_snapshot(&snapshot);
         let mut delta = MetadataDelta::for_snapshot(self.batches.image().clone());
+        if self.publishers.is_empty() {
+            delta = delta.without_partition_changes();
+        }
         for batch in snapshot {
             let batch = match batch {
                 Ok(batch) => batch,
@@ -382,35 +405,22 @@ impl Worker {
         }
     }
 
-    fn maybe_snapshot(&mut self, publication: &Publication) {
-        self.bytes_since_snapshot += publication.size_in_bytes;
-        let provenance = publication.image.provenance;
-        if self.snapshots_off || !provenance.is_offset_batch_aligned || publication.image.is_empty() {
-            return;
-        }
+    /// If a snapshot is due, returns the work that writes it. The caller runs one at a time.
+    pub fn take_due_snapshot(&mut self) -> Option<impl FnOnce() + Send + use<>> {
+        let image = self.batches.image();
         let now_ms = self.clock.monotonic_ms();
         let interval_ms = self.config.max_snapshot_interval_ms;
         let is_due = self.bytes_since_snapshot >= self.config.max_bytes_between_snapshots
-            || interval_ms > 0 && now_ms - self.last_snapshot_ms >= interval_ms;
-        // One at a time; the counters stand until it can be.
-        if !is_due || self.snapshot_running.swap(true, Ordering::AcqRel) {
-            return;
+            || self.bytes_since_snapshot > 0
+                && interval_ms > 0
+                && now_ms - self.last_snapshot_ms >= interval_ms;
+        if !is_due || self.snapshots_off || !image.provenance.is_offset_batch_aligned || image.is_empty() {
+            return None;
         }
         self.bytes_since_snapshot = 0;
         self.last_snapshot_ms = now_ms;
-        let running = self.snapshot_running.clone();
-        let raft = self.raft.clone();
-        let image = publication.image.clone();
-        let spawned = std::thread::Builder::new()
-            .name("metadata-snapshot".to_owned())
-            .spawn(move || {
-                write_snapshot(&*raft, &image);
-                running.store(false, Ordering::Release);
-            });
-        if let Err(error) = spawned {
-            self.snapshot_running.store(false, Ordering::Release);
-            tracing::error!("metadata: no thread for a snapshot: {error}");
-        }
+        let (raft, image) = (self.raft.clone(), image.clone());
+        Some(move || write_snapshot(&*raft, &image))
     }
 }
 

@@ -424,6 +424,7 @@ impl Acceptor {
                 local,
                 principal: Principal::anonymous(),
                 client_information: Default::default(),
+                heartbeats: Default::default(),
             }),
             stream,
             bytes_moved: reader.bytes_moved(),

@@ -180,6 +180,9 @@ impl Components {
         } else {
             None
         };
+        if let Some(controller) = controller.clone() {
+            control.spawn(controller.keep_registered(controller_channel.with_own_connection()));
+        }
         let current_config = Arc::new(CurrentConfig::new(config.clone()));
         let replica_manager =
             build_replica_manager(&current_config, &identities, &log_manager, &cache, &clock);
@@ -263,7 +266,13 @@ impl Components {
             group_coordinator: group_coordinator.clone(),
         });
         let metrics = match metrics_listener {
-            Some(listener) => Some(start_metrics(listener, &log_manager, &config, control.handle())?),
+            Some(listener) => Some(start_metrics(
+                listener,
+                &log_manager,
+                controller.clone(),
+                &config,
+                control.handle(),
+            )?),
             None => None,
         };
         Ok(Self {
@@ -562,10 +571,14 @@ fn bind_metrics(config: &KafkaConfig) -> Result<Option<std::net::TcpListener>, S
 fn start_metrics(
     listener: std::net::TcpListener,
     log_manager: &Arc<LogManager>,
+    controller: Option<ControllerService>,
     config: &KafkaConfig,
     runtime: &Handle,
 ) -> Result<MetricsServer, ServerError> {
     let mut registry = metrics::Registry::default();
+    if let Some(controller) = controller {
+        registry.add(move |page| controller.collect_metrics(page));
+    }
     let logs = Arc::downgrade(log_manager);
     registry.add(move |page| {
         if let Some(logs) = logs.upgrade() {

@@ -1,0 +1,193 @@
+//! Seeded random requests against an active controller, with a standby that replays its log, loads snapshots
+//! and takes over. `KAVKA_CONTROLLER_SEEDS` sets the number of seeds.
+
+use std::sync::Arc;
+
+use fastrand::Rng;
+
+use super::state::{ControllerState, Outcome};
+use super::test_support::*;
+use crate::metadata::image_records::image_to_records;
+use crate::metadata::partition::directory_id;
+use crate::metadata::{LeaderRecoveryState, MetadataDelta, MetadataImage};
+use crate::protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use crate::protocol::messages::{
+    AssignReplicasToDirsRequest, BrokerId, DeleteTopicsRequest, ElectLeadersRequest, TopicName,
+};
+use crate::raft::{CommittedBatch, VersionedRecord};
+
+#[test]
+fn standbys_equal_the_active_controller_and_eligible_replicas_lead() {
+    let seeds = std::env::var("KAVKA_CONTROLLER_SEEDS").map_or(100, |text| text.parse().unwrap());
+    for seed in 0..seeds {
+        assert!(
+            std::panic::catch_unwind(|| run(seed)).is_ok(),
+            "seed {seed} failed"
+        );
+    }
+}
+
+fn run(seed: u64) {
+    let mut random = Rng::with_seed(seed);
+    // These are the levels of Kafka 3.3, 3.9, 4.0 and 4.4.
+    let (version, elr) = random
+        .choice([(7, 0), (21, 0), (25, 0), (33, 1), (33, 1)])
+        .unwrap();
+    let features = vec![
+        feature_level("metadata.version", version),
+        feature_level("eligible.leader.replicas.version", elr),
+    ];
+    let mut active = Fixture::with_features(&[("min.insync.replicas", "2")], features);
+    let mut standby = from_snapshot(&active.state);
+    for _ in 0..300 {
+        active.now_ms += random.i64(0..3000);
+        let (before, base_offset) = (active.state.image().clone(), active.next_offset());
+        let records = random_request(&mut active, &mut random).unwrap_or_default();
+        check_partitions(&before, active.state.image());
+        let batch = CommittedBatch {
+            base_offset,
+            last_offset: active.state.latest_offset(),
+            epoch: 1,
+            append_timestamp: 0,
+            size_in_bytes: 0,
+            records: records.into_iter().map(|(record, _)| record).collect(),
+        };
+        standby.replay_committed(&[batch]).unwrap();
+        match random.u8(..30) {
+            0 => standby = from_snapshot(&active.state),
+            1 => {
+                if let Ok(lost) = active.state.unregister_broker(random.i32(1..=4)) {
+                    active
+                        .state
+                        .replay_written(active.next_offset(), &lost.records)
+                        .unwrap();
+                }
+                active.state.deactivate();
+                std::mem::swap(&mut active.state, &mut standby);
+                active.state.activate(active.now_ms);
+            }
+            _ => {}
+        }
+        assert_eq!(standby.image(), active.state.image());
+        assert_eq!(standby.colliding_names(), active.state.colliding_names());
+    }
+}
+
+fn from_snapshot(source: &ControllerState) -> ControllerState {
+    let mut delta = MetadataDelta::new(Arc::default());
+    for (record, _) in image_to_records(source.image()) {
+        delta.replay(&record).unwrap();
+    }
+    let mut state = ControllerState::new(source.config.clone());
+    state.load_snapshot(delta.apply(source.image().provenance));
+    state
+}
+
+fn written<T, E>(result: Result<(Vec<VersionedRecord>, T), E>) -> Option<Vec<VersionedRecord>> {
+    result.ok().map(|(records, _)| records)
+}
+
+/// Runs one request and returns its records, or `None` if it does not apply or is refused.
+fn random_request(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<VersionedRecord>> {
+    let image = fixture.state.image().clone();
+    let (id, name) = (random.i32(1..=4), random.choice(["a", "b.c", "b_c", "unclean"])?);
+    let (epoch, topic_id) = (image.cluster.broker_epoch(id), image.topics.id_of(name));
+    let mut brokers = vec![1, 2, 3, 4];
+    random.shuffle(&mut brokers);
+    brokers.truncate(random.usize(1..=4));
+    match random.u8(..40) {
+        0..4 => {
+            let previous = epoch.filter(|_| random.bool()).unwrap_or(-1);
+            written(fixture.register_with_records(
+                &registration(id, random.u128(..)).with_previous_broker_epoch(previous),
+            ))
+        }
+        4..15 => {
+            let mut request = epoch.map(|_| fixture.heartbeat_request(id))?;
+            request.want_shut_down = random.u8(..8) == 0 || image.cluster.broker(id)?.in_controlled_shutdown;
+            written(fixture.heartbeat(request))
+        }
+        15..18 => epoch.map(|_| fixture.fence(id)),
+        18 => written(fixture.run(|state, _, _| state.unregister_broker(id))),
+        19..22 => {
+            let unclean = (name == "unclean").to_string();
+            let topic = with_config(
+                assigned_topic(name, &brokers),
+                "unclean.leader.election.enable",
+                Some(&unclean),
+            );
+            written(fixture.create(&create_request(vec![topic])))
+        }
+        22 => {
+            let request = DeleteTopicsRequest::default().with_topic_names(vec![TopicName(text(name))]);
+            written(fixture.run(|state, _, context| state.delete_topics(context, &request)))
+        }
+        23..27 => {
+            let mut request = reassignment(name, 0, Some(&brokers[..]).filter(|_| random.u8(..4) > 0));
+            if random.u8(..4) == 0 {
+                request.topics.extend(reassignment(name, 0, Some(&[id])).topics);
+            }
+            written(fixture.run(|state, _, _| Ok(state.alter_partition_reassignments(&request))))
+        }
+        27 => {
+            let request = ElectLeadersRequest::default().with_topic_partitions(None);
+            written(fixture.run(|state, _, _| state.elect_leaders(&request)))
+        }
+        28 => written(fixture.run(|state, _, _| Ok(Outcome::of(state.unclean_elections().collect(), ())))),
+        29..32 => {
+            let topic = TopicData::default()
+                .with_topic_id(topic_id?)
+                .with_partitions(vec![PartitionData::default()]);
+            let directory =
+                DirectoryData::default().with_id(random.choice([directory_id::LOST, directory_of(id)])?);
+            let request = AssignReplicasToDirsRequest::default()
+                .with_broker_id(BrokerId(id))
+                .with_broker_epoch(epoch?)
+                .with_directories(vec![directory.with_topics(vec![topic])]);
+            written(fixture.run(|state, _, _| state.assign_replicas_to_dirs(&request)))
+        }
+        _ => {
+            let partition = image.topics.partition(topic_id?, 0)?;
+            let mut isr = partition.replicas.clone();
+            isr.retain(|id| *id == partition.leader || brokers.contains(id));
+            let request = fixture.isr_request(name, 0, &isr);
+            written(fixture.run(|state, _, _| state.alter_partition(&request)))
+        }
+    }
+}
+
+fn check_partitions(before: &MetadataImage, image: &MetadataImage) {
+    for (topic, index, partition) in image.topics.partitions() {
+        let can_lead = |id: &i32| {
+            let broker = image.cluster.broker(*id).filter(|broker| broker.is_active());
+            broker.is_some_and(|broker| broker.may_serve_from(partition.directory_of(*id).unwrap()))
+        };
+        let (isr, elr, leader) = (&partition.isr, &partition.elr, &partition.leader);
+        assert!(
+            isr.iter().chain(elr).all(|id| partition.replicas.contains(id)),
+            "{topic:?}"
+        );
+        assert!(!elr.iter().any(|id| isr.contains(id)), "{topic:?}");
+        if !partition.has_leader() {
+            assert!(!isr.iter().chain(elr).any(can_lead), "no leader: {topic:?}");
+            continue;
+        }
+        assert!(isr.contains(leader) && can_lead(leader), "{topic:?}");
+        let Some(old) = before
+            .topics
+            .partition(topic.id, index)
+            .filter(|old| old.leader != *leader)
+        else {
+            continue;
+        };
+        assert!(partition.leader_epoch > old.leader_epoch, "{topic:?}");
+        let had_all_records = old.isr.contains(leader) || old.elr.contains(leader);
+        let completed_move = old.has_leader() && old.is_reassigning() && !partition.is_reassigning();
+        let is_last_resort = old.last_known_elr == [*leader]
+            && partition.leader_recovery_state == LeaderRecoveryState::Recovering;
+        assert!(
+            had_all_records || completed_move || is_last_resort || &*topic.name == "unclean",
+            "{old:?} became {topic:?}"
+        );
+    }
+}
