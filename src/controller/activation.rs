@@ -1,7 +1,7 @@
-//! The first records of a leadership (`ActivationRecordsGenerator`).
+//! The records that a controller writes when it becomes active.
 //!
-//! Pure. An empty log gets the bootstrap records in one metadata transaction; a transaction that the leader before left open
-//! is aborted.
+//! Pure. An empty log gets the bootstrap records in one metadata transaction. A transaction that the previous
+//! controller left open is aborted.
 
 use super::state::{ControllerState, Outcome};
 use crate::metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, MetadataVersion};
@@ -12,7 +12,6 @@ use crate::protocol::records::metadata::{
 };
 use crate::raft::VersionedRecord;
 
-/// Why a log cannot be led.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ActivationError {
     #[error(
@@ -22,8 +21,8 @@ pub enum ActivationError {
 }
 
 impl ControllerState {
-    /// `bootstrap` is what `kavka format` wrote (FeatureLevel and SCRAM records); without any, the newest production level of
-    /// `metadata.version`.
+    /// `bootstrap` holds the records that `kavka format` wrote. If they name no `metadata.version`, the
+    /// newest production level is used.
     pub fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Result<Outcome<()>, ActivationError> {
         match self.image_before_transaction().features.metadata_version {
             None => self.records_for_empty_log(bootstrap),
@@ -73,7 +72,7 @@ impl ControllerState {
         }
         records.extend(bootstrap);
         if elr_level > 0 {
-            // From now on the whole cluster has one minimum, not one for each node's file.
+            // Eligible leader replicas are only safe if all brokers use the same minimum.
             let minimum = self.config.config.min_insync_replicas.to_string();
             let record = ConfigRecord {
                 resource_type: ConfigResourceType::Broker.id(),

@@ -1,4 +1,4 @@
-use super::{Outcome, ActivationError};
+use super::{ActivationError, Outcome};
 use crate::controller::test_support::*;
 use crate::protocol::records::metadata::{BeginTransactionRecord, MetadataRecord};
 
@@ -13,7 +13,9 @@ fn empty_log_gets_the_bootstrap_records_in_a_transaction_and_the_clusters_minimu
         feature_level("metadata.version", 33),
         feature_level("eligible.leader.replicas.version", 1),
     ];
-    let Outcome { response: (), effects: Vec::new(), records, is_atomic } = activation(&fixture, &bootstrap);
+    let Outcome {
+        records, is_atomic, ..
+    } = activation(&fixture, &bootstrap);
     assert!(!is_atomic);
     assert_eq!(
         names(&records),
@@ -57,7 +59,9 @@ fn level_without_transactions_gets_one_atomic_batch() {
     let bootstrap = [feature_level("metadata.version", 12)];
     assert_eq!(
         activation(&fixture, &bootstrap),
-        Outcome { response: (), effects: Vec::new(),
+        Outcome {
+            response: (),
+            effects: Vec::new(),
             records: bootstrap.to_vec(),
             is_atomic: true
         }

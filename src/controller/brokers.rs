@@ -1,6 +1,6 @@
-//! BrokerRegistration, BrokerHeartbeat, sessions that end, UnregisterBroker.
+//! Registers, fences, unfences and unregisters brokers.
 //!
-//! Pure. Order and messages of the checks are Kafka's (`ClusterControlManager`, `ReplicationControlManager`).
+//! Pure. The order of the checks and their messages are Kafka's.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::context::ControllerContext;
 use super::elections::{BrokerChange, registration_change};
-use super::heartbeats::{BrokerControlState, BrokerIdAndEpoch, HeartbeatWish};
+use super::heartbeats::{BrokerControlState, BrokerIdAndEpoch, HeartbeatReport};
 use super::state::{ControllerState, Effect, Inputs, Outcome};
 use crate::log::meta_properties::directory_id_text;
 use crate::metadata::metadata_version::{KRAFT_VERSION, MetadataVersion};
@@ -149,7 +149,7 @@ impl ControllerState {
         Ok(())
     }
 
-    /// Every finalized level must be in the broker's range; a feature that it does not name is served at 0 only.
+    /// The broker must support every finalized level. For a feature that it omits, it supports level 0 only.
     fn check_features(
         &self,
         kraft_version: i16,
@@ -192,7 +192,7 @@ impl ControllerState {
         Ok(())
     }
 
-    /// The heartbeat itself counts before it is decided: see [`ControllerState::note_heartbeat`].
+    /// Decides the broker's next state. The session is extended separately, by [`Self::note_heartbeat`].
     pub fn broker_heartbeat(
         &self,
         request: &BrokerHeartbeatRequest,
@@ -206,7 +206,7 @@ impl ControllerState {
             ));
         };
         let broker = self.check_broker_epoch(broker_id, broker_epoch)?;
-        let wish = HeartbeatWish {
+        let report = HeartbeatReport {
             current_metadata_offset: request.current_metadata_offset,
             want_fence: request.want_fence,
             want_shut_down: request.want_shut_down,
@@ -217,10 +217,9 @@ impl ControllerState {
                 .partitions_where(|partition| partition.leader == broker_id)
                 .next()
                 .is_some();
-        let states = self
-            .heartbeats
-            .as_ref()
-            .and_then(|heartbeats| heartbeats.next_state(broker_id, wish, register_offset, has_leaderships));
+        let states = self.heartbeats.as_ref().and_then(|heartbeats| {
+            heartbeats.next_state(broker_id, report, register_offset, has_leaderships)
+        });
         let Some((current, next)) = states else {
             return Err(ErrorCode::NotController.into());
         };
@@ -301,7 +300,7 @@ impl ControllerState {
         records.push((record.into(), 2));
     }
 
-    /// A heartbeat arrived: the session goes on, whatever will be decided about it.
+    /// Extends the session, even if the request later fails or times out.
     pub fn note_heartbeat(&mut self, now_ms: i64, broker_id: i32, broker_epoch: i64) {
         if let Some(heartbeats) = &mut self.heartbeats {
             heartbeats.update_contact_time(broker_id, broker_epoch, now_ms);

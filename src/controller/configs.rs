@@ -1,8 +1,7 @@
-//! AlterConfigs and IncrementalAlterConfigs: what is stored of topics, nodes, groups and subscriptions to clients' metrics
-//! (`ConfigurationControlManager`).
+//! AlterConfigs and IncrementalAlterConfigs for topics, nodes, groups and client metrics subscriptions.
 //!
-//! Pure. Each resource is changed or refused by itself; the changes of one request are one batch. A node's configs were
-//! checked by the broker that was asked; the rest is checked here.
+//! Pure. Each resource succeeds or fails on its own, and the changes of one request form one batch. The
+//! broker that received the request has already checked a node's configs against its own configuration.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -20,10 +19,9 @@ use crate::raft::VersionedRecord;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
-/// Java's `Short.MAX_VALUE`, in its characters.
+/// The length is counted in UTF-16 units, as in Java.
 const VALUE_LENGTH_MAX: usize = 32_767;
 
-/// `AlterConfigOp.OpType`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AlterOperation {
     Set,
@@ -53,7 +51,6 @@ impl AlterOperation {
     }
 }
 
-/// What is asked of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigAlteration {
     pub name: String,
@@ -61,7 +58,6 @@ pub struct ConfigAlteration {
     pub value: Option<String>,
 }
 
-/// What is asked of one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ResourceAlteration {
     pub resource: ConfigResource,
@@ -70,20 +66,19 @@ pub struct ResourceAlteration {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResourceChanges {
-    /// Only what is named changes.
+    /// Only the named keys change.
     Incremental(Vec<ConfigAlteration>),
-    /// All that the resource has from now on: what is not named goes.
+    /// These settings replace all that the resource has.
     Complete(BTreeMap<String, Option<String>>),
 }
 
-/// A change, and where it comes from.
 struct Change {
     name: String,
     value: Option<String>,
 }
 
 impl ControllerState {
-    /// Answers are in the order asked.
+    /// The results are in the order of `alterations`.
     pub fn alter_configs(
         &self,
         alterations: &[ResourceAlteration],
@@ -115,7 +110,7 @@ impl ControllerState {
     fn alter_resource(&self, alteration: &ResourceAlteration) -> Result<Vec<Change>, ApiError> {
         let resource = &alteration.resource;
         let existing = self.settings_of(resource);
-        // A node's configs are written again although they are the same: its broker may reload files that they name.
+        // A node's configs are written even if unchanged, so that it reloads the files that they name.
         let is_written = |change: &Change| {
             existing.get(&change.name) != change.value.as_ref()
                 || resource.resource_type == ConfigResourceType::Broker
@@ -173,7 +168,7 @@ impl ControllerState {
         self.check_resource(resource, existing, &all)
     }
 
-    /// Keys of a node that the cluster's features bind.
+    /// Refuses changes of a node's configs that the finalized features do not allow.
     fn check_node_key(&self, resource: &ConfigResource, change: &Change) -> Result<(), ApiError> {
         if resource.resource_type != ConfigResourceType::Broker {
             return Ok(());
@@ -263,7 +258,7 @@ impl ControllerState {
         }
     }
 
-    /// Who is eligible to lead depends on the minimum: it is counted anew (KIP-966).
+    /// A change of `min.insync.replicas` invalidates the eligible leader replicas (KIP-966).
     fn clear_elr(&self, records: &[VersionedRecord]) -> Vec<VersionedRecord> {
         if !self.image().features.is_elr_enabled() {
             return Vec::new();
@@ -305,7 +300,7 @@ fn config_record(resource: &ConfigResource, change: Change) -> ConfigRecord {
     }
 }
 
-/// Kafka knows lists of topics and of nodes only.
+/// Kafka allows list operations only on the keys of topics and nodes.
 fn list_key(resource_type: ConfigResourceType, name: &str) -> Option<&'static ConfigKey> {
     let definition = match resource_type {
         ConfigResourceType::Topic => ConfigDefinition::topic(),
@@ -345,12 +340,12 @@ fn altered_value(
         let mut known: HashSet<&str> = entries.iter().copied().collect();
         entries.extend(asked.into_iter().filter(|entry| known.insert(*entry)));
     } else {
-        // Each takes one away, the first.
-        let mut doomed: HashMap<&str, usize> = HashMap::new();
+        // Each subtracted item removes only its first occurrence.
+        let mut to_remove: HashMap<&str, usize> = HashMap::new();
         for entry in asked {
-            *doomed.entry(entry).or_default() += 1;
+            *to_remove.entry(entry).or_default() += 1;
         }
-        entries.retain(|entry| match doomed.get_mut(entry) {
+        entries.retain(|entry| match to_remove.get_mut(entry) {
             Some(left) if *left > 0 => {
                 *left -= 1;
                 false

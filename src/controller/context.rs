@@ -1,20 +1,18 @@
-//! Who asks the controller, and until when an answer is of use.
+//! Describes the sender and the deadline of a controller request.
 
 use std::sync::Arc;
 
-/// Comes with every request (`ControllerRequestContext`).
 #[derive(Debug, Clone)]
 pub struct ControllerContext {
-    /// Version of the request as it was sent; few rules depend on it.
     pub api_version: i16,
-    /// As `User:ANONYMOUS`; the client's, not that of the broker which forwarded.
+    /// The client's principal, even if a broker forwarded the request.
     pub principal: Arc<str>,
-    /// On the monotonic clock; a request that is still queued then is answered REQUEST_TIMED_OUT. `None`: none.
+    /// A request that is still queued at this monotonic time fails with REQUEST_TIMED_OUT.
     pub deadline_ms: Option<i64>,
 }
 
 impl ControllerContext {
-    /// For requests of this very node: newest version, no deadline.
+    /// The context of a request that this node makes itself.
     pub fn internal() -> Self {
         Self {
             api_version: i16::MAX,
@@ -23,7 +21,7 @@ impl ControllerContext {
         }
     }
 
-    /// For requests whose timeout Kafka does not look at.
+    /// Kafka ignores the timeout of some requests.
     pub fn without_deadline(self) -> Self {
         Self {
             deadline_ms: None,

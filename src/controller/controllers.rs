@@ -1,6 +1,4 @@
-//! ControllerRegistration: what each controller listens on and supports.
-//!
-//! Pure.
+//! Registers and unregisters controllers, with their listeners and supported features. Pure.
 
 use super::state::{ControllerState, Outcome};
 use crate::metadata::MetadataImage;

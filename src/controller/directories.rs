@@ -1,7 +1,7 @@
-//! AssignReplicasToDirs: a broker says in which of its log directories its replicas lie (KIP-858).
+//! AssignReplicasToDirs: a broker reports which log directory holds each of its replicas (KIP-858).
 //!
-//! Pure. What it says goes into the partitions' registrations, so that a failed directory takes its leaderships away, and those only. A replica
-//! that is put into a directory which is offline leaves its ISR and its leadership at once.
+//! Pure. With this, a failed directory affects only its own partitions. A replica that is assigned to an
+//! offline or lost directory leaves the ISR at once, which is how a leader hands a partition over.
 
 use super::elections::BrokerChange;
 use super::state::{ControllerState, Outcome};

@@ -1,8 +1,7 @@
-//! UpdateFeatures: raising and lowering finalized feature levels (`FeatureControlManager`).
+//! UpdateFeatures: raises and lowers finalized feature levels.
 //!
-//! Pure. All updates of a request are made, or none. A level has to be in the range that this controller, every registered
-//! broker and every other controller claims; what this build claims is `SUPPORTED_FEATURES` and nothing else.
-//! `kraft.version` lives in control records of raft, not here: it can be confirmed, not changed.
+//! Pure. A request applies all of its updates or none. Every registered broker and controller must support
+//! the new level. `kraft.version` is stored in raft's control records, not in the image.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -17,7 +16,6 @@ use crate::protocol::records::metadata::{ConfigRecord, NoOpRecord};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::raft::VersionedRecord;
 
-/// `FeatureUpdate.UpgradeType`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UpgradeType {
     Unknown,
@@ -37,10 +35,10 @@ impl UpgradeType {
     }
 }
 
-/// What a feature that a node does not name is served at.
+/// The range of a feature that a node's registration omits.
 const DISABLED: VersionRange = VersionRange { min: 0, max: 0 };
 
-/// Version of the request from which there are no results by feature.
+/// From this request version on, the response has no result for each feature.
 const WITHOUT_RESULTS: i16 = 2;
 
 impl ControllerState {
@@ -56,11 +54,11 @@ impl ControllerState {
                 update.max_version_level,
                 UpgradeType::from_code(update.upgrade_type),
             );
-            // The last one of a name counts.
+            // If a feature is named twice, the last update wins.
             by_name.insert(&update.feature, asked);
         }
         let mut updates: Vec<(&str, (i16, UpgradeType))> = by_name.into_iter().collect();
-        // The first that is refused is reported.
+        // Only the first refusal is reported, so the order must be Kafka's.
         sort_as_java_hash_map(&mut updates, |(name, _)| name);
         let proposed: BTreeMap<&str, i16> =
             updates.iter().map(|(name, (level, _))| (*name, *level)).collect();
@@ -94,7 +92,7 @@ impl ControllerState {
         Outcome::atomic(records, response)
     }
 
-    /// The records of one update, or why it is refused.
+    /// Returns the records of one update, or the reason to refuse it.
     fn update_feature(
         &self,
         inputs: &Inputs<'_>,
@@ -190,7 +188,7 @@ impl ControllerState {
         ))
     }
 
-    /// With eligible leader replicas the whole cluster has one `min.insync.replicas` (`maybeGenerateElrSafetyRecords`).
+    /// Eligible leader replicas need one `min.insync.replicas` for the whole cluster.
     fn one_min_insync_replicas(&self) -> Vec<VersionedRecord> {
         const KEY: &str = "min.insync.replicas";
         let record = |resource: &ConfigResource, value: Option<String>| -> VersionedRecord {

@@ -1,14 +1,14 @@
-//! What the active controller knows of brokers beyond the log: sessions, how far they have read, who is on the way out.
+//! Tracks the sessions of brokers, their progress in the metadata log, and their controlled shutdowns.
 //!
-//! Pure: times are handed in (monotonic milliseconds). This is soft state (`BrokerHeartbeatManager`): it begins anew with
-//! each leadership, from the registrations. It never decides anything about partitions.
+//! Pure. None of this is in the log: each new active controller rebuilds it from the registrations.
 //!
-//! ```text
-//! FENCED --caught up, does not want to be fenced--> UNFENCED --wants fence or session over--> FENCED
-//! FENCED --wants shut down--> SHUTDOWN_NOW          UNFENCED --wants shut down, leads nothing--> SHUTDOWN_NOW
-//! UNFENCED --wants shut down, leads partitions--> CONTROLLED_SHUTDOWN
-//! CONTROLLED_SHUTDOWN --leads nothing, and every active broker has read past its shutdown offset--> SHUTDOWN_NOW
-//! ```
+//! | state | heartbeat | next state |
+//! | --- | --- | --- |
+//! | fenced | has caught up and does not want to be fenced | unfenced |
+//! | unfenced | wants to be fenced | fenced |
+//! | unfenced | wants to shut down and leads partitions | controlled shutdown |
+//! | fenced, unfenced | wants to shut down and leads nothing | shut down now |
+//! | controlled shutdown | any, once all active brokers have seen the new leaders | shut down now |
 
 use std::collections::BTreeMap;
 
@@ -45,9 +45,8 @@ impl BrokerControlState {
     }
 }
 
-/// What a heartbeat says.
 #[derive(Debug, Clone, Copy)]
-pub struct HeartbeatWish {
+pub struct HeartbeatReport {
     pub current_metadata_offset: i64,
     pub want_fence: bool,
     pub want_shut_down: bool,
@@ -57,16 +56,15 @@ pub struct HeartbeatWish {
 struct BrokerHeartbeatState {
     fenced: bool,
     metadata_offset: i64,
-    /// Log end when it entered controlled shutdown.
+    /// The end of the metadata log when the broker entered controlled shutdown.
     controlled_shutdown_offset: Option<i64>,
 }
 
-/// All brokers with soft state.
 #[derive(Debug, Clone)]
 pub struct Heartbeats {
     session_timeout_ms: i64,
     brokers: BTreeMap<i32, BrokerHeartbeatState>,
-    /// Last contact, by broker and its epoch: a heartbeat of an older incarnation keeps no newer one alive.
+    /// The epoch is part of the key, so that an old process cannot keep a newer one's session alive.
     sessions: BTreeMap<BrokerIdAndEpoch, BrokerSession>,
 }
 
@@ -79,7 +77,6 @@ impl Heartbeats {
         }
     }
 
-    /// A registration was decided, or found at activation.
     pub fn register(&mut self, broker_id: i32, fenced: bool) {
         let metadata_offset = match self.brokers.get(&broker_id) {
             Some(broker) if broker.fenced != fenced => broker.metadata_offset,
@@ -92,7 +89,7 @@ impl Heartbeats {
         self.brokers.remove(&broker_id);
     }
 
-    /// A heartbeat was answered.
+    /// Records the result of a heartbeat.
     pub fn touch(&mut self, broker_id: i32, fenced: bool, metadata_offset: i64) {
         let broker = self.brokers.entry(broker_id).or_insert(BrokerHeartbeatState {
             fenced,
@@ -114,7 +111,6 @@ impl Heartbeats {
         }
     }
 
-    /// Remembers once where the log ended when the broker entered controlled shutdown.
     pub fn maybe_set_controlled_shutdown_offset(&mut self, broker_id: i32, offset: i64) {
         if let Some(broker) = self.brokers.get_mut(&broker_id)
             && !broker.fenced
@@ -208,25 +204,25 @@ impl Heartbeats {
         }
     }
 
-    /// The state the broker is in and the one its heartbeat leads to; `None` for a broker without soft state.
+    /// Returns the current and the next state, or `None` if the broker is unknown.
     pub fn next_state(
         &self,
         broker_id: i32,
-        wish: HeartbeatWish,
+        report: HeartbeatReport,
         register_broker_record_offset: i64,
         has_leaderships: bool,
     ) -> Option<(BrokerControlState, BrokerControlState)> {
         let broker = self.brokers.get(&broker_id)?;
         let current = Self::current_state(broker);
         let next = match current {
-            BrokerControlState::Fenced if wish.want_shut_down => BrokerControlState::ShutdownNow,
+            BrokerControlState::Fenced if report.want_shut_down => BrokerControlState::ShutdownNow,
             BrokerControlState::Fenced
-                if !wish.want_fence && wish.current_metadata_offset >= register_broker_record_offset =>
+                if !report.want_fence && report.current_metadata_offset >= register_broker_record_offset =>
             {
                 BrokerControlState::Unfenced
             }
             BrokerControlState::Fenced => BrokerControlState::Fenced,
-            BrokerControlState::Unfenced => match (wish.want_fence, wish.want_shut_down) {
+            BrokerControlState::Unfenced => match (report.want_fence, report.want_shut_down) {
                 (true, true) => BrokerControlState::ShutdownNow,
                 (true, false) => BrokerControlState::Fenced,
                 (false, true) if has_leaderships => BrokerControlState::ControlledShutdown,

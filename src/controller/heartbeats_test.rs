@@ -1,7 +1,7 @@
-use super::{BrokerControlState, HeartbeatWish, Heartbeats};
+use super::{BrokerControlState, HeartbeatReport, Heartbeats};
 
-fn wish(current_metadata_offset: i64, want_fence: bool, want_shut_down: bool) -> HeartbeatWish {
-    HeartbeatWish {
+fn report(current_metadata_offset: i64, want_fence: bool, want_shut_down: bool) -> HeartbeatReport {
+    HeartbeatReport {
         current_metadata_offset,
         want_fence,
         want_shut_down,
@@ -15,22 +15,22 @@ fn fenced_broker_is_unfenced_only_when_it_has_read_its_registration() {
     let mut heartbeats = Heartbeats::new(9000);
     heartbeats.register(1, true);
     assert_eq!(
-        heartbeats.next_state(1, wish(9, false, false), 10, false),
+        heartbeats.next_state(1, report(9, false, false), 10, false),
         Some((Fenced, Fenced))
     );
     assert_eq!(
-        heartbeats.next_state(1, wish(10, false, false), 10, false),
+        heartbeats.next_state(1, report(10, false, false), 10, false),
         Some((Fenced, Unfenced))
     );
     assert_eq!(
-        heartbeats.next_state(1, wish(10, true, false), 10, false),
+        heartbeats.next_state(1, report(10, true, false), 10, false),
         Some((Fenced, Fenced))
     );
     assert_eq!(
-        heartbeats.next_state(1, wish(0, true, true), 10, true),
+        heartbeats.next_state(1, report(0, true, true), 10, true),
         Some((Fenced, ShutdownNow))
     );
-    assert_eq!(heartbeats.next_state(2, wish(0, true, true), 10, true), None);
+    assert_eq!(heartbeats.next_state(2, report(0, true, true), 10, true), None);
 }
 
 #[test]
@@ -40,14 +40,14 @@ fn unfenced_broker_with_leaderships_shuts_down_after_all_others_have_read_on() {
     heartbeats.register(2, false);
     heartbeats.touch(2, false, 40);
     assert_eq!(
-        heartbeats.next_state(1, wish(50, false, true), 10, true),
+        heartbeats.next_state(1, report(50, false, true), 10, true),
         Some((Unfenced, ControlledShutdown))
     );
     heartbeats.touch(1, false, 50);
     heartbeats.maybe_set_controlled_shutdown_offset(1, 55);
     heartbeats.maybe_set_controlled_shutdown_offset(1, 99);
     assert!(heartbeats.is_shutting_down(1));
-    let next = |heartbeats: &Heartbeats, leads| heartbeats.next_state(1, wish(50, false, true), 10, leads);
+    let next = |heartbeats: &Heartbeats, leads| heartbeats.next_state(1, report(50, false, true), 10, leads);
     assert_eq!(
         next(&heartbeats, true),
         Some((ControlledShutdown, ControlledShutdown))
@@ -65,19 +65,19 @@ fn unfenced_broker_without_leaderships_may_go_at_once() {
     let mut heartbeats = Heartbeats::new(9000);
     heartbeats.register(1, false);
     assert_eq!(
-        heartbeats.next_state(1, wish(5, false, true), 1, false),
+        heartbeats.next_state(1, report(5, false, true), 1, false),
         Some((Unfenced, ShutdownNow))
     );
     assert_eq!(
-        heartbeats.next_state(1, wish(5, true, true), 1, true),
+        heartbeats.next_state(1, report(5, true, true), 1, true),
         Some((Unfenced, ShutdownNow))
     );
     assert_eq!(
-        heartbeats.next_state(1, wish(5, true, false), 1, true),
+        heartbeats.next_state(1, report(5, true, false), 1, true),
         Some((Unfenced, Fenced))
     );
     assert_eq!(
-        heartbeats.next_state(1, wish(5, false, false), 1, true),
+        heartbeats.next_state(1, report(5, false, false), 1, true),
         Some((Unfenced, Unfenced))
     );
 }

@@ -1,16 +1,14 @@
-//! METADATA WRITES: the active controller's state machine, and the service that runs it over raft.
+//! METADATA WRITES: the controller's state machine, and the service that runs it over raft.
 //!
 //! ```text
-//! service.rs worker.rs   one task: request -> state decides -> records to raft -> reply when they are committed
-//! state.rs*      state = the metadata image + soft state; decide(&self) -> records, response, effects; replay
-//! topics.rs* brokers.rs* directories.rs* producer_ids.rs* controllers.rs* features.rs* configs.rs* activation.rs*     decisions, one file a concern
-//! elections.rs* partition_change.rs*   who leads, ISR and ELR         placement.rs*   where replicas go
-//! heartbeats.rs*   sessions            indexes.rs*   which partitions concern which broker
+//! service, worker               request -> decision -> records to raft -> response once they are committed
+//! state                         the metadata image, with and without uncommitted records
+//! elections, partition_change   leaders, ISRs and eligible leader replicas
+//! heartbeats, liveness          broker sessions, and noticing a dead broker early
+//! topics, brokers, configs ...  the decisions, one file for each group of requests
 //! ```
-//! `*` = pure: no I/O, clock, threads or randomness.
 //!
-//! State changes only by replaying records, the same code on the active controller, on the others and at start. What was
-//! replayed but is not committed yet is thrown away when the leadership ends.
+//! The image changes only by replaying records, with the same code on active and standby controllers.
 
 pub mod activation;
 mod alter_partition;

@@ -1,10 +1,11 @@
-//! The change of one partition: who leads it, who is in sync, who may still lead (`PartitionChangeBuilder`).
+//! Builds the PartitionChange record for one partition.
 //!
-//! Pure. The caller says which ISR, replicas or recovery state it wants; the builder completes a reassignment that is due,
-//! keeps the eligible leader replicas (KIP-966), elects a leader, and yields the PartitionChange record, or nothing.
+//! Pure. The caller sets the ISR, replicas or recovery state that it wants. The builder then completes a
+//! reassignment that is due, updates the eligible leader replicas (ELR, KIP-966) and elects a leader.
 //!
-//! With ELR on: below min ISR, who leaves the ISR cleanly stays eligible; the ISR may become empty; a leader elected from
-//! the ELR becomes the whole ISR; `last_known_elr` holds the last leader while there is none.
+//! The high watermark stands still while the ISR is below its minimum. A replica that leaves the ISR then
+//! still has all committed records, so it joins the ELR and may be elected once the ISR is empty. While a
+//! partition has no leader, `last_known_elr` holds its last one.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +15,13 @@ use crate::metadata::partition::{NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_
 use crate::metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
 use crate::protocol::records::metadata::PartitionChangeRecord;
 
-/// How far an election may go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Election {
-    /// The first replica if it can, else as `Online`.
+    /// Like `Online`, but the first replica is chosen even if another one leads.
     Preferred,
-    /// Only who has all committed records.
+    /// Only a replica with all committed records may lead.
     Online,
-    /// Any live replica rather than none.
+    /// Any live replica may lead if no better one is available.
     Unclean,
 }
 
@@ -38,11 +38,10 @@ pub struct PartitionChangeBuilder<'a> {
     target_elr: Vec<i32>,
     target_leader_recovery_state: LeaderRecoveryState,
     unclean_shutdown_replicas: Vec<i32>,
-    /// A replica and where it lies from now on.
+    /// A replica and its new directory.
     target_directory: Option<(i32, Uuid)>,
 }
 
-/// What the builder must know of the cluster.
 pub struct PartitionChangeContext<'a> {
     /// True if the broker is active and its replica's directory is online.
     pub is_acceptable_leader: &'a dyn Fn(i32) -> bool,
@@ -94,7 +93,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         self
     }
 
-    /// These came back without all they had acknowledged: they are not eligible.
+    /// These replicas may have lost records in a crash, so they are not eligible leaders.
     pub fn unclean_shutdown_replicas(mut self, replicas: Vec<i32>) -> Self {
         self.unclean_shutdown_replicas = replicas;
         self
@@ -185,7 +184,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         is_eligible && (self.context.is_acceptable_leader)(replica)
     }
 
-    /// The last leader, when nobody else can be: it may lack records, so the election is unclean.
+    /// The last leader may return if the ISR and the ELR are empty. That election is unclean.
     fn last_known_leader(&self) -> Option<i32> {
         if !self.context.elr_enabled || !self.target_elr.is_empty() || !self.target_isr.is_empty() {
             return None;
@@ -242,7 +241,7 @@ impl<'a> PartitionChangeBuilder<'a> {
         }
     }
 
-    /// Followers learn by the leader epoch that the replicas are others.
+    /// Kafka starts a new leader epoch whenever a replica is removed.
     fn bump_leader_epoch_if_replicas_left(&self, record: &mut PartitionChangeRecord) {
         let all_stay = self
             .partition

@@ -1,16 +1,15 @@
-//! Where the replicas of new partitions go (`StripedReplicaPlacer`).
+//! Places the replicas of new partitions, as Kafka's `StripedReplicaPlacer` does.
 //!
-//! Pure: the random numbers are handed in. Racks are visited in turn, each rack's brokers in turn; the leader of a new
-//! partition is never a fenced broker, and fenced brokers are taken only when a rack has no other left.
+//! Pure. Racks take turns, and so do the brokers of each rack. A fenced broker never leads a new partition,
+//! and gets a replica only if its rack has no other broker left.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Random numbers, handed in; in the simulator seeded ones.
+/// A source of random numbers, which tests can seed.
 pub trait ControllerRandom {
     /// Uniform in `0..bound`; `bound` is above 0.
     fn next_below(&mut self, bound: usize) -> usize;
-    /// Uniform over all numbers.
     fn next_u128(&mut self) -> u128;
 }
 
@@ -22,7 +21,7 @@ pub struct UsableBroker {
     pub fenced: bool,
 }
 
-/// Places `partitions` times `replication_factor` replicas. The error is Kafka's message, for INVALID_REPLICATION_FACTOR.
+/// Returns the replicas of each partition, or Kafka's message for INVALID_REPLICATION_FACTOR.
 pub fn place(
     brokers: &[UsableBroker],
     partitions: usize,
@@ -51,7 +50,7 @@ pub fn place(
         .collect())
 }
 
-/// Brokers in a ring; a new round (epoch) starts one further than the last.
+/// A ring of brokers. Each round (epoch) starts one position after the previous round.
 #[derive(Default)]
 struct BrokerList {
     brokers: Vec<i32>,
@@ -136,10 +135,10 @@ impl RackList {
         }
     }
 
-    /// One partition's replicas. There is an unfenced broker, and at least `replicas` brokers: else this would not end.
+    /// Places one partition. The caller ensures an unfenced broker and at least `replicas` brokers.
     fn place(&mut self, replicas: usize, unfenced: usize, random: &mut dyn ControllerRandom) -> Vec<i32> {
-        // After as many assignments as there are unfenced brokers the same would come again: shuffle. With one
-        // unfenced broker there is nothing to vary, and a reset epoch would leave its list exhausted for ever.
+        // The assignments would repeat from here on, so the brokers are shuffled. With one unfenced broker
+        // there is nothing to vary, and resetting the epoch would leave its list exhausted.
         if self.epoch == unfenced && unfenced > 1 {
             self.shuffle(random);
             self.epoch = 0;

@@ -1,13 +1,10 @@
-//! AllocateProducerIds: blocks of producer ids, each handed out once.
-//!
-//! Pure. The next block only moves when its record is replayed, so a block that was never committed is handed out again.
+//! AllocateProducerIds: hands out each block of producer ids once. Pure.
 
 use super::state::{ControllerState, Outcome};
 use crate::protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId};
 use crate::protocol::records::metadata::ProducerIdsRecord;
 use crate::protocol::{ApiError, ErrorCode};
 
-/// Ids in a block (`ProducerIdsBlock.PRODUCER_ID_BLOCK_SIZE`).
 pub const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
 
 impl ControllerState {

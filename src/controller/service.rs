@@ -36,18 +36,17 @@ use crate::raft::{
     CommittedBatch, LeaderAndEpoch, RaftClient, RaftError, RaftListener, SnapshotContents, VersionedRecord,
 };
 
-/// Requests that may wait for the task; more wait in their callers.
+/// Callers wait while the queue is full.
 const REQUESTS_MAX: usize = 1024;
-/// Calls of raft that may wait for the task; raft waits when there are more.
+/// Raft waits while this queue is full.
 const RAFT_EVENTS_MAX: usize = 1024;
 /// The ids in heartbeats are not checked yet when their arrival is noted.
 const CONTACTS_MAX: usize = 10_000;
 
-/// What the controller needs of raft.
+/// The part of raft that the controller uses.
 pub trait ControllerLog: Send + Sync + 'static {
-    /// Hands over one atomic batch; the offset of its last record. Does not wait for the disk.
+    /// Appends one atomic batch and returns the offset of its last record, without waiting for the disk.
     fn append(&self, epoch: i32, records: Vec<VersionedRecord>) -> Result<i64, RaftError>;
-    /// The end of what is written; what was appended may lie behind it.
     fn log_end_offset(&self) -> i64;
     fn kraft_version(&self) -> i16;
     fn resign(&self, epoch: i32);
@@ -71,22 +70,20 @@ impl ControllerLog for RaftClient {
     }
 }
 
-/// What the controller is built of.
 pub struct ControllerServiceConfig {
     pub config: Arc<KafkaConfig>,
     pub cluster_id: String,
-    /// Data records of the bootstrap checkpoint, for an empty log (FeatureLevel and SCRAM records).
+    /// The records of the bootstrap checkpoint, which are written if the log is empty.
     pub bootstrap_records: Vec<VersionedRecord>,
     /// The incarnation of the broker in this process, if there is one.
     pub own_broker_incarnation: Option<Uuid>,
-    /// This controller's own registration, written when it becomes active and the log has another or none.
     pub own_registration: Option<ControllerRegistrationRequest>,
-    /// Must make the node end; called once with the reason.
+    /// This is called at most once, with the reason, and must stop the node.
     pub on_fatal: Box<dyn Fn(&str) + Send + Sync>,
 }
 
-/// The controller of this node, active or not; clones are handles to the same task. Every call is answered when its records
-/// are committed; NOT_CONTROLLER when another node is active.
+/// A handle to this node's controller. A call returns when its records are committed, or fails with
+/// NOT_CONTROLLER if this node is not the active controller.
 #[derive(Clone)]
 pub struct ControllerService {
     pub(super) requests: mpsc::Sender<ControllerEvent>,
@@ -190,7 +187,7 @@ impl ControllerService {
         service
     }
 
-    /// The service, what raft has to call, and the task that has to run.
+    /// Returns the service, the listener to register with raft, and the task to spawn.
     pub fn build(
         config: ControllerServiceConfig,
         log: Arc<dyn ControllerLog>,
@@ -226,12 +223,11 @@ impl ControllerService {
         (service, Box::new(ControllerListener(Some(events))), task)
     }
 
-    /// Whether this node is the active controller.
     pub fn is_active(&self) -> bool {
         self.active_epoch.borrow().is_some()
     }
 
-    /// The epoch in which this node is the active controller, to wait on.
+    /// The epoch in which this node is the active controller, if it is.
     pub fn active_epoch(&self) -> watch::Receiver<Option<i32>> {
         self.active_epoch.clone()
     }
@@ -255,7 +251,6 @@ impl ControllerService {
         answer.await.unwrap_or_else(|_| Err(not_controller()))
     }
 
-    /// Duplicates, `__cluster_metadata` and all of Kafka's other rules included; authorization is the caller's.
     pub async fn create_topics(
         &self,
         context: &ControllerContext,
@@ -267,7 +262,6 @@ impl ControllerService {
         .await
     }
 
-    /// By name or by id; duplicates and `delete.topic.enable` included.
     pub async fn delete_topics(
         &self,
         context: &ControllerContext,
@@ -356,7 +350,6 @@ impl ControllerService {
             .await
     }
 
-    /// All levels, or none: what is refused is said in the answer.
     pub async fn update_features(
         &self,
         context: &ControllerContext,
@@ -369,7 +362,7 @@ impl ControllerService {
         .await
     }
 
-    /// Each resource by itself; answers in the order asked.
+    /// The results are in the order of `alterations`.
     pub async fn alter_configs(
         &self,
         context: &ControllerContext,
@@ -422,7 +415,7 @@ impl ControllerListener {
         let Some(events) = &self.0 else { return };
         match events.try_send(event) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => {}
-            // Raft's own thread: it may wait.
+            // This runs on raft's own thread, which may block.
             Err(mpsc::error::TrySendError::Full(event)) => {
                 let _ = events.blocking_send(event);
             }

@@ -173,7 +173,7 @@ impl ControllerLog for MemoryRaft {
     }
 }
 
-impl crate::metadata::loader::SnapshotDoor for MemoryRaft {
+impl crate::metadata::loader::LoaderLog for MemoryRaft {
     fn high_watermark(&self) -> Option<i64> {
         Some(self.state.lock().unwrap().high_watermark)
     }

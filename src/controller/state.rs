@@ -1,16 +1,9 @@
-//! The controller's state: the metadata image at the end of what was written, what is derived from it, and soft state
-//! while active.
+//! The controller's state: the metadata image and, on the active controller, the brokers' sessions.
 //!
-//! Pure. `decide` functions (in the files of their concern) borrow `&ControllerState` and yield an [`Outcome`]; only
-//! replaying records changes the image, only [`ControllerState::apply_effects`] the soft state.
+//! Pure. A decision borrows the state and returns an [`Outcome`]. Only records change the image.
 //!
-//! ```text
-//! committed image  <=  images after each appended batch ...  <=  latest image
-//!     commit moves the left end                 append moves the right end
-//!     losing the leadership drops everything between: latest := committed
-//! ```
-//!
-//! Images share their structure, so keeping one for each batch in flight costs what the batch changed.
+//! The state keeps the committed image and one image for each batch that is not committed yet. Losing the
+//! leadership drops the latter. Images share their structure, so each costs only what its batch changed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,35 +20,33 @@ use crate::protocol::records::metadata::MetadataRecord;
 use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::{CommittedBatch, VersionedRecord};
 
-/// Records of one atomic batch at most (`QuorumController.MAX_RECORDS_PER_USER_OP`).
+/// Kafka's limit on the records of one atomic batch.
 pub const MAX_RECORDS_PER_BATCH: usize = 10_000;
 
-/// What does not change while the controller lives.
 #[derive(Debug, Clone)]
 pub struct ControllerStateConfig {
     pub config: Arc<KafkaConfig>,
     pub cluster_id: String,
-    /// The broker of this process and its incarnation. An older incarnation of it cannot be alive: this process holds the
-    /// lock of its directories. So its session is not waited for after a crash.
+    /// The incarnation of the broker in this process. This process holds the directory locks, so an older
+    /// incarnation must be dead and its session is not waited for.
     pub own_broker_incarnation: Option<uuid::Uuid>,
 }
 
-/// What a decision may look at beside the state.
+/// The inputs of a decision besides the state and the request.
 pub struct Inputs<'a> {
-    /// Monotonic.
+    /// The time on the monotonic clock.
     pub now_ms: i64,
     /// The offset that the first record of this decision will have.
     pub next_write_offset: i64,
-    /// `kraft.version` of the quorum.
     pub kraft_version: i16,
     pub random: &'a mut dyn ControllerRandom,
 }
 
-/// A decision: what to write, what to answer when it is committed, and what changes in the soft state now.
+/// The result of a decision. The response is sent when the records are committed.
 #[derive(Debug, PartialEq)]
 pub struct Outcome<T> {
     pub records: Vec<VersionedRecord>,
-    /// All records in one batch, or none. Else they may be cut into several.
+    /// If this is false, the records may be split into several batches.
     pub is_atomic: bool,
     pub response: T,
     pub effects: Vec<Effect>,
@@ -108,36 +99,35 @@ impl<T> Outcome<T> {
         }
     }
 
-    /// For `validateOnly`.
     pub fn without_records(mut self) -> Self {
         self.records.clear();
         self
     }
 }
 
-/// A change of the soft state, made when the records were handed to raft.
+/// A change of the heartbeat state. It is applied once raft has accepted the decision's records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// A registration; `is_new_incarnation` forgets what was known of the one before.
     Register {
         broker_id: i32,
         fenced: bool,
         is_new_incarnation: bool,
     },
-    /// A heartbeat was decided.
     Touch {
         broker_id: i32,
         fenced: bool,
         metadata_offset: i64,
     },
-    /// The broker is in controlled shutdown: remember the end of the log, the first time.
-    ControlledShutdown { broker_id: i32 },
-    /// The session is over.
-    Fence { broker_id: i32 },
-    /// The session has expired, or the broker is known to be dead.
+    ControlledShutdown {
+        broker_id: i32,
+    },
+    Fence {
+        broker_id: i32,
+    },
     EndSession(BrokerIdAndEpoch),
-    /// An unregistered broker.
-    Remove { broker_id: i32 },
+    Remove {
+        broker_id: i32,
+    },
 }
 
 /// Everything that follows from the records up to one offset. It is cheap to clone.
@@ -219,7 +209,7 @@ impl ControllerState {
         self.committed_offset
     }
 
-    /// Where an open metadata transaction began.
+    /// The first offset of the open metadata transaction, if there is one.
     pub fn transaction_start_offset(&self) -> Option<i64> {
         self.latest.transaction.as_ref().map(|transaction| transaction.0)
     }
@@ -236,12 +226,11 @@ impl ControllerState {
         self.config.config.node_id
     }
 
-    /// The node's file.
+    /// The configuration that the node was started with.
     pub fn static_config(&self) -> &KafkaConfig {
         &self.config.config
     }
 
-    /// The node's configs under the dynamic ones.
     pub fn effective_config(&self) -> &Arc<KafkaConfig> {
         &self.latest.effective_config
     }
@@ -250,7 +239,7 @@ impl ControllerState {
         self.heartbeats.is_some()
     }
 
-    /// Begins a leadership: every unfenced broker has a whole session to report.
+    /// Makes this controller active. Every unfenced broker gets a full session timeout to report.
     pub fn activate(&mut self, now_ms: i64) {
         let session_timeout_ms = i64::from(self.config.config.broker_session_timeout_ms);
         let mut heartbeats = Heartbeats::new(session_timeout_ms);
@@ -268,7 +257,7 @@ impl ControllerState {
         self.heartbeats = Some(heartbeats);
     }
 
-    /// Ends a leadership: what was not committed may never have been.
+    /// Makes this controller a standby and drops the records that are not committed.
     pub fn deactivate(&mut self) {
         self.heartbeats = None;
         self.uncommitted.clear();
@@ -402,7 +391,7 @@ impl ControllerState {
         Arc::new(effective.config)
     }
 
-    /// Makes the soft changes of a decision; its last record has `end_offset` (without records: the end of the log).
+    /// `end_offset` is the last offset that has been written, including the decision's own records.
     pub fn apply_effects(&mut self, effects: Vec<Effect>, end_offset: i64) {
         let Some(heartbeats) = &mut self.heartbeats else {
             return;
@@ -458,7 +447,6 @@ impl ControllerState {
     }
 }
 
-/// Refuses what does not fit one batch.
 pub(super) fn check_batch_size(records: &[VersionedRecord]) -> Result<(), ApiError> {
     if records.len() > MAX_RECORDS_PER_BATCH {
         return Err(batch_too_large());

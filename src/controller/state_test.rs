@@ -119,12 +119,12 @@ fn random_histories_keep_the_indexes_true() {
                     fixture.create(&request).unwrap();
                 }
                 1 => {
-                    let doomed = fixture.state.image().topics.iter().next().map(|topic| topic.id);
+                    let to_remove = fixture.state.image().topics.iter().next().map(|topic| topic.id);
                     let mut request = crate::protocol::messages::DeleteTopicsRequest::default();
                     let mut state =
                         crate::protocol::messages::delete_topics_request::DeleteTopicState::default();
                     state.name = None;
-                    state.topic_id = doomed.unwrap_or_default();
+                    state.topic_id = to_remove.unwrap_or_default();
                     request.topics.push(state);
                     fixture
                         .run(|state, _, context| state.delete_topics(context, &request))

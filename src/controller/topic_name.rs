@@ -1,12 +1,7 @@
-//! What a topic may be called (`Topic.validate`).
-//!
-//! Pure.
+//! The rules for topic names. Pure.
 
 /// A name longer than this would not fit a directory's name with its suffixes.
 const MAX_NAME_LENGTH: usize = 249;
-
-/// Topics that Kafka keeps for itself and that clients see as internal.
-pub const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 /// `Err` is Kafka's message, for INVALID_TOPIC_EXCEPTION.
 pub fn validate(name: &str) -> Result<(), String> {

@@ -1,7 +1,6 @@
-//! CreateTopics, DeleteTopics, CreatePartitions.
+//! CreateTopics, DeleteTopics and CreatePartitions.
 //!
-//! Pure. Rules, their order and their messages are those of Kafka's `ReplicationControlManager` and `ControllerApis`;
-//! authorization came before.
+//! Pure. The order of the checks and their messages are Kafka's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +28,6 @@ use crate::protocol::records::metadata::{ClearElrRecord, ConfigRecord, RemoveTop
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, VersionedRecord};
 
-/// New partitions in one request at most.
 const MAX_PARTITIONS_PER_REQUEST: i64 = 10_000;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
@@ -38,7 +36,6 @@ pub(super) fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
 }
 
-/// As Java's `new ApiError(error)`: with the code's own message.
 pub(super) fn with_default_message(code: ErrorCode) -> ApiError {
     ApiError::new(code, code.message())
 }
@@ -51,13 +48,12 @@ fn excessive(what: &str) -> ApiError {
 }
 
 impl ControllerState {
-    /// Kafka's CreateTopics, as the controller listener serves it.
     pub fn create_topics(
         &self,
         inputs: &mut Inputs<'_>,
         request: &CreateTopicsRequest,
     ) -> Result<Outcome<CreateTopicsResponse>, ApiError> {
-        let names = NamesOnce::of(request.topics.iter().map(|topic| topic.name.as_str()));
+        let names = Deduplicated::of(request.topics.iter().map(|topic| topic.name.as_str()));
         let creatable: Vec<&CreatableTopic> = request
             .topics
             .iter()
@@ -186,7 +182,7 @@ impl ControllerState {
             };
             records.push((record.into(), 0));
         }
-        // Who is eligible depends on the minimum: it is counted anew (KIP-966).
+        // Kafka writes this record with every change of the minimum, even for a new topic.
         if self.image().features.is_elr_enabled() && configs.contains_key(MIN_INSYNC_REPLICAS) {
             let record = ClearElrRecord {
                 topic_name: topic.name.0.clone(),
@@ -303,7 +299,7 @@ impl ControllerState {
             .collect()
     }
 
-    /// A partition as it is born: every active replica is in sync, the first of them leads. `None` if none is active.
+    /// Every active replica starts in sync, and the first one leads. Returns `None` if none is active.
     fn new_partition(&self, replicas: Vec<i32>) -> Option<PartitionRegistration> {
         let cluster = &self.image().cluster;
         let isr: Vec<i32> = replicas
@@ -324,7 +320,7 @@ impl ControllerState {
         })
     }
 
-    /// Where a broker will put a new replica, if that is sure (`ClusterControlManager.defaultDir`).
+    /// The directory of a new replica. It is known in advance only if the broker has just one.
     pub(super) fn default_directory(&self, broker_id: i32) -> Uuid {
         let Some(broker) = self.image().cluster.broker(broker_id) else {
             return directory_id::UNASSIGNED;
@@ -396,7 +392,6 @@ impl ControllerState {
         }
     }
 
-    /// Kafka's DeleteTopics, by name or id.
     pub fn delete_topics(
         &self,
         context: &ControllerContext,
@@ -410,9 +405,9 @@ impl ControllerState {
             });
         }
         let mut responses = Vec::new();
-        let doomed = self.topics_to_delete(request, &mut responses);
+        let to_remove = self.topics_to_delete(request, &mut responses);
         let mut records = Vec::new();
-        for (topic_id, name) in doomed {
+        for (topic_id, name) in to_remove {
             let record = RemoveTopicRecord {
                 topic_id,
                 ..RemoveTopicRecord::default()
@@ -426,7 +421,7 @@ impl ControllerState {
         Ok(Outcome::atomic(records, response))
     }
 
-    /// Ids and names of what is to go; everything wrong is answered in `responses`.
+    /// Returns the topics to delete, and adds an error to `responses` for each invalid entry.
     fn topics_to_delete(
         &self,
         request: &DeleteTopicsRequest,
@@ -449,8 +444,8 @@ impl ControllerState {
                 }
             }
         }
-        let names = NamesOnce::of(names.into_iter());
-        let ids = NamesOnce::of(ids.into_iter());
+        let names = Deduplicated::of(names.into_iter());
+        let ids = Deduplicated::of(ids.into_iter());
         for name in &names.more_than_once {
             let error = invalid("Duplicate topic name.");
             responses.push(deleted(Some((*name).to_owned()), Uuid::nil(), Some(&error)));
@@ -458,11 +453,11 @@ impl ControllerState {
         for id in &ids.more_than_once {
             responses.push(deleted(None, *id, Some(&invalid("Duplicate topic id."))));
         }
-        let mut doomed = BTreeMap::new();
+        let mut to_remove = BTreeMap::new();
         for id in ids.once {
             match self.image().topics.by_id(id) {
                 Some(topic) => {
-                    doomed.insert(id, Some(topic.name.to_string()));
+                    to_remove.insert(id, Some(topic.name.to_string()));
                 }
                 None => {
                     let error = with_default_message(ErrorCode::UnknownTopicId);
@@ -477,25 +472,24 @@ impl ControllerState {
                 responses.push(deleted(Some(name.to_owned()), Uuid::nil(), Some(&error)));
                 continue;
             };
-            if taken.contains(&id) || doomed.contains_key(&id) {
+            if taken.contains(&id) || to_remove.contains_key(&id) {
                 taken.insert(id);
-                doomed.remove(&id);
+                to_remove.remove(&id);
                 let error = invalid("The provided topic name maps to an ID that was already supplied.");
                 responses.push(deleted(Some(name.to_owned()), id, Some(&error)));
             } else {
-                doomed.insert(id, Some(name.to_owned()));
+                to_remove.insert(id, Some(name.to_owned()));
             }
         }
-        doomed
+        to_remove
     }
 
-    /// Kafka's CreatePartitions.
     pub fn create_partitions(
         &self,
         inputs: &mut Inputs<'_>,
         request: &CreatePartitionsRequest,
     ) -> Result<Outcome<CreatePartitionsResponse>, ApiError> {
-        let names = NamesOnce::of(request.topics.iter().map(|topic| topic.name.as_str()));
+        let names = Deduplicated::of(request.topics.iter().map(|topic| topic.name.as_str()));
         let topics: Vec<&CreatePartitionsTopic> = request
             .topics
             .iter()
@@ -631,13 +625,13 @@ impl ControllerState {
     }
 }
 
-/// Items of a request, those that come more than once apart: Kafka refuses all mentions of these.
-struct NamesOnce<T> {
+/// Separates the unique items of a request from duplicates. Kafka refuses every mention of a duplicate.
+struct Deduplicated<T> {
     once: BTreeSet<T>,
     more_than_once: BTreeSet<T>,
 }
 
-impl<T: Ord> NamesOnce<T> {
+impl<T: Ord> Deduplicated<T> {
     fn of(items: impl Iterator<Item = T>) -> Self {
         let mut once = BTreeSet::new();
         let mut more_than_once = BTreeSet::new();
@@ -655,7 +649,7 @@ impl<T: Ord> NamesOnce<T> {
     }
 }
 
-/// The topic's settings, checked. A key that comes twice has its last value.
+/// Returns the topic's validated settings. If a key is named twice, the last value wins.
 fn creation_configs(
     config: &KafkaConfig,
     topic: &CreatableTopic,
@@ -690,8 +684,8 @@ fn creation_configs(
     Ok(configs)
 }
 
-/// A random (version 4) id that is neither reserved nor starts with a `-` in Kafka's text form, which tools would take
-/// for an option.
+/// Returns a random id that is not reserved and does not start with `-`, which tools would take for an
+/// option.
 pub fn new_topic_id(random: &mut dyn ControllerRandom) -> Uuid {
     loop {
         let id = uuid::Builder::from_random_bytes(random.next_u128().to_be_bytes()).into_uuid();

@@ -1,6 +1,4 @@
-//! Access control entries in the image, by id. Kept and written again; nobody asks them yet.
-//!
-//! Pure.
+//! Access control entries. They are kept for snapshots, but not enforced. Pure.
 
 use std::sync::Arc;
 
@@ -10,7 +8,7 @@ use super::image::ReplayError;
 use super::shared_map::SharedMap;
 use crate::protocol::records::metadata::{AccessControlEntryRecord, RemoveAccessControlEntryRecord};
 
-/// One entry, its enums as numbers: levels that this build does not know survive.
+/// Enums are kept as numbers, so that values unknown to this build survive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessControlEntry {
     pub resource_type: i8,
@@ -22,7 +20,6 @@ pub struct AccessControlEntry {
     pub permission_type: i8,
 }
 
-/// All entries.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct AclsImage {
     pub by_id: SharedMap<Uuid, Arc<AccessControlEntry>>,

@@ -1,15 +1,7 @@
-//! Gathers committed batches into deltas, and says when one is ready to be published.
+//! Collects committed batches into deltas, one delta for each commit.
 //!
-//! Pure (`MetadataBatchLoader`). All batches of one commit make one delta. A metadata transaction (KIP-868) is published when
-//! it ends, or never:
-//!
-//! ```text
-//! none --Begin--> started --record--> continued --End--> ended --next record--> none
-//!                    \---------------------\---Abort--> aborted --next record--> none
-//! ```
-//!
-//! What came before a Begin is published before it, at the offset in front of it, so that an abort has an image to
-//! return to.
+//! Pure. A metadata transaction (KIP-868) is published whole when it ends, or not at all. The records before
+//! it are published when it begins, so that an abort has an image to return to.
 
 use std::sync::Arc;
 
@@ -18,21 +10,10 @@ use super::image::{MetadataImage, MetadataProvenance, ReplayError};
 use crate::protocol::records::metadata::MetadataRecord;
 use crate::raft::CommittedBatch;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Transaction {
-    None,
-    Started,
-    Continued,
-    Ended,
-    Aborted,
-}
-
-/// A delta and the image it makes.
 #[derive(Debug)]
 pub struct Publication {
     pub delta: MetadataDelta,
     pub image: Arc<MetadataImage>,
-    /// Size of the batches in it.
     pub size_in_bytes: usize,
 }
 
@@ -43,12 +24,11 @@ pub struct LoadFault {
     pub error: ReplayError,
 }
 
-/// See the module's words.
 #[derive(Debug)]
 pub struct BatchLoader {
     image: Arc<MetadataImage>,
     delta: MetadataDelta,
-    transaction: Transaction,
+    is_in_transaction: bool,
     has_seen_record: bool,
     last: MetadataProvenance,
     size_in_bytes: usize,
@@ -59,7 +39,7 @@ impl BatchLoader {
     pub fn new(image: Arc<MetadataImage>) -> Self {
         Self {
             delta: MetadataDelta::new(image.clone()),
-            transaction: Transaction::None,
+            is_in_transaction: false,
             has_seen_record: !image.is_empty(),
             last: image.provenance,
             image,
@@ -73,12 +53,12 @@ impl BatchLoader {
         &self.image
     }
 
-    /// Whether any record that says something was applied.
+    /// True once the log has had real content, not only control records.
     pub fn has_seen_record(&self) -> bool {
         self.has_seen_record
     }
 
-    /// Applies one batch. What has to be published in the middle of it goes to `ready`.
+    /// Applies one batch. If a transaction begins in it, the records before that go to `ready`.
     pub fn load_batch(
         &mut self,
         batch: &CommittedBatch,
@@ -88,14 +68,13 @@ impl BatchLoader {
         self.last.last_contained_log_time_ms = batch.append_timestamp;
         self.last.last_contained_epoch = batch.epoch;
         for (offset, record) in (batch.base_offset..).zip(&batch.records) {
-            if let Err(error) = self.replay(record) {
-                faults.push(LoadFault { offset, error });
-            }
-            let something_before = offset > batch.base_offset || self.batches > 0;
-            if self.transaction == Transaction::Started && something_before {
+            let begins = !self.is_in_transaction && matches!(record, MetadataRecord::BeginTransaction(_));
+            if begins && (offset > batch.base_offset || self.batches > 0) {
                 self.last.is_offset_batch_aligned = offset == batch.base_offset;
                 ready.push(self.publish());
-                self.transaction = Transaction::Started;
+            }
+            if let Err(error) = self.replay(record) {
+                faults.push(LoadFault { offset, error });
             }
             self.last.last_contained_offset = offset;
         }
@@ -104,16 +83,13 @@ impl BatchLoader {
         self.batches += 1;
     }
 
-    /// The end of a commit: what is gathered is ready, unless a transaction is open.
+    /// Returns what has been collected, unless a transaction is open.
     pub fn flush(&mut self) -> Option<Publication> {
         self.last.is_offset_batch_aligned = true;
-        match self.transaction {
-            Transaction::Started | Transaction::Continued => None,
-            Transaction::Aborted | Transaction::None | Transaction::Ended => Some(self.publish()),
-        }
+        (!self.is_in_transaction).then(|| self.publish())
     }
 
-    /// A snapshot was loaded.
+    /// Continues from a snapshot's image.
     pub fn reset(&mut self, image: Arc<MetadataImage>) {
         *self = Self::new(image);
     }
@@ -122,8 +98,6 @@ impl BatchLoader {
         let image = Arc::new(self.delta.apply(self.last));
         let delta = std::mem::replace(&mut self.delta, MetadataDelta::new(image.clone()));
         self.image = image.clone();
-        self.transaction = Transaction::None;
-        // From now on only an image with content counts as seen, as after a restart from here.
         self.has_seen_record = !image.is_empty();
         self.batches = 0;
         Publication {
@@ -134,37 +108,25 @@ impl BatchLoader {
     }
 
     fn replay(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
-        let open = matches!(self.transaction, Transaction::Started | Transaction::Continued);
-        match record {
-            MetadataRecord::BeginTransaction(_) if open => {
-                Err(ReplayError::Transaction("begin inside of another transaction"))
-            }
-            MetadataRecord::BeginTransaction(_) => {
-                self.transaction = Transaction::Started;
-                Ok(())
-            }
-            MetadataRecord::EndTransaction(_) if open => {
-                self.transaction = Transaction::Ended;
-                Ok(())
-            }
-            MetadataRecord::EndTransaction(_) => Err(ReplayError::Transaction("end without a begin")),
-            MetadataRecord::AbortTransaction(_) if open => {
-                self.transaction = Transaction::Aborted;
-                // What was before the transaction was published in front of its begin.
+        use MetadataRecord::{AbortTransaction, BeginTransaction, EndTransaction};
+        let misplaced = |what| Err(ReplayError::Transaction(what));
+        match (record, self.is_in_transaction) {
+            (BeginTransaction(_), true) => return misplaced("begin inside of another transaction"),
+            (EndTransaction(_), false) => return misplaced("end without a begin"),
+            (AbortTransaction(_), false) => return misplaced("abort without a begin"),
+            (BeginTransaction(_), false) => self.is_in_transaction = true,
+            (EndTransaction(_), true) => self.is_in_transaction = false,
+            (AbortTransaction(_), true) => {
+                self.is_in_transaction = false;
+                // The records before the transaction are already in `self.image`.
                 self.delta = MetadataDelta::new(self.image.clone());
-                Ok(())
             }
-            MetadataRecord::AbortTransaction(_) => Err(ReplayError::Transaction("abort without a begin")),
-            record => {
-                match self.transaction {
-                    Transaction::Started => self.transaction = Transaction::Continued,
-                    Transaction::Ended | Transaction::Aborted => self.transaction = Transaction::None,
-                    Transaction::None | Transaction::Continued => {}
-                }
+            _ => {
                 self.has_seen_record = true;
-                self.delta.replay(record)
+                self.delta.replay(record)?;
             }
         }
+        Ok(())
     }
 }
 

@@ -1,7 +1,6 @@
-//! The newest published image, for readers on hot paths.
+//! Holds the newest published image. Reading it costs one atomic load.
 //!
-//! One atomic load to read, one store a publication (by the loader, first of all publishers). Readers that need a
-//! consistent view keep the image they loaded.
+//! The loader stores an image here before any publisher sees it.
 
 use std::sync::Arc;
 
@@ -9,7 +8,7 @@ use arc_swap::{ArcSwap, Guard};
 
 use super::image::MetadataImage;
 
-/// Shared by every part of the node; clones are handles to the same cell.
+/// Clones share the same image.
 #[derive(Debug, Clone)]
 pub struct MetadataCache {
     current: Arc<ArcSwap<MetadataImage>>,
@@ -22,17 +21,16 @@ impl MetadataCache {
         }
     }
 
-    /// The newest image; cheap, for short use.
+    /// Borrows the image for a short time.
     pub fn load(&self) -> Guard<Arc<MetadataImage>> {
         self.current.load()
     }
 
-    /// The newest image, to keep (across an await, in a struct).
+    /// Returns an image that may be kept, for example across an await.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.current.load_full()
     }
 
-    /// For the loader, and for tests.
     pub fn store(&self, image: Arc<MetadataImage>) {
         self.current.store(image);
     }

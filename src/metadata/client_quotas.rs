@@ -1,6 +1,4 @@
-//! Client quotas in the image. Kept and written again; nobody asks them yet.
-//!
-//! Pure.
+//! Client quotas. They are kept for snapshots, but not enforced. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +6,9 @@ use std::sync::Arc;
 use super::shared_map::SharedMap;
 use crate::protocol::records::metadata::ClientQuotaRecord;
 
-/// An entity: its parts by type (`user`, `client-id`, `ip`); a part without a name is the default of its type.
+/// Maps each type (`user`, `client-id`, `ip`) to a name. `None` stands for the type's default.
 pub type ClientQuotaEntity = BTreeMap<String, Option<String>>;
 
-/// Quotas by entity and key.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ClientQuotasImage {
     pub by_entity: SharedMap<ClientQuotaEntity, Arc<BTreeMap<String, f64>>>,

@@ -1,6 +1,4 @@
-//! Registered brokers and controllers in the image.
-//!
-//! Pure.
+//! The registered brokers and controllers. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +22,6 @@ pub struct Endpoint {
     pub name: Arc<str>,
     pub host: Arc<str>,
     pub port: u16,
-    /// As on the wire.
     pub security_protocol: i16,
 }
 
@@ -41,7 +38,6 @@ impl VersionRange {
     }
 }
 
-/// One registered broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerRegistration {
     pub id: i32,
@@ -59,7 +55,6 @@ pub struct BrokerRegistration {
 }
 
 impl BrokerRegistration {
-    /// Neither fenced nor on its way out.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
@@ -69,7 +64,6 @@ impl BrokerRegistration {
     }
 }
 
-/// One registered controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ControllerRegistration {
     pub id: i32,
@@ -79,7 +73,6 @@ pub struct ControllerRegistration {
     pub supported_features: BTreeMap<String, VersionRange>,
 }
 
-/// Brokers and controllers by id.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ClusterImage {
     pub brokers: Arc<BTreeMap<i32, Arc<BrokerRegistration>>>,
@@ -121,17 +114,16 @@ impl BrokerRegistration {
         self.directories.contains(&directory)
     }
 
-    /// Whether a replica in this directory of its can be served; one that is not known yet counts as online, a lost one does not.
+    /// True if a replica in this directory is online. One that is not assigned yet counts as online.
     pub fn may_serve_from(&self, directory: Uuid) -> bool {
         match directory {
             directory_id::LOST => false,
             directory_id::UNASSIGNED | directory_id::MIGRATING => true,
-            // A registration from before directories has none.
+            // Registrations before KIP-858 list no directories.
             directory => self.directories.is_empty() || self.has_online_directory(directory),
         }
     }
 
-    /// What a RegisterBroker record says.
     pub fn from_record(record: &RegisterBrokerRecord) -> Self {
         let listeners = record.end_points.iter().map(|endpoint| Endpoint {
             name: Arc::from(endpoint.name.as_str()),
@@ -204,7 +196,7 @@ impl BrokerRegistration {
     }
 }
 
-/// Java's order of ids: both halves as signed numbers.
+/// Sorts as Java does, which compares both halves of an id as signed numbers.
 pub fn sorted_directories(directories: &[Uuid]) -> Vec<Uuid> {
     let mut sorted = directories.to_vec();
     sorted.sort_by_key(|id| {
@@ -263,7 +255,7 @@ impl ControllerRegistration {
     }
 }
 
-/// What a BrokerRegistrationChange record (or one of its forebears) changes; `None` keeps.
+/// A field that is `None` stays unchanged.
 #[derive(Debug, Default)]
 pub(crate) struct RegistrationChange {
     pub fenced: Option<bool>,
@@ -304,7 +296,6 @@ impl RegistrationChange {
     }
 }
 
-/// Changes; who calls them keeps track of what changed.
 impl ClusterImage {
     pub(super) fn put_broker(&mut self, registration: BrokerRegistration) {
         Arc::make_mut(&mut self.brokers).insert(registration.id, Arc::new(registration));

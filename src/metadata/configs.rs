@@ -1,6 +1,4 @@
-//! Dynamic configurations in the image: what was set, by resource.
-//!
-//! Pure. A resource without settings has no entry.
+//! The dynamic configs of each resource. A resource without settings has no entry. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +6,6 @@ use std::sync::Arc;
 use super::shared_map::SharedMap;
 use crate::protocol::records::metadata::ConfigRecord;
 
-/// Kinds of resource that carry settings (`ConfigResource.Type`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ConfigResourceType {
     Unknown,
@@ -43,7 +40,7 @@ impl ConfigResourceType {
     }
 }
 
-/// A resource; for a broker the name is its id, or empty for the cluster's default.
+/// A broker's resource name is its id. The empty name stands for the cluster-wide default.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
     pub resource_type: ConfigResourceType,
@@ -62,25 +59,21 @@ impl ConfigResource {
         Self::new(ConfigResourceType::Topic, name)
     }
 
-    /// The node's own settings.
     pub fn broker(id: i32) -> Self {
         Self::new(ConfigResourceType::Broker, &id.to_string())
     }
 
-    /// The settings of all brokers.
     pub fn broker_default() -> Self {
         Self::new(ConfigResourceType::Broker, "")
     }
 }
 
-/// All dynamic settings.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ConfigsImage {
     by_resource: SharedMap<ConfigResource, Arc<BTreeMap<String, String>>>,
 }
 
 impl ConfigsImage {
-    /// What was set for `resource`; `None` if nothing was.
     pub fn get(&self, resource: &ConfigResource) -> Option<&Arc<BTreeMap<String, String>>> {
         self.by_resource.get(resource)
     }
@@ -121,7 +114,7 @@ impl ConfigsImage {
         resource
     }
 
-    /// A topic is gone, and its settings with it. Whether it had any.
+    /// Returns true if the resource had settings.
     pub(super) fn remove(&mut self, resource: &ConfigResource) -> bool {
         self.by_resource.remove(resource).is_some()
     }

@@ -1,13 +1,11 @@
-//! Delegation tokens in the image, by token id. Kept and written again; nobody asks them yet.
-//!
-//! Pure.
+//! Delegation tokens. They are kept for snapshots, but not used. Pure.
 
 use std::sync::Arc;
 
 use super::shared_map::SharedMap;
 use crate::protocol::records::metadata::{DelegationTokenRecord, RemoveDelegationTokenRecord};
 
-/// One token; its HMAC is not stored, it follows from the id and the cluster's secret.
+/// The HMAC is not stored, because it follows from the token id and the cluster's secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationToken {
     pub owner: Arc<str>,
@@ -18,7 +16,6 @@ pub struct DelegationToken {
     pub expiration_timestamp: i64,
 }
 
-/// All tokens.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct DelegationTokensImage {
     pub by_token_id: SharedMap<Arc<str>, Arc<DelegationToken>>,

@@ -1,8 +1,7 @@
-//! What changed between two images.
+//! The changes between two images.
 //!
-//! Pure. A delta owns the next image while it grows (sharing with the previous one what stays) and the set of what was
-//! touched. [`MetadataDelta::replay`] is the only door for records, on brokers and on the controller alike; that records of
-//! an open metadata transaction (KIP-868) are not published yet is the batch loader's business.
+//! Pure. A delta builds the next image and lists what was touched. Brokers and controllers apply every record
+//! through [`MetadataDelta::replay`]. Its callers handle metadata transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +15,6 @@ use super::partition::PartitionRegistration;
 use super::topics::TopicImage;
 use crate::protocol::records::metadata::{ClearElrRecord, MetadataRecord, TopicRecord};
 
-/// Changes on top of an image.
 #[derive(Debug)]
 pub struct MetadataDelta {
     previous: Arc<MetadataImage>,
@@ -29,16 +27,13 @@ pub struct MetadataDelta {
     lists_partitions: bool,
 }
 
-/// Topics and partitions that were touched.
 #[derive(Debug, Default, Clone)]
 pub struct TopicsDelta {
-    /// By topic id; partitions as they are now.
     changed: BTreeMap<Uuid, TopicDelta>,
-    /// As they were in the previous image.
+    /// The deleted topics as they were in the previous image.
     deleted: BTreeMap<Uuid, Arc<TopicImage>>,
 }
 
-/// The touched partitions of one topic.
 #[derive(Debug, Clone)]
 pub struct TopicDelta {
     pub name: Arc<str>,
@@ -46,7 +41,6 @@ pub struct TopicDelta {
     pub partitions: BTreeMap<i32, PartitionDelta>,
 }
 
-/// One touched partition.
 #[derive(Debug, Clone)]
 pub struct PartitionDelta {
     /// `None` for a new partition.
@@ -63,16 +57,16 @@ pub struct PartitionInfo {
     pub registration: Arc<PartitionRegistration>,
 }
 
-/// What a delta asks of one broker (`LocalReplicaChanges`). Deletes come first: a name may be created anew.
+/// The changes that concern one broker. Deletes must be applied first, because a name may be reused.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LocalReplicaChanges {
-    /// Topic, its id and the partition: not a replica any more, or the topic is gone.
+    /// The partitions of which the broker is no longer a replica.
     pub deletes: Vec<(Arc<str>, Uuid, i32)>,
-    /// Leads it, and the partition epoch changed.
+    /// The changed partitions that the broker leads.
     pub leaders: Vec<PartitionInfo>,
     /// The subset of `leaders` whose leader epoch changed: coordinators are elected on these.
     pub elected_leaders: Vec<PartitionInfo>,
-    /// Is a replica without leading it, and the partition epoch changed.
+    /// The changed partitions that the broker follows.
     pub followers: Vec<PartitionInfo>,
 }
 
@@ -96,7 +90,7 @@ impl MetadataDelta {
         self
     }
 
-    /// A delta that a snapshot is replayed into: what it does not mention is gone. Ends with [`Self::finish_snapshot`].
+    /// Starts a delta that replaces `previous` by a snapshot. It must end with [`Self::finish_snapshot`].
     pub fn for_snapshot(previous: Arc<MetadataImage>) -> Self {
         Self {
             next: MetadataImage::empty(),
@@ -113,7 +107,7 @@ impl MetadataDelta {
         &self.topics
     }
 
-    /// Brokers registered, changed or gone: ask the image which.
+    /// The brokers that were registered, changed or unregistered.
     pub fn changed_brokers(&self) -> &BTreeSet<i32> {
         &self.changed_brokers
     }
@@ -130,12 +124,11 @@ impl MetadataDelta {
         self.features_changed
     }
 
-    /// The image as the records so far make it.
+    /// The image with the records replayed so far.
     pub fn next(&self) -> &MetadataImage {
         &self.next
     }
 
-    /// Applies one record.
     pub fn replay(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
         match record {
             MetadataRecord::RegisterBroker(record) => {
@@ -214,7 +207,7 @@ impl MetadataDelta {
             MetadataRecord::RemoveDelegationToken(record) => {
                 self.next.delegation_tokens.replay_remove_delegation_token(record);
             }
-            // Transactions are the batch loader's; a migration from ZooKeeper means nothing any more.
+            // The caller handles transactions. The state of a ZooKeeper migration is obsolete.
             MetadataRecord::NoOp(_)
             | MetadataRecord::BeginTransaction(_)
             | MetadataRecord::EndTransaction(_)
@@ -319,7 +312,7 @@ impl MetadataDelta {
         Ok(())
     }
 
-    /// After the last record of a snapshot: what the snapshot did not mention was deleted.
+    /// Marks everything that the snapshot did not contain as deleted.
     pub fn finish_snapshot(&mut self) {
         let previous = self.previous.clone();
         for topic in previous.topics.iter() {
@@ -384,15 +377,10 @@ impl TopicsDelta {
         self.changed.values()
     }
 
-    pub fn changed_topic(&self, id: Uuid) -> Option<&TopicDelta> {
-        self.changed.get(&id)
-    }
-
     pub fn deleted_topics(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.deleted.values()
     }
 
-    /// What `broker_id` has to do.
     pub fn local_changes(&self, broker_id: i32) -> LocalReplicaChanges {
         let mut changes = LocalReplicaChanges::default();
         for topic in self.deleted.values() {

@@ -18,13 +18,13 @@ use super::scram::ScramImage;
 use super::topics::TopicsImage;
 use crate::raft::SnapshotContents;
 
-/// Where in the log an image ends.
+/// The position in the log at which an image ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MetadataProvenance {
     pub last_contained_offset: i64,
     pub last_contained_epoch: i32,
     pub last_contained_log_time_ms: i64,
-    /// Whether the offset ends a batch; only then a snapshot may be made there.
+    /// A snapshot may only be made at the end of a batch.
     pub is_offset_batch_aligned: bool,
 }
 
@@ -52,7 +52,6 @@ impl Default for MetadataProvenance {
     }
 }
 
-/// Everything that the metadata log says.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct MetadataImage {
     pub provenance: MetadataProvenance,
@@ -67,7 +66,7 @@ pub struct MetadataImage {
     pub delegation_tokens: DelegationTokensImage,
 }
 
-/// A record that does not fit the state it meets: the log and this code disagree.
+/// A record cannot be applied to the state before it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ReplayError {
     #[error("no topic has the id {0}")]
@@ -105,7 +104,6 @@ pub enum ReplayError {
 }
 
 impl MetadataImage {
-    /// The state before the first record.
     pub fn empty() -> Self {
         Self::default()
     }

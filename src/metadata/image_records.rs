@@ -1,8 +1,6 @@
-//! An image as the records that make it anew: what a snapshot holds, in Kafka's order.
+//! Turns an image into the records of a snapshot, in Kafka's order.
 //!
-//! Pure. Order: features (`metadata.version` first), brokers, controllers, topics (each followed by its partitions),
-//! configs, client quotas, producer ids, ACLs, SCRAM credentials, delegation tokens. Everything that the image holds is
-//! written, served by this node or not.
+//! Pure. Everything in the image is written, including the parts that kavka does not act on.
 
 use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::client_quota_record::EntityData;
@@ -29,7 +27,7 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// The records of `image`, made one after the other as the iterator is read.
+/// The records are built lazily, as the iterator is read.
 pub fn image_to_records(image: &MetadataImage) -> impl Iterator<Item = VersionedRecord> + '_ {
     let metadata_version = image.features.metadata_version_or_minimum();
     let elr_enabled = image.features.is_elr_enabled();
@@ -44,7 +42,6 @@ pub fn image_to_records(image: &MetadataImage) -> impl Iterator<Item = Versioned
         .chain(delegation_tokens(&image.delegation_tokens))
 }
 
-/// The FeatureLevel record of one feature.
 pub fn feature_level_record(name: &str, level: i16) -> VersionedRecord {
     let record = FeatureLevelRecord {
         name: text(name),
@@ -135,7 +132,7 @@ fn client_quotas(quotas: &ClientQuotasImage) -> impl Iterator<Item = VersionedRe
 fn producer_ids(next_producer_id: i64) -> impl Iterator<Item = VersionedRecord> {
     (next_producer_id >= 0)
         .then(|| {
-            // Whose block was the last does not matter any more.
+            // The image does not keep the owner of the last block.
             let record = ProducerIdsRecord {
                 broker_id: -1,
                 broker_epoch: -1,

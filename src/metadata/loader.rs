@@ -1,9 +1,8 @@
-//! Follows raft's commits on a thread of its own, and publishes images.
+//! Applies raft's commits on a thread of its own, publishes the images, and starts snapshots.
 //!
-//! It owns the order: what is committed is applied in log order, published to the cache first and then to each publisher
-//! in the order of installation, and only then counts as published ([`MetadataLoader::published_offset`]). Nothing is
-//! published before the loader has caught up once: the high watermark is known, all below it is applied, and at least
-//! one record that says something was seen. It also decides when a snapshot is due; a thread writes it from the image.
+//! An image goes to the cache first, then to each publisher in the order of installation. Only then does
+//! [`MetadataLoader::published_offset`] advance. Nothing is published until the loader has caught up with the
+//! high watermark for the first time and the image has content.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -25,13 +24,13 @@ use crate::raft::{
     VersionedRecord,
 };
 
-/// Commits and the like that may wait for the loader; raft waits when there are more.
+/// Raft waits while the queue is full.
 const QUEUE_LENGTH: usize = 1024;
-/// How often to look again whether the loader has caught up, when no commit comes to wake it.
+/// The high watermark can become known without a commit, so it is polled until the loader has caught up.
 const CATCH_UP_POLL_MS: i64 = 10;
 
-/// What the loader needs of raft.
-pub trait SnapshotDoor: Send + Sync + 'static {
+/// The part of raft that the loader uses.
+pub trait LoaderLog: Send + Sync + 'static {
     fn high_watermark(&self) -> Option<i64>;
     fn create_snapshot(
         &self,
@@ -41,7 +40,7 @@ pub trait SnapshotDoor: Send + Sync + 'static {
     ) -> Result<bool, RaftError>;
 }
 
-impl SnapshotDoor for RaftClient {
+impl LoaderLog for RaftClient {
     fn high_watermark(&self) -> Option<i64> {
         RaftClient::high_watermark(self)
     }
@@ -56,16 +55,15 @@ impl SnapshotDoor for RaftClient {
     }
 }
 
-/// Settings, and what to do when the log makes no sense.
 pub struct MetadataLoaderConfig {
     /// `metadata.log.max.record.bytes.between.snapshots`
     pub max_bytes_between_snapshots: usize,
     /// `metadata.log.max.snapshot.interval.ms`; 0 for never.
     pub max_snapshot_interval_ms: i64,
-    /// On a controller every fault ends the node. On a broker only one before the first publication does; a later one is
-    /// logged, and no snapshot is made any more.
+    /// On a controller, a record that cannot be applied stops the node. A broker that has caught up only logs
+    /// the error and stops making snapshots.
     pub faults_are_fatal: bool,
-    /// Called once with the reason, from the loader's thread; must make the node end.
+    /// This is called at most once, with the reason, and must stop the node.
     pub on_fatal: Box<dyn Fn(&str) + Send>,
 }
 
@@ -79,7 +77,7 @@ pub enum LoaderEvent {
     Shutdown,
 }
 
-/// The handle; clones are handles to the same loader.
+/// A handle to the loader's thread.
 #[derive(Clone)]
 pub struct MetadataLoader {
     events: SyncSender<LoaderEvent>,
@@ -88,16 +86,15 @@ pub struct MetadataLoader {
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
-/// What raft calls.
 struct LoaderListener {
     events: SyncSender<LoaderEvent>,
 }
 
 impl MetadataLoader {
-    /// Starts the thread. Next: [`Self::install_publishers`], and register [`Self::listener`] with raft.
+    /// Starts the thread. The caller then registers [`Self::listener`] with raft.
     pub fn start(
         config: MetadataLoaderConfig,
-        raft: Arc<dyn SnapshotDoor>,
+        raft: Arc<dyn LoaderLog>,
         clock: Arc<dyn Clock>,
         cache: MetadataCache,
     ) -> std::io::Result<Self> {
@@ -121,26 +118,19 @@ impl MetadataLoader {
         })
     }
 
-    /// For `RaftClient::register`.
     pub fn listener(&self) -> Box<dyn RaftListener> {
         Box::new(LoaderListener {
             events: self.events.clone(),
         })
     }
 
-    /// Adds publishers behind those already there. Each gets all there is as its first delta, once the loader has caught
-    /// up.
+    /// Once the loader has caught up, each new publisher gets the whole image as its first delta.
     pub fn install_publishers(&self, publishers: Vec<Arc<dyn MetadataPublisher>>) {
         // An error means that the loader has ended, and with it the node.
         let _ = self.events.send(LoaderEvent::Install(publishers));
     }
 
-    /// The last offset that every publisher has seen; -1 before the first publication. What a heartbeat reports.
-    pub fn last_published_offset(&self) -> i64 {
-        *self.published.borrow()
-    }
-
-    /// The same to wait on.
+    /// The last offset that every publisher has seen, or -1. Heartbeats report it to the controller.
     pub fn published_offset(&self) -> watch::Receiver<i64> {
         self.published.clone()
     }
@@ -149,16 +139,16 @@ impl MetadataLoader {
         &self.cache
     }
 
-    /// Ends the thread after what is queued.
+    /// Stops the thread once it has handled the queued events.
     pub fn shutdown(&self) {
         let _ = self.events.send(LoaderEvent::Shutdown);
     }
 
-    /// Waits for the thread's end after [`Self::shutdown`]: no publisher is called any more.
+    /// Waits for the thread after [`Self::shutdown`]. No publisher is called afterwards.
     pub fn wait_until_ended(&self) {
         let thread = self.thread.lock().take();
         if let Some(thread) = thread {
-            // Its panic was told as a fatal error.
+            // A panic has already been reported as a fatal error.
             let _ = thread.join();
         }
     }
@@ -185,14 +175,14 @@ impl RaftListener for LoaderListener {
 /// The loader without its thread, so that a simulation can run it.
 pub struct LoaderWorker {
     config: MetadataLoaderConfig,
-    raft: Arc<dyn SnapshotDoor>,
+    raft: Arc<dyn LoaderLog>,
     clock: Arc<dyn Clock>,
     cache: MetadataCache,
     published: watch::Sender<i64>,
     batches: BatchLoader,
     catching_up: bool,
     leader: LeaderAndEpoch,
-    /// Installed, but without their first delta.
+    /// The publishers that have not had their first delta yet.
     waiting: Vec<Arc<dyn MetadataPublisher>>,
     publishers: Vec<Arc<dyn MetadataPublisher>>,
     bytes_since_snapshot: usize,
@@ -204,7 +194,7 @@ pub struct LoaderWorker {
 impl LoaderWorker {
     pub fn new(
         config: MetadataLoaderConfig,
-        raft: Arc<dyn SnapshotDoor>,
+        raft: Arc<dyn LoaderLog>,
         clock: Arc<dyn Clock>,
         cache: MetadataCache,
     ) -> Self {
@@ -314,8 +304,7 @@ impl LoaderWorker {
                 "the record at offset {offset} cannot be applied: {error}"
             ));
         }
-        // Catching up ends with the newest image, which is then the first one (`initialize_publishers`): the states on the way to
-        // it, such as the one before a metadata transaction, are nobody's to see.
+        // The images on the way to the high watermark are out of date, so nobody may see them.
         let is_first = self.catching_up;
         for publication in ready {
             if !is_first {
@@ -359,7 +348,6 @@ impl LoaderWorker {
         if self.still_catching_up() {
             return;
         }
-        // Publishers that wait get this image, whole, right after this.
         self.cache.store(publication.image.clone());
         for publisher in &self.publishers {
             publisher.on_metadata_update(&publication.delta, &publication.image);
@@ -424,7 +412,7 @@ impl LoaderWorker {
     }
 }
 
-fn write_snapshot(raft: &dyn SnapshotDoor, image: &MetadataImage) {
+fn write_snapshot(raft: &dyn LoaderLog, image: &MetadataImage) {
     let provenance = image.provenance;
     let id = OffsetAndEpoch::new(
         provenance.last_contained_offset + 1,

@@ -2,7 +2,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use super::{MetadataLoader, MetadataLoaderConfig, SnapshotDoor};
+use super::{LoaderLog, MetadataLoader, MetadataLoaderConfig};
 use crate::io::clock::SystemClock;
 use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
 use crate::protocol::StrBytes;
@@ -21,7 +21,7 @@ struct Raft {
     snapshots: Mutex<Vec<(OffsetAndEpoch, usize)>>,
 }
 
-impl SnapshotDoor for Raft {
+impl LoaderLog for Raft {
     fn high_watermark(&self) -> Option<i64> {
         Some(self.high_watermark.load(Ordering::SeqCst)).filter(|offset| *offset >= 0)
     }
@@ -193,7 +193,7 @@ fn nothing_is_published_before_the_loader_has_caught_up() {
             "second leader 1 of 3"
         ]
     );
-    wait_until(|| fixture.loader.last_published_offset() == 3);
+    wait_until(|| fixture.loader.published_offset().borrow().to_owned() == 3);
     assert_eq!(fixture.loader.cache().load().offset(), 3);
 }
 

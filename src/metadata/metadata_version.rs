@@ -17,7 +17,7 @@ impl MetadataVersion {
         self.0
     }
 
-    /// Whether a level above `low` up to `high` brought new records or fields: `high` cannot be lowered to `low` then.
+    /// True if a level in `low + 1..=high` added records or fields, which rules out a downgrade.
     pub fn has_changed_metadata_between(low: i16, high: i16) -> bool {
         const CHANGED: [i16; 10] = [8, 11, 13, 14, 15, 17, 23, 30, 32, 33];
         CHANGED.iter().any(|level| low < *level && *level <= high)
@@ -34,10 +34,6 @@ impl MetadataVersion {
 
     pub fn is_metadata_transaction_supported(self) -> bool {
         self.0 >= 13
-    }
-
-    pub fn is_delegation_token_supported(self) -> bool {
-        self.0 >= 14
     }
 
     pub fn is_controller_registration_supported(self) -> bool {
@@ -72,7 +68,7 @@ impl MetadataVersion {
         }
     }
 
-    /// Of PartitionRecord and PartitionChangeRecord both.
+    /// PartitionRecord and PartitionChangeRecord have the same version.
     pub fn partition_record_version(self) -> i16 {
         match self.0 {
             23.. => 2,

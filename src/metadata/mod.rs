@@ -1,13 +1,10 @@
-//! METADATA READS: the cluster's state as an immutable image, the deltas between images, and the thread that turns
-//! committed metadata records into both.
+//! METADATA READS: the cluster's state as an immutable image, and the deltas between images.
 //!
 //! ```text
-//! raft commits -> loader (own thread) -> delta.replay(record)... -> delta.apply() -> publishers, in order
-//!                                                                          \-> cache (readers: one atomic load)
+//! raft commits -> loader -> delta.replay(record)... -> delta.apply() -> cache, then publishers
 //! ```
 //!
-//! Images share what did not change (`Arc`s and [`shared_map::SharedMap`]), so a new image costs what changed, not
-//! what is there. Everything here but the loader, the cache and the life cycle's shell is pure.
+//! Images share their unchanged parts, so the cost of a new image depends on the size of the change.
 
 pub mod acls;
 pub mod batch_loader;

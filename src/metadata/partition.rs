@@ -1,7 +1,7 @@
-//! One partition as the metadata log describes it (`PartitionRegistration`).
+//! The state of one partition in the metadata log.
 //!
-//! Pure. Owns the rules of Partition and PartitionChange records: the partition epoch grows with every change, the
-//! leader epoch with every change that names a leader, even the same one.
+//! Pure. The partition epoch grows with every change. The leader epoch grows with every change that names a
+//! leader, even the same one.
 
 use uuid::Uuid;
 
@@ -9,14 +9,13 @@ use super::image::ReplayError;
 use super::metadata_version::MetadataVersion;
 use crate::protocol::records::metadata::{PartitionChangeRecord, PartitionRecord};
 
-/// No leader (`LeaderConstants.NO_LEADER`).
 pub const NO_LEADER: i32 = -1;
 /// In a PartitionChange record: the leader stays (`NO_LEADER_CHANGE`).
 pub const NO_LEADER_CHANGE: i32 = -2;
 /// In a PartitionChange record: the leader recovery state stays.
 pub const NO_RECOVERY_STATE_CHANGE: i8 = -1;
 
-/// Directory ids with a meaning instead of a directory (`DirectoryId`).
+/// Special directory ids that name no real directory.
 pub mod directory_id {
     use uuid::Uuid;
 
@@ -55,7 +54,6 @@ impl LeaderRecoveryState {
     }
 }
 
-/// The state of one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PartitionRegistration {
     pub replicas: Vec<i32>,
@@ -90,7 +88,7 @@ impl PartitionRegistration {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    /// Where `replica`'s log lies; `None` if it is no replica.
+    /// Returns `None` if the broker is not a replica.
     pub fn directory_of(&self, replica: i32) -> Option<Uuid> {
         let index = self.replicas.iter().position(|id| *id == replica)?;
         Some(
@@ -102,7 +100,7 @@ impl PartitionRegistration {
     }
 }
 
-/// Directories for `replicas`; a record from before directories counts as `MIGRATING` for all.
+/// Records before KIP-858 have no directories. All of their replicas count as `MIGRATING`.
 fn directories_or_migrating(directories: &[Uuid], replicas: usize) -> Result<Vec<Uuid>, &'static str> {
     if directories.is_empty() {
         return Ok(vec![directory_id::MIGRATING; replicas]);
@@ -114,7 +112,6 @@ fn directories_or_migrating(directories: &[Uuid], replicas: usize) -> Result<Vec
 }
 
 impl PartitionRegistration {
-    /// What a Partition record says.
     pub fn from_record(record: &PartitionRecord) -> Result<Self, ReplayError> {
         let invalid = |reason| ReplayError::InvalidPartition {
             topic_id: record.topic_id,
@@ -149,7 +146,6 @@ impl PartitionRegistration {
         let replicas = changed(&record.replicas, &self.replicas);
         let directories = match &record.directories {
             Some(directories) => directories_or_migrating(directories, replicas.len()).map_err(invalid)?,
-            // From before directory assignment: who stays keeps what was known.
             None => replicas
                 .iter()
                 .map(|id| self.directory_of(*id).unwrap_or(directory_id::MIGRATING))
@@ -175,13 +171,12 @@ impl PartitionRegistration {
                 self.leader
             },
             leader_recovery_state,
-            // Counts up even if the record names the leader of before: that is how an epoch is bumped.
             leader_epoch: self.leader_epoch + i32::from(leader_changes),
             partition_epoch: self.partition_epoch + 1,
         })
     }
 
-    /// After a ClearElr record; `None` if there is nothing to clear.
+    /// Applies a ClearElr record. Returns `None` if there is nothing to clear.
     pub fn without_elr(&self) -> Option<Self> {
         if self.elr.is_empty() && self.last_known_elr.is_empty() {
             return None;

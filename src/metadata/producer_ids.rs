@@ -1,6 +1,4 @@
-//! The next block of producer ids in the image.
-//!
-//! Pure.
+//! The next block of producer ids. Pure.
 
 use super::image::ReplayError;
 use crate::protocol::records::metadata::ProducerIdsRecord;

@@ -1,6 +1,4 @@
-//! SCRAM credentials in the image. Kept and written again; nobody asks them yet.
-//!
-//! Pure.
+//! SCRAM credentials. They are kept for snapshots, but not used. Pure.
 
 use std::sync::Arc;
 
@@ -9,7 +7,6 @@ use bytes::Bytes;
 use super::shared_map::SharedMap;
 use crate::protocol::records::metadata::{RemoveUserScramCredentialRecord, UserScramCredentialRecord};
 
-/// What is stored of a user's password for one mechanism.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     pub salt: Bytes,

@@ -1,8 +1,7 @@
-//! A map that is cheap to clone and cheap to change after it was cloned.
+//! A map that is cheap to clone, and cheap to change after a clone.
 //!
-//! It owns a fixed number of shards, each a `BTreeMap` behind an `Arc`: a clone copies one pointer, a change to a
-//! shared map copies the list of shard pointers and the one shard it touches (1/[`SHARDS`] of the entries). Keys are
-//! spread by a hash with fixed keys, so that iteration order is the same in every process: the simulator depends on it.
+//! The entries are spread over shards. A change copies only the shard that it touches. The hash has fixed
+//! keys, because simulations need the same iteration order in every process.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -13,7 +12,6 @@ use std::sync::Arc;
 
 const SHARDS: usize = 64;
 
-/// See the module's words.
 pub struct SharedMap<K, V> {
     shards: Arc<[Arc<BTreeMap<K, V>>; SHARDS]>,
     len: usize,
@@ -67,7 +65,7 @@ where
         self.get(key).is_some()
     }
 
-    /// A reference to change the value in place. Copies the shard if it is shared, even if nothing is changed then.
+    /// This copies a shared shard even if the caller changes nothing.
     pub fn get_mut<Q>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,

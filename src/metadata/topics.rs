@@ -11,7 +11,6 @@ use super::image::ReplayError;
 use super::partition::PartitionRegistration;
 use super::shared_map::SharedMap;
 
-/// One topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicImage {
     pub name: Arc<str>,
@@ -19,7 +18,6 @@ pub struct TopicImage {
     pub partitions: BTreeMap<i32, Arc<PartitionRegistration>>,
 }
 
-/// All topics.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TopicsImage {
     by_id: SharedMap<Uuid, Arc<TopicImage>>,
@@ -47,7 +45,7 @@ impl TopicsImage {
         self.by_id.get(&id)?.partitions.get(&partition)
     }
 
-    /// All topics, in no useful order (the same in every process).
+    /// The order is arbitrary, but the same in every process.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.by_id.values()
     }
@@ -60,7 +58,6 @@ impl TopicsImage {
         })
     }
 
-    /// All topics by name.
     pub fn sorted_by_name(&self) -> Vec<&Arc<TopicImage>> {
         let mut topics: Vec<_> = self.by_id.values().collect();
         topics.sort_by(|left, right| left.name.cmp(&right.name));
@@ -76,7 +73,6 @@ impl TopicsImage {
     }
 }
 
-/// Changes; who calls them keeps track of what changed.
 impl TopicsImage {
     pub(crate) fn add_topic(&mut self, name: &str, id: Uuid) -> Result<Arc<str>, ReplayError> {
         if let Some(existing) = self.by_name.get(name) {
