@@ -378,7 +378,7 @@ def load_of_a_million(round, system):
         log.seek(log_before)
         text = log.read().decode(errors="replace")
     told = re.search(r"Finished loading of metadata from __consumer_offsets-0 with epoch \d+ in (\d+)ms", text) \
-        or re.search(r"loaded a coordinator .*__consumer_offsets-0.* ms=(\d+)", re.sub("\x1b\\[[0-9;]*m", "", text))
+        or re.search(r"loaded a coordinator .*__consumer_offsets.* ms=(\d+)", re.sub("\x1b\\[[0-9;]*m", "", text))
     if told:
         round.lower("load of a million commits", "ms", float(told[1]))
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 use indexmap::{IndexMap, IndexSet};
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::coordinator::futures::join_all;
 use crate::coordinator::transaction::{ProducerIdAndEpoch, Transaction, TransactionVersion};
 use crate::log::TopicPartition;
 use crate::metadata::MetadataImage;
@@ -32,8 +33,15 @@ pub async fn handle(
 ) -> Result<Reply<AddPartitionsToTxnResponse>, ApiError> {
     let is_client = context.api_version < FIRST_BROKER_VERSION;
     let mut response = AddPartitionsToTxnResponse::default();
-    for transaction in transactions_of(context.api_version, request) {
-        let topics = add(context, is_client, &transaction).await?;
+    let transactions = transactions_of(context.api_version, request);
+    // The transactions of one request wait for replication together.
+    let additions = transactions
+        .iter()
+        .map(|transaction| add(context, is_client, transaction))
+        .collect();
+    let added = join_all(additions).await;
+    for (transaction, topics) in transactions.into_iter().zip(added) {
+        let topics = topics?;
         if is_client {
             response.results_by_topic_v3_and_below = topics;
         } else {

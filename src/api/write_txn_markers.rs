@@ -4,11 +4,12 @@
 //!
 //! Transaction coordinators send it, and administrators to abort a transaction that hangs.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::coordinator::futures::join_all;
 use crate::coordinator::runtime::{TransactionEnd, TransactionalProducer};
 use crate::log::TopicPartition;
 use crate::protocol::messages::write_txn_markers_request::WritableTxnMarker;
@@ -23,26 +24,39 @@ pub async fn handle(
     request: WriteTxnMarkersRequest,
 ) -> Result<Reply<WriteTxnMarkersResponse>, ApiError> {
     let mut answer = Answer::default();
-    for marker in &request.markers {
-        let end = TransactionEnd {
-            producer: TransactionalProducer {
-                producer_id: marker.producer_id.0,
-                producer_epoch: marker.producer_epoch,
-            },
-            coordinator_epoch: marker.coordinator_epoch,
-            committed: marker.transaction_result,
-            transaction_version: i16::from(marker.transaction_version),
-        };
-        let written = context
-            .broker
-            .markers
-            .write_here(end, partitions_of(marker))
-            .await;
-        for (partition, error) in written {
-            answer.add(marker.producer_id, &partition, error);
+    let mut remaining = &request.markers[..];
+    while !remaining.is_empty() {
+        // Markers wait for replication together, but those of one producer must keep their order.
+        let mut producers = HashSet::new();
+        let repeated = remaining
+            .iter()
+            .position(|marker| !producers.insert(marker.producer_id.0));
+        let (markers, rest) = remaining.split_at(repeated.unwrap_or(remaining.len()));
+        let writer = &context.broker.markers;
+        let writes = markers
+            .iter()
+            .map(|marker| writer.write_here(end_of(marker), partitions_of(marker)))
+            .collect();
+        for (results, marker) in join_all(writes).await.into_iter().zip(markers) {
+            for (partition, error) in results {
+                answer.add(marker.producer_id, &partition, error);
+            }
         }
+        remaining = rest;
     }
     Ok(Reply::Value(answer.value))
+}
+
+fn end_of(marker: &WritableTxnMarker) -> TransactionEnd {
+    TransactionEnd {
+        producer: TransactionalProducer {
+            producer_id: marker.producer_id.0,
+            producer_epoch: marker.producer_epoch,
+        },
+        coordinator_epoch: marker.coordinator_epoch,
+        committed: marker.transaction_result,
+        transaction_version: i16::from(marker.transaction_version),
+    }
 }
 
 fn partitions_of(marker: &WritableTxnMarker) -> Vec<TopicPartition> {

@@ -7,6 +7,7 @@
 //! transaction/    which transaction a transactional id has open, and how it ends
 //! ```
 
+pub(crate) mod futures;
 pub mod group;
 pub mod partition_for;
 pub mod runtime;

@@ -20,7 +20,7 @@ use crate::controller::{ControllerService, ControllerServiceConfig};
 use crate::coordinator::group::{GroupConfig, GroupCoordinatorService};
 use crate::coordinator::runtime::ReplicaLog;
 use crate::coordinator::transaction::{
-    LocalMarkerWriter, LocalMarkers, TransactionConfig, TransactionCoordinatorParts,
+    BrokerDirectory, LocalMarkerWriter, MarkerRouter, TransactionConfig, TransactionCoordinatorParts,
     TransactionCoordinatorService, TransactionVerifier,
 };
 use crate::io::clock::Clock;
@@ -208,6 +208,7 @@ impl Components {
             clock.clone(),
             u64::try_from(config.request_timeout_ms).unwrap_or(0),
         ));
+        let brokers = BrokerDirectory::new(&config, cache.clone(), connector.clone());
         let transaction_coordinator = TransactionCoordinatorService::new(TransactionCoordinatorParts {
             node_id: config.node_id,
             config: TransactionConfig::new(&config),
@@ -215,9 +216,7 @@ impl Components {
             clock: clock.clone(),
             metadata: cache.clone(),
             producer_ids: producer_ids.clone(),
-            marker_writer: Arc::new(LocalMarkers {
-                writer: markers.clone(),
-            }),
+            marker_writer: Arc::new(MarkerRouter::new(markers.clone(), brokers.clone())),
             executor: data.handle().clone(),
         });
         let broker = Arc::new(Broker {
@@ -238,6 +237,7 @@ impl Components {
             transaction_verifier: TransactionVerifier::new(
                 replica_manager.clone(),
                 transaction_coordinator.clone(),
+                brokers,
                 &config,
             ),
             transaction_coordinator: transaction_coordinator.clone(),

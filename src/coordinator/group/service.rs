@@ -77,7 +77,7 @@ impl GroupCoordinatorService {
             loads_at_once: 4,
         };
         let shard_config = config.clone();
-        let new_shard = move || GroupShard::new(shard_config.clone());
+        let new_shard = move |_, _| GroupShard::new(shard_config.clone());
         let runtime = CoordinatorRuntime::new(
             runtime_config,
             log,

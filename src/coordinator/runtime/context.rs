@@ -112,7 +112,6 @@ pub struct PartitionContext<S: CoordinatorShard> {
 
 impl<S: CoordinatorShard> PartitionContext<S> {
     /// A context around a shard that has just been loaded up to `written`.
-    #[allow(clippy::too_many_arguments)]
     pub fn new(
         topic_partition: TopicPartition,
         leader_epoch: i32,
@@ -121,7 +120,6 @@ impl<S: CoordinatorShard> PartitionContext<S> {
         clock: Arc<dyn Clock>,
         shard: S,
         written: i64,
-        committed: i64,
     ) -> Self {
         Self {
             topic_partition,
@@ -135,7 +133,7 @@ impl<S: CoordinatorShard> PartitionContext<S> {
             batch: None,
             deferred: VecDeque::new(),
             completions: VecDeque::new(),
-            committed,
+            committed: written,
             written,
             next: written,
             out_of_sync: false,

@@ -122,6 +122,8 @@ pub(crate) struct MemoryLog {
     refuses_transactions: AtomicBool,
     /// Nothing is there: no log, nobody to hear of it.
     pub(crate) absent: AtomicBool,
+    /// Set while the replica has not applied the latest election.
+    pub(crate) lags: AtomicBool,
     /// So many reads panic.
     pub(crate) panics: AtomicI64,
     pub(crate) listeners: Mutex<Vec<Arc<dyn PartitionListener>>>,
@@ -223,6 +225,15 @@ impl PartitionLog for MemoryLog {
         })
     }
 
+    fn leader_epoch(&self, tp: &TopicPartition) -> Result<i32, ReplicaError> {
+        self.leader_offsets(tp)?;
+        Ok(if self.lags.load(Ordering::SeqCst) {
+            0
+        } else {
+            i32::MAX
+        })
+    }
+
     fn max_message_bytes(&self, _tp: &TopicPartition) -> usize {
         self.max_bytes
     }
@@ -283,7 +294,6 @@ impl Harness {
             log.clone(),
             clock.clone(),
             Numbers::default(),
-            0,
             0,
         );
         Harness { context, log, clock }

@@ -27,6 +27,8 @@ pub trait PartitionLog: Send + Sync + 'static {
         max_bytes: usize,
     ) -> Result<Bytes, ReplicaError>;
     fn leader_offsets(&self, topic_partition: &TopicPartition) -> Result<LeaderOffsets, ReplicaError>;
+    /// The leader epoch of the local replica, or an error if it does not lead.
+    fn leader_epoch(&self, topic_partition: &TopicPartition) -> Result<i32, ReplicaError>;
     /// What stands before the files, and the directory that the partition lies in. `None`: nothing can hang.
     fn gate(&self, _topic_partition: &TopicPartition) -> Option<(&DiskGate, Arc<Path>)> {
         None
@@ -74,6 +76,12 @@ impl PartitionLog for ReplicaLog {
         self.replica_manager
             .get_partition(topic_partition)?
             .leader_offsets()
+    }
+
+    fn leader_epoch(&self, topic_partition: &TopicPartition) -> Result<i32, ReplicaError> {
+        let partition = self.replica_manager.get_partition(topic_partition)?;
+        let leader_epoch = partition.leader_epoch();
+        partition.leader_offsets().map(|_| leader_epoch)
     }
 
     fn gate(&self, topic_partition: &TopicPartition) -> Option<(&DiskGate, Arc<Path>)> {

@@ -20,8 +20,8 @@ pub mod log;
 #[allow(clippy::module_inception)]
 pub mod runtime;
 pub mod shard;
+mod task;
 pub mod timer;
-pub(crate) mod without_panic;
 
 pub use log::{PartitionLog, ReplicaLog};
 pub use runtime::{CoordinatorRuntime, RuntimeConfig};

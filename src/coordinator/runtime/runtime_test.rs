@@ -10,8 +10,10 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::super::context::context_test::{MemoryLog, Numbers, batch, partition, set};
+use super::super::loader::LoadError;
 use super::super::shard::Effect;
-use super::{ContextConfig, CoordinatorRuntime, LOAD_RETRY, LoadError, Outcome, RuntimeConfig, retry_after};
+use super::super::task::{LOAD_RETRY, retry_after};
+use super::{ContextConfig, CoordinatorRuntime, Outcome, RuntimeConfig};
 use crate::io::clock::SystemClock;
 use crate::metadata::{LocalReplicaChanges, MetadataCache, PartitionInfo, PartitionRegistration};
 use crate::protocol::{ApiError, ErrorCode};
@@ -48,7 +50,7 @@ fn runtime(log: Arc<MemoryLog>, executor: &Handle) -> CoordinatorRuntime<Numbers
         clock,
         MetadataCache::default(),
         executor.clone(),
-        Numbers::default,
+        |_, _| Numbers::default(),
     )
 }
 
@@ -92,7 +94,7 @@ fn partition_takes_operations_from_its_election_to_its_resignation() {
     executor.block_on(async {
         let write = |value| runtime.write(0, move |_, _| Ok(set("b", value)));
         assert_eq!(write(1).await, Err(ApiError::from(ErrorCode::NotCoordinator)));
-        runtime.elect(0, 3);
+        runtime.elect([(0, 3)]);
         until_active(&runtime).await;
         assert_eq!(runtime.read(0, |shard, _| shard.latest["a"]).await, Ok(1));
         assert_eq!(write(2).await, Ok(()));
@@ -107,7 +109,7 @@ fn partition_takes_operations_from_its_election_to_its_resignation() {
         });
         assert_eq!(refused.await, Err(ErrorCode::InvalidGroupId.into()));
         // An election and a resignation of older epochs change nothing.
-        runtime.elect(0, 2);
+        runtime.elect([(0, 2)]);
         runtime.resign(0, Some(3));
         assert_eq!(write(3).await, Ok(()));
         let parked = runtime.write_parked(0, |_, _, _| Ok(Outcome::of(())));
@@ -117,7 +119,7 @@ fn partition_takes_operations_from_its_election_to_its_resignation() {
         assert_eq!(write(4).await, Err(ErrorCode::NotCoordinator.into()));
         assert!(runtime.partition_ids().is_empty());
         // Elected again it has all that was written.
-        runtime.elect(0, 5);
+        runtime.elect([(0, 5)]);
         until_active(&runtime).await;
         assert_eq!(runtime.read(0, |shard, _| shard.latest["b"]).await, Ok(3));
         runtime.shutdown();
@@ -133,7 +135,7 @@ fn parked_reply_is_given_when_the_shard_says_so() {
         .unwrap();
     let runtime = runtime(MemoryLog::new(true), executor.handle());
     executor.block_on(async {
-        runtime.elect(0, 0);
+        runtime.elect([(0, 0)]);
         until_active(&runtime).await;
         let reply = runtime.write_parked(0, |_, _, token| {
             let mut outcome = set("x", 1);
@@ -157,7 +159,7 @@ async fn log_that_was_not_there_at_the_election_is_loaded_once_it_is() {
     let log = log();
     log.absent.store(true, Ordering::SeqCst);
     let runtime = runtime(log.clone(), &Handle::current());
-    runtime.elect(0, 3);
+    runtime.elect([(0, 3)]);
     until_failed(&runtime).await;
     assert_eq!(write(&runtime, 1).await, not_coordinator());
     sleep(LONG).await;
@@ -175,14 +177,14 @@ async fn partition_that_waits_for_its_log_can_be_resigned() {
     let log = log();
     log.absent.store(true, Ordering::SeqCst);
     let runtime = runtime(log.clone(), &Handle::current());
-    runtime.elect(0, 3);
+    runtime.elect([(0, 3)]);
     until_failed(&runtime).await;
     runtime.resign(0, Some(4));
     log.absent.store(false, Ordering::SeqCst);
     sleep(LONG).await;
     assert!(log.listeners.lock().unwrap().is_empty());
     // And elected again.
-    runtime.elect(0, 5);
+    runtime.elect([(0, 5)]);
     until_active(&runtime).await;
 }
 
@@ -193,13 +195,13 @@ async fn log_that_does_not_decode_is_tried_again_by_the_next_election() {
     builder.append(1, Some(b"\xff"), None, &[]);
     log.push(builder.build().unwrap());
     let runtime = runtime(log.clone(), &Handle::current());
-    runtime.elect(0, 3);
+    runtime.elect([(0, 3)]);
     until_failed(&runtime).await;
     log.batches.lock().unwrap().pop();
     sleep(LONG).await;
     until_failed(&runtime).await;
     let elected = Instant::now();
-    runtime.elect(0, 4);
+    runtime.elect([(0, 4)]);
     until_active(&runtime).await;
     assert!(elected.elapsed() < Duration::from_secs(1));
 }
@@ -209,7 +211,7 @@ async fn load_that_panics_is_tried_again() {
     let log = log();
     log.panics.store(2, Ordering::SeqCst);
     let runtime = runtime(log.clone(), &Handle::current());
-    runtime.elect(0, 3);
+    runtime.elect([(0, 3)]);
     until_active(&runtime).await;
     assert_eq!(write(&runtime, 2).await, Ok(()));
 }
@@ -219,14 +221,14 @@ async fn load_that_panics_every_time_is_tried_ever_more_seldom() {
     let log = log();
     log.panics.store(1_000, Ordering::SeqCst);
     let runtime = runtime(log.clone(), &Handle::current());
-    runtime.elect(0, 3);
+    runtime.elect([(0, 3)]);
     sleep(Duration::from_secs(600)).await;
     let tries = 1_000 - log.panics.load(Ordering::SeqCst);
     assert!((10..20).contains(&tries), "{tries} times in ten minutes");
     log.panics.store(0, Ordering::SeqCst);
     // An election is no try of ours.
     let elected = Instant::now();
-    runtime.elect(0, 4);
+    runtime.elect([(0, 4)]);
     until_active(&runtime).await;
     assert!(elected.elapsed() < Duration::from_secs(1));
 }
@@ -245,7 +247,7 @@ fn what_is_tried_again_is_what_may_be_better_by_then() {
 async fn operation_that_panics_costs_a_load_and_no_more() {
     let log = log();
     let runtime = runtime(log.clone(), &Handle::current());
-    runtime.elect(0, 3);
+    runtime.elect([(0, 3)]);
     until_active(&runtime).await;
     assert_eq!(write(&runtime, 1).await, Ok(()));
     let panics = runtime.write(0, |_, _| -> Result<Outcome<Numbers, ()>, ApiError> {
@@ -263,7 +265,7 @@ async fn operation_that_panics_costs_a_load_and_no_more() {
 async fn parked_operation_that_cannot_be_written_says_why() {
     let log = log();
     let runtime = runtime(log.clone(), &Handle::current());
-    runtime.elect(0, 3);
+    runtime.elect([(0, 3)]);
     until_active(&runtime).await;
     *log.refuse.lock().unwrap() = Some(ErrorCode::NotLeaderOrFollower);
     let parked = runtime.write_parked(0, |_, _, _| Ok(set("b", 1)));
@@ -293,14 +295,77 @@ fn made_anew(topic: &str, leader_epoch: i32) -> LocalReplicaChanges {
 async fn topic_that_is_made_anew_within_a_delta_has_a_coordinator() {
     let log = log();
     let runtime = runtime(log.clone(), &Handle::current());
-    runtime.elect(0, 0);
+    runtime.elect([(0, 0)]);
     until_active(&runtime).await;
     runtime.on_local_changes(&made_anew("another", 7));
-    assert_eq!(runtime.leader_epoch(0), Some(0));
+    assert_eq!(runtime.partitions.lock()[&0].control.leader_epoch(), 0);
     log.clear();
     runtime.on_local_changes(&made_anew("numbers", 0));
     until_active(&runtime).await;
     assert_eq!(runtime.read(0, |shard, _| shard.latest.len()).await, Ok(0));
     assert_eq!(write(&runtime, 1).await, Ok(()));
     assert_eq!(log.listeners.lock().unwrap().len(), 1);
+}
+
+async fn assert_stays_loading(runtime: &CoordinatorRuntime<Numbers>) {
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(
+        runtime.read(0, |_, _| ()).await,
+        Err(ErrorCode::CoordinatorLoadInProgress.into())
+    );
+}
+
+/// The previous coordinator may have acknowledged the record above this replica's high watermark.
+#[tokio::test(start_paused = true)]
+async fn new_coordinator_answers_only_when_all_that_it_loaded_is_committed() {
+    let log = log();
+    log.push(batch(&[("a", 2)], BatchOptions::default()));
+    let runtime = runtime(log.clone(), &Handle::current());
+    runtime.elect([(0, 3)]);
+    assert_stays_loading(&runtime).await;
+    log.commit(&partition());
+    until_active(&runtime).await;
+    assert_eq!(
+        runtime
+            .read(0, |shard, committed| (shard.latest["a"], committed))
+            .await,
+        Ok((2, 2))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn election_that_skips_an_epoch_reloads_once_the_replica_has_applied_it() {
+    let log = log();
+    let runtime = runtime(log.clone(), &Handle::current());
+    runtime.elect([(0, 3)]);
+    until_active(&runtime).await;
+    runtime.elect([(0, 4)]);
+    assert_eq!(write(&runtime, 1).await, Ok(()));
+    log.lags.store(true, Ordering::SeqCst);
+    runtime.elect([(0, 6)]);
+    assert_stays_loading(&runtime).await;
+    log.push(batch(&[("b", 2)], BatchOptions::default()));
+    log.commit(&partition());
+    log.lags.store(false, Ordering::SeqCst);
+    until_active(&runtime).await;
+    assert_eq!(runtime.read(0, |shard, _| shard.latest["b"]).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_is_not_acknowledged_by_the_high_watermark_of_another_leadership() {
+    let log = MemoryLog::new(false);
+    let runtime = runtime(log.clone(), &Handle::current());
+    runtime.elect([(0, 3)]);
+    until_active(&runtime).await;
+    let truncate_and_refill = async {
+        sleep(Duration::from_secs(1)).await;
+        log.listeners.lock().unwrap()[0].on_become_follower(&partition());
+        log.clear();
+        log.push(batch(&[("b", 2)], BatchOptions::default()));
+        log.commit(&partition());
+    };
+    let (written, ()) = tokio::join!(write(&runtime, 1), truncate_and_refill);
+    assert_eq!(written, not_coordinator());
+    until_active(&runtime).await;
+    assert_eq!(runtime.read(0, |shard, _| shard.latest["b"]).await, Ok(2));
 }

@@ -1,194 +1,95 @@
-//! Carries decided transactions to their partitions: a marker for each, again and again until it is written, then the coordinator
-//! is told that the transaction is complete.
+//! Finishes decided transactions: writes a marker to each of their partitions, retrying until all have one,
+//! and then tells the shard that the transaction is complete.
 //!
-//! One task a transaction; a transaction has one at a time, however often its partition is loaded. The next transaction of a producer that
-//! keeps its epoch is another one, and may be decided before the task of this one has heard that it is complete. The way to a
-//! partition's leader is behind [`MarkerWriter`].
+//! Each transaction has a task, which ends with the shard that started it and keeps that shard's coordinator
+//! epoch. A task that outlived its shard could end the producer's *next* transaction, because another
+//! coordinator may have finished this one meanwhile.
 //!
-//! A marker carries the epoch with which the coordinator leads, so that one of an earlier coordinator is refused by the partition.
-//!
-//! A panic in the way to a partition counts as a refusal; whatever ends a task, its transaction is not left as one that has a task.
+//! A transaction whose partition has no leader stays prepared until the partition has one or its topic is
+//! deleted. Apache Kafka can complete it without that marker, which leaves a hanging transaction.
 
-use std::collections::{BTreeSet, HashMap};
-use std::future::Future;
+use std::collections::{BTreeMap, HashMap};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::watch;
 
 use super::shard::{MarkerSink, TransactionMarkers, TransactionShard};
 use super::transaction_state::{ProducerIdAndEpoch, TransactionVersion};
-use crate::coordinator::runtime::without_panic::without_panic;
+use super::{PartitionErrors, leader_of};
+use crate::coordinator::futures::{join_all, without_panic};
 use crate::coordinator::runtime::{CoordinatorRuntime, TransactionEnd, TransactionalProducer};
-use crate::coordinator::topic_partitions::CoordinatorPartitions;
 use crate::log::TopicPartition;
 use crate::metadata::MetadataCache;
 use crate::protocol::{ErrorCode, StrBytes};
 
-/// Between two tries at what was refused.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What became of the markers of one transaction.
-pub type MarkerResults = Vec<(TopicPartition, ErrorCode)>;
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The way to partitions' leaders.
 pub trait MarkerWriter: Send + Sync + 'static {
-    /// Comes back when all are written and replicated, or refused.
+    /// Writes a marker to partitions of the broker `leader`. Returns when each is replicated or refused.
     fn write(
         &self,
+        leader: i32,
         end: TransactionEnd,
         partitions: Vec<TopicPartition>,
-    ) -> Pin<Box<dyn Future<Output = MarkerResults> + Send>>;
+    ) -> Boxed<'_, PartitionErrors>;
 }
 
-/// One transaction of a transactional id: its producer's id and epoch, and when it was decided.
-type Decided = (i64, i16, i64);
+/// For each transactional id whose markers are being written, a channel that closes when that is done.
+pub(super) type EndingTransactions = Mutex<HashMap<StrBytes, watch::Receiver<()>>>;
 
-/// A transaction that has a task, and who waits for its end.
-struct InFlight {
-    decided: Decided,
-    waiting: Vec<oneshot::Sender<()>>,
+pub(super) struct MarkerSender {
+    pub writer: Arc<dyn MarkerWriter>,
+    pub metadata: MetadataCache,
+    pub executor: Handle,
+    pub runtime: Weak<CoordinatorRuntime<TransactionShard>>,
+    pub ending: Arc<EndingTransactions>,
 }
 
-/// The task of a transaction, as long as it runs. Dropped, it makes room for another and tells those who wait.
-struct Task<'a> {
-    sender: &'a MarkerSender,
-    markers: &'a TransactionMarkers,
-    is_given_up: bool,
+/// Starts the tasks of one shard, and ends them when it is dropped.
+pub(super) struct ShardMarkerSink {
+    pub sender: Arc<MarkerSender>,
+    pub partition: i32,
+    pub coordinator_epoch: i32,
+    pub alive: watch::Sender<()>,
 }
 
-impl Drop for Task<'_> {
-    fn drop(&mut self) {
-        // Given up, another task of this transaction may have begun.
-        if !self.is_given_up {
-            remove(&mut self.sender.in_flight(), self.markers);
-        }
+impl MarkerSink for ShardMarkerSink {
+    fn send(&self, markers: TransactionMarkers) {
+        let (sender, partition, epoch) = (self.sender.clone(), self.partition, self.coordinator_epoch);
+        let mut shard = self.alive.subscribe();
+        let (done, waiting) = watch::channel(());
+        sender
+            .ending
+            .lock()
+            .insert(markers.transactional_id.clone(), waiting);
+        self.sender.executor.spawn(async move {
+            tokio::select! {
+                biased;
+                _ = shard.changed() => {}
+                () = sender.finish(partition, epoch, &markers) => {}
+            }
+            // The producer's next transaction may have replaced the entry already.
+            let mut ending = sender.ending.lock();
+            let entry = ending.get(&markers.transactional_id);
+            if entry.is_some_and(|entry| entry.same_channel(&done.subscribe())) {
+                ending.remove(&markers.transactional_id);
+            }
+        });
     }
-}
-
-pub struct MarkerSender {
-    writer: Arc<dyn MarkerWriter>,
-    metadata: MetadataCache,
-    partitions: Arc<CoordinatorPartitions>,
-    executor: Handle,
-    runtime: OnceLock<Weak<CoordinatorRuntime<TransactionShard>>>,
-    /// By transactional id; mostly one each.
-    in_flight: Mutex<HashMap<StrBytes, Vec<InFlight>>>,
-    weak: Weak<MarkerSender>,
 }
 
 impl MarkerSender {
-    pub fn new(
-        writer: Arc<dyn MarkerWriter>,
-        metadata: MetadataCache,
-        partitions: Arc<CoordinatorPartitions>,
-        executor: Handle,
-    ) -> Arc<Self> {
-        Arc::new_cyclic(|weak| Self {
-            writer,
-            metadata,
-            partitions,
-            executor,
-            runtime: OnceLock::new(),
-            in_flight: Mutex::new(HashMap::new()),
-            weak: weak.clone(),
-        })
-    }
-
-    /// The runtime that is told of ends. Before that nothing is sent.
-    pub fn attach(&self, runtime: &Arc<CoordinatorRuntime<TransactionShard>>) {
-        let _ = self.runtime.set(Arc::downgrade(runtime));
-    }
-
-    fn runtime(&self) -> Option<Arc<CoordinatorRuntime<TransactionShard>>> {
-        self.runtime.get().and_then(Weak::upgrade)
-    }
-
-    fn in_flight(&self) -> MutexGuard<'_, HashMap<StrBytes, Vec<InFlight>>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Comes back when the transaction of this id that was decided last has ended, or is given up. `None`: there is none.
-    pub fn ended(&self, transactional_id: &StrBytes) -> Option<oneshot::Receiver<()>> {
-        let mut in_flight = self.in_flight();
-        let last = in_flight.get_mut(transactional_id)?.last_mut()?;
-        let (sender, receiver) = oneshot::channel();
-        // Those who have gone meanwhile make room: a client may ask again and again while markers cannot be written.
-        last.waiting.retain(|waiting| !waiting.is_closed());
-        last.waiting.push(sender);
-        Some(receiver)
-    }
-
-    fn coordinator_epoch(&self, partition: i32) -> Option<i32> {
-        self.runtime()?.leader_epoch(partition)
-    }
-
-    /// Ends the task of a transaction that can do no more with `epoch`, unless this node coordinates it in another one by now: then a
-    /// task for it was asked for and not begun.
-    fn give_up(&self, task: &mut Task<'_>, partition: i32, epoch: Option<i32>) -> bool {
-        let mut in_flight = self.in_flight();
-        let current = self.coordinator_epoch(partition);
-        task.is_given_up = current.is_none() || current == epoch;
-        if task.is_given_up {
-            remove(&mut in_flight, task.markers);
-        }
-        task.is_given_up
-    }
-
-    async fn run(self: Arc<Self>, markers: TransactionMarkers) {
-        let partition = self.partitions.partition_for(&markers.transactional_id);
-        let mut left = markers.partitions.clone();
-        let mut task = Task {
-            sender: &self,
-            markers: &markers,
-            is_given_up: false,
+    async fn finish(&self, partition: i32, coordinator_epoch: i32, markers: &TransactionMarkers) {
+        let producer = ProducerIdAndEpoch {
+            producer_id: markers.producer_id,
+            producer_epoch: markers.producer_epoch,
         };
-        loop {
-            let Some(coordinator_epoch) = self.coordinator_epoch(partition) else {
-                match self.give_up(&mut task, partition, None) {
-                    true => return,
-                    false => continue,
-                }
-            };
-            match self.write_markers(&markers, coordinator_epoch, &mut left).await {
-                Progress::Written => {}
-                // A newer coordinator, which may be this node again, or a newer epoch of the producer has taken over.
-                Progress::Fenced => match self.give_up(&mut task, partition, Some(coordinator_epoch)) {
-                    true => return,
-                    false => continue,
-                },
-                Progress::Left => {
-                    tokio::time::sleep(RETRY_BACKOFF).await;
-                    continue;
-                }
-            }
-            match self.complete(partition, &markers).await {
-                Ok(()) => return,
-                Err(error) => {
-                    tracing::debug!(transactional_id = %markers.transactional_id, %error, "the end could not be written yet");
-                    tokio::time::sleep(RETRY_BACKOFF).await;
-                }
-            }
-        }
-    }
-
-    async fn write_markers(
-        &self,
-        markers: &TransactionMarkers,
-        coordinator_epoch: i32,
-        left: &mut BTreeSet<TopicPartition>,
-    ) -> Progress {
-        let image = self.metadata.image();
-        // A partition whose topic is gone needs no marker.
-        left.retain(|partition| {
-            let topic = image.topics.by_name(&partition.topic);
-            topic.is_some_and(|topic| topic.partitions.contains_key(&partition.partition))
-        });
-        if left.is_empty() {
-            return Progress::Written;
-        }
         let end = TransactionEnd {
             producer: TransactionalProducer {
                 producer_id: markers.producer_id,
@@ -198,96 +99,86 @@ impl MarkerSender {
             committed: markers.commit,
             transaction_version: markers.transaction_version.level(),
         };
-        let partitions = left.iter().cloned().collect();
-        let Some(results) = without_panic(async { self.writer.write(end, partitions).await }).await else {
-            tracing::error!(transactional_id = %markers.transactional_id, "a panic while markers were written: they wait");
-            return Progress::Left;
-        };
-        for (partition, error) in results {
-            match error {
-                ErrorCode::None | ErrorCode::UnsupportedForMessageFormat => {
-                    left.remove(&partition);
+        let transactional_id = &markers.transactional_id;
+        if let Err(error) = self
+            .write_markers(end, markers.partitions.iter().cloned().collect())
+            .await
+        {
+            tracing::info!(%transactional_id, %error, "a newer coordinator or producer has fenced a marker");
+            return;
+        }
+        while let Some(runtime) = self.runtime.upgrade() {
+            let (id, decided_ms) = (transactional_id.clone(), markers.decided_ms);
+            let version = TransactionVersion::finalized_in(&self.metadata.load());
+            let written = runtime.write(partition, move |shard, context| {
+                shard.complete(context, &id, producer, decided_ms, version)
+            });
+            match written.await.map_err(|error| error.code) {
+                // INVALID_PRODUCER_ID_MAPPING means that the transactional id is gone.
+                Ok(()) | Err(ErrorCode::InvalidProducerIdMapping) => return,
+                Err(error) => tracing::debug!(%transactional_id, %error, "cannot complete a transaction yet"),
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    /// Retries until every partition has the marker. Fails only if the marker is fenced.
+    fn write_markers(
+        &self,
+        end: TransactionEnd,
+        mut remaining: Vec<TopicPartition>,
+    ) -> Boxed<'_, Result<(), ErrorCode>> {
+        Box::pin(async move {
+            loop {
+                let mut by_leader = self.by_leader(remaining);
+                if by_leader.len() > 1 {
+                    // Each leader's share is retried on its own, so that none waits for the slowest.
+                    let shares = by_leader
+                        .into_values()
+                        .map(|share| self.write_markers(end, share))
+                        .collect();
+                    return join_all(shares).await.into_iter().collect();
                 }
-                ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => {
-                    tracing::info!(
-                        transactional_id = %markers.transactional_id, %partition, %error,
-                        "a marker was refused: its transaction has another coordinator or producer by now"
-                    );
-                    return Progress::Fenced;
+                let Some((leader, partitions)) = by_leader.pop_first() else {
+                    return Ok(());
+                };
+                let write = async { self.writer.write(leader, end, partitions.clone()).await };
+                remaining = match without_panic(write).await {
+                    Some(results) => partitions_to_retry(results)?,
+                    None => partitions,
+                };
+                if remaining.is_empty() {
+                    return Ok(());
                 }
-                error => {
-                    tracing::debug!(transactional_id = %markers.transactional_id, %partition, %error, "a marker waits");
-                }
+                tokio::time::sleep(RETRY_BACKOFF).await;
+            }
+        })
+    }
+
+    /// Leaves out the partitions of deleted topics, which need no marker.
+    fn by_leader(&self, partitions: Vec<TopicPartition>) -> BTreeMap<i32, Vec<TopicPartition>> {
+        let image = self.metadata.load();
+        let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for partition in partitions {
+            if let Some(leader) = leader_of(&image, &partition.topic, partition.partition) {
+                by_leader.entry(leader).or_default().push(partition);
             }
         }
-        match left.is_empty() {
-            true => Progress::Written,
-            false => Progress::Left,
-        }
-    }
-
-    async fn complete(&self, partition: i32, markers: &TransactionMarkers) -> Result<(), ErrorCode> {
-        let runtime = self.runtime().ok_or(ErrorCode::NotCoordinator)?;
-        let producer = ProducerIdAndEpoch {
-            producer_id: markers.producer_id,
-            producer_epoch: markers.producer_epoch,
-        };
-        let (transactional_id, decided_ms) = (markers.transactional_id.clone(), markers.decided_ms);
-        let level = self
-            .metadata
-            .load()
-            .features
-            .level(TransactionVersion::FEATURE_NAME);
-        let version = TransactionVersion::from_level(level);
-        let written = runtime.write(partition, move |shard, context| {
-            shard.complete(context, &transactional_id, producer, decided_ms, version)
-        });
-        match written.await {
-            // The transactional id is gone: there is nothing left to end.
-            Err(error) if error.code == ErrorCode::InvalidProducerIdMapping => Ok(()),
-            result => result.map_err(|error| error.code),
-        }
+        by_leader
     }
 }
 
-enum Progress {
-    Written,
-    Left,
-    Fenced,
-}
-
-fn decided(markers: &TransactionMarkers) -> Decided {
-    (markers.producer_id, markers.producer_epoch, markers.decided_ms)
-}
-
-fn remove(in_flight: &mut HashMap<StrBytes, Vec<InFlight>>, markers: &TransactionMarkers) {
-    if let Some(transactions) = in_flight.get_mut(&markers.transactional_id) {
-        transactions.retain(|transaction| transaction.decided != decided(markers));
-        if transactions.is_empty() {
-            in_flight.remove(&markers.transactional_id);
+fn partitions_to_retry(results: PartitionErrors) -> Result<Vec<TopicPartition>, ErrorCode> {
+    let mut retry = Vec::new();
+    for (partition, error) in results {
+        match error {
+            ErrorCode::None | ErrorCode::UnsupportedForMessageFormat => {}
+            ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => return Err(error),
+            _ => {
+                tracing::debug!(%partition, %error, "a marker was not written and will be sent again");
+                retry.push(partition);
+            }
         }
     }
-}
-
-impl MarkerSink for MarkerSender {
-    fn send(&self, markers: TransactionMarkers) {
-        let Some(sender) = self.weak.upgrade() else {
-            return;
-        };
-        let mut in_flight = self.in_flight();
-        let transactions = in_flight.entry(markers.transactional_id.clone()).or_default();
-        let decided = decided(&markers);
-        if transactions
-            .iter()
-            .any(|transaction| transaction.decided == decided)
-        {
-            return;
-        }
-        transactions.push(InFlight {
-            decided,
-            waiting: Vec::new(),
-        });
-        drop(in_flight);
-        self.executor.spawn(sender.run(markers));
-    }
+    Ok(retry)
 }

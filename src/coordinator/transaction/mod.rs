@@ -12,28 +12,34 @@
 //! ```
 //! `*` = pure.
 
+mod broker_channel;
+mod broker_requests;
 pub mod config;
-pub mod local_markers;
-pub mod marker_sender;
+mod marker_sender;
+mod marker_writer;
 pub mod records;
+mod request_queue;
 pub mod service;
 pub mod shard;
 pub mod transaction_state;
 pub mod verifier;
 
+pub use broker_channel::BrokerDirectory;
 pub use config::TransactionConfig;
-pub use local_markers::{LocalMarkerWriter, LocalMarkers};
-pub use marker_sender::{MarkerResults, MarkerSender, MarkerWriter};
+pub use marker_writer::{LocalMarkerWriter, MarkerRouter};
 pub use records::TransactionRecord;
 pub use service::{Transaction, TransactionCoordinatorParts, TransactionCoordinatorService};
 pub use shard::{MarkerSink, TransactionMarkers, TransactionShard, TransactionShardConfig};
 pub use transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionState, TransactionVersion};
 pub use verifier::{SupportedOperation, TransactionVerifier, Verified};
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::topic_partitions::CoordinatorPartitions;
-use crate::metadata::MetadataCache;
+use crate::log::TopicPartition;
+use crate::metadata::{MetadataCache, MetadataImage};
+use crate::protocol::{ErrorCode, StrBytes};
 
 /// The internal topic.
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
@@ -46,6 +52,34 @@ fn transaction_state_partitions(metadata: MetadataCache) -> Arc<CoordinatorParti
         KAFKA_DEFAULT,
         metadata,
     ))
+}
+
+/// The result for each partition; `ErrorCode::None` means success.
+pub type PartitionErrors = Vec<(TopicPartition, ErrorCode)>;
+
+fn same_error(partitions: &[TopicPartition], error: ErrorCode) -> PartitionErrors {
+    partitions
+        .iter()
+        .map(|partition| (partition.clone(), error))
+        .collect()
+}
+
+/// Groups partitions by topic name, as requests and records list them.
+fn by_topic<'a>(
+    partitions: impl IntoIterator<Item = &'a TopicPartition>,
+) -> impl Iterator<Item = (StrBytes, Vec<i32>)> {
+    let mut topics: BTreeMap<Arc<str>, Vec<i32>> = BTreeMap::new();
+    for TopicPartition { topic, partition } in partitions {
+        topics.entry(topic.clone()).or_default().push(*partition);
+    }
+    topics
+        .into_iter()
+        .map(|(name, partitions)| (StrBytes::from_string(name.to_string()), partitions))
+}
+
+/// Returns `None` if the partition does not exist, and `NO_LEADER` if it has no leader.
+fn leader_of(image: &MetadataImage, topic: &str, partition: i32) -> Option<i32> {
+    Some(image.topics.by_name(topic)?.partitions.get(&partition)?.leader)
 }
 
 #[cfg(test)]

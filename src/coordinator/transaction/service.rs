@@ -8,10 +8,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::marker_sender::{MarkerSender, MarkerWriter};
+use super::marker_sender::{EndingTransactions, MarkerSender, MarkerWriter, ShardMarkerSink};
 use super::shard::{Answer, TransactionShard, TransactionShardConfig};
 use super::transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionVersion};
 use super::{TRANSACTION_STATE_TOPIC, TransactionConfig, transaction_state_partitions};
@@ -33,8 +33,7 @@ pub struct TransactionCoordinatorService {
     clock: Arc<dyn Clock>,
     producer_ids: Arc<ProducerIdManager>,
     runtime: Arc<CoordinatorRuntime<TransactionShard>>,
-    /// The runtime's shards have it too; it must live as long as they may ask.
-    markers: Arc<MarkerSender>,
+    ending: Arc<EndingTransactions>,
 }
 
 /// What a transaction is asked for by: AddPartitionsToTxn, EndTxn and the like.
@@ -61,35 +60,47 @@ impl TransactionCoordinatorService {
     /// Register it as a metadata publisher after the replica manager.
     pub fn new(parts: TransactionCoordinatorParts) -> Arc<Self> {
         let partitions = transaction_state_partitions(parts.metadata.clone());
-        let markers = MarkerSender::new(
-            parts.marker_writer,
-            parts.metadata.clone(),
-            partitions.clone(),
-            parts.executor.clone(),
-        );
+        let ending = Arc::<EndingTransactions>::default();
         let shard_config = Arc::new(TransactionShardConfig {
             transactional_id_expiration_ms: parts.config.transactional_id_expiration_ms,
             expiration_check_interval_ms: parts.config.remove_expired_interval_ms,
         });
-        let sink = markers.clone();
-        let runtime = Arc::new(CoordinatorRuntime::new(
-            RuntimeConfig {
-                topic: TRANSACTION_STATE_TOPIC.into(),
-                context: ContextConfig {
-                    compression: Compression::None,
-                    base_sequence: NO_SEQUENCE,
-                    write_timeout_ms: parts.config.write_timeout_ms,
-                },
-                load_buffer_bytes: parts.config.load_buffer_bytes,
-                loads_at_once: 4,
+        let runtime_config = RuntimeConfig {
+            topic: TRANSACTION_STATE_TOPIC.into(),
+            context: ContextConfig {
+                compression: Compression::None,
+                base_sequence: NO_SEQUENCE,
+                write_timeout_ms: parts.config.write_timeout_ms,
             },
-            parts.log,
-            parts.clock.clone(),
-            parts.metadata.clone(),
-            parts.executor.clone(),
-            move || TransactionShard::new(shard_config.clone(), sink.clone()),
-        ));
-        markers.attach(&runtime);
+            load_buffer_bytes: parts.config.load_buffer_bytes,
+            loads_at_once: 4,
+        };
+        let runtime = Arc::new_cyclic(|runtime| {
+            let sender = Arc::new(MarkerSender {
+                writer: parts.marker_writer,
+                metadata: parts.metadata.clone(),
+                executor: parts.executor.clone(),
+                runtime: runtime.clone(),
+                ending: ending.clone(),
+            });
+            let new_shard = move |partition, coordinator_epoch| {
+                let sink = ShardMarkerSink {
+                    sender: sender.clone(),
+                    partition,
+                    coordinator_epoch,
+                    alive: watch::Sender::new(()),
+                };
+                TransactionShard::new(shard_config.clone(), Arc::new(sink))
+            };
+            CoordinatorRuntime::new(
+                runtime_config,
+                parts.log,
+                parts.clock.clone(),
+                parts.metadata.clone(),
+                parts.executor.clone(),
+                new_shard,
+            )
+        });
         let service = Arc::new(Self {
             node_id: parts.node_id,
             config: parts.config,
@@ -98,7 +109,7 @@ impl TransactionCoordinatorService {
             clock: parts.clock,
             producer_ids: parts.producer_ids,
             runtime,
-            markers,
+            ending,
         });
         parts
             .executor
@@ -113,8 +124,7 @@ impl TransactionCoordinatorService {
 
     /// The finalized `transaction.version`.
     pub fn transaction_version(&self) -> TransactionVersion {
-        let image = self.metadata.load();
-        TransactionVersion::from_level(image.features.level(TransactionVersion::FEATURE_NAME))
+        TransactionVersion::finalized_in(&self.metadata.load())
     }
 
     async fn new_producer_id(&self) -> Result<i64, ErrorCode> {
@@ -212,9 +222,9 @@ impl TransactionCoordinatorService {
         }
     }
 
-    /// Comes back when the transaction of this id that is being ended here has its markers. `None`: there is none.
-    pub fn ended(&self, transactional_id: &StrBytes) -> Option<oneshot::Receiver<()>> {
-        self.markers.ended(transactional_id)
+    /// If this id's markers are being written, returns a channel that closes when its transaction is complete.
+    pub fn ended(&self, transactional_id: &StrBytes) -> Option<watch::Receiver<()>> {
+        self.ending.lock().get(transactional_id).cloned()
     }
 
     fn check(&self, transaction: &Transaction) -> Result<i32, ErrorCode> {
@@ -229,9 +239,9 @@ impl TransactionCoordinatorService {
             return Err(ErrorCode::InvalidRequest);
         }
         let partition = self.partition_for(&transactional_id);
-        let found = self
-            .runtime
-            .read(partition, move |shard, _| shard.get(&transactional_id).cloned());
+        let found = self.runtime.read(partition, move |shard, committed| {
+            shard.get_at(&transactional_id, committed).cloned()
+        });
         let found = found.await.map_err(operation_error)?;
         found.ok_or(ErrorCode::TransactionalIdNotFound)
     }
@@ -244,7 +254,9 @@ impl TransactionCoordinatorService {
         let mut all = Vec::new();
         for partition in self.runtime.partition_ids() {
             let filter = filter.clone();
-            let listed = self.runtime.read(partition, move |shard, _| shard.list(filter));
+            let listed = self
+                .runtime
+                .read(partition, move |shard, committed| shard.list(committed, filter));
             match listed.await {
                 Ok(listed) => all.extend(listed),
                 Err(error) if error.code == ErrorCode::NotCoordinator => {}

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::*;
 use crate::coordinator::runtime::TransactionEnd;
 use crate::coordinator::runtime::context::context_test::MemoryLog;
-use crate::coordinator::transaction::{MarkerResults, TransactionState};
+use crate::coordinator::transaction::{PartitionErrors, TransactionState};
 use crate::log::TransactionCheck;
 use crate::metadata::MetadataProvenance;
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord};
@@ -66,9 +66,10 @@ struct Partitions {
 impl MarkerWriter for Partitions {
     fn write(
         &self,
+        _leader: i32,
         end: TransactionEnd,
         partitions: Vec<TopicPartition>,
-    ) -> Pin<Box<dyn Future<Output = MarkerResults> + Send>> {
+    ) -> Pin<Box<dyn Future<Output = PartitionErrors> + Send + '_>> {
         if self.panics.fetch_sub(1, Ordering::SeqCst) > 0 {
             return Box::pin(async { panic!("as the test wants it") });
         }
@@ -149,6 +150,9 @@ impl PartitionLog for TwoLogs {
         let is_shut = topic_partition.partition == 0 && self.is_shut.load(Ordering::SeqCst);
         is_shut.then(|| (&self.gate, Path::new(DIRECTORY).into()))
     }
+    fn leader_epoch(&self, topic_partition: &TopicPartition) -> Result<i32, ReplicaError> {
+        self.of(topic_partition).leader_epoch(topic_partition)
+    }
     fn max_message_bytes(&self, topic_partition: &TopicPartition) -> usize {
         self.of(topic_partition).max_message_bytes(topic_partition)
     }
@@ -194,6 +198,10 @@ fn image(version: i16, partitions: i32) -> MetadataImage {
         }));
     }
     records.extend(topic("t", 2));
+    records.extend(topic("u", 3));
+    if let Some(MetadataRecord::Partition(partition)) = records.last_mut() {
+        (partition.leader, partition.replicas, partition.isr) = (2, vec![2], vec![2]);
+    }
     if version > 0 {
         records.push(MetadataRecord::FeatureLevel(FeatureLevelRecord {
             name: StrBytes::from_static_str(TransactionVersion::FEATURE_NAME),
@@ -235,7 +243,7 @@ impl Fixture {
             executor: Handle::current(),
         });
         for partition in 0..coordinator_partitions {
-            service.runtime.elect(partition, EPOCH);
+            service.runtime.elect([(partition, EPOCH)]);
         }
         Fixture {
             service,
@@ -349,7 +357,7 @@ async fn marker_whose_way_panics_is_sent_again() {
     assert_eq!(fixture.add(producer(1)).await, Ok(()));
 }
 
-/// The answer to a marker of an earlier coordinator comes when this node is the coordinator again.
+/// A marker is still in flight while this node resigns and is elected again.
 #[tokio::test(start_paused = true)]
 async fn marker_that_is_fenced_late_is_sent_with_the_epoch_of_now() {
     let fixture = Fixture::new(0).await;
@@ -364,9 +372,9 @@ async fn marker_that_is_fenced_late_is_sent_with_the_epoch_of_now() {
     }
     fixture.service.runtime.resign(0, Some(EPOCH + 1));
     assert_eq!(fixture.commit(producer(0)).await, Err(ErrorCode::NotCoordinator));
-    fixture.service.runtime.elect(0, EPOCH + 2);
+    fixture.service.runtime.elect([(0, EPOCH + 2)]);
     fixture.until_loaded().await;
-    release.send(()).unwrap();
+    assert!(release.is_closed(), "the task has outlived its shard");
     let completed = fixture.until(TransactionState::CompleteCommit);
     let completed = tokio::time::timeout(Duration::from_secs(10), completed).await;
     assert!(completed.is_ok(), "the transaction stays prepared");
@@ -384,7 +392,7 @@ async fn who_waits_for_the_end_of_a_transaction_is_told_when_its_markers_are_the
     fixture.commit(producer(0)).await.unwrap();
     let mut waiting = [(); 2].map(|()| fixture.service.ended(&id()).unwrap());
     for waiting in &mut waiting {
-        let early = tokio::time::timeout(Duration::from_secs(1), waiting).await;
+        let early = tokio::time::timeout(Duration::from_secs(1), waiting.changed()).await;
         assert!(early.is_err(), "told before the markers were written");
     }
     assert_eq!(
@@ -392,8 +400,8 @@ async fn who_waits_for_the_end_of_a_transaction_is_told_when_its_markers_are_the
         Err(ErrorCode::ConcurrentTransactions)
     );
     release.send(()).unwrap();
-    for waiting in waiting {
-        let told = tokio::time::timeout(Duration::from_secs(10), waiting).await;
+    for mut waiting in waiting {
+        let told = tokio::time::timeout(Duration::from_secs(10), waiting.changed()).await;
         assert!(told.is_ok(), "not told of the end");
     }
     assert_eq!(fixture.add(producer(1)).await, Ok(()));
@@ -410,7 +418,7 @@ async fn decided_transaction_goes_on_where_the_next_coordinator_loads_it() {
     fixture.service.runtime.resign(0, Some(EPOCH + 1));
     assert_eq!(fixture.commit(producer(0)).await, Err(ErrorCode::NotCoordinator));
     // The task of the first coordinator may still be at it, or has given up: either way there is one.
-    fixture.service.runtime.elect(0, EPOCH + 2);
+    fixture.service.runtime.elect([(0, EPOCH + 2)]);
     fixture.until_loaded().await;
     *fixture.partitions.refuses_all.lock().unwrap() = false;
     fixture.until(TransactionState::CompleteCommit).await;
@@ -565,4 +573,61 @@ async fn bad_arguments_are_refused() {
         fixture.service.describe(id()).await.err(),
         Some(ErrorCode::TransactionalIdNotFound)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn marker_is_not_sent_again_after_another_coordinator_has_completed_its_transaction() {
+    let log = MemoryLog::new(true);
+    let first = Fixture::on(log.clone(), 0, 1);
+    first.until_loaded().await;
+    first.init().await.unwrap();
+    first.add(producer(0)).await.unwrap();
+    let (release, held) = oneshot::channel();
+    *first.partitions.held.lock().unwrap() = Some(held);
+    *first.partitions.refusals.lock().unwrap() = vec![ErrorCode::NetworkException];
+    first.commit(producer(0)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    first.service.runtime.resign(0, None);
+
+    let second = Fixture::on(log, 0, 1);
+    second.until(TransactionState::CompleteCommit).await;
+    second.add(producer(0)).await.unwrap();
+    second.service.runtime.resign(0, None);
+
+    first.service.runtime.elect([(0, EPOCH + 2)]);
+    first.until(TransactionState::Ongoing).await;
+    drop(release);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(
+        first.markers(),
+        [(0, EPOCH, true)],
+        "the open transaction got a marker"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_leader_does_not_delay_the_retries_at_another() {
+    let fixture = Fixture::new(0).await;
+    fixture.init().await.unwrap();
+    let partitions = ["t", "u"].map(|topic| TopicPartition::new(topic, 0));
+    let added = fixture.service.add_partitions(
+        transaction(producer(0)),
+        partitions.clone().into(),
+        TransactionVersion::V0,
+    );
+    added.await.unwrap();
+    let (release, held) = oneshot::channel();
+    *fixture.partitions.held.lock().unwrap() = Some(held);
+    *fixture.partitions.refusals.lock().unwrap() = vec![ErrorCode::NotEnoughReplicas, ErrorCode::None];
+    fixture.commit(producer(0)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let written = fixture.partitions.written.lock().unwrap().clone();
+    let written: Vec<_> = written.into_iter().map(|(_, partitions)| partitions).collect();
+    assert_eq!(written, [0, 1, 1].map(|index| vec![partitions[index].clone()]));
+    assert_eq!(
+        fixture.service.describe(id()).await.unwrap().state,
+        TransactionState::PrepareCommit
+    );
+    release.send(()).unwrap();
+    fixture.until(TransactionState::CompleteCommit).await;
 }

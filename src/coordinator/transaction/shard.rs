@@ -98,6 +98,11 @@ impl TransactionShard {
         self.transactions.get(transactional_id)
     }
 
+    /// The state after the records below `committed`.
+    pub fn get_at(&self, transactional_id: &StrBytes, committed: i64) -> Option<&Arc<TransactionMetadata>> {
+        self.transactions.get_at(transactional_id, committed)
+    }
+
     /// A transactional id that is not known has no producer.
     fn known(&self, transactional_id: &StrBytes) -> Result<&Arc<TransactionMetadata>, ApiError> {
         let known = self.transactions.get(transactional_id);
@@ -310,8 +315,16 @@ impl TransactionShard {
             .collect()
     }
 
-    pub fn list(&self, filter: impl Fn(&TransactionMetadata) -> bool) -> Vec<Arc<TransactionMetadata>> {
-        let all = self.transactions.iter().map(|(_, metadata)| metadata);
+    pub fn list(
+        &self,
+        committed: i64,
+        filter: impl Fn(&TransactionMetadata) -> bool,
+    ) -> Vec<Arc<TransactionMetadata>> {
+        let all = self
+            .transactions
+            .range_at(.., committed)
+            .into_iter()
+            .map(|(_, metadata)| metadata);
         all.filter(|metadata| filter(metadata)).cloned().collect()
     }
 

@@ -23,6 +23,7 @@
 use std::collections::BTreeSet;
 
 use crate::log::TopicPartition;
+use crate::metadata::MetadataImage;
 use crate::protocol::{ErrorCode, StrBytes};
 
 pub const NO_PRODUCER_ID: i64 = -1;
@@ -41,6 +42,10 @@ pub enum TransactionVersion {
 
 impl TransactionVersion {
     pub const FEATURE_NAME: &'static str = "transaction.version";
+
+    pub fn finalized_in(image: &MetadataImage) -> Self {
+        Self::from_level(image.features.level(Self::FEATURE_NAME))
+    }
 
     /// A level above what is known here counts as the last: it is never finalized while this node is registered.
     pub fn from_level(level: i16) -> Self {

@@ -1,18 +1,24 @@
-//! Asks transaction coordinators whether a producer may write to partitions of this node, or to add them to its transaction (Kafka's
-//! AddPartitionsToTxnManager and the part of its ReplicaManager that asks).
+//! Checks with the transaction coordinator that a producer may write to partitions of this node (KIP-890).
 //!
-//! What may be written comes back with a guard to show to the log; a partition on which the transaction is open needs none.
+//! 1. Take a verification guard from each partition on which the transaction is not open yet.
+//! 2. Ask the coordinator, here or on another broker, to verify or add those partitions.
+//! 3. Hand the guards to the append. A marker removes the producer's guard, so the log refuses a write
+//!    whose transaction ended after step 2.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::broker_channel::{BrokerChannel, BrokerDirectory};
+use super::broker_requests::VerificationEntry;
 use super::service::{Transaction, TransactionCoordinatorService};
 use super::transaction_state::TransactionVersion;
+use super::{PartitionErrors, TRANSACTION_STATE_TOPIC, leader_of, same_error};
 use crate::config::KafkaConfig;
 use crate::log::{LogError, TopicPartition, VerificationRequest};
+use crate::metadata::NO_LEADER;
 use crate::protocol::ErrorCode;
 use crate::replica::{ReplicaError, ReplicaManager, VerificationGuards};
 
@@ -43,6 +49,7 @@ pub struct Verified {
 pub struct TransactionVerifier {
     replica_manager: Arc<ReplicaManager>,
     coordinator: Arc<TransactionCoordinatorService>,
+    remote: BrokerChannel<VerificationEntry>,
     /// `add.partitions.to.txn.retry.backoff.ms`, and for how long.
     retry_backoff: Duration,
     retry_max: Duration,
@@ -55,6 +62,7 @@ impl TransactionVerifier {
     pub fn new(
         replica_manager: Arc<ReplicaManager>,
         coordinator: Arc<TransactionCoordinatorService>,
+        brokers: BrokerDirectory,
         config: &KafkaConfig,
     ) -> Self {
         let millis = |value: i32| Duration::from_millis(u64::try_from(value).unwrap_or(0));
@@ -62,6 +70,7 @@ impl TransactionVerifier {
         Self {
             replica_manager,
             coordinator,
+            remote: BrokerChannel::new(brokers),
             retry_backoff: millis(config.add_partitions_to_txn_retry_backoff_ms),
             retry_max: millis(retry_max.min(config.request_timeout_ms)),
         }
@@ -86,20 +95,24 @@ impl TransactionVerifier {
                 return begun;
             }
             let asked = begun.guards.keys().cloned().collect();
-            let answers = self.ask(transaction.clone(), operation, asked).await;
-            let is_refused =
-                |answer: &(TopicPartition, ErrorCode)| answer.1 == ErrorCode::ConcurrentTransactions;
-            let is_late = Instant::now() >= deadline || !operation.supports_epoch_bump();
-            if is_late {
+            let mut answers = self.ask(transaction.clone(), operation, asked).await;
+            if !operation.supports_epoch_bump() {
                 return sorted_out(begun, answers, operation);
             }
-            if answers.iter().any(is_refused) {
-                self.wait_for_end(&transaction, &mut backoff).await;
-            } else if !self.has_lost_guards(&requests, &begun.guards).await {
-                return sorted_out(begun, answers, operation);
-            } else {
-                self.pause(&mut backoff).await;
+            let is_accepted = answers.iter().all(|(_, error)| *error == ErrorCode::None);
+            if is_accepted && self.has_lost_guards(&requests, &begun.guards).await {
+                // The append would fail with INVALID_TXN_STATE, which is fatal to the producer.
+                for (_, error) in &mut answers {
+                    *error = ErrorCode::ConcurrentTransactions;
+                }
             }
+            let must_retry = answers
+                .iter()
+                .any(|(_, error)| *error == ErrorCode::ConcurrentTransactions);
+            if !must_retry || Instant::now() >= deadline {
+                return sorted_out(begun, answers, operation);
+            }
+            self.wait_for_end(&transaction, &mut backoff).await;
         }
     }
 
@@ -108,7 +121,7 @@ impl TransactionVerifier {
         let ended = self.coordinator.ended(&transaction.transactional_id);
         match ended {
             // It has ended, or is given up, or takes long: the coordinator is asked again.
-            Some(ended) => drop(tokio::time::timeout(self.retry_backoff, ended).await),
+            Some(mut ended) => drop(tokio::time::timeout(self.retry_backoff, ended.changed()).await),
             // It has ended since, or this is not its coordinator any more.
             None => return self.pause(backoff).await,
         }
@@ -140,6 +153,12 @@ impl TransactionVerifier {
                     let error = ErrorCode::InvalidProducerEpoch;
                     begun.errors.insert(partition.clone(), error);
                 }
+                // If this node became the leader before the append, the missing guard would be fatal.
+                Err(ReplicaError::NotLeaderOrFollower { .. }) => {
+                    begun
+                        .errors
+                        .insert(partition.clone(), ErrorCode::NotLeaderOrFollower);
+                }
                 // Open; or it cannot be begun: then the append fails, too, and says why.
                 Ok(None) | Err(_) => {}
             }
@@ -163,25 +182,32 @@ impl TransactionVerifier {
         &self,
         transaction: Transaction,
         operation: SupportedOperation,
-        partitions: BTreeSet<TopicPartition>,
-    ) -> Vec<(TopicPartition, ErrorCode)> {
-        let all = |error: ErrorCode| {
-            let partitions = partitions.iter().cloned();
-            partitions.map(|partition| (partition, error)).collect()
+        partitions: Vec<TopicPartition>,
+    ) -> PartitionErrors {
+        let verify_only = !operation.supports_epoch_bump();
+        let brokers = &self.remote.brokers;
+        let state_partition = self.coordinator.partition_for(&transaction.transactional_id);
+        let leader = leader_of(&brokers.metadata.load(), TRANSACTION_STATE_TOPIC, state_partition);
+        let Some(leader) = leader.filter(|leader| *leader != NO_LEADER) else {
+            return same_error(&partitions, ErrorCode::CoordinatorNotAvailable);
         };
-        if operation.supports_epoch_bump() {
-            let client_version = TransactionVersion::V2;
-            let added = self
-                .coordinator
-                .add_partitions(transaction, partitions.clone(), client_version)
-                .await;
-            return all(added.err().unwrap_or(ErrorCode::None));
+        if leader != brokers.node_id {
+            let entry = VerificationEntry {
+                transaction,
+                verify_only,
+                partitions,
+            };
+            return self.remote.send(leader, entry).await;
         }
-        let verified = self
+        let asked = partitions.iter().cloned().collect();
+        if verify_only {
+            let verified = self.coordinator.verify_partitions(transaction, asked).await;
+            return verified.unwrap_or_else(|error| same_error(&partitions, error));
+        }
+        let added = self
             .coordinator
-            .verify_partitions(transaction, partitions.clone())
-            .await;
-        verified.unwrap_or_else(all)
+            .add_partitions(transaction, asked, TransactionVersion::V2);
+        same_error(&partitions, added.await.err().unwrap_or(ErrorCode::None))
     }
 }
 

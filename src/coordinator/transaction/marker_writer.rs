@@ -1,14 +1,14 @@
-//! Transactions' markers for the partitions that this node leads: what WriteTxnMarkers does, and the way of this node's own transaction
-//! coordinator to its partitions.
+//! Writes transaction markers: directly to the partitions that this node leads, by WriteTxnMarkers to others.
 //!
-//! A partition of `__consumer_offsets` gets its marker through its group coordinator, which has offsets that wait for it; any other by
-//! an append. Answers come when the markers are replicated.
+//! A partition of `__consumer_offsets` gets its marker through its group coordinator, which has to apply or
+//! drop the offsets of that transaction.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 
-use super::marker_sender::{MarkerResults, MarkerWriter};
+use super::PartitionErrors;
+use super::broker_channel::{BrokerChannel, BrokerDirectory};
+use super::broker_requests::MarkerEntry;
+use super::marker_sender::{Boxed, MarkerWriter};
 use crate::coordinator::group::{GROUP_METADATA_TOPIC, GroupCoordinatorService};
 use crate::coordinator::runtime::TransactionEnd;
 use crate::coordinator::runtime::context::marker_batch;
@@ -42,7 +42,7 @@ impl LocalMarkerWriter {
     }
 
     /// In the order of `partitions`. One that is not hosted here and online is UNKNOWN_TOPIC_OR_PARTITION.
-    pub async fn write_here(&self, end: TransactionEnd, partitions: Vec<TopicPartition>) -> MarkerResults {
+    pub async fn write_here(&self, end: TransactionEnd, partitions: Vec<TopicPartition>) -> PartitionErrors {
         let mut results = Vec::with_capacity(partitions.len());
         let mut appends = Vec::new();
         let mut groups = Vec::new();
@@ -106,18 +106,29 @@ impl LocalMarkerWriter {
     }
 }
 
-/// The coordinator's own way, as long as all partitions are led here: one that is led elsewhere waits.
-pub struct LocalMarkers {
-    pub writer: Arc<LocalMarkerWriter>,
+/// Chooses between the local writer and a request to another broker.
+pub struct MarkerRouter {
+    local: Arc<LocalMarkerWriter>,
+    remote: BrokerChannel<MarkerEntry>,
 }
 
-impl MarkerWriter for LocalMarkers {
+impl MarkerRouter {
+    pub fn new(local: Arc<LocalMarkerWriter>, brokers: BrokerDirectory) -> Self {
+        let remote = BrokerChannel::new(brokers);
+        Self { local, remote }
+    }
+}
+
+impl MarkerWriter for MarkerRouter {
     fn write(
         &self,
+        leader: i32,
         end: TransactionEnd,
         partitions: Vec<TopicPartition>,
-    ) -> Pin<Box<dyn Future<Output = MarkerResults> + Send>> {
-        let writer = self.writer.clone();
-        Box::pin(async move { writer.write_here(end, partitions).await })
+    ) -> Boxed<'_, PartitionErrors> {
+        match leader == self.remote.brokers.node_id {
+            true => Box::pin(self.local.write_here(end, partitions)),
+            false => Box::pin(self.remote.send(leader, MarkerEntry { end, partitions })),
+        }
     }
 }

@@ -1,0 +1,44 @@
+//! Two combinators for futures that neither the standard library nor tokio has.
+
+use std::future::{Future, poll_fn};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::task::Poll;
+
+/// `None`: it panicked. What it held is dropped; what it shares with others must be sound in between.
+pub(crate) async fn without_panic<T>(work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    poll_fn(|context| {
+        let polled = catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context)));
+        match polled {
+            Ok(polled) => polled.map(Some),
+            Err(_) => Poll::Ready(None),
+        }
+    })
+    .await
+}
+
+/// Runs the futures concurrently within the calling task, and returns their results in order.
+pub(crate) async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    // Every wake-up polls all running futures, so their number is bounded.
+    const RUNNING_MAX: usize = 256;
+    let mut results: Vec<_> = futures.iter().map(|_| None).collect();
+    let mut waiting = futures.into_iter().enumerate();
+    while waiting.len() > 0 {
+        let next = waiting.by_ref().take(RUNNING_MAX);
+        let mut running: Vec<_> = next.map(|(index, future)| (index, Box::pin(future))).collect();
+        poll_fn(|context| {
+            running.retain_mut(|(index, future)| {
+                let polled = future.as_mut().poll(context);
+                polled.map(|result| results[*index] = Some(result)).is_pending()
+            });
+            if running.is_empty() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
+    }
+    results.into_iter().flatten().collect()
+}

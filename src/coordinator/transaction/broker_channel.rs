@@ -1,0 +1,173 @@
+//! Sends one kind of request to other brokers, with many transactions in each request.
+//!
+//! Every broker has its own queue and connection, so a slow broker delays no other. One request is in flight
+//! at a time, and the entries that arrive meanwhile form the next. Nothing is retried here, because the caller
+//! has to look up the leader again first.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::PartitionErrors;
+use super::request_queue::RequestQueue;
+use crate::client::{Address, ClientError, Connector, Peer};
+use crate::config::KafkaConfig;
+use crate::log::TopicPartition;
+use crate::metadata::MetadataCache;
+use crate::protocol::ErrorCode;
+
+/// How often a request in flight checks whether its broker has been fenced.
+const FENCING_POLL: Duration = Duration::from_millis(100);
+
+/// One transaction's part of a request.
+pub(super) trait RequestEntry: Sized + Send + Sync + 'static {
+    /// Identifies the entry in the response.
+    type Key: Hash + Eq + Send;
+
+    fn key(&self) -> Self::Key;
+    fn partitions(&self) -> &[TopicPartition];
+    fn send(
+        peer: &mut Peer,
+        timeout: Duration,
+        entries: &[Self],
+    ) -> impl Future<Output = Result<HashMap<Self::Key, PartitionErrors>, ClientError>> + Send;
+}
+
+/// Finds other brokers and connects to them.
+#[derive(Clone)]
+pub struct BrokerDirectory {
+    pub(super) node_id: i32,
+    pub(super) metadata: MetadataCache,
+    listener_name: String,
+    request_timeout: Duration,
+    connector: Connector,
+}
+
+impl BrokerDirectory {
+    pub fn new(config: &KafkaConfig, metadata: MetadataCache, connector: Connector) -> Self {
+        Self {
+            node_id: config.node_id,
+            metadata,
+            listener_name: config.inter_broker_listener_name.clone(),
+            request_timeout: Duration::from_millis(config.request_timeout_ms.unsigned_abs().into()),
+            connector,
+        }
+    }
+
+    /// Returns `None` if the broker is unknown or fenced.
+    fn address_of(&self, broker_id: i32) -> Option<Address> {
+        let image = self.metadata.load();
+        let endpoint = image
+            .cluster
+            .alive_broker(broker_id)?
+            .listener(&self.listener_name)?;
+        Some(Address {
+            host: (*endpoint.host).into(),
+            port: endpoint.port,
+        })
+    }
+
+    async fn until_gone(&self, broker_id: i32, address: &Address) {
+        while self.address_of(broker_id).as_ref() == Some(address) {
+            tokio::time::sleep(FENCING_POLL).await;
+        }
+    }
+}
+
+struct Destination<E> {
+    queue: RequestQueue<(E, oneshot::Sender<PartitionErrors>)>,
+    has_sending_task: bool,
+    idle_connection: Option<Peer>,
+}
+
+pub(super) struct BrokerChannel<E> {
+    pub brokers: Arc<BrokerDirectory>,
+    destinations: Mutex<HashMap<i32, Arc<Mutex<Destination<E>>>>>,
+}
+
+impl<E: RequestEntry> BrokerChannel<E> {
+    pub fn new(brokers: BrokerDirectory) -> Self {
+        Self {
+            brokers: Arc::new(brokers),
+            destinations: Mutex::default(),
+        }
+    }
+
+    /// Returns a code for every partition of the entry. It is NETWORK_EXCEPTION if the queue is full, if the
+    /// request fails, or if the response leaves the partition out.
+    pub async fn send(&self, broker_id: i32, entry: E) -> PartitionErrors {
+        let partitions = entry.partitions().to_vec();
+        let answered = self.enqueue(broker_id, entry).await.unwrap_or_default();
+        let answered: HashMap<_, _> = answered.into_iter().collect();
+        let with_code = |partition| {
+            let code = answered.get(&partition).copied();
+            (partition, code.unwrap_or(ErrorCode::NetworkException))
+        };
+        partitions.into_iter().map(with_code).collect()
+    }
+
+    fn enqueue(&self, broker_id: i32, entry: E) -> oneshot::Receiver<PartitionErrors> {
+        let mut destinations = self.destinations.lock();
+        let shared = destinations.entry(broker_id).or_insert_with(|| {
+            Arc::new(Mutex::new(Destination {
+                queue: RequestQueue::new(),
+                has_sending_task: false,
+                idle_connection: None,
+            }))
+        });
+        let (sender, receiver) = oneshot::channel();
+        let mut destination = shared.lock();
+        destination.queue.push((entry, sender));
+        if !std::mem::replace(&mut destination.has_sending_task, true) {
+            tokio::spawn(send_until_empty(self.brokers.clone(), broker_id, shared.clone()));
+        }
+        receiver
+    }
+}
+
+async fn send_until_empty<E: RequestEntry>(
+    brokers: Arc<BrokerDirectory>,
+    broker_id: i32,
+    destination: Arc<Mutex<Destination<E>>>,
+) {
+    loop {
+        let (batch, connection) = {
+            let mut destination = destination.lock();
+            let batch = destination
+                .queue
+                .take_batch(|(entry, caller)| (!caller.is_closed()).then(|| entry.key()));
+            if batch.is_empty() {
+                destination.has_sending_task = false;
+                return;
+            }
+            (batch, destination.idle_connection.take())
+        };
+        // Dropping `callers` tells them that the request failed.
+        let (entries, callers): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
+        let Some(address) = brokers.address_of(broker_id) else {
+            continue;
+        };
+        let mut peer = match connection {
+            Some(peer) if *peer.address() == address => peer,
+            _ => brokers.connector.peer(address.clone()),
+        };
+        let response = tokio::select! {
+            response = E::send(&mut peer, brokers.request_timeout, &entries) => response,
+            // The partitions of a broker that hangs get other leaders long before the request times out.
+            () = brokers.until_gone(broker_id, &address) => continue,
+        };
+        destination.lock().idle_connection = Some(peer);
+        match response {
+            Ok(mut results) => {
+                for (entry, caller) in entries.iter().zip(callers) {
+                    let _ = caller.send(results.remove(&entry.key()).unwrap_or_default());
+                }
+            }
+            Err(error) => tracing::debug!(broker_id, %error, "a request about transactions failed"),
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The two requests that brokers send each other about transactions, and the reading of their responses.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use super::broker_channel::RequestEntry;
+use super::{PartitionErrors, Transaction, by_topic, same_error};
+use crate::client::{ClientError, Peer};
+use crate::coordinator::runtime::TransactionEnd;
+use crate::log::TopicPartition;
+use crate::protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use crate::protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use crate::protocol::messages::{
+    AddPartitionsToTxnRequest, ProducerId, TopicName, TransactionalId, WriteTxnMarkersRequest,
+};
+use crate::protocol::{ErrorCode, StrBytes};
+
+fn partition_error(topic: &str, partition: i32, code: i16) -> (TopicPartition, ErrorCode) {
+    (TopicPartition::new(topic, partition), ErrorCode::from_code(code))
+}
+
+/// An entry of WriteTxnMarkers, which a coordinator sends to the leader of `partitions`.
+pub(super) struct MarkerEntry {
+    pub end: TransactionEnd,
+    pub partitions: Vec<TopicPartition>,
+}
+
+impl MarkerEntry {
+    fn to_wire(&self, version: i16) -> WritableTxnMarker {
+        let topics = by_topic(&self.partitions).map(|(name, partition_indexes)| WritableTxnMarkerTopic {
+            name: TopicName(name),
+            partition_indexes,
+            ..Default::default()
+        });
+        WritableTxnMarker {
+            producer_id: ProducerId(self.end.producer.producer_id),
+            producer_epoch: self.end.producer.producer_epoch,
+            transaction_result: self.end.committed,
+            topics: topics.collect(),
+            coordinator_epoch: self.end.coordinator_epoch,
+            transaction_version: if version >= 2 {
+                self.end.transaction_version as i8
+            } else {
+                0
+            },
+            ..Default::default()
+        }
+    }
+}
+
+impl RequestEntry for MarkerEntry {
+    type Key = i64;
+
+    fn key(&self) -> i64 {
+        self.end.producer.producer_id
+    }
+
+    fn partitions(&self) -> &[TopicPartition] {
+        &self.partitions
+    }
+
+    async fn send(
+        peer: &mut Peer,
+        timeout: Duration,
+        entries: &[Self],
+    ) -> Result<HashMap<i64, PartitionErrors>, ClientError> {
+        let request = |version| WriteTxnMarkersRequest {
+            markers: entries.iter().map(|entry| entry.to_wire(version)).collect(),
+            ..Default::default()
+        };
+        let response = peer.send(timeout, request).await?;
+        let results = response.markers.iter().map(|marker| {
+            let errors = marker.topics.iter().flat_map(|topic| {
+                let results = topic.partitions.iter();
+                results.map(|result| partition_error(&topic.name, result.partition_index, result.error_code))
+            });
+            (marker.producer_id.0, errors.collect())
+        });
+        Ok(results.collect())
+    }
+}
+
+/// An entry of AddPartitionsToTxn, which the leader of `partitions` sends to the transaction's coordinator.
+pub(super) struct VerificationEntry {
+    pub transaction: Transaction,
+    pub verify_only: bool,
+    pub partitions: Vec<TopicPartition>,
+}
+
+impl VerificationEntry {
+    fn to_wire(&self) -> AddPartitionsToTxnTransaction {
+        let topics = by_topic(&self.partitions).map(|(name, partitions)| {
+            AddPartitionsToTxnTopic::default()
+                .with_name(TopicName(name))
+                .with_partitions(partitions)
+        });
+        AddPartitionsToTxnTransaction::default()
+            .with_transactional_id(TransactionalId(self.key()))
+            .with_producer_id(ProducerId(self.transaction.producer.producer_id))
+            .with_producer_epoch(self.transaction.producer.producer_epoch)
+            .with_verify_only(self.verify_only)
+            .with_topics(topics.collect())
+    }
+}
+
+impl RequestEntry for VerificationEntry {
+    type Key = StrBytes;
+
+    fn key(&self) -> StrBytes {
+        self.transaction.transactional_id.clone()
+    }
+
+    fn partitions(&self) -> &[TopicPartition] {
+        &self.partitions
+    }
+
+    async fn send(
+        peer: &mut Peer,
+        timeout: Duration,
+        entries: &[Self],
+    ) -> Result<HashMap<StrBytes, PartitionErrors>, ClientError> {
+        let request = |_| {
+            AddPartitionsToTxnRequest::default()
+                .with_transactions(entries.iter().map(Self::to_wire).collect())
+        };
+        let response = peer.send(timeout, request).await?;
+        let error = match ErrorCode::from_code(response.error_code) {
+            // As in Kafka, the producer does not see an authorization failure between brokers.
+            ErrorCode::ClusterAuthorizationFailed => ErrorCode::InvalidTxnState,
+            error => error,
+        };
+        if error != ErrorCode::None {
+            let failed = |entry: &Self| (entry.key(), same_error(&entry.partitions, error));
+            return Ok(entries.iter().map(failed).collect());
+        }
+        let results = response.results_by_transaction.iter().map(|transaction| {
+            let errors = transaction.topic_results.iter().flat_map(|topic| {
+                topic.results_by_partition.iter().map(|result| {
+                    partition_error(&topic.name, result.partition_index, result.partition_error_code)
+                })
+            });
+            (transaction.transactional_id.0.clone(), errors.collect())
+        });
+        Ok(results.collect())
+    }
+}

@@ -1,0 +1,47 @@
+//! The entries that wait for the next request to one broker. Pure.
+//!
+//! A response identifies its parts by a key: the producer id or the transactional id. A request therefore
+//! carries each key once, and a second entry with that key waits for the next request.
+
+use std::collections::{HashSet, VecDeque};
+use std::hash::Hash;
+
+const QUEUED_MAX: usize = 10_000;
+const BATCH_MAX: usize = 256;
+
+pub(super) struct RequestQueue<T>(VecDeque<T>);
+
+impl<T> RequestQueue<T> {
+    pub fn new() -> Self {
+        Self(VecDeque::new())
+    }
+
+    /// Drops the entry if the queue is full.
+    pub fn push(&mut self, entry: T) {
+        if self.0.len() < QUEUED_MAX {
+            self.0.push_back(entry);
+        }
+    }
+
+    /// Takes the oldest entries with distinct keys. `key_of` returns `None` to discard an entry.
+    pub fn take_batch<K: Hash + Eq>(&mut self, key_of: impl Fn(&T) -> Option<K>) -> Vec<T> {
+        let (mut batch, mut keys, mut postponed) = (Vec::new(), HashSet::new(), Vec::new());
+        while batch.len() < BATCH_MAX
+            && let Some(entry) = self.0.pop_front()
+        {
+            match key_of(&entry).map(|key| keys.insert(key)) {
+                Some(true) => batch.push(entry),
+                Some(false) => postponed.push(entry),
+                None => {}
+            }
+        }
+        for entry in postponed.into_iter().rev() {
+            self.0.push_front(entry);
+        }
+        batch
+    }
+}
+
+#[cfg(test)]
+#[path = "request_queue_test.rs"]
+mod request_queue_test;
