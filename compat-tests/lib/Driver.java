@@ -6,9 +6,16 @@ import java.lang.reflect.*;
 import java.nio.charset.StandardCharsets;
 
 public class Driver {
-    static class Ended extends RuntimeException {
-        final int code;
-        Ended(int code) { this.code = code; }
+    static Integer exitCode;
+
+    /** Some tools catch this exception, print it and exit again, so only the first exit counts. */
+    static RuntimeException exit(int code) {
+        if (exitCode == null) {
+            exitCode = code;
+            System.setErr(new PrintStream(OutputStream.nullOutputStream()));
+            System.setOut(System.err);
+        }
+        return new RuntimeException("the tool has exited");
     }
 
     /** Makes tools throw instead of ending the JVM. The package of Exit depends on Kafka's version. */
@@ -21,7 +28,7 @@ public class Driver {
         }
         Class<?> procedure = Class.forName(exit.getName() + "$Procedure");
         Object thrower = Proxy.newProxyInstance(exit.getClassLoader(), new Class<?>[] {procedure},
-            (proxy, method, arguments) -> { throw new Ended((Integer) arguments[0]); });
+            (proxy, method, arguments) -> { throw exit((Integer) arguments[0]); });
         exit.getMethod("setExitProcedure", procedure).invoke(null, thrower);
         exit.getMethod("setHaltProcedure", procedure).invoke(null, thrower);
     }
@@ -39,23 +46,16 @@ public class Driver {
             printed.reset();
             System.setOut(new PrintStream(printed, true));
             System.setErr(new PrintStream(complained, true));
-            int code = 0;
+            exitCode = null;
             try {
                 Class.forName(words[0]).getMethod("main", String[].class).invoke(null, (Object) arguments);
             } catch (InvocationTargetException error) {
-                if (error.getCause() instanceof Ended) {
-                    code = ((Ended) error.getCause()).code;
-                } else {
-                    error.getCause().printStackTrace();
-                    code = 1;
-                }
-            } finally {
-                System.out.flush();
-                System.err.flush();
+                error.getCause().printStackTrace();
+                exit(1);
             }
             out.write(printed.toByteArray());
             out.write(complained.toByteArray());
-            out.println("\0" + code);
+            out.println("\0" + (exitCode == null ? 0 : exitCode));
             out.flush();
         }
         // A tool that failed may have left threads behind.

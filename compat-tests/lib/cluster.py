@@ -346,6 +346,18 @@ class Cluster:
     def active_controller(self) -> int:
         return int(self.quorum()["leaderId"])
 
+    def wait_for_metadata(self) -> None:
+        """Waits until every live broker has applied the metadata that is committed now."""
+        last_committed = self.quorum()["highWatermark"] - 1
+
+        def has_applied(node: Node) -> bool:
+            answer = node.ask("ApiVersions", 3, clientSoftwareName="test", clientSoftwareVersion="1")
+            # The epoch of the features is the offset of the node's metadata image.
+            return bool(answer.get("finalizedFeaturesEpoch", -1) >= last_committed)
+
+        live = self.live_brokers()
+        wait_for(f"all brokers to apply offset {last_committed}", lambda: all(map(has_applied, live)))
+
     def partitions(self, topic: str, broker: Node | None = None) -> list[Struct]:
         """The topic's partitions in a broker's Metadata answer, by index."""
         broker = broker or self.live_brokers()[0]
@@ -442,6 +454,17 @@ class Cluster:
         config |= self.properties | node.properties
         lines = (f"{key}={value}\n" for key, value in config.items() if value is not None)
         node.config_path.write_text("".join(lines))
+
+
+def uniform_cluster(
+    kind: Kind, size: int, properties: Mapping[str, object] | None = None, directory: Path | None = None
+) -> Cluster:
+    """Nodes of one kind with both roles. New topics have a replica on each of them."""
+    replication = {"default.replication.factor": size, "min.insync.replicas": min(2, size)}
+    nodes = [Node(node_id, kind) for node_id in range(1, size + 1)]
+    return Cluster(
+        nodes, properties={**TEST_PROPERTIES, **replication, **(properties or {})}, directory=directory
+    )
 
 
 def _make_class_archive(version: str) -> None:

@@ -5,6 +5,8 @@ import traceback
 import uuid
 
 BOOTSTRAP = os.environ.get("BOOTSTRAP", "localhost:9092")
+# The number of brokers, which is also the replication factor of the topics that tests create.
+BROKERS = int(os.environ.get("BROKERS", "1"))
 _failed = False
 
 

@@ -234,6 +234,16 @@ class _Reader:
         return values
 
 
+def encode_request(name, version, fields, correlation=0, client_id="raw"):
+    """A request's header and body, without the size in front."""
+    message = MESSAGES[name + "Request"]
+    client = client_id.encode(errors="surrogateescape")
+    header = struct.pack(">hhih", message.key, version, correlation, len(client)) + client
+    if message.is_flexible(version):
+        header += b"\0"
+    return header + _Writer(message, version).struct(message.fields, fields)
+
+
 class Connection:
     """One connection; requests are answered in order."""
 
@@ -254,13 +264,8 @@ class Connection:
         self.close()
 
     def send(self, name, version, **fields):
-        message = MESSAGES[name + "Request"]
         self.correlation += 1
-        client_id = self.client_id.encode(errors="surrogateescape")
-        header = struct.pack(">hhih", message.key, version, self.correlation, len(client_id)) + client_id
-        if message.is_flexible(version):
-            header += b"\0"
-        frame = header + _Writer(message, version).struct(message.fields, fields)
+        frame = encode_request(name, version, fields, self.correlation, self.client_id)
         self.socket.sendall(struct.pack(">i", len(frame)) + frame)
         self.waiting.append((name, version, self.correlation))
 

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -21,6 +22,14 @@ func Bootstrap() string {
 		return address
 	}
 	return "localhost:9092"
+}
+
+// Brokers is the number of brokers, which is also the replication factor of new topics.
+func Brokers() int16 {
+	if count, err := strconv.Atoi(os.Getenv("BROKERS")); err == nil {
+		return int16(count)
+	}
+	return 1
 }
 
 // Unique returns a name that no other test uses.
