@@ -1,0 +1,258 @@
+"""Runs clusters of kavka and Apache Kafka nodes through faults while Load.java writes to them.
+
+Nothing acknowledged may be lost, and the replicas of all topics and of the metadata log must end up equal
+byte for byte. In the names of scenarios, K is a kavka node and A is an Apache Kafka node. MIXED=all runs
+every scenario in full; any other value is a regular expression that selects scenarios by name.
+"""
+
+import contextlib
+import functools
+import os
+import re
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+import jvm
+import replicas
+from cluster import (
+    APACHE,
+    BROKER,
+    CONTROLLER,
+    KAVKA,
+    KINDS,
+    TEST_PROPERTIES,
+    Cluster,
+    Kind,
+    Node,
+    apache,
+    wait_for,
+)
+from network import Network
+from results import Absent, check, finish
+
+TESTED = KINDS[os.environ.get("COMPAT_AGAINST", "kavka")]
+SELECTION = os.environ.get("MIXED")
+OLDER_VERSIONS = ("3.9.1", "4.0.0")
+PROPERTIES = {
+    **TEST_PROPERTIES,
+    "broker.heartbeat.interval.ms": 500,
+    "broker.session.timeout.ms": 4000,
+    "replica.socket.timeout.ms": 4000,
+    "request.timeout.ms": 4000,
+    "log.cleaner.backoff.ms": 1000,
+    "min.insync.replicas": 2,
+    "kavka.unserved.features.allowed": "true",
+}
+
+
+class Trial:
+    """A cluster under load."""
+
+    def __init__(self, cluster: Cluster, network: Network) -> None:
+        self.cluster = cluster
+        self.network = network
+        command = jvm.command(Path(__file__).with_name("Load.java"), cluster.bootstrap)
+        self._load = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+    def expect(self, command: str) -> None:
+        """Runs a command of Load.java."""
+        assert self._load.stdin and self._load.stdout
+        print(command, file=self._load.stdin, flush=True)
+        answer = self._load.stdout.readline()
+        self.cluster.check_running()
+        assert answer == "ok\n", f"the load failed at `{command}`"
+
+    def survive(self, fault: "Fault", node: Node) -> None:
+        """Demands progress during the fault, and that the node leads its partitions again after it."""
+        print(f"{time.strftime('%T')} {fault.__name__}: node {node.id} ({node.kind})", flush=True)
+        with fault(self, node):
+            if node.is_broker:
+                self.expect("isr 2")
+                self.expect("progress")
+        self.expect("isr 3")
+        wait_for("the preferred leaders to lead", self._elect_preferred_leaders)
+        self.expect("progress")
+
+    def _elect_preferred_leaders(self) -> bool:
+        self.cluster.brokers[0].ask("ElectLeaders", 2, topicPartitions=None)
+        return all(
+            each["leaderId"] == each["replicaNodes"][0] for each in self.cluster.partitions("load-none")
+        )
+
+    def close(self) -> None:
+        self._load.kill()
+        self._load.wait()
+
+
+Fault = Callable[[Trial, Node], contextlib.AbstractContextManager[None]]
+
+
+@contextlib.contextmanager
+def kill(trial: Trial, node: Node) -> Iterator[None]:
+    trial.cluster.kill(node.id)
+    yield
+    trial.cluster.start(node.id)
+
+
+@contextlib.contextmanager
+def pause(trial: Trial, node: Node) -> Iterator[None]:
+    trial.cluster.pause(node.id)
+    yield
+    trial.cluster.resume(node.id)
+
+
+@contextlib.contextmanager
+def cut(trial: Trial, node: Node) -> Iterator[None]:
+    trial.network.cut(node)
+    yield
+    trial.network.heal(node)
+
+
+@contextlib.contextmanager
+def lose_disk(trial: Trial, node: Node) -> Iterator[None]:
+    """The broker has to download a metadata snapshot, and to copy logs that compaction has left gaps in."""
+    with kill(trial, node):
+        shutil.rmtree(node.data)
+        trial.cluster.format(node.id)
+        yield
+
+
+@contextlib.contextmanager
+def exchange(trial: Trial, node: Node) -> Iterator[None]:
+    """The node shuts down cleanly, and the other software takes over its files."""
+    trial.cluster.stop(node.id)
+    yield
+    trial.cluster.exchange(node.id, TESTED if node.kind != TESTED else APACHE)
+
+
+@contextlib.contextmanager
+def under_load(nodes: Sequence[Node], static_quorum: bool = False) -> Iterator[Trial]:
+    with (
+        contextlib.closing(Network(nodes)) as network,
+        Cluster(nodes, properties=PROPERTIES, static_quorum=static_quorum) as cluster,
+        contextlib.closing(Trial(cluster, network)) as trial,
+    ):
+        try:
+            trial.expect("progress")
+            yield trial
+            trial.expect("verify")
+            replicas.compare_topics(cluster)
+            replicas.compare_metadata_logs(cluster)
+            for node in nodes:
+                assert "panicked" not in node.log(), f"node {node.id} has panicked"
+        except Exception:
+            print(f"The cluster in {cluster.directory}:\n{cluster.log_tail()}")
+            raise
+
+
+def brokers(mix: str, controller: Kind, faults: Sequence[tuple[Fault, int]]) -> None:
+    """Each broker leads a partition of each topic, so each kind of leader has each kind of follower."""
+    stock = controller if controller.apache_version else APACHE
+    nodes = [Node(index, TESTED if letter == "K" else stock, BROKER) for index, letter in enumerate(mix, 1)]
+    nodes.append(Node(10, controller, CONTROLLER, {"metadata.log.max.snapshot.interval.ms": 5000}))
+    with under_load(nodes, static_quorum=stock != APACHE) as trial:
+        for fault, node_id in faults:
+            trial.survive(fault, trial.cluster[node_id])
+
+
+def make_active_controller(trial: Trial, chosen: Node) -> None:
+    """Lets the third voter fall behind and pauses the leader, so that only `chosen` can win the election."""
+    cluster = trial.cluster
+
+    def wait_for_commit() -> None:
+        before = cluster.quorum()["highWatermark"]
+        wait_for("a commit", lambda: cluster.quorum()["highWatermark"] > before)
+
+    def has_won() -> bool:
+        leader = cluster[cluster.active_controller()]
+        if leader is not chosen:
+            (third,) = (node for node in cluster.controllers if node not in (leader, chosen))
+            with pause(trial, third):
+                # The first commit may still reach the paused voter, in the answer to its last fetch.
+                wait_for_commit()
+                wait_for_commit()
+                cluster.pause(leader.id)
+            cluster.quorum()
+            cluster.resume(leader.id)
+            cluster.wait_for_metadata()
+            trial.expect("isr 3")
+        return cluster.active_controller() == chosen.id
+
+    wait_for(f"node {chosen.id} to become the active controller", has_won)
+
+
+def quorum(mix: str, static_quorum: bool, faults: Sequence[tuple[Fault, int]]) -> None:
+    """Three nodes have both roles, and each fault hits the active controller."""
+    nodes = [Node(index, TESTED if letter == "K" else APACHE) for index, letter in enumerate(mix, 1)]
+    with under_load(nodes, static_quorum) as trial:
+        for fault, node_id in faults:
+            make_active_controller(trial, trial.cluster[node_id])
+            trial.survive(fault, trial.cluster[node_id])
+
+
+def join_default_cluster() -> None:
+    """Apache Kafka enables features that kavka does not serve. The advice in kavka's refusal must work."""
+    if TESTED != KAVKA:
+        raise Absent("Apache Kafka serves all of its features")
+    stock, joining = Node(1, APACHE), Node(2, KAVKA, BROKER)
+    with contextlib.closing(Network([stock, joining])), Cluster([stock]) as cluster:
+        cluster.add(joining)
+        cluster.format(joining.id)
+        cluster.start(joining.id, wait=False)
+        assert joining.process
+        wait_for("kavka to refuse to start", joining.process.poll)
+        cluster.kill(joining.id)
+        advice = re.search(r"kafka-features\.sh .*(downgrade(?: --feature [\w.]+=0)+)", joining.log())
+        assert advice, joining.log_tail()
+        with contextlib.closing(jvm.Tools()) as tools:
+            arguments = ("--bootstrap-server", stock.address, *advice[1].split())
+            code, printed = tools.run("org.apache.kafka.tools.FeatureCommand", *arguments)
+        assert code == 0, printed
+        cluster.start()
+        cluster.create_topic("joined", replicas=[[1, 2], [2, 1]])
+        cluster.wait_for_full_isr("joined")
+
+
+def short_scenarios() -> dict[str, Callable[[], None]]:
+    return {
+        "join a default cluster": join_default_cluster,
+        "brokers KKA under apache": lambda: brokers("KKA", APACHE, [(lose_disk, 1)]),
+        "brokers KAA under kavka": lambda: brokers("KAA", TESTED, [(lose_disk, 3)]),
+        "quorum KKA": lambda: quorum("KKA", False, [(kill, 1), (cut, 3), (pause, 2)]),
+    }
+
+
+def all_scenarios() -> dict[str, Callable[[], None]]:
+    scenarios: dict[str, Callable[[], None]] = {"join a default cluster": join_default_cluster}
+    # Node 1 is always kavka, and node 3 is Apache Kafka in every mix that has it.
+    faults: list[tuple[Fault, int]] = [(lose_disk, 1), (kill, 10), (lose_disk, 3), (cut, 1), (exchange, 2)]
+    for controller in (TESTED, APACHE, *map(apache, OLDER_VERSIONS)):
+        for mix in ("KKK", "KKA", "KAA"):
+            scenarios[f"brokers {mix} under {controller}"] = functools.partial(
+                brokers, mix, controller, faults
+            )
+    faults = [(kill, 1), (kill, 3), (pause, 1), (pause, 3), (cut, 1), (cut, 3), (exchange, 2)]
+    for mix in ("KKK", "KKA", "KAA"):
+        scenarios[f"quorum {mix} dynamic"] = functools.partial(quorum, mix, False, faults)
+        scenarios[f"quorum {mix} static"] = functools.partial(quorum, mix, True, [*faults[:2], faults[-1]])
+    return scenarios
+
+
+def main() -> None:
+    if "--download" in sys.argv:
+        # The test's own network reaches no Maven repository.
+        for version in OLDER_VERSIONS if SELECTION else ():
+            jvm.libs(version)
+        return
+    for name, scenario in (all_scenarios() if SELECTION else short_scenarios()).items():
+        if not SELECTION or SELECTION == "all" or re.search(SELECTION, name):
+            check("mixed cluster", name, scenario)
+    finish()
+
+
+if __name__ == "__main__":
+    main()

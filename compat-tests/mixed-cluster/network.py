@@ -1,0 +1,59 @@
+"""Gives each node a network namespace of its own, so that a test can cut it off from the others."""
+
+import subprocess
+from collections.abc import Sequence
+
+from cluster import Node
+
+SUBNET = "10.77.0"
+
+
+def _ip(*commands: str, inside: Sequence[str] = ()) -> None:
+    subprocess.run([*inside, "ip", "-batch", "-"], input="\n".join(commands), text=True, check=True)
+
+
+class Network:
+    """A bridge between the nodes and this process, which must be in a new network namespace."""
+
+    def __init__(self, nodes: Sequence[Node]) -> None:
+        if _has_routes():
+            raise RuntimeError("this test must run in a network namespace of its own; use its `run` script")
+        self._nodes = nodes
+        self._holders: list[subprocess.Popen[bytes]] = []
+        _ip("link set lo up", "link add hub up type bridge", f"address add {SUBNET}.254/24 dev hub")
+        for node in nodes:
+            self._attach(node)
+
+    def _attach(self, node: Node) -> None:
+        # This process keeps the namespace alive while the node is down, and ends with our end of its pipe.
+        command = ["unshare", "--net", "sh", "-c", "echo; exec cat"]
+        holder = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self._holders.append(holder)
+        assert holder.stdout and holder.stdout.readline()
+        node.host = f"{SUBNET}.{node.id}"
+        node.wrapper = ["nsenter", f"--net=/proc/{holder.pid}/ns/net"]
+        _ip(f"link add to{holder.pid} master hub up type veth peer name eth0 netns {holder.pid}")
+        _ip("link set lo up", "link set eth0 up", f"address add {node.host}/24 dev eth0", inside=node.wrapper)
+
+    def cut(self, node: Node) -> None:
+        """Drops what the node and the other nodes send each other. Clients still reach all of them."""
+        self._set_neighbours(node, "neighbour replace {} lladdr 02:00:00:00:00:00 dev eth0")
+
+    def heal(self, node: Node) -> None:
+        self._set_neighbours(node, "neighbour delete {} dev eth0")
+
+    def _set_neighbours(self, node: Node, command: str) -> None:
+        # Packets to a hardware address that nobody has vanish silently. A blackhole route tells the sender.
+        for other in self._nodes:
+            if other is not node:
+                _ip(command.format(other.host), inside=node.wrapper)
+                _ip(command.format(node.host), inside=other.wrapper)
+
+    def close(self) -> None:
+        for holder in self._holders:
+            holder.communicate()
+        _ip("link delete hub")
+
+
+def _has_routes() -> bool:
+    return bool(subprocess.check_output(["ip", "route"]))
