@@ -5,7 +5,7 @@ import aiokafka
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
-from results import BOOTSTRAP, check, expect, finish, unique
+from results import BOOTSTRAP, BROKERS, check, expect, finish, unique
 
 PATIENCE_SECONDS = 60
 
@@ -18,7 +18,7 @@ async def create(topic, partitions=1):
     admin = AIOKafkaAdminClient(bootstrap_servers=BOOTSTRAP)
     await admin.start()
     try:
-        answer = await admin.create_topics([NewTopic(topic, partitions, 1)])
+        answer = await admin.create_topics([NewTopic(topic, partitions, BROKERS)])
         expect([error[1] for error in answer.topic_errors], [0], "creation errors")
     finally:
         await admin.close()

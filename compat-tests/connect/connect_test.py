@@ -11,7 +11,7 @@ import urllib.error
 import urllib.request
 
 import servers
-from results import BOOTSTRAP, check, expect, finish, unique
+from results import BOOTSTRAP, BROKERS, check, expect, finish, unique
 
 CLIENT = "kafka connect 4.4"
 PATIENCE_SECONDS = 60
@@ -24,10 +24,10 @@ value.converter=org.apache.kafka.connect.storage.StringConverter
 config.storage.topic={name}-configs
 offset.storage.topic={name}-offsets
 status.storage.topic={name}-status
-config.storage.replication.factor=1
-offset.storage.replication.factor=1
+config.storage.replication.factor={brokers}
+offset.storage.replication.factor={brokers}
 offset.storage.partitions=5
-status.storage.replication.factor=1
+status.storage.replication.factor={brokers}
 status.storage.partitions=3
 offset.flush.interval.ms=500
 session.timeout.ms=10000
@@ -58,7 +58,7 @@ class Worker:
         self.port, = servers.free_ports(1)
         self.log_path = directory / f"worker-{number}.log"
         properties = directory / f"worker-{number}.properties"
-        properties.write_text(WORKER_PROPERTIES.format(bootstrap=BOOTSTRAP, name=name, port=self.port))
+        properties.write_text(WORKER_PROPERTIES.format(bootstrap=BOOTSTRAP, brokers=BROKERS, name=name, port=self.port))
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(
                 servers.java_command("org.apache.kafka.connect.cli.ConnectDistributed", properties, libs=libs,

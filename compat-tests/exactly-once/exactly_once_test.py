@@ -22,7 +22,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 import servers
 import wire
-from results import check, expect, finish
+from cluster import KINDS, uniform_cluster
+from results import BROKERS, check, expect, finish
 
 HERE = pathlib.Path(__file__).resolve().parent
 KIND = os.environ.get("COMPAT_AGAINST", "kavka")
@@ -32,7 +33,7 @@ PATIENCE_SECONDS = 90
 PARTITIONS = 6
 COPIER = "org.apache.kafka.tools.TransactionalMessageCopier"
 SMALL_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"]
-PROPERTIES = "transaction.abort.timed.out.transaction.cleanup.interval.ms=500\n"
+PROPERTIES = {"transaction.abort.timed.out.transaction.cleanup.interval.ms": 500}
 
 
 def wait_for(what, condition):
@@ -148,16 +149,16 @@ def go_agent():
 
 
 class Setting:
-    """A node, a topic to copy and one to copy to."""
+    """The brokers, a topic to copy and one to copy to."""
 
     def __init__(self, work):
         self.work = pathlib.Path(work)
-        self.server = servers.Server(KIND, self.work / "node", PROPERTIES)
-        self.server.format()
-        self.server.start()
-        self.bootstrap = self.server.bootstrap
+        self.cluster = uniform_cluster(KINDS.get(KIND, KINDS["kavka"]), BROKERS, PROPERTIES, self.work)
+        self.cluster.format()
+        self.cluster.start()
+        self.bootstrap = self.cluster[1].address
         self.admin = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
-        for future in self.admin.create_topics([NewTopic(name, PARTITIONS, 1) for name in ("source", "target")]).values():
+        for future in self.admin.create_topics([NewTopic(name, PARTITIONS, BROKERS) for name in ("source", "target")]).values():
             future.result(PATIENCE_SECONDS)
         self.log = open(self.work / "workers.log", "ab")
         self.workers = []
@@ -166,14 +167,14 @@ class Setting:
         self.workers.append(Worker(command, self.log))
 
     def kill_node(self, rng):
-        self.server.stop(signal.SIGKILL)
+        self.cluster.kill(rng.choice(self.cluster.brokers).id)
         time.sleep(rng.uniform(0, 0.7))
-        self.server.start()
+        self.cluster.start()
 
     def end(self):
         for worker in self.workers:
             worker.kill()
-        self.server.stop(signal.SIGKILL)
+        self.cluster.kill()
         self.log.close()
 
     def state(self):
@@ -190,7 +191,7 @@ class Setting:
         time.sleep(2)
         self.log.flush()
         lines += (self.work / "workers.log").read_text(errors="replace").splitlines()[-800:]
-        return "\n".join(line[:300] for line in lines) + f"\n--- the node\n{self.server.log_tail(60)}"
+        return "\n".join(line[:300] for line in lines) + f"\n{self.cluster.log_tail(60)}"
 
 
 def expect_all(found, count, what, step=PARTITIONS):

@@ -34,7 +34,7 @@ func withAdmin(use func(*kadm.Client) error) error {
 func create(ctx context.Context, prefix string, partitions int32) (string, error) {
 	topic := results.Unique(prefix)
 	return topic, withAdmin(func(admin *kadm.Client) error {
-		if _, err := admin.CreateTopic(ctx, partitions, 1, nil, topic); err != nil {
+		if _, err := admin.CreateTopic(ctx, partitions, results.Brokers(), nil, topic); err != nil {
 			return err
 		}
 		return awaitPartitions(ctx, admin, topic, int(partitions))

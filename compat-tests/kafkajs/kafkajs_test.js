@@ -5,6 +5,7 @@ const { Kafka, CompressionTypes, logLevel, KafkaJSProtocolError } = require('kaf
 const { version } = require('kafkajs/package.json')
 
 const PATIENCE_MS = 60000
+const BROKERS = Number(process.env.BROKERS || 1)
 const kafka = new Kafka({ clientId: 'compat', brokers: [process.env.BOOTSTRAP || 'localhost:9092'], logLevel: logLevel.ERROR })
 const unique = prefix => `${prefix}-${crypto.randomBytes(6).toString('hex')}`
 let failed = false
@@ -32,7 +33,7 @@ async function withAdmin(use) {
 }
 
 async function create(topic, numPartitions = 1) {
-  await withAdmin(admin => admin.createTopics({ topics: [{ topic, numPartitions, replicationFactor: 1 }], waitForLeaders: true }))
+  await withAdmin(admin => admin.createTopics({ topics: [{ topic, numPartitions, replicationFactor: BROKERS }], waitForLeaders: true }))
   return topic
 }
 
@@ -101,7 +102,7 @@ async function adminCalls() {
     assert.ok((await admin.listTopics()).includes(topic))
     const { topics } = await admin.fetchTopicMetadata({ topics: [topic] })
     assert.strictEqual(topics[0].partitions.length, 2)
-    assert.strictEqual((await admin.describeCluster()).brokers.length, 1)
+    assert.strictEqual((await admin.describeCluster()).brokers.length, BROKERS)
     await produce(topic, [{ value: 'a', partition: 0 }])
     const offsets = await admin.fetchTopicOffsets(topic)
     assert.deepStrictEqual(offsets.map(o => [o.partition, o.high]).sort(), [[0, '1'], [1, '0']])

@@ -4,7 +4,7 @@ import time
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from results import BOOTSTRAP, expect
+from results import BOOTSTRAP, BROKERS, expect
 
 PATIENCE_SECONDS = 60
 
@@ -14,7 +14,7 @@ ADMIN = AdminClient({"bootstrap.servers": BOOTSTRAP})
 
 
 def create(topic, partitions=1, config=None):
-    for future in ADMIN.create_topics([NewTopic(topic, partitions, 1, config=config or {})]).values():
+    for future in ADMIN.create_topics([NewTopic(topic, partitions, BROKERS, config=config or {})]).values():
         future.result(PATIENCE_SECONDS)
     return topic
 

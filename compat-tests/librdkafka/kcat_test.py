@@ -2,7 +2,7 @@
 import json
 import subprocess
 
-from results import BOOTSTRAP, check, expect, finish, unique
+from results import BOOTSTRAP, BROKERS, check, expect, finish, unique
 
 
 def kcat(*arguments, data=None, timeout=60):
@@ -14,7 +14,7 @@ def kcat(*arguments, data=None, timeout=60):
 
 def metadata():
     brokers = json.loads(kcat("-L", "-J"))["brokers"]
-    expect(len(brokers), 1, "brokers")
+    expect(len(brokers), BROKERS, "brokers")
 
 
 def auto_created_topic():

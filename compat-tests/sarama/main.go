@@ -39,7 +39,7 @@ func create(prefix string, partitions int32) (string, error) {
 	}
 	defer admin.Close()
 	topic := results.Unique(prefix)
-	return topic, admin.CreateTopic(topic, &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: 1}, false)
+	return topic, admin.CreateTopic(topic, &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: results.Brokers()}, false)
 }
 
 func numbers(count int) []string {

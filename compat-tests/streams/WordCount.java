@@ -19,6 +19,7 @@ import org.apache.kafka.streams.*;
 import org.apache.kafka.streams.kstream.*;
 
 public class WordCount {
+    static final short BROKERS = Short.parseShort(System.getenv().getOrDefault("BROKERS", "1"));
     static final String BOOTSTRAP = System.getenv("BOOTSTRAP");
     static final String RUN = UUID.randomUUID().toString().substring(0, 12);
     static final String APPLICATION = "word-count-" + RUN;
@@ -120,7 +121,7 @@ public class WordCount {
         Properties properties = new Properties();
         properties.put("bootstrap.servers", BOOTSTRAP);
         try (Admin admin = Admin.create(properties)) {
-            admin.createTopics(List.of(new NewTopic(INPUT, 3, (short) 1), new NewTopic(OUTPUT, 1, (short) 1))).all().get();
+            admin.createTopics(List.of(new NewTopic(INPUT, 3, BROKERS), new NewTopic(OUTPUT, 1, BROKERS))).all().get();
             run(admin, work);
         }
         System.exit(failed ? 1 : 0);

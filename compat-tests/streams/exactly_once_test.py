@@ -6,7 +6,6 @@ import os
 import pathlib
 import random
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -17,7 +16,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 import servers
-from results import check, finish
+from cluster import KINDS, uniform_cluster
+from results import BROKERS, check, finish
 
 HERE = pathlib.Path(__file__).resolve().parent
 KIND = os.environ.get("COMPAT_AGAINST", "kavka")
@@ -97,25 +97,26 @@ def run(work, rng):
     config = servers.ROOT / "compat-tests" / "apache" / "log4j2.xml"
     command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Dlog4j2.configurationFile={config}", "-Dcompat.log.level=error",
                "-cp", f"{work}:{libs}/*", "CountWords"]
-    server = servers.Server(KIND, work / "node", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500\n")
-    server.format()
-    server.start()
-    os.environ["BOOTSTRAP"] = server.bootstrap
+    cluster = uniform_cluster(KINDS.get(KIND, KINDS["kavka"]), BROKERS, {"transaction.abort.timed.out.transaction.cleanup.interval.ms": 500}, work)
+    cluster.format()
+    cluster.start()
+    os.environ["BOOTSTRAP"] = cluster.bootstrap
     log, instances = open(work / "instances.log", "ab"), []
     try:
-        admin = AdminClient({"bootstrap.servers": server.bootstrap, "log_level": 0})
-        for future in admin.create_topics([NewTopic(INPUT, 3, 1), NewTopic(OUTPUT, 2, 1)]).values():
+        admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
+        for future in admin.create_topics([NewTopic(INPUT, 3, BROKERS), NewTopic(OUTPUT, 2, BROKERS)]).values():
             future.result(PATIENCE_SECONDS)
         instances += [Instance(command, work / f"state-{number}", log) for number in range(2)]
-        feeder, counts = Feeder(server.bootstrap, rng), Counts(server.bootstrap)
+        feeder, counts = Feeder(cluster.bootstrap, rng), Counts(cluster.bootstrap)
         for number in range(ROUNDS):
             before = counts.total()
             counts.until("more counts", lambda: counts.total() > before + 200)
             time.sleep(rng.uniform(0, 0.5))
             if number % 2:
                 print(f"round {number}: the node at {counts.total()} counts", flush=True)
-                server.stop(signal.SIGKILL if KIND == "kavka" else signal.SIGTERM)
-                server.start()
+                end = cluster.kill if KIND == "kavka" else cluster.stop
+                end(rng.choice(cluster.brokers).id)
+                cluster.start()
                 continue
             instance = rng.choice(instances)
             instance.kill()
@@ -127,17 +128,17 @@ def run(work, rng):
         counts.until(f"the truth, {feeder.truth}", lambda: counts.told == feeder.truth)
         time.sleep(1)
         counts.read()
-        again = Counts(server.bootstrap)
+        again = Counts(cluster.bootstrap)
         again.until("the truth again", lambda: again.told == counts.told)
         print(f"{counts.total()} words", flush=True)
     except BaseException:
         log.flush()
-        print((work / "instances.log").read_text(errors="replace")[-8000:], f"\n--- the node\n{server.log_tail(30)}", flush=True)
+        print((work / "instances.log").read_text(errors="replace")[-8000:], f"\n{cluster.log_tail(30)}", flush=True)
         raise
     finally:
         for instance in instances:
             instance.kill()
-        server.stop(signal.SIGKILL)
+        cluster.kill()
 
 
 def test():

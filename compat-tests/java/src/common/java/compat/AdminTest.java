@@ -42,7 +42,7 @@ class AdminTest {
             fails(TopicExistsException.class, () -> admin.createTopics(Collections.singleton(new NewTopic(topic, 1, (short) 1))).all().get());
             fails(InvalidTopicException.class, () -> admin.createTopics(Collections.singleton(new NewTopic("a b", 1, (short) 1))).all().get());
             fails(InvalidPartitionsException.class, () -> admin.createTopics(Collections.singleton(new NewTopic(unique("j"), 0, (short) 1))).all().get());
-            fails(InvalidReplicationFactorException.class, () -> admin.createTopics(Collections.singleton(new NewTopic(unique("j"), 1, (short) 3))).all().get());
+            fails(InvalidReplicationFactorException.class, () -> admin.createTopics(Collections.singleton(new NewTopic(unique("j"), 1, (short) (Compat.BROKERS + 1)))).all().get());
         }
     }
 
@@ -74,7 +74,7 @@ class AdminTest {
 
     @Test void describeCluster() throws Exception {
         try (AdminClient admin = admin()) {
-            assertEquals(1, admin.describeCluster().nodes().get().size());
+            assertEquals(Compat.BROKERS, admin.describeCluster().nodes().get().size());
             assertNotNull(admin.describeCluster().clusterId().get());
             assertNotNull(admin.describeCluster().controller().get());
         }

@@ -25,6 +25,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /** What all tests need, in words that every client from 1.0 on understands. */
 public final class Compat {
     public static final String BOOTSTRAP = System.getenv().getOrDefault("BOOTSTRAP", "localhost:9092");
+    public static final short BROKERS = Short.parseShort(System.getenv().getOrDefault("BROKERS", "1"));
     public static final long PATIENCE_MS = 60_000;
 
     private Compat() {}
@@ -81,7 +82,7 @@ public final class Compat {
     public static String createTopic(String prefix, int partitions) throws Exception {
         String topic = unique(prefix);
         try (AdminClient admin = admin()) {
-            admin.createTopics(Collections.singleton(new NewTopic(topic, partitions, (short) 1))).all().get(PATIENCE_MS, TimeUnit.MILLISECONDS);
+            admin.createTopics(Collections.singleton(new NewTopic(topic, partitions, BROKERS))).all().get(PATIENCE_MS, TimeUnit.MILLISECONDS);
             awaitTopic(admin, topic);
         }
         return topic;
