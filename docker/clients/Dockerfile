@@ -11,5 +11,9 @@ COPY docker/clients/clients /usr/local/bin/clients
 # Compiles, and fetches all that a run needs: Surefire gets its test engine only when there is a test to run.
 RUN echo 'package compat; class Nothing { @org.junit.jupiter.api.Test void passes() {} }' > src/common/java/compat/Nothing.java && \
     clients 4.4.0 -Dtest=Nothing && clients 1.0.0 -Dtest=Nothing
+# The load under which docker/test kills the nodes of a cluster.
+COPY compat-tests/mixed-cluster/Load.java load/
+RUN mvn -B -q org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory=load && \
+    javac -cp 'load/*' load/Load.java
 ENTRYPOINT ["clients"]
 CMD ["all"]
