@@ -3,13 +3,14 @@
 //! - 1: times of the last fetch and of the last time caught up (KIP-836). 2: directories, error messages, the voters'
 //!   listeners (KIP-853).
 
+use super::quorum_messages::metadata_partition;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use crate::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::rpc::{QuorumDescription, ReplicaStatus};
+use crate::raft::rpc::{QuorumDescription, RaftRequest, RaftResponse, ReplicaStatus};
 use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, Endpoint};
 
 pub async fn handle(
@@ -20,18 +21,14 @@ pub async fn handle(
     if !is_metadata_partition(&request) {
         return Ok(Reply::Value(unknown_partitions(version, &request)));
     }
-    let description = context.broker.raft.handle_describe_quorum().await?;
-    Ok(Reply::Value(response(version, description)))
+    match context.broker.raft.handle(RaftRequest::DescribeQuorum).await {
+        RaftResponse::DescribeQuorum(description) => Ok(Reply::Value(response(version, description))),
+        other => Err(other.error().into()),
+    }
 }
 
 fn is_metadata_partition(request: &DescribeQuorumRequest) -> bool {
-    match request.topics.as_slice() {
-        [topic] => {
-            topic.topic_name.as_str() == CLUSTER_METADATA_TOPIC_NAME
-                && matches!(topic.partitions.as_slice(), [partition] if partition.partition_index == 0)
-        }
-        _ => false,
-    }
+    metadata_partition!(request).is_some()
 }
 
 fn unknown_partitions(version: i16, request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
@@ -64,9 +61,9 @@ fn partition_error(version: i16, index: i32, error: ErrorCode) -> PartitionData 
     partition
 }
 
-fn response(version: i16, description: QuorumDescription) -> DescribeQuorumResponse {
+fn response(version: i16, description: Option<QuorumDescription>) -> DescribeQuorumResponse {
     let mut response = DescribeQuorumResponse::default();
-    let partition = if description.error == ErrorCode::None {
+    let partition = if let Some(description) = description {
         if version >= 2 {
             response.nodes = description.nodes.iter().map(node).collect();
         }
@@ -83,7 +80,7 @@ fn response(version: i16, description: QuorumDescription) -> DescribeQuorumRespo
             .with_current_voters(replicas(&description.voters))
             .with_observers(replicas(&description.observers))
     } else {
-        partition_error(version, 0, description.error)
+        partition_error(version, 0, ErrorCode::NotLeaderOrFollower)
     };
     let topic = TopicData::default()
         .with_topic_name(TopicName(StrBytes::from_static_str(CLUSTER_METADATA_TOPIC_NAME)))

@@ -12,7 +12,6 @@ fn description() -> QuorumDescription {
         last_caught_up_timestamp: 19,
     };
     QuorumDescription {
-        error: ErrorCode::None,
         leader_id: 1,
         leader_epoch: 2,
         high_watermark: 9,
@@ -33,16 +32,12 @@ fn description() -> QuorumDescription {
 fn description_can_be_sent_in_every_version() {
     for version in 0..=2 {
         let mut buffer = bytes::BytesMut::new();
-        response(version, description())
+        response(version, Some(description()))
             .encode(&mut buffer, version)
             .unwrap();
-        let refused = QuorumDescription {
-            error: ErrorCode::NotLeaderOrFollower,
-            ..description()
-        };
-        response(version, refused).encode(&mut buffer, version).unwrap();
+        response(version, None).encode(&mut buffer, version).unwrap();
     }
-    let newest = response(2, description());
+    let newest = response(2, Some(description()));
     let partition = &newest.topics[0].partitions[0];
     assert_eq!(partition.leader_id.0, 1);
     assert_eq!(partition.high_watermark, 9);

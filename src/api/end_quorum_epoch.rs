@@ -1,92 +1,44 @@
-//! EndQuorumEpoch (key 54), versions 0-1: the leader of the metadata log steps down and orders its successors (KIP-595).
+//! EndQuorumEpoch (key 54), versions 0-1: the quorum's leader resigns and ranks its successors (KIP-595).
 //!
-//! - 1: directories, the sender's endpoints, and where the leader listens (KIP-853).
+//! - 1: directory ids and the leader's endpoints (KIP-853).
 
 use uuid::Uuid;
 
+use super::quorum_messages::{election_response, endpoints, metadata_partition};
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::end_quorum_epoch_request::LeaderEndpoint;
-use crate::protocol::messages::end_quorum_epoch_response::{NodeEndpoint, PartitionData, TopicData};
-use crate::protocol::messages::{self, EndQuorumEpochResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::rpc::{Answer, EndQuorumEpochRequest};
-use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, Endpoint, ReplicaKey};
-
-/// The first version that has room for the leader's endpoint.
-const FIRST_VERSION_WITH_ENDPOINTS: i16 = 1;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::{EndQuorumEpochRequest, EndQuorumEpochResponse, end_quorum_epoch_response};
+use crate::raft::ReplicaKey;
+use crate::raft::rpc::{EndEpoch, RaftRequest};
 
 pub async fn handle(
     context: &RequestContext,
-    request: messages::EndQuorumEpochRequest,
+    request: EndQuorumEpochRequest,
 ) -> Result<Reply<EndQuorumEpochResponse>, ApiError> {
-    let request = quorum_request(&request).ok_or(ErrorCode::InvalidRequest)?;
-    match context.broker.raft.handle_end_quorum_epoch(request).await? {
-        Answer::QuorumEpoch { error, leader } => {
-            let partition = PartitionData::default()
-                .with_error_code(error.code())
-                .with_leader_id(leader.leader_id_or_sentinel().into())
-                .with_leader_epoch(leader.epoch);
-            let topic = TopicData::default()
-                .with_topic_name(TopicName(StrBytes::from_static_str(CLUSTER_METADATA_TOPIC_NAME)))
-                .with_partitions(vec![partition]);
-            let mut response = EndQuorumEpochResponse::default().with_topics(vec![topic]);
-            if context.api_version >= FIRST_VERSION_WITH_ENDPOINTS
-                && let (Some(leader_id), Some(endpoint)) =
-                    (leader.leader_id, leader.endpoint(context.listener_name()))
-            {
-                response.node_endpoints = vec![
-                    NodeEndpoint::default()
-                        .with_node_id(leader_id.into())
-                        .with_host(StrBytes::from_string(endpoint.host.to_string()))
-                        .with_port(endpoint.port),
-                ];
-            }
-            Ok(Reply::Value(response))
-        }
-        _ => Err(ErrorCode::UnknownServerError.into()),
-    }
-}
-
-/// `None`: not of the metadata partition, and of it alone.
-fn quorum_request(request: &messages::EndQuorumEpochRequest) -> Option<EndQuorumEpochRequest> {
-    let [topic] = request.topics.as_slice() else {
-        return None;
-    };
-    let [partition] = topic.partitions.as_slice() else {
-        return None;
-    };
-    if topic.topic_name.as_str() != CLUSTER_METADATA_TOPIC_NAME || partition.partition_index != 0 {
-        return None;
-    }
-    // Version 0 names ids only.
-    let preferred_candidates = if partition.preferred_candidates.is_empty() {
-        let ids = partition.preferred_successors.iter();
-        ids.map(|id| ReplicaKey::new(*id, Uuid::nil())).collect()
-    } else {
-        let candidates = partition.preferred_candidates.iter();
-        candidates
-            .map(|candidate| ReplicaKey::new(candidate.candidate_id.0, candidate.candidate_directory_id))
-            .collect()
-    };
-    Some(EndQuorumEpochRequest {
-        cluster_id: request.cluster_id.as_ref().map(|id| id.to_string()),
+    let partition = metadata_partition!(request).ok_or(ErrorCode::InvalidRequest)?;
+    // Version 0 has only the first list, and version 1 only the second.
+    let ids = partition
+        .preferred_successors
+        .iter()
+        .map(|id| ReplicaKey::new(*id, Uuid::nil()));
+    let keys = partition
+        .preferred_candidates
+        .iter()
+        .map(|key| ReplicaKey::new(key.candidate_id.0, key.candidate_directory_id));
+    let end = RaftRequest::EndQuorumEpoch(EndEpoch {
+        cluster_id: request.cluster_id.as_deref().map(str::to_owned),
+        preferred_candidates: ids.chain(keys).collect(),
         leader_id: partition.leader_id.0,
         leader_epoch: partition.leader_epoch,
-        preferred_candidates,
-        leader_endpoints: request.leader_endpoints.iter().map(endpoint).collect(),
-    })
+        leader_endpoints: endpoints!(request.leader_endpoints),
+    });
+    let answer = context.broker.raft.handle(end).await;
+    let response = election_response!(EndQuorumEpochResponse, end_quorum_epoch_response, context, answer);
+    Ok(Reply::Value(response))
 }
 
-fn endpoint(endpoint: &LeaderEndpoint) -> Endpoint {
-    Endpoint {
-        name: endpoint.name.as_str().into(),
-        host: endpoint.host.as_str().into(),
-        port: endpoint.port,
-    }
-}
-
-impl ErrorResponse<messages::EndQuorumEpochRequest> for EndQuorumEpochResponse {
-    fn error_response(_: &RequestContext, _: &messages::EndQuorumEpochRequest, error: &ApiError) -> Self {
+impl ErrorResponse<EndQuorumEpochRequest> for EndQuorumEpochResponse {
+    fn error_response(_: &RequestContext, _: &EndQuorumEpochRequest, error: &ApiError) -> Self {
         Self::default().with_error_code(error.code.code())
     }
 }

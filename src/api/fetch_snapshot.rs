@@ -4,62 +4,52 @@
 //!
 //! The bytes are any slice of the file, not whole batches. The formatting checkpoint 0-0 is never served.
 
+use super::quorum_messages::node_endpoints;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::messages::fetch_snapshot_response::{
-    LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot, SnapshotId, TopicSnapshot,
-};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::fetch_snapshot_response::{self, PartitionSnapshot, TopicSnapshot};
 use crate::protocol::messages::{FetchSnapshotRequest, FetchSnapshotResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::rpc::{CurrentLeader, SnapshotFetch};
-use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, ReplicaKey};
-
-/// The first version that has room for the leader's endpoint.
-const FIRST_VERSION_WITH_ENDPOINTS: i16 = 1;
+use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
+use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, ReplicaKey, metadata_topic_name};
 
 pub async fn handle(
     context: &RequestContext,
     request: FetchSnapshotRequest,
 ) -> Result<Reply<FetchSnapshotResponse>, ApiError> {
     let raft = &context.broker.raft;
-    let Some(first) = request
-        .topics
+    let topic = request.topics.first().ok_or(ErrorCode::InvalidRequest)?;
+    let index = topic
+        .partitions
         .first()
-        .and_then(|topic| topic.partitions.first().map(|partition| (topic, partition)))
-    else {
-        return Err(ErrorCode::InvalidRequest.into());
-    };
+        .ok_or(ErrorCode::InvalidRequest)?
+        .partition;
     let Some(fetch) = snapshot_fetch(&request) else {
-        let leader = raft.leader_and_epoch();
-        let leader = CurrentLeader {
-            leader_id: leader.leader_id,
-            epoch: leader.epoch,
-            endpoints: raft.leader_endpoints(),
-        };
         let partition = PartitionSnapshot::default()
-            .with_index(first.1.partition)
+            .with_index(index)
             .with_error_code(ErrorCode::UnknownTopicOrPartition.code());
-        return Ok(Reply::Value(response(context, &first.0.name, &leader, partition)));
+        return Ok(Reply::Value(response(
+            context,
+            &topic.name,
+            &raft.current_leader(),
+            partition,
+        )));
     };
-    let (id, position) = (fetch.snapshot_id, fetch.position);
-    let reply = raft.handle_fetch_snapshot(fetch).await?;
-    let leader = &reply.answer.leader;
-    let mut partition = PartitionSnapshot::default()
-        .with_error_code(reply.answer.error.code())
-        .with_current_leader(
-            LeaderIdAndEpoch::default()
-                .with_leader_id(leader.leader_id_or_sentinel().into())
-                .with_leader_epoch(leader.epoch),
-        );
-    if reply.answer.error == ErrorCode::None {
-        partition.snapshot_id = SnapshotId::default()
-            .with_end_offset(id.offset)
-            .with_epoch(id.epoch);
-        partition.size = i64::try_from(reply.size).unwrap_or(i64::MAX);
-        partition.position = position;
-        partition.unaligned_records = reply.bytes;
+    let answer = raft.handle(RaftRequest::FetchSnapshot(fetch)).await;
+    let RaftResponse::FetchSnapshot { error, leader, slice } = answer else {
+        return Err(answer.error().into());
+    };
+    let mut partition = PartitionSnapshot::default().with_error_code(error.code());
+    partition.current_leader.leader_id = leader.leader_id_or_sentinel().into();
+    partition.current_leader.leader_epoch = leader.epoch;
+    if let Some(slice) = slice {
+        partition.snapshot_id.end_offset = slice.id.offset;
+        partition.snapshot_id.epoch = slice.id.epoch;
+        partition.size = slice.size;
+        partition.position = slice.position;
+        partition.unaligned_records = slice.bytes;
     }
-    let name = TopicName(StrBytes::from_static_str(CLUSTER_METADATA_TOPIC_NAME));
-    Ok(Reply::Value(response(context, &name, leader, partition)))
+    let name = metadata_topic_name();
+    Ok(Reply::Value(response(context, &name, &leader, partition)))
 }
 
 /// `None`: nothing of the metadata partition.
@@ -91,19 +81,9 @@ fn response(
     let topic = TopicSnapshot::default()
         .with_name(name.clone())
         .with_partitions(vec![partition]);
-    let mut response = FetchSnapshotResponse::default().with_topics(vec![topic]);
-    if context.api_version >= FIRST_VERSION_WITH_ENDPOINTS
-        && let (Some(leader_id), Some(endpoint)) =
-            (leader.leader_id, leader.endpoint(context.listener_name()))
-    {
-        response.node_endpoints = vec![
-            NodeEndpoint::default()
-                .with_node_id(leader_id.into())
-                .with_host(StrBytes::from_string(endpoint.host.to_string()))
-                .with_port(endpoint.port),
-        ];
-    }
-    response
+    FetchSnapshotResponse::default()
+        .with_topics(vec![topic])
+        .with_node_endpoints(node_endpoints!(fetch_snapshot_response, context, leader, 1))
 }
 
 impl ErrorResponse<FetchSnapshotRequest> for FetchSnapshotResponse {

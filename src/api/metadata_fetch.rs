@@ -5,15 +5,18 @@
 //!
 //! No sessions, one topic, one partition. Waits for an append or for the high watermark. Called by the Fetch handler.
 
+use bytes::Bytes;
+
+use super::quorum_messages::node_endpoints;
 use super::{ApiError, Reply, RequestContext};
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch_request::FetchPartition;
 use crate::protocol::messages::fetch_response::{
-    EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData, SnapshotId,
+    self, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData, SnapshotId,
 };
-use crate::protocol::messages::{FetchRequest, FetchResponse, TopicName};
-use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::rpc::{FetchContent, MetadataFetch};
-use crate::raft::{CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, FetchReply, ReplicaKey};
+use crate::protocol::messages::{FetchRequest, FetchResponse};
+use crate::raft::rpc::{FetchAnswer, FetchContent, MetadataFetch, RaftRequest, RaftResponse};
+use crate::raft::{CLUSTER_METADATA_TOPIC_ID, ReplicaKey, metadata_topic_name};
 
 /// The first version that has room for the leader's endpoint.
 const FIRST_VERSION_WITH_ENDPOINTS: i16 = 17;
@@ -25,9 +28,9 @@ pub async fn handle(
     let Some(fetch) = metadata_fetch(&request) else {
         return Ok(Reply::Value(top_level_error(ErrorCode::InvalidRequest)));
     };
-    match context.broker.raft.handle_fetch(fetch, request.max_bytes).await {
-        Ok(reply) => Ok(Reply::Value(response(context, reply))),
-        Err(error) => Ok(Reply::Value(top_level_error(error))),
+    match context.broker.raft.handle(RaftRequest::Fetch(fetch)).await {
+        RaftResponse::Fetch(answer) => Ok(Reply::Value(response(context, answer))),
+        other => Ok(Reply::Value(top_level_error(other.error()))),
     }
 }
 
@@ -46,6 +49,7 @@ fn metadata_fetch(request: &FetchRequest) -> Option<MetadataFetch> {
         cluster_id: request.cluster_id.as_ref().map(|id| id.to_string()),
         replica: replica_key(request, partition),
         max_wait_ms: request.max_wait_ms,
+        max_bytes: request.max_bytes,
         current_leader_epoch: partition.current_leader_epoch,
         fetch_offset: partition.fetch_offset,
         last_fetched_epoch: partition.last_fetched_epoch,
@@ -65,8 +69,7 @@ fn top_level_error(error: ErrorCode) -> FetchResponse {
     FetchResponse::default().with_error_code(error.code())
 }
 
-fn response(context: &RequestContext, reply: FetchReply) -> FetchResponse {
-    let FetchReply { answer, records } = reply;
+fn response(context: &RequestContext, answer: FetchAnswer) -> FetchResponse {
     let mut partition = PartitionData::default()
         .with_error_code(answer.error.code())
         .with_high_watermark(answer.high_watermark)
@@ -76,9 +79,10 @@ fn response(context: &RequestContext, reply: FetchReply) -> FetchResponse {
                 .with_leader_id(answer.leader.leader_id_or_sentinel().into())
                 .with_leader_epoch(answer.leader.epoch),
         )
-        .with_records(Some(records));
+        .with_records(Some(Bytes::new()));
     match answer.content {
         FetchContent::Nothing | FetchContent::RecordsFrom(_) => {}
+        FetchContent::Records(batches) => partition.records = Some(batches),
         FetchContent::Diverging(end) => {
             partition.diverging_epoch = EpochEndOffset::default()
                 .with_epoch(end.epoch)
@@ -91,24 +95,18 @@ fn response(context: &RequestContext, reply: FetchReply) -> FetchResponse {
         }
     }
     let topic = FetchableTopicResponse::default()
-        .with_topic(TopicName(StrBytes::from_static_str(CLUSTER_METADATA_TOPIC_NAME)))
+        .with_topic(metadata_topic_name())
         .with_topic_id(CLUSTER_METADATA_TOPIC_ID)
         .with_partitions(vec![partition]);
-    let mut response = FetchResponse::default().with_responses(vec![topic]);
-    if context.api_version >= FIRST_VERSION_WITH_ENDPOINTS
-        && let (Some(leader_id), Some(endpoint)) = (
-            answer.leader.leader_id,
-            answer.leader.endpoint(context.listener_name()),
-        )
-    {
-        response.node_endpoints = vec![
-            NodeEndpoint::default()
-                .with_node_id(leader_id.into())
-                .with_host(StrBytes::from_string(endpoint.host.to_string()))
-                .with_port(endpoint.port.into()),
-        ];
-    }
-    response
+    let nodes = node_endpoints!(
+        fetch_response,
+        context,
+        &answer.leader,
+        FIRST_VERSION_WITH_ENDPOINTS
+    );
+    FetchResponse::default()
+        .with_responses(vec![topic])
+        .with_node_endpoints(nodes)
 }
 
 #[cfg(test)]

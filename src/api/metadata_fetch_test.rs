@@ -28,6 +28,7 @@ fn fetch_of_the_metadata_partition_is_understood() {
             cluster_id: None,
             replica: ReplicaKey::new(4, Uuid::from_u128(5)),
             max_wait_ms: 500,
+            max_bytes: i32::MAX,
             current_leader_epoch: 3,
             fetch_offset: 7,
             last_fetched_epoch: 2,

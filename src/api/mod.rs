@@ -35,6 +35,7 @@ pub mod table;
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
+mod add_raft_voter;
 pub mod allocate_producer_ids;
 pub mod alter_configs;
 pub mod alter_partition;
@@ -84,11 +85,14 @@ pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 mod produce_transaction;
+mod quorum_messages;
+mod remove_raft_voter;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod unregister_controller;
 pub mod update_features;
+mod update_raft_voter;
 pub mod vote;
 pub mod write_txn_markers;
 

@@ -126,6 +126,9 @@ pub static TABLE: &[ApiRow] = table! {
     AssignReplicasToDirs 0 to 0 on controller => assign_replicas_to_dirs,
     ListConfigResources 0 to 1 on broker => list_config_resources,
     DescribeTopicPartitions 0 to 0 on broker => describe_topic_partitions,
+    AddRaftVoter 0 to 1 on forwarded => add_raft_voter,
+    RemoveRaftVoter 0 to 0 on forwarded => remove_raft_voter,
+    UpdateRaftVoter 0 to 0 on controller => update_raft_voter,
     UnregisterController 0 to 0 on forwarded => unregister_controller,
 };
 

@@ -770,6 +770,8 @@ impl RealNode {
             log,
             disk,
             clock.clone(),
+            &crate::client::Connector::new("test", Duration::from_secs(1)),
+            runtime.handle(),
         )
         .unwrap();
         let mut request = registration(NODE, incarnation);

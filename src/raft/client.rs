@@ -1,276 +1,161 @@
-//! The handle to raft that the rest of the node holds. Cheap to clone; all calls may come from any thread.
+//! The handle to raft that the rest of the node holds. It is cheap to clone, and any thread may call it.
 //!
-//! [`RaftClient::append`] assigns offsets and encodes on the calling thread, like Kafka's batch accumulator; the raft thread writes,
-//! syncs and commits. Lock order: `appends` and `published` are leaves, never held together or over I/O.
+//! [`RaftClient::append`] assigns offsets and encodes on the calling thread. The raft thread writes, syncs and
+//! commits. The two locks are never held together or during I/O.
 
-use std::path::PathBuf;
-use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::mpsc::{SendError, SyncSender};
 use std::thread::JoinHandle;
 
-use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
-use super::config::RaftConfig;
-use super::driver::{Command, Driver, Request};
-use super::metadata_log::{MetadataLog, Retention};
-use super::node::{LogView, NodeConfig, RaftNode};
-use super::quorum_state_file::QuorumStateFile;
-use super::records::{self, MAX_BATCH_SIZE_BYTES};
-use super::rpc::{
-    Answer, BeginQuorumEpochRequest, EndQuorumEpochRequest, FetchAnswer, FetchContent, MetadataFetch,
-    QuorumDescription, SnapshotAnswer, SnapshotFetch, VoteRequest,
-};
+use super::appends::AppendQueue;
+use super::control::ControlRecord;
+use super::driver::{RaftCommand, RaftDriver};
+use super::metadata_log::MetadataLog;
+use super::node::LogView;
+use super::rpc::{CurrentLeader, RaftRequest, RaftResponse, RequestId, SendResult};
 use super::snapshot::{RECORDS_PER_BATCH, SnapshotWriter};
-use super::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
+use super::status::QuorumStatus;
+use super::transport::RaftTransport;
+use super::voters::{QuorumHistory, VoterSet};
 use super::{
-    BOOTSTRAP_SNAPSHOT_ID, Endpoint, LeaderAndEpoch, OffsetAndEpoch, RaftError, RaftListener, VersionedRecord,
+    BOOTSTRAP_SNAPSHOT_ID, LeaderAndEpoch, OffsetAndEpoch, RaftConfig, RaftError, RaftListener,
+    VersionedRecord,
 };
-use crate::client::{Address, ControllerNode};
+use crate::client::{Connector, ControllerNode};
 use crate::io::clock::Clock;
 use crate::io::disk::Disk;
 use crate::log::UnifiedLog;
-use crate::protocol::ErrorCode;
+use crate::metrics::Page;
+use crate::protocol::{ApiError, ErrorCode};
 
-/// Bytes that may wait for the raft thread (Kafka: ten batches of 8 MiB).
-const PENDING_BYTES_MAX: usize = 10 * MAX_BATCH_SIZE_BYTES;
-/// Requests that may wait for the raft thread.
-const COMMANDS_MAX: usize = 4096;
-
-/// What the raft thread lets others see.
-pub(super) struct Published {
-    pub(super) leader: LeaderAndEpoch,
-    pub(super) leader_endpoints: Vec<Endpoint>,
-    pub(super) high_watermark: Option<i64>,
-    pub(super) quorum: Arc<QuorumHistory>,
-}
-
-enum AppendStatus {
-    /// Somebody else leads, or nobody; the epoch is the current one.
-    NotLeader {
-        epoch: i32,
-    },
-    Open {
-        epoch: i32,
-    },
-    Ended(RaftError),
-}
-
-struct Appends {
-    status: AppendStatus,
-    next_offset: i64,
-    /// Batch, and the offset behind its last record.
-    pending: Vec<(Bytes, i64)>,
-    pending_bytes: usize,
-}
-
-pub(super) struct Shared {
-    node_id: i32,
+/// What the handles and the driver share.
+pub(super) struct RaftShared {
+    pub(super) node_id: i32,
     pub(super) log: Arc<MetadataLog>,
     pub(super) clock: Arc<dyn Clock>,
-    commands: SyncSender<Command>,
-    appends: Mutex<Appends>,
-    published: Mutex<Published>,
-    active_controller: watch::Sender<Option<ControllerNode>>,
+    pub(super) commands: SyncSender<RaftCommand>,
+    pub(super) appends: Mutex<AppendQueue>,
+    pub(super) status: Mutex<QuorumStatus>,
+    pub(super) active_controller: watch::Sender<Option<ControllerNode>>,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl Shared {
-    pub(super) fn publish(&self, published: Published) {
-        let active = published.leader.leader_id.map(|id| ControllerNode {
-            id,
-            address: published
-                .leader_endpoints
-                .first()
-                .map(|endpoint| Address::new(endpoint.host.to_string(), endpoint.port)),
-        });
-        *locked(&self.published) = published;
-        self.active_controller
-            .send_if_modified(|known| std::mem::replace(known, active.clone()) != active);
-    }
-
-    pub(super) fn publish_high_watermark(&self, high_watermark: i64) {
-        locked(&self.published).high_watermark = Some(high_watermark);
-    }
-
-    pub(super) fn open_appends(&self, epoch: i32, next_offset: i64) {
-        let mut appends = locked(&self.appends);
-        appends.status = AppendStatus::Open { epoch };
-        appends.next_offset = next_offset;
-        appends.drop_pending();
-    }
-
-    /// What waits was never written, and never will be.
-    pub(super) fn close_epoch(&self, epoch: i32) {
-        let mut appends = locked(&self.appends);
-        if !matches!(appends.status, AppendStatus::Ended(_)) {
-            appends.status = AppendStatus::NotLeader { epoch };
-        }
-        appends.drop_pending();
-    }
-
-    /// What waits is still written.
-    pub(super) fn refuse_new_appends(&self) {
-        locked(&self.appends).status = AppendStatus::Ended(RaftError::ShutDown);
-    }
-
-    pub(super) fn close_appends(&self, error: RaftError) {
-        let mut appends = locked(&self.appends);
-        appends.status = AppendStatus::Ended(error);
-        appends.drop_pending();
-    }
-
-    pub(super) fn take_pending(&self) -> Vec<(Bytes, i64)> {
-        let mut appends = locked(&self.appends);
-        appends.pending_bytes = 0;
-        std::mem::take(&mut appends.pending)
-    }
-
-    fn send(&self, command: Command) -> Result<(), RaftError> {
-        self.commands.send(command).map_err(|_| RaftError::ShutDown)
-    }
-}
-
-impl Appends {
-    fn drop_pending(&mut self) {
-        self.pending.clear();
-        self.pending_bytes = 0;
-    }
-}
-
-/// An answer to a Fetch of the metadata partition, with its batches.
-#[derive(Debug)]
-pub struct FetchReply {
-    pub answer: FetchAnswer,
-    pub records: Bytes,
-}
-
-/// An answer to a FetchSnapshot. `size`, `position` and `bytes` are meant only without an error.
-#[derive(Debug)]
-pub struct SnapshotReply {
-    pub answer: SnapshotAnswer,
-    pub size: u64,
-    pub bytes: Bytes,
-}
-
-struct Thread {
-    shared: Arc<Shared>,
+/// Stops the driver when the last handle is dropped.
+struct RaftThread {
+    commands: SyncSender<RaftCommand>,
     handle: Mutex<Option<JoinHandle<()>>>,
 }
 
-impl Drop for Thread {
+impl Drop for RaftThread {
     fn drop(&mut self) {
-        // The thread holds what this handle's clones share, so it would never see them gone.
-        let _ = self.shared.commands.try_send(Command::Shutdown);
+        let _ = self.commands.try_send(RaftCommand::Shutdown);
     }
 }
 
 #[derive(Clone)]
 pub struct RaftClient {
-    shared: Arc<Shared>,
-    thread: Arc<Thread>,
+    shared: Arc<RaftShared>,
+    thread: Arc<RaftThread>,
 }
 
 impl RaftClient {
-    /// Reads `quorum-state`, snapshots and log on the calling thread, then starts the raft thread. `log` is `__cluster_metadata-0`
-    /// as `LogManager::open_metadata_log` gives it. A sole voter leads without waiting for any timeout.
+    pub(super) fn new(shared: Arc<RaftShared>) -> Self {
+        let thread = Arc::new(RaftThread {
+            commands: shared.commands.clone(),
+            handle: Mutex::new(None),
+        });
+        Self { shared, thread }
+    }
+
+    /// Loads the files on the calling thread, then starts the raft thread. Requests to other nodes run on
+    /// `runtime`.
     pub fn start(
         config: RaftConfig,
         log: Arc<UnifiedLog>,
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
+        connector: &Connector,
+        runtime: &Handle,
     ) -> Result<Self, RaftError> {
-        let log = Arc::new(MetadataLog::open(log, Arc::clone(&disk))?);
-        let mut quorum = QuorumHistory::new(static_voters(&config.static_voters));
-        log.load_quorum_history(&mut quorum)?;
-        let mut quorum_state = QuorumStateFile::new(disk, log.dir());
-        let stored = quorum_state.read()?.unwrap_or_default();
-        let (commands, receiver) = sync_channel(COMMANDS_MAX);
-        let shared = Arc::new(Shared {
-            node_id: config.node_id,
-            log,
-            clock,
-            commands,
-            active_controller: watch::Sender::new(None),
-            appends: Mutex::new(Appends {
-                status: AppendStatus::NotLeader { epoch: 0 },
-                next_offset: 0,
-                pending: Vec::new(),
-                pending_bytes: 0,
-            }),
-            published: Mutex::new(Published {
-                leader: LeaderAndEpoch::UNKNOWN,
-                leader_endpoints: Vec::new(),
-                high_watermark: None,
-                quorum: Arc::new(quorum.clone()),
-            }),
-        });
-        let retention = Retention {
-            max_bytes: config.metadata_max_retention_bytes,
-            max_ms: config.metadata_max_retention_ms,
-        };
-        let node = RaftNode::new(node_config(config), quorum);
-        let driver = Driver::new(Arc::clone(&shared), receiver, node, quorum_state, retention);
+        let transport = Arc::new(RaftTransport::new(&config, connector, runtime));
+        let (client, driver) = RaftDriver::open(config, log, disk, clock)?;
+        let shared = Arc::clone(&client.shared);
         let handle = std::thread::Builder::new()
             .name("raft".to_owned())
-            .spawn(move || driver.run(stored))
-            .map_err(|error| RaftError::io("starting", PathBuf::from("the raft thread"), error))?;
-        let thread = Arc::new(Thread {
-            shared: Arc::clone(&shared),
-            handle: Mutex::new(Some(handle)),
-        });
-        Ok(Self { shared, thread })
+            .spawn(move || driver.run(&mut |request| transport.send(request, &shared)))
+            .map_err(|error| RaftError::io("starting", "the raft thread", error))?;
+        *client.thread.handle.lock() = Some(handle);
+        Ok(client)
     }
 
     pub fn node_id(&self) -> i32 {
         self.shared.node_id
     }
 
-    /// Hands one atomic batch to the log of `epoch`; returns the offset of its last record at once. It is committed when a
-    /// listener gets it; if the leadership is lost first it may never be. Does not wait for the disk.
+    /// Queues one atomic batch and returns the offset of its last record, without waiting for the disk. The
+    /// batch is committed when a listener gets it. If the leadership ends first, it may be lost.
     pub fn append(&self, epoch: i32, records: Vec<VersionedRecord>) -> Result<i64, RaftError> {
-        if records.is_empty() {
-            return Err(RaftError::EmptyBatch);
-        }
-        let now_ms = self.shared.clock.now_ms();
-        let mut appends = locked(&self.shared.appends);
-        match &appends.status {
-            AppendStatus::Open { epoch: current } if *current == epoch => {}
-            AppendStatus::Open { epoch: current } | AppendStatus::NotLeader { epoch: current } => {
-                return Err(RaftError::NotLeader {
-                    epoch,
-                    current_epoch: *current,
-                });
-            }
-            AppendStatus::Ended(error) => return Err(error.clone()),
-        }
-        let batch = records::encode_data_batch(appends.next_offset, epoch, now_ms, &records)
-            .map_err(RaftError::Log)?;
-        if batch.len() > MAX_BATCH_SIZE_BYTES {
-            return Err(RaftError::RecordBatchTooLarge {
-                size: batch.len(),
-                max: MAX_BATCH_SIZE_BYTES,
-            });
-        }
-        if appends.pending_bytes + batch.len() > PENDING_BYTES_MAX {
-            return Err(RaftError::BufferFull {
-                pending: appends.pending_bytes,
-            });
-        }
-        let was_empty = appends.pending.is_empty();
-        appends.next_offset += records.len() as i64;
-        appends.pending_bytes += batch.len();
-        let end_offset = appends.next_offset;
-        appends.pending.push((batch, end_offset));
+        let mut appends = self.shared.appends.lock();
+        let was_empty = appends.is_empty();
+        let last_offset = appends.push_data(epoch, self.shared.clock.now_ms(), &records)?;
         drop(appends);
         if was_empty {
-            // A full queue wakes the thread too, and every turn looks at what waits.
-            let _ = self.shared.commands.try_send(Command::Wake);
+            self.try_send(RaftCommand::Wake);
         }
-        Ok(end_offset - 1)
+        Ok(last_offset)
+    }
+
+    /// Turns a static quorum into a dynamic one. The upgrade is committed when a later append is.
+    pub fn upgrade_kraft_version(
+        &self,
+        epoch: i32,
+        version: i16,
+        validate_only: bool,
+    ) -> Result<(), ApiError> {
+        let status = self.shared.status.lock().clone();
+        let voters = status
+            .reported_voters
+            .filter(|_| status.leader.epoch == epoch)
+            .ok_or(ErrorCode::NotController)?;
+        let current = status.quorum.last_kraft_version();
+        let invalid = |reason| {
+            Err(ApiError::new(
+                ErrorCode::InvalidUpdateVersion,
+                format!("Invalid upgrade of kraft.version {reason}"),
+            ))
+        };
+        if version == current {
+            return Ok(());
+        }
+        if version < current {
+            return invalid(format!(
+                "from version {current} to {version} because the new version is a downgrade"
+            ));
+        }
+        if !voters
+            .nodes()
+            .all(|voter| voter.supports(version) && voter.key.directory_id.is_some())
+        {
+            return invalid(format!(
+                "to KRAFT_VERSION_{version} because not all of the voters support it"
+            ));
+        }
+        let mut appends = self.shared.appends.lock();
+        if !validate_only && !appends.has_upgraded {
+            let records = [
+                ControlRecord::KRaftVersion(version),
+                ControlRecord::KRaftVoters(VoterSet::clone(&voters)),
+            ];
+            appends
+                .push_control(epoch, self.shared.clock.now_ms(), &records)
+                .map_err(|_| ErrorCode::NotController)?;
+            appends.has_upgraded = true;
+            self.try_send(RaftCommand::Wake);
+        }
+        Ok(())
     }
 
     pub fn active_controller(&self) -> watch::Receiver<Option<ControllerNode>> {
@@ -278,21 +163,29 @@ impl RaftClient {
     }
 
     pub fn leader_and_epoch(&self) -> LeaderAndEpoch {
-        locked(&self.shared.published).leader
+        self.shared.status.lock().leader
     }
 
-    /// Where the leader listens for other controllers and brokers, if known: one entry a controller listener.
-    pub fn leader_endpoints(&self) -> Vec<Endpoint> {
-        locked(&self.shared.published).leader_endpoints.clone()
+    /// The leader as the responses to raft's requests name it.
+    pub fn current_leader(&self) -> CurrentLeader {
+        self.shared.status.lock().named_leader.clone()
     }
 
     /// `None` until this node knows it (a leader: until its LeaderChange record is committed).
     pub fn high_watermark(&self) -> Option<i64> {
-        locked(&self.shared.published).high_watermark
+        self.shared.status.lock().high_watermark
     }
 
+    /// On the leader this includes the batches that are accepted but not yet written, because the controller
+    /// derives broker epochs from it.
     pub fn log_end_offset(&self) -> i64 {
-        self.shared.log.end_offset().offset
+        let next_offset = self.shared.appends.lock().next_offset;
+        next_offset.unwrap_or_else(|| self.shared.log.end_offset().offset)
+    }
+
+    pub fn write_metrics(&self, page: &mut Page) {
+        let status = self.shared.status.lock().clone();
+        status.write_metrics(self.shared.log.end_offset(), page);
     }
 
     /// `kraft.version` as the log has it.
@@ -306,7 +199,7 @@ impl RaftClient {
     }
 
     fn quorum(&self) -> Arc<QuorumHistory> {
-        Arc::clone(&locked(&self.shared.published).quorum)
+        Arc::clone(&self.shared.status.lock().quorum)
     }
 
     pub fn latest_snapshot_id(&self) -> Option<OffsetAndEpoch> {
@@ -318,18 +211,10 @@ impl RaftClient {
 
     /// The listener is called from the raft thread, first with the latest snapshot and all that is committed.
     pub fn register(&self, listener: Box<dyn RaftListener>) {
-        if let Err(error) = self.shared.commands.send(Command::Register(listener)) {
-            let std::sync::mpsc::SendError(command) = error;
-            if let Command::Register(mut listener) = command {
-                listener.handle_fatal_error(&self.ended());
-            }
-        }
-    }
-
-    fn ended(&self) -> RaftError {
-        match &locked(&self.shared.appends).status {
-            AppendStatus::Ended(error) => error.clone(),
-            AppendStatus::NotLeader { .. } | AppendStatus::Open { .. } => RaftError::ShutDown,
+        let sent = self.shared.commands.send(RaftCommand::Register(listener));
+        if let Err(SendError(RaftCommand::Register(mut listener))) = sent {
+            let ended = self.shared.appends.lock().ended.clone();
+            listener.handle_fatal_error(&ended.unwrap_or(RaftError::ShutDown));
         }
     }
 
@@ -364,10 +249,7 @@ impl RaftClient {
             if list.is_empty() {
                 break;
             }
-            if let Err(error) = writer.append(&list, now_ms()) {
-                writer.abort();
-                return Err(error);
-            }
+            writer.append(&list, now_ms())?;
         }
         writer.freeze(now_ms())?;
         log.note_snapshot(id)?;
@@ -376,111 +258,38 @@ impl RaftClient {
 
     /// Gives up the leadership of `epoch` (nothing happens if it is over already).
     pub fn resign(&self, epoch: i32) {
-        let _ = self.shared.send(Command::Resign { epoch });
+        let _ = self.shared.commands.send(RaftCommand::Resign { epoch });
     }
 
     /// Ends the raft thread after all that was appended is committed and handed over, and waits for it.
     pub fn shutdown(&self) {
-        let _ = self.shared.send(Command::Shutdown);
-        if let Some(handle) = locked(&self.thread.handle).take() {
+        let _ = self.shared.commands.send(RaftCommand::Shutdown);
+        if let Some(handle) = self.thread.handle.lock().take() {
             let _ = handle.join();
         }
     }
 
-    async fn ask(&self, request: Request) -> Result<Answer, ErrorCode> {
+    /// Answers a request of another node or a tool.
+    pub async fn handle(&self, request: RaftRequest) -> RaftResponse {
+        self.submit(request)
+            .await
+            .unwrap_or(RaftResponse::Failed(ErrorCode::BrokerNotAvailable))
+    }
+
+    /// The receiver fails if raft has stopped, or if its queue is full because the disk stalls.
+    pub fn submit(&self, request: RaftRequest) -> oneshot::Receiver<RaftResponse> {
         let (sender, receiver) = oneshot::channel();
-        // Never blocks a worker; a queue that is full for want of disk answers as a node that is going away.
-        self.shared
-            .commands
-            .try_send(Command::Request(request, sender))
-            .map_err(|_| ErrorCode::BrokerNotAvailable)?;
-        match receiver.await {
-            Ok(Answer::Top(error)) => Err(error),
-            Ok(answer) => Ok(answer),
-            Err(_) => Err(ErrorCode::BrokerNotAvailable),
-        }
+        self.try_send(RaftCommand::Request(request, sender));
+        receiver
     }
 
-    /// Fetch of the metadata partition; waits as the request says. `Err` is an error for the whole request.
-    pub async fn handle_fetch(
-        &self,
-        request: MetadataFetch,
-        max_bytes: i32,
-    ) -> Result<FetchReply, ErrorCode> {
-        let Answer::Fetch(mut answer) = self.ask(Request::Fetch(request)).await? else {
-            return Err(ErrorCode::UnknownServerError);
-        };
-        let mut records = Bytes::new();
-        if let FetchContent::RecordsFrom(offset) = answer.content {
-            let max_bytes = usize::try_from(max_bytes).unwrap_or(0).min(MAX_BATCH_SIZE_BYTES);
-            match self.shared.log.read(offset, max_bytes) {
-                Ok(bytes) => records = bytes,
-                Err(error) => {
-                    tracing::error!(%error, offset, "a fetch of the metadata log failed");
-                    answer.error = ErrorCode::UnknownServerError;
-                    answer.high_watermark = -1;
-                    answer.content = FetchContent::Nothing;
-                }
-            }
-        }
-        Ok(FetchReply { answer, records })
+    /// Reports the outcome of a request that [`RaftDriver::turn`] has sent.
+    pub fn answered(&self, id: RequestId, result: SendResult) {
+        self.try_send(RaftCommand::Answered(id, result));
     }
 
-    pub async fn handle_fetch_snapshot(&self, request: SnapshotFetch) -> Result<SnapshotReply, ErrorCode> {
-        let (id, position) = (request.snapshot_id, request.position);
-        let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0);
-        let Answer::FetchSnapshot(mut answer) = self.ask(Request::FetchSnapshot(request)).await? else {
-            return Err(ErrorCode::UnknownServerError);
-        };
-        let mut reply = |error: ErrorCode, size: u64, bytes: Bytes| {
-            if answer.error == ErrorCode::None {
-                answer.error = error;
-            }
-            SnapshotReply {
-                answer: answer.clone(),
-                size,
-                bytes,
-            }
-        };
-        // The formatting checkpoint is never replicated: the first leader writes its content to the log.
-        if id == BOOTSTRAP_SNAPSHOT_ID {
-            return Ok(reply(ErrorCode::SnapshotNotFound, 0, Bytes::new()));
-        }
-        let from = u64::try_from(position).unwrap_or(u64::MAX);
-        match self.shared.log.read_snapshot(id, from, max_bytes) {
-            Ok(None) => Ok(reply(ErrorCode::SnapshotNotFound, 0, Bytes::new())),
-            Ok(Some((size, _))) if from >= size => Ok(reply(ErrorCode::PositionOutOfRange, 0, Bytes::new())),
-            Ok(Some((size, bytes))) => Ok(reply(ErrorCode::None, size, bytes)),
-            Err(error) => {
-                tracing::error!(%error, %id, "a snapshot cannot be read");
-                Err(ErrorCode::UnknownServerError)
-            }
-        }
-    }
-
-    pub async fn handle_describe_quorum(&self) -> Result<QuorumDescription, ErrorCode> {
-        match self.ask(Request::DescribeQuorum).await? {
-            Answer::DescribeQuorum(description) => Ok(description),
-            _ => Err(ErrorCode::UnknownServerError),
-        }
-    }
-
-    /// [`Answer::Vote`].
-    pub async fn handle_vote(&self, request: VoteRequest) -> Result<Answer, ErrorCode> {
-        self.ask(Request::Vote(request)).await
-    }
-
-    /// [`Answer::QuorumEpoch`].
-    pub async fn handle_begin_quorum_epoch(
-        &self,
-        request: BeginQuorumEpochRequest,
-    ) -> Result<Answer, ErrorCode> {
-        self.ask(Request::BeginQuorumEpoch(request)).await
-    }
-
-    /// [`Answer::QuorumEpoch`].
-    pub async fn handle_end_quorum_epoch(&self, request: EndQuorumEpochRequest) -> Result<Answer, ErrorCode> {
-        self.ask(Request::EndQuorumEpoch(request)).await
+    fn try_send(&self, command: RaftCommand) {
+        let _ = self.shared.commands.try_send(command);
     }
 }
 
@@ -491,30 +300,6 @@ impl std::fmt::Debug for RaftClient {
             .field("node_id", &self.shared.node_id)
             .finish_non_exhaustive()
     }
-}
-
-fn node_config(config: RaftConfig) -> NodeConfig {
-    NodeConfig {
-        local: ReplicaKey::new(config.node_id, config.directory_id),
-        cluster_id: config.cluster_id,
-        listeners: config.listeners,
-        election_timeout_ms: config.election_timeout_ms,
-        fetch_timeout_ms: config.fetch_timeout_ms,
-        election_backoff_max_ms: config.election_backoff_max_ms,
-        seed: fastrand::u64(1..),
-    }
-}
-
-fn static_voters(voters: &[(i32, Endpoint)]) -> VoterSet {
-    VoterSet::new(voters.iter().map(|(id, endpoint)| VoterNode {
-        key: ReplicaKey {
-            id: *id,
-            directory_id: None,
-        },
-        endpoints: vec![endpoint.clone()],
-        min_kraft_version: 0,
-        max_kraft_version: 0,
-    }))
 }
 
 #[cfg(test)]

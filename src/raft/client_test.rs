@@ -1,12 +1,13 @@
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use bytes::Bytes;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -16,9 +17,11 @@ use crate::io::disk::SystemDisk;
 use crate::io::sim_disk::{SimDisk, SimOperation};
 use crate::log::{LogConfig, LogManager, LogManagerConfig};
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, NoOpRecord};
+use crate::raft::metadata_log::Retention;
+use crate::raft::rpc::{FetchContent, MetadataFetch, SnapshotFetch};
 use crate::raft::snapshot::snapshot_path;
 use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
-use crate::raft::{CommittedBatch, SnapshotContents};
+use crate::raft::{CommittedBatch, Endpoint, ReplicaKey, SnapshotContents};
 use crate::record::Batches;
 
 const DIRECTORY: Uuid = Uuid::from_u128(0xd1);
@@ -147,6 +150,40 @@ fn open(disk: &Arc<dyn Disk>, log_dir: &Path, config: RaftConfig) -> Result<Raft
     open_by(Arc::new(SystemClock::new()), disk, log_dir, config)
 }
 
+/// The runtime never runs, so no request leaves the node.
+fn start(
+    config: RaftConfig,
+    log: Arc<UnifiedLog>,
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+) -> Result<RaftClient, RaftError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    RaftClient::start(
+        config,
+        log,
+        disk,
+        clock,
+        &Connector::new("test", PATIENCE),
+        runtime.handle(),
+    )
+}
+
+fn describe(client: &RaftClient) -> ErrorCode {
+    block_on(client.handle(RaftRequest::DescribeQuorum)).error()
+}
+
+/// Returns the high watermark and the batches.
+async fn fetch_records(client: &RaftClient, fetch: MetadataFetch) -> (i64, Bytes) {
+    let RaftResponse::Fetch(answer) = client.handle(RaftRequest::Fetch(fetch)).await else {
+        panic!("the fetch failed")
+    };
+    assert_eq!(answer.error, ErrorCode::None);
+    let FetchContent::Records(batches) = answer.content else {
+        panic!("{answer:?}")
+    };
+    (answer.high_watermark, batches)
+}
+
 fn open_by(
     clock: Arc<dyn Clock>,
     disk: &Arc<dyn Disk>,
@@ -162,7 +199,7 @@ fn open_by(
     let log = manager
         .open_metadata_log(log_dir, LogConfig::default())
         .map_err(|error| RaftError::Log(error.to_string()))?;
-    RaftClient::start(config, log, Arc::clone(disk), clock)
+    start(config, log, Arc::clone(disk), clock)
 }
 
 /// Formats `/data` for a dynamic quorum of this node alone.
@@ -310,8 +347,8 @@ fn failed_fsync_commits_nothing_and_ends_raft() {
     assert!(matches!(client.append(1, vec![no_op()]), Err(RaftError::Log(_))));
     let late = listen(&client);
     assert!(matches!(next(&late), Event::Fatal(_)));
-    let answer = block_on(client.handle_describe_quorum());
-    assert_eq!(answer, Err(ErrorCode::BrokerNotAvailable));
+    let answer = describe(&client);
+    assert_eq!(answer, ErrorCode::BrokerNotAvailable);
     client.shutdown();
 }
 
@@ -327,7 +364,7 @@ fn full_disk_makes_changes_wait_and_reads_go_on_until_there_is_room() {
     let last = client.append(1, vec![feature(3), no_op()]).unwrap();
     assert_eq!(last, first + 2);
     // The thread still answers, and still leads.
-    assert!(block_on(client.handle_describe_quorum()).is_ok());
+    assert_eq!(describe(&client), ErrorCode::None);
     assert_eq!(client.leader_and_epoch().leader_id, Some(1));
     assert_eq!(client.high_watermark(), high_watermark);
     sim.heal();
@@ -371,10 +408,10 @@ fn leader_that_resigns_on_a_full_disk_sleeps_until_it_is_elected_again() {
     let led = until_leader(&events);
     sim.fail_from(SimOperation::Write, 0, io::ErrorKind::StorageFull);
     client.append(led.epoch, vec![feature(2)]).unwrap();
-    block_on(client.handle_describe_quorum()).unwrap();
+    assert_eq!(describe(&client), ErrorCode::None);
     client.resign(led.epoch);
     // Answered, so the thread has resigned.
-    let _ = block_on(client.handle_describe_quorum());
+    let _ = describe(&client);
     sim.heal();
     let before = clock.looks.load(Ordering::Relaxed);
     while !matches!(next(&events), Event::Leader(leader) if leader.leader_id == Some(1)) {}
@@ -421,7 +458,7 @@ fn quorum_state_that_cannot_be_written_makes_no_leader() {
     .unwrap();
     let log = manager.open_metadata_log(&log_dir, LogConfig::default()).unwrap();
     sim.fail_from(SimOperation::AnyChange, 0, io::ErrorKind::StorageFull);
-    let Ok(client) = RaftClient::start(config(), log, disk, clock) else {
+    let Ok(client) = start(config(), log, disk, clock) else {
         return;
     };
     let events = listen(&client);
@@ -554,36 +591,40 @@ fn observer_fetches_records_waits_for_more_and_is_described() {
         cluster_id: Some("cluster".to_owned()),
         replica: ReplicaKey::new(7, Uuid::from_u128(7)),
         max_wait_ms: 20_000,
+        max_bytes: 1024 * 1024,
         current_leader_epoch: 1,
         fetch_offset,
         last_fetched_epoch,
         high_watermark: 3,
     };
     block_on(async {
-        let reply = client.handle_fetch(fetch(0, 0), 1024 * 1024).await.unwrap();
-        assert_eq!(reply.answer.error, ErrorCode::None);
-        assert_eq!(reply.answer.high_watermark, 3);
-        let batches: Vec<_> = Batches::new(&reply.records).map(Result::unwrap).collect();
+        let (high_watermark, records) = fetch_records(&client, fetch(0, 0)).await;
+        assert_eq!(high_watermark, 3);
+        let batches: Vec<_> = Batches::new(&records).map(Result::unwrap).collect();
         assert_eq!(batches[0].0.last_offset(), 2);
 
-        let waiting = client.handle_fetch(fetch(3, 1), 1024 * 1024);
+        let waiting = fetch_records(&client, fetch(3, 1));
         let appender = client.clone();
         let appending = async move { appender.append(1, vec![no_op()]) };
         let (reply, appended) = tokio::join!(waiting, appending);
         assert_eq!(appended.unwrap(), 3);
-        let reply = reply.unwrap();
-        let (header, _) = Batches::new(&reply.records).next().unwrap().unwrap();
+        let (_, records) = reply;
+        let (header, _) = Batches::new(&records).next().unwrap().unwrap();
         assert_eq!(header.base_offset, 3);
 
-        let description = client.handle_describe_quorum().await.unwrap();
+        let RaftResponse::DescribeQuorum(Some(description)) =
+            client.handle(RaftRequest::DescribeQuorum).await
+        else {
+            panic!("the node does not lead")
+        };
         assert_eq!(description.leader_id, 1);
         assert_eq!(description.voters.len(), 1);
         assert_eq!(description.observers[0].replica_id, 7);
         assert_eq!(description.observers[0].log_end_offset, 3);
     });
     client.shutdown();
-    let after = block_on(client.handle_fetch(fetch(3, 1), 1024));
-    assert_eq!(after.map(|_| ()), Err(ErrorCode::BrokerNotAvailable));
+    let after = block_on(client.handle(RaftRequest::Fetch(fetch(3, 1))));
+    assert_eq!(after.error(), ErrorCode::BrokerNotAvailable);
 }
 
 #[test]
@@ -607,13 +648,17 @@ fn snapshot_is_fetched_in_slices() {
     block_on(async {
         let mut bytes = Vec::new();
         loop {
-            let reply = client
-                .handle_fetch_snapshot(fetch(id, bytes.len() as i64))
-                .await
-                .unwrap();
-            assert_eq!(reply.answer.error, ErrorCode::None);
+            let request = RaftRequest::FetchSnapshot(fetch(id, bytes.len() as i64));
+            let RaftResponse::FetchSnapshot {
+                error: ErrorCode::None,
+                slice: Some(reply),
+                ..
+            } = client.handle(request).await
+            else {
+                panic!("the fetch failed")
+            };
             bytes.extend_from_slice(&reply.bytes);
-            if bytes.len() as u64 == reply.size {
+            if bytes.len() as i64 == reply.size {
                 break;
             }
         }
@@ -630,13 +675,15 @@ fn snapshot_is_fetched_in_slices() {
             (OffsetAndEpoch::new(4, 1), 0, ErrorCode::SnapshotNotFound),
             (BOOTSTRAP_SNAPSHOT_ID, 0, ErrorCode::SnapshotNotFound),
         ] {
-            let reply = client.handle_fetch_snapshot(fetch(id, position)).await.unwrap();
-            assert_eq!(reply.answer.error, error);
+            let reply = client
+                .handle(RaftRequest::FetchSnapshot(fetch(id, position)))
+                .await;
+            assert_eq!(reply.error(), error);
         }
         let mut stale = fetch(id, 0);
         stale.current_leader_epoch = 0;
-        let reply = client.handle_fetch_snapshot(stale).await.unwrap();
-        assert_eq!(reply.answer.error, ErrorCode::FencedLeaderEpoch);
+        let reply = client.handle(RaftRequest::FetchSnapshot(stale)).await;
+        assert_eq!(reply.error(), ErrorCode::FencedLeaderEpoch);
     });
     client.shutdown();
 }
@@ -763,7 +810,11 @@ fn directories_of_a_quorum_of_three_load_and_nobody_leads() {
         for event in events.try_iter() {
             match event {
                 Event::Leader(leader) => {
-                    assert_eq!(leader.epoch, 2, "{folder}");
+                    // The former leader of epoch 2 soon moves on to the next one.
+                    assert!(
+                        leader.epoch == 2 || (leader.epoch, leader.leader_id) == (3, None),
+                        "{folder}"
+                    );
                     assert_ne!(leader.leader_id, Some(client.node_id()), "{folder}");
                 }
                 Event::Shutdown => {}

@@ -1,5 +1,7 @@
 //! How raft runs on this node, from the node's settings.
 
+use std::sync::Arc;
+
 use uuid::Uuid;
 
 use super::Endpoint;
@@ -17,11 +19,35 @@ pub struct RaftConfig {
     pub listeners: Vec<Endpoint>,
     /// `controller.quorum.voters`; empty with a dynamic quorum.
     pub static_voters: Vec<(i32, Endpoint)>,
+    pub bootstrap_servers: Vec<Endpoint>,
+    /// The first of `controller.listener.names`. This node reaches the voters by it.
+    pub listener_name: Arc<str>,
+    /// A node without the controller role is always an observer.
+    pub is_controller: bool,
+    pub auto_join: bool,
+    pub request_timeout_ms: i64,
+    pub retry_backoff_ms: i64,
+    pub fetch_max_bytes: i32,
+    pub fetch_snapshot_max_bytes: i32,
     pub election_timeout_ms: i64,
     pub fetch_timeout_ms: i64,
     pub election_backoff_max_ms: i64,
     pub metadata_max_retention_bytes: i64,
     pub metadata_max_retention_ms: i64,
+    /// How often retention is applied. Kafka has no setting for it.
+    pub retention_check_interval_ms: i64,
+    /// The seed of the election timeouts.
+    pub seed: u64,
+    #[cfg(test)]
+    pub planted_bug: Option<PlantedBug>,
+}
+
+/// Mistakes that the simulation switches on to prove that it finds them.
+#[cfg(test)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PlantedBug {
+    OldEpochIsCommittedByCounting,
+    VoteIsNotPersisted,
 }
 
 impl RaftConfig {
@@ -33,44 +59,61 @@ impl RaftConfig {
             cluster_id: cluster_id.into(),
             listeners: Vec::new(),
             static_voters: Vec::new(),
+            bootstrap_servers: Vec::new(),
+            listener_name: "CONTROLLER".into(),
+            is_controller: true,
+            auto_join: false,
+            request_timeout_ms: 2000,
+            retry_backoff_ms: 20,
+            fetch_max_bytes: 1024 * 1024,
+            fetch_snapshot_max_bytes: 1024 * 1024,
             election_timeout_ms: 1000,
             fetch_timeout_ms: 2000,
             election_backoff_max_ms: 1000,
             metadata_max_retention_bytes: 100 * 1024 * 1024,
             metadata_max_retention_ms: 7 * 24 * 3_600_000,
+            retention_check_interval_ms: 60_000,
+            seed: fastrand::u64(..),
+            #[cfg(test)]
+            planted_bug: None,
         }
     }
 
     /// `directory_id` is that of `metadata_log_dir`.
     pub fn from_config(config: &KafkaConfig, directory_id: Uuid, cluster_id: impl Into<String>) -> Self {
-        let endpoint = |name: &str, host: &str, port: u16| Endpoint {
-            name: name.into(),
-            host: host.into(),
-            port,
-        };
         // Static voters have no listener names of their own: the quorum's listener is the first controller listener.
         let quorum_listener = config.controller_listener_name();
         let listeners = config
             .advertised_controller_listeners
             .iter()
-            .map(|listener| endpoint(&listener.listener_name, &listener.host, listener.port))
+            .map(|listener| Endpoint::new(&listener.listener_name, &listener.host, listener.port))
             .collect();
         let static_voters = config
             .controller_quorum_voters
             .iter()
-            .map(|voter| (voter.id, endpoint(quorum_listener, &voter.host, voter.port)))
+            .map(|voter| (voter.id, Endpoint::new(quorum_listener, &voter.host, voter.port)))
             .collect();
         Self {
-            node_id: config.node_id,
-            directory_id,
-            cluster_id: cluster_id.into(),
             listeners,
             static_voters,
+            bootstrap_servers: config
+                .controller_quorum_bootstrap_servers
+                .iter()
+                .map(|(host, port)| Endpoint::new(quorum_listener, host, *port))
+                .collect(),
+            listener_name: quorum_listener.into(),
+            is_controller: config.is_controller(),
+            auto_join: config.controller_quorum_auto_join_enable,
+            request_timeout_ms: config.controller_quorum_request_timeout_ms.into(),
+            retry_backoff_ms: config.controller_quorum_retry_backoff_ms.into(),
+            fetch_max_bytes: config.controller_quorum_fetch_max_bytes,
+            fetch_snapshot_max_bytes: config.controller_quorum_fetch_snapshot_max_bytes,
             election_timeout_ms: config.controller_quorum_election_timeout_ms.into(),
             fetch_timeout_ms: config.controller_quorum_fetch_timeout_ms.into(),
             election_backoff_max_ms: config.controller_quorum_election_backoff_max_ms.into(),
             metadata_max_retention_bytes: config.metadata_max_retention_bytes,
             metadata_max_retention_ms: config.metadata_max_retention_ms,
+            ..Self::new(config.node_id, directory_id, cluster_id)
         }
     }
 }

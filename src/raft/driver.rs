@@ -1,444 +1,496 @@
-//! The raft thread: feeds the machine, runs its outputs on the metadata log in order, and hands what is committed to listeners.
+//! Feeds the state machine and executes its outputs on the metadata log. The raft thread calls
+//! [`RaftDriver::turn`] in a loop, and a simulation calls it without a thread.
 //!
-//! A turn: requests -> appends that wait -> one write -> one fsync -> commit -> one chunk to each listener. Appends that arrive
-//! while a turn's fsync runs share the next one (group commit); nothing lingers. After an error of the disk nothing is written or
-//! committed any more: a failed fsync may have lost the pages that a later one would claim to have saved.
+//! One turn: commands -> timers -> write -> one fsync -> requests to other nodes -> listeners. Appends that
+//! arrive during an fsync share the next one, so nothing needs to linger.
 //!
-//! A full disk is no such error: what it does not take waits, in order, and is written when there is room; until then this node
-//! leads on, and what is committed can be read.
+//! After a disk error nothing is written or committed any more, because a failed fsync may have lost pages that
+//! a later one would report as saved. A full disk is not such an error: a sole voter keeps its batches until
+//! there is room, a leader with other voters resigns, and a follower fetches again later.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::oneshot;
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
 
-use super::client::{Published, Shared};
-use super::metadata_log::{MetadataLog, Retention};
+use super::client::RaftShared;
+use super::control::ControlRecord;
+use super::delivery::CommitDelivery;
+use super::metadata_log::{MetadataLog, Retention, response_limit};
 use super::node::{Input, LogView, Now, Output, RaftNode, Token};
 use super::quorum_state_file::QuorumStateFile;
 use super::records::{self, MAX_BATCH_SIZE_BYTES};
 use super::rpc::{
-    Answer, BeginQuorumEpochRequest, EndQuorumEpochRequest, MetadataFetch, SnapshotFetch, VoteRequest,
+    FetchContent, OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult, SnapshotSlice,
 };
+use super::snapshot::PartialSnapshot;
 use super::state::ElectionState;
-use super::{CommittedBatch, LeaderAndEpoch, RaftError, RaftListener};
+use super::status::QuorumStatus;
+use super::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
+use super::{Endpoint, RaftClient, RaftConfig, RaftError, RaftListener};
+use crate::client::{Address, ControllerNode};
+use crate::io::clock::Clock;
+use crate::io::disk::Disk;
+use crate::log::UnifiedLog;
+use crate::protocol::ErrorCode;
 
-/// Snapshots are looked through for retention so often (Kafka's fixed period).
-const CLEAN_PERIOD_MS: i64 = 60_000;
-/// How soon a full disk is tried again.
 const NO_SPACE_RETRY_MS: i64 = 200;
-/// How often what cannot wait (the vote, the batch that opens an epoch) is tried on a full disk before raft gives up.
+/// How often a write that cannot wait, such as a vote, is tried on a full disk before raft gives up.
 const NO_SPACE_TRIES: u32 = 15;
-/// Commands taken before what they appended is written.
+const COMMANDS_MAX: usize = 1024;
 const COMMANDS_PER_TURN: usize = 256;
+/// How long a leader that shuts down waits for the answers to EndQuorumEpoch.
+const HAND_OVER_MAX_MS: i64 = 500;
 
-/// What other threads ask of the raft thread.
-pub(super) enum Command {
-    /// Something was appended.
+/// What other threads ask of the driver.
+pub(super) enum RaftCommand {
+    /// A batch was queued.
     Wake,
     Register(Box<dyn RaftListener>),
     Resign {
         epoch: i32,
     },
-    Request(Request, oneshot::Sender<Answer>),
+    Request(RaftRequest, oneshot::Sender<RaftResponse>),
+    Answered(RequestId, SendResult),
     Shutdown,
 }
 
-pub(super) enum Request {
-    Fetch(MetadataFetch),
-    FetchSnapshot(SnapshotFetch),
-    DescribeQuorum,
-    Vote(VoteRequest),
-    BeginQuorumEpoch(BeginQuorumEpochRequest),
-    EndQuorumEpoch(EndQuorumEpochRequest),
-}
-
-struct ListenerContext {
-    listener: Box<dyn RaftListener>,
-    /// `None`: has not got anything yet, not even a snapshot.
-    next_offset: Option<i64>,
-    last_fired: LeaderAndEpoch,
-}
-
-pub(super) struct Driver {
-    shared: Arc<Shared>,
-    commands: Receiver<Command>,
+pub struct RaftDriver {
+    shared: Arc<RaftShared>,
+    commands: Receiver<RaftCommand>,
     node: RaftNode,
     quorum_state: QuorumStateFile,
-    retention: Retention,
-    listeners: Vec<ListenerContext>,
-    waiting: HashMap<Token, oneshot::Sender<Answer>>,
+    /// The content of `quorum-state`, until the first turn.
+    stored: Option<ElectionState>,
+    delivery: CommitDelivery,
+    unanswered: HashMap<Token, (RaftRequest, oneshot::Sender<RaftResponse>)>,
     next_token: u64,
-    /// Taken from those who append, and not written yet: a full disk.
+    outgoing: Vec<OutgoingRequest>,
+    download: Option<PartialSnapshot>,
+    /// The batches that a full disk has refused, and when they are tried again.
     unwritten: VecDeque<(Bytes, i64)>,
     retry_ms: Option<i64>,
-    flush_needed: bool,
-    high_watermark: Option<i64>,
-    leader: LeaderAndEpoch,
-    epoch_start_offset: Option<i64>,
-    next_clean_ms: i64,
-    shutting_down: bool,
+    is_replication_failing: bool,
+    is_flush_needed: bool,
+    next_retention_ms: i64,
+    shutdown_deadline_ms: Option<i64>,
 }
 
-impl Driver {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        commands: Receiver<Command>,
-        node: RaftNode,
-        quorum_state: QuorumStateFile,
-        retention: Retention,
-    ) -> Self {
-        let next_clean_ms = shared.clock.monotonic_ms() + CLEAN_PERIOD_MS;
-        Self {
-            shared,
+impl RaftDriver {
+    /// Loads `quorum-state`, the snapshots and the log. Nothing else happens before the first turn.
+    pub fn open(
+        config: RaftConfig,
+        log: Arc<UnifiedLog>,
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<(RaftClient, Self), RaftError> {
+        let log = Arc::new(MetadataLog::open(log, Arc::clone(&disk))?);
+        let mut quorum = QuorumHistory::new(static_voters(&config.static_voters));
+        log.load_quorum_history(&mut quorum)?;
+        let mut quorum_state = QuorumStateFile::new(disk, log.dir());
+        let stored = quorum_state.read()?.unwrap_or_default();
+        let next_retention_ms = clock.monotonic_ms() + config.retention_check_interval_ms;
+        let node = RaftNode::new(config, quorum);
+        let (sender, commands) = sync_channel(COMMANDS_MAX);
+        let shared = Arc::new(RaftShared {
+            node_id: node.local.id,
+            log,
+            clock,
+            commands: sender,
+            appends: Mutex::default(),
+            status: Mutex::new(QuorumStatus::of(&node)),
+            active_controller: watch::Sender::new(None),
+        });
+        let driver = Self {
+            shared: Arc::clone(&shared),
             commands,
             node,
             quorum_state,
-            retention,
-            listeners: Vec::new(),
-            waiting: HashMap::new(),
+            stored: Some(stored),
+            delivery: CommitDelivery::new(),
+            unanswered: HashMap::new(),
             next_token: 0,
+            outgoing: Vec::new(),
+            download: None,
             unwritten: VecDeque::new(),
             retry_ms: None,
-            flush_needed: false,
-            high_watermark: None,
-            leader: LeaderAndEpoch::UNKNOWN,
-            epoch_start_offset: None,
-            next_clean_ms,
-            shutting_down: false,
-        }
-    }
-
-    /// The thread's body: returns after shutdown or a fatal error, which the listeners are told.
-    pub(super) fn run(mut self, stored: ElectionState) {
-        let ended = std::panic::catch_unwind(AssertUnwindSafe(|| self.run_until_shutdown(stored)));
-        let result = ended.unwrap_or_else(|_| Err(RaftError::Log("the raft thread panicked".to_owned())));
-        match result {
-            Ok(()) => {
-                self.shared.close_appends(RaftError::ShutDown);
-                for context in &mut self.listeners {
-                    context.listener.begin_shutdown();
-                }
-            }
-            Err(error) => {
-                tracing::error!(%error, "raft stops: nothing is committed any more");
-                self.shared.close_appends(error.clone());
-                self.shared.publish(Published {
-                    leader: LeaderAndEpoch {
-                        leader_id: None,
-                        epoch: self.node.epoch(),
-                    },
-                    leader_endpoints: Vec::new(),
-                    high_watermark: self.high_watermark,
-                    quorum: Arc::new(self.node.quorum().clone()),
-                });
-                for context in &mut self.listeners {
-                    context.listener.handle_fatal_error(&error);
-                }
-                // Those that come too late to hear of it from the loop above.
-                while let Ok(command) = self.commands.try_recv() {
-                    if let Command::Register(mut listener) = command {
-                        listener.handle_fatal_error(&error);
-                    }
-                }
-            }
-        }
-    }
-
-    fn run_until_shutdown(&mut self, stored: ElectionState) -> Result<(), RaftError> {
-        self.step(Input::Start(stored))?;
-        loop {
-            self.append_and_commit()?;
-            let more_to_hand_over = self.advance_listeners()?;
-            // What found no room was not acknowledged to anybody, and a shutdown does not wait for room.
-            if self.shutting_down && !more_to_hand_over {
-                return Ok(());
-            }
-            let timeout = if more_to_hand_over {
-                Duration::ZERO
-            } else {
-                self.time_until_next_deadline()
-            };
-            self.take_commands(timeout)?;
-            let now = self.now();
-            if now.monotonic_ms >= self.node.next_deadline_ms() {
-                self.step(Input::Tick)?;
-            }
-            if now.monotonic_ms >= self.next_clean_ms {
-                self.next_clean_ms = now.monotonic_ms + CLEAN_PERIOD_MS;
-                match self.shared.log.clean(now.wall_ms, self.retention) {
-                    Err(error) if error.is_no_space() => tracing::warn!(%error, "no room to clean in"),
-                    cleaned => drop(cleaned?),
-                }
-            }
-        }
-    }
-
-    fn now(&self) -> Now {
-        Now {
-            monotonic_ms: self.shared.clock.monotonic_ms(),
-            wall_ms: self.shared.clock.now_ms(),
-        }
-    }
-
-    fn time_until_next_deadline(&self) -> Duration {
-        let deadline = self.node.next_deadline_ms().min(self.next_clean_ms);
-        let deadline = deadline.min(self.retry_ms.unwrap_or(i64::MAX));
-        let wait_ms = deadline.saturating_sub(self.shared.clock.monotonic_ms());
-        Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0))
-    }
-
-    fn take_commands(&mut self, timeout: Duration) -> Result<(), RaftError> {
-        let mut command = match self.commands.recv_timeout(timeout) {
-            Ok(command) => Some(command),
-            Err(RecvTimeoutError::Timeout) => None,
-            // Every handle is gone: nobody can append or listen any more.
-            Err(RecvTimeoutError::Disconnected) => Some(Command::Shutdown),
+            is_replication_failing: false,
+            // A process that was killed may have left records that are not synced.
+            is_flush_needed: true,
+            next_retention_ms,
+            shutdown_deadline_ms: None,
         };
-        for _ in 0..COMMANDS_PER_TURN {
-            match command {
-                Some(command) => self.handle_command(command)?,
-                None => break,
-            }
-            command = self.commands.try_recv().ok();
+        Ok((RaftClient::new(shared), driver))
+    }
+
+    /// The body of the raft thread. It returns after a shutdown or a fatal error.
+    pub(super) fn run(mut self, send: &mut dyn FnMut(OutgoingRequest)) {
+        let result = std::panic::catch_unwind(AssertUnwindSafe(|| self.run_until_shutdown(send)))
+            .unwrap_or_else(|_| Err(RaftError::Log("the raft thread panicked".to_owned())));
+        if let Err(error) = &result {
+            tracing::error!(%error, "raft has stopped, so this node can no longer follow the metadata");
+            self.shared.appends.lock().ended = Some(error.clone());
+            self.shared.status.lock().leader.leader_id = None;
+            self.shared.active_controller.send_replace(None);
         }
-        if let Some(command) = command {
+        for command in self.commands.try_iter() {
+            if let RaftCommand::Register(listener) = command {
+                self.delivery.register(listener);
+            }
+        }
+        // From here on `RaftClient::register` tells a listener itself.
+        drop(self.commands);
+        self.delivery.end(&result);
+    }
+
+    fn run_until_shutdown(&mut self, send: &mut dyn FnMut(OutgoingRequest)) -> Result<(), RaftError> {
+        while let Some(deadline_ms) = self.turn(send)? {
+            let wait_ms = (deadline_ms - self.shared.clock.monotonic_ms()).max(0);
+            if let Ok(command) = self
+                .commands
+                .recv_timeout(Duration::from_millis(wait_ms.unsigned_abs()))
+            {
+                self.handle_command(command)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Does all work that is due. Returns the monotonic time of the next turn, or `None` when a shutdown is
+    /// complete. Every call to the [`RaftClient`] makes a turn due at once. An error is fatal.
+    pub fn turn(&mut self, send: &mut dyn FnMut(OutgoingRequest)) -> Result<Option<i64>, RaftError> {
+        if let Some(stored) = self.stored.take() {
+            self.step(Input::Start(stored))?;
+        }
+        let mut handled = 0;
+        while handled < COMMANDS_PER_TURN
+            && let Ok(command) = self.commands.try_recv()
+        {
             self.handle_command(command)?;
+            handled += 1;
         }
-        Ok(())
-    }
-
-    fn handle_command(&mut self, command: Command) -> Result<(), RaftError> {
-        match command {
-            Command::Wake => Ok(()),
-            Command::Register(listener) => {
-                self.listeners.push(ListenerContext {
-                    listener,
-                    next_offset: None,
-                    last_fired: LeaderAndEpoch::UNKNOWN,
-                });
-                Ok(())
-            }
-            Command::Resign { epoch } => self.step(Input::Resign { epoch }),
-            Command::Request(request, asker) => {
-                let token = Token(self.next_token);
-                self.next_token += 1;
-                self.waiting.insert(token, asker);
-                self.step(match request {
-                    Request::Fetch(request) => Input::Fetch(token, request),
-                    Request::FetchSnapshot(request) => Input::FetchSnapshot(token, request),
-                    Request::DescribeQuorum => Input::DescribeQuorum(token),
-                    Request::Vote(request) => Input::Vote(token, request),
-                    Request::BeginQuorumEpoch(request) => Input::BeginQuorumEpoch(token, request),
-                    Request::EndQuorumEpoch(request) => Input::EndQuorumEpoch(token, request),
-                })
-            }
-            Command::Shutdown => {
-                self.shutting_down = true;
-                self.shared.refuse_new_appends();
-                self.step(Input::Shutdown)
-            }
-        }
-    }
-
-    fn step(&mut self, input: Input) -> Result<(), RaftError> {
-        let now = self.now();
-        let outputs = self.node.step(now, input, &*self.shared.log);
-        for output in outputs {
-            self.execute(output)?;
-        }
-        Ok(())
-    }
-
-    fn execute(&mut self, output: Output) -> Result<(), RaftError> {
-        match output {
-            Output::Persist(state) => {
-                let quorum = self.node.quorum();
-                let voter_ids: Vec<i32> = quorum.last_voters().ids().collect();
-                let (file, log) = (&mut self.quorum_state, &self.shared.log);
-                try_for_room(log, || {
-                    file.write(&state, quorum.last_kraft_version(), &voter_ids)
-                })
-            }
-            Output::OpenEpoch {
-                epoch,
-                base_offset,
-                records: control_records,
-            } => {
-                let now_ms = self.shared.clock.now_ms();
-                let batch = records::encode_control_batch(base_offset, epoch, now_ms, &control_records)
-                    .map_err(RaftError::Log)?;
-                let end_offset = base_offset + control_records.len() as i64;
-                let log = &self.shared.log;
-                try_for_room(log, || log.append(&batch))?;
-                self.shared.open_appends(epoch, end_offset);
-                self.step(Input::Appended { end_offset })
-            }
-            Output::CloseEpoch => {
-                self.unwritten.clear();
-                self.retry_ms = None;
-                self.shared.close_epoch(self.node.epoch());
-                Ok(())
-            }
-            Output::Flush => {
-                self.flush_needed = true;
-                Ok(())
-            }
-            Output::HighWatermark(high_watermark) => {
-                self.shared.log.update_high_watermark(high_watermark);
-                self.high_watermark = Some(high_watermark);
-                self.shared.publish_high_watermark(high_watermark);
-                Ok(())
-            }
-            Output::LeaderChanged {
-                leader,
-                epoch_start_offset,
-            } => {
-                tracing::info!(epoch = leader.epoch, leader_id = ?leader.leader_id, "the metadata quorum's leader changed");
-                self.leader = leader;
-                self.epoch_start_offset = epoch_start_offset;
-                self.publish();
-                Ok(())
-            }
-            Output::Answer(token, answer) => {
-                if let Some(asker) = self.waiting.remove(&token) {
-                    // Whoever hung up does not need it.
-                    let _ = asker.send(answer);
-                }
-                Ok(())
-            }
-            Output::RequestVotes { epoch, pre_vote } => {
-                tracing::debug!(epoch, pre_vote, "votes of other voters are not asked for yet");
-                Ok(())
-            }
-        }
-    }
-
-    fn publish(&self) {
-        self.shared.publish(Published {
-            leader: self.node.leader_and_epoch(),
-            leader_endpoints: self.node.leader_endpoints(),
-            high_watermark: self.high_watermark,
-            quorum: Arc::new(self.node.quorum().clone()),
-        });
-    }
-
-    /// Writes what waits and commits it with one fsync.
-    fn append_and_commit(&mut self) -> Result<(), RaftError> {
-        let now_ms = self.shared.clock.monotonic_ms();
-        if self.retry_ms.is_none_or(|retry_ms| retry_ms <= now_ms) {
-            self.write_what_waits(now_ms)?;
-            if self.unwritten.is_empty() {
-                self.unwritten = grouped(self.shared.take_pending(), MAX_BATCH_SIZE_BYTES).into();
-                self.write_what_waits(now_ms)?;
-            }
-        }
-        if self.flush_needed {
-            self.flush_needed = false;
+        self.step(Input::Tick)?;
+        self.write_queued_batches()?;
+        if std::mem::take(&mut self.is_flush_needed) {
             let end_offset = self.shared.log.end_offset().offset;
             self.shared.log.flush()?;
             self.step(Input::Flushed { end_offset })?;
         }
+        self.step(Input::SendRequests)?;
+        self.outgoing.drain(..).for_each(send);
+        self.publish();
+        let is_listener_behind = self
+            .delivery
+            .advance(&self.shared.log, self.node.high_watermark)?;
+        let now = self.node.now;
+        self.apply_retention(now)?;
+        if is_listener_behind || handled == COMMANDS_PER_TURN {
+            return Ok(Some(now.monotonic_ms));
+        }
+        if self
+            .shutdown_deadline_ms
+            .is_some_and(|ms| ms <= now.monotonic_ms || !self.node.is_handing_over())
+        {
+            return Ok(None);
+        }
+        let deadlines = [self.node.next_deadline_ms(), self.next_retention_ms].into_iter();
+        Ok(deadlines
+            .chain(self.retry_ms)
+            .chain(self.shutdown_deadline_ms)
+            .min())
+    }
+
+    fn apply_retention(&mut self, now: Now) -> Result<(), RaftError> {
+        if now.monotonic_ms < self.next_retention_ms {
+            return Ok(());
+        }
+        let config = &self.node.config;
+        self.next_retention_ms = now.monotonic_ms + config.retention_check_interval_ms;
+        let retention = Retention {
+            max_bytes: config.metadata_max_retention_bytes,
+            max_ms: config.metadata_max_retention_ms,
+        };
+        match self.shared.log.clean(now.wall_ms, retention) {
+            Err(error) if error.is_no_space() => {
+                tracing::warn!(%error, "old metadata cannot be deleted while the disk is full");
+                Ok(())
+            }
+            result => result.map(drop),
+        }
+    }
+
+    fn handle_command(&mut self, command: RaftCommand) -> Result<(), RaftError> {
+        match command {
+            RaftCommand::Wake => {}
+            RaftCommand::Register(listener) => self.delivery.register(listener),
+            RaftCommand::Resign { epoch } => self.step(Input::Resign { epoch })?,
+            RaftCommand::Request(request, sender) => {
+                self.next_token += 1;
+                let token = Token(self.next_token);
+                self.unanswered.insert(token, (request.clone(), sender));
+                self.step(Input::Request(token, request))?;
+            }
+            RaftCommand::Answered(id, result) => self.step(Input::Answered(id, result))?,
+            RaftCommand::Shutdown => {
+                self.shutdown_deadline_ms
+                    .get_or_insert(self.shared.clock.monotonic_ms() + HAND_OVER_MAX_MS);
+                self.shared.appends.lock().ended = Some(RaftError::ShutDown);
+                self.step(Input::Shutdown)?;
+            }
+        }
         Ok(())
     }
 
-    fn write_what_waits(&mut self, now_ms: i64) -> Result<(), RaftError> {
-        while let Some((bytes, end_offset)) = self.unwritten.pop_front() {
-            match self.shared.log.append(&bytes) {
+    fn step(&mut self, input: Input) -> Result<(), RaftError> {
+        let now = Now {
+            monotonic_ms: self.shared.clock.monotonic_ms(),
+            wall_ms: self.shared.clock.now_ms(),
+        };
+        let outputs = self.node.step(now, input, &*self.shared.log);
+        outputs.into_iter().try_for_each(|output| self.execute(output))
+    }
+
+    fn execute(&mut self, output: Output) -> Result<(), RaftError> {
+        let (log, node) = (&self.shared.log, &self.node);
+        match output {
+            Output::Persist(state) => {
+                let voter_ids: Vec<i32> = node.quorum.last_voters().ids().collect();
+                let version = node.quorum.last_kraft_version();
+                retry_on_full_disk(log, || self.quorum_state.write(&state, version, &voter_ids))?;
+            }
+            Output::OpenEpoch {
+                epoch,
+                base_offset,
+                records,
+            } => {
+                let batch = records::encode_control_batch(base_offset, epoch, node.now.wall_ms, &records)
+                    .map_err(RaftError::Log)?;
+                retry_on_full_disk(log, || log.append(&batch))?;
+                let end_offset = base_offset + records.len() as i64;
+                self.shared.appends.lock().reset(epoch, Some(end_offset));
+                self.step(Input::Appended { end_offset })?;
+            }
+            Output::AppendControl(record) => {
+                self.shared
+                    .appends
+                    .lock()
+                    .push_control(node.epoch, node.now.wall_ms, &[record])?
+            }
+            Output::CloseEpoch => {
+                self.unwritten.clear();
+                self.retry_ms = None;
+                self.shared.appends.lock().reset(node.epoch, None);
+            }
+            Output::AppendFetched {
+                batches,
+                leader_high_watermark,
+            } => {
+                let result = self.append_fetched(&batches, leader_high_watermark);
+                self.note_replication(result)?;
+            }
+            Output::WriteSnapshotSlice(slice) => {
+                let result = self.write_snapshot_slice(&slice);
+                self.note_replication(result)?;
+            }
+            Output::Truncate { end_offset } => {
+                log.check_uncommitted_from(end_offset, node.high_watermark)?;
+                retry_on_full_disk(log, || log.truncate_to(end_offset))?;
+            }
+            Output::Flush => self.is_flush_needed = true,
+            Output::HighWatermark(high_watermark) => log.update_high_watermark(high_watermark),
+            Output::LeaderChanged {
+                leader,
+                epoch_start_offset,
+            } => {
+                match leader.leader_id {
+                    Some(id) => tracing::info!(epoch = leader.epoch, "node {id} leads the controller quorum"),
+                    None => tracing::info!(epoch = leader.epoch, "the controller quorum has no known leader"),
+                }
+                self.download = None;
+                self.delivery.set_leader(leader, epoch_start_offset);
+            }
+            Output::Answer(token, response) => self.answer(token, response),
+            Output::Send(request) => self.outgoing.push(request),
+        }
+        Ok(())
+    }
+
+    /// Reads the bytes in the same step in which the state machine has checked the fetch. After a truncation in
+    /// between, the follower would get a tail that does not continue its log, and no later check would notice.
+    fn answer(&mut self, token: Token, mut response: RaftResponse) {
+        let Some((request, sender)) = self.unanswered.remove(&token) else {
+            return;
+        };
+        match (&request, &mut response) {
+            (RaftRequest::Fetch(fetch), RaftResponse::Fetch(answer)) => {
+                if let FetchContent::RecordsFrom(offset) = answer.content {
+                    answer.content = match self.shared.log.read(offset, response_limit(fetch.max_bytes)) {
+                        Ok(batches) => FetchContent::Records(batches),
+                        Err(error) => {
+                            tracing::error!(%error, offset, "the metadata log cannot be read for a fetch");
+                            answer.error = ErrorCode::UnknownServerError;
+                            answer.high_watermark = -1;
+                            FetchContent::Nothing
+                        }
+                    };
+                }
+            }
+            (RaftRequest::FetchSnapshot(fetch), RaftResponse::FetchSnapshot { error, slice, .. })
+                if !error.is_error() =>
+            {
+                match self.shared.log.read_snapshot(fetch) {
+                    Ok(read) => *slice = Some(read),
+                    Err(code) => *error = code,
+                }
+            }
+            _ => {}
+        }
+        // The other node may have closed its connection meanwhile.
+        let _ = sender.send(response);
+    }
+
+    fn append_fetched(&mut self, fetched: &Bytes, leader_high_watermark: i64) -> Result<(), RaftError> {
+        let batches = records::appendable_prefix(fetched, self.shared.log.end_offset(), self.node.epoch)
+            .map_err(RaftError::InvalidFetchedData)?;
+        if !batches.is_empty() {
+            let control = records::control_records(&batches).map_err(RaftError::InvalidFetchedData)?;
+            self.write(&batches, control)?;
+        }
+        self.step(Input::Replicated {
+            leader_high_watermark,
+        })
+    }
+
+    fn write(&mut self, batches: &Bytes, control: Vec<(i64, ControlRecord)>) -> Result<(), RaftError> {
+        self.shared.log.append(batches)?;
+        if !control.is_empty() {
+            self.step(Input::ControlRecordsWritten(control))?;
+        }
+        Ok(())
+    }
+
+    fn write_snapshot_slice(&mut self, slice: &SnapshotSlice) -> Result<(), RaftError> {
+        let (log, id) = (&self.shared.log, slice.id);
+        log.check_uncommitted_from(id.offset, self.node.high_watermark)?;
+        let mut download = match self.download.take().filter(|_| slice.position > 0) {
+            Some(download) => download,
+            None => PartialSnapshot::create(Arc::clone(log.disk()), log.dir(), id, 0)?,
+        };
+        download.write(&slice.bytes)?;
+        if slice.end() < slice.size {
+            self.download = Some(download);
+            return Ok(());
+        }
+        let header = download
+            .verify()
+            .map_err(|error| RaftError::InvalidFetchedData(error.to_string()))?;
+        download.publish()?;
+        log.note_snapshot(id)?;
+        // The log no longer fits the latest snapshot, so even a full disk is fatal. The next start finishes this.
+        retry_on_full_disk(log, || log.restart_at_snapshot(id))
+            .map_err(|error| RaftError::Log(error.to_string()))?;
+        tracing::info!(
+            offset = id.offset,
+            bytes = slice.size,
+            "the leader's snapshot has replaced the metadata log"
+        );
+        self.step(Input::SnapshotInstalled { id, header })
+    }
+
+    /// After invalid data or on a full disk, the follower fetches again. Every other error is fatal.
+    fn note_replication(&mut self, result: Result<(), RaftError>) -> Result<(), RaftError> {
+        let was_failing = std::mem::replace(&mut self.is_replication_failing, result.is_err());
+        match result {
+            Err(error) if error.is_no_space() || matches!(error, RaftError::InvalidFetchedData(_)) => {
+                if !was_failing {
+                    tracing::error!(%error, "fetched metadata was not stored and will be fetched again");
+                }
+                self.step(Input::ReplicationFailed)
+            }
+            result => result,
+        }
+    }
+
+    fn publish(&self) {
+        *self.shared.status.lock() = QuorumStatus::of(&self.node);
+        let active = self.node.leader_and_epoch().leader_id.map(|id| ControllerNode {
+            id,
+            address: self
+                .node
+                .leader_endpoint()
+                .map(|endpoint| Address::new(&*endpoint.host, endpoint.port)),
+        });
+        self.shared
+            .active_controller
+            .send_if_modified(|known| std::mem::replace(known, active) != *known);
+    }
+
+    fn write_queued_batches(&mut self) -> Result<(), RaftError> {
+        if self
+            .retry_ms
+            .is_some_and(|retry_ms| retry_ms > self.node.now.monotonic_ms)
+        {
+            return Ok(());
+        }
+        self.write_unwritten()?;
+        if self.unwritten.is_empty() {
+            let queued = self.shared.appends.lock().take();
+            self.unwritten = grouped(queued, MAX_BATCH_SIZE_BYTES).into();
+            self.write_unwritten()?;
+        }
+        Ok(())
+    }
+
+    fn write_unwritten(&mut self) -> Result<(), RaftError> {
+        while let Some((batches, end_offset)) = self.unwritten.pop_front() {
+            match self.write(
+                &batches,
+                records::control_records(&batches).map_err(RaftError::Log)?,
+            ) {
                 Ok(()) => {
                     self.retry_ms = None;
                     self.step(Input::Appended { end_offset })?;
                 }
-                Err(error) if error.is_no_space() => {
+                Err(error) if !error.is_no_space() => return Err(error),
+                Err(error) if self.node.is_only_voter() => {
                     if self.retry_ms.is_none() {
                         tracing::error!(%error, "changes of the metadata wait for room");
                     }
-                    self.retry_ms = Some(now_ms + NO_SPACE_RETRY_MS);
-                    self.unwritten.push_front((bytes, end_offset));
-                    return Ok(());
+                    self.retry_ms = Some(self.node.now.monotonic_ms + NO_SPACE_RETRY_MS);
+                    self.unwritten.push_front((batches, end_offset));
+                    break;
                 }
-                Err(error) => return Err(error),
+                Err(error) => {
+                    tracing::error!(%error, "this node resigns as the quorum's leader, because its disk is full");
+                    self.step(Input::Resign {
+                        epoch: self.node.epoch,
+                    })?;
+                }
             }
         }
         Ok(())
     }
+}
 
-    /// Hands a snapshot or one chunk of committed batches to each listener that is behind, then tells of leaders. Returns
-    /// whether somebody is still behind.
-    fn advance_listeners(&mut self) -> Result<bool, RaftError> {
-        let mut decoded: Option<(i64, Vec<CommittedBatch>)> = None;
-        let mut more = false;
-        for index in 0..self.listeners.len() {
-            if let Some(high_watermark) = self.high_watermark {
-                let next_offset = self.load_snapshot_if_needed(index, high_watermark)?;
-                if next_offset < high_watermark {
-                    let batches = match &decoded {
-                        Some((offset, batches)) if *offset == next_offset => batches.clone(),
-                        _ => {
-                            let batches: Vec<CommittedBatch> = self
-                                .shared
-                                .log
-                                .read_batches(next_offset, high_watermark)?
-                                .into_iter()
-                                .map(|batch| batch.into_committed())
-                                .collect();
-                            decoded = Some((next_offset, batches.clone()));
-                            batches
-                        }
-                    };
-                    let next_offset = batches.last().map_or(next_offset, |batch| batch.last_offset + 1);
-                    let context = &mut self.listeners[index];
-                    context.next_offset = Some(next_offset);
-                    context.listener.handle_commit(batches);
-                    more |= next_offset < high_watermark;
-                }
-            }
-            self.fire_leader_change(index);
-        }
-        Ok(more)
-    }
-
-    /// Where the listener goes on; a new one, or one that the log's start has overtaken, first gets the latest snapshot.
-    fn load_snapshot_if_needed(&mut self, index: usize, high_watermark: i64) -> Result<i64, RaftError> {
-        let log = &self.shared.log;
-        let context = &mut self.listeners[index];
-        let start = log.log_start_offset();
-        match context.next_offset {
-            Some(next_offset) if next_offset >= start || next_offset >= high_watermark => {
-                return Ok(next_offset);
-            }
-            _ => {}
-        }
-        let next_offset = match log.open_latest_snapshot()? {
-            Some(contents) => {
-                let next_offset = contents.snapshot_id.offset;
-                context.listener.handle_load_snapshot(contents);
-                next_offset
-            }
-            None => start,
-        };
-        context.next_offset = Some(next_offset);
-        Ok(next_offset)
-    }
-
-    fn fire_leader_change(&mut self, index: usize) {
-        let context = &mut self.listeners[index];
-        let has_caught_up = self
-            .epoch_start_offset
-            .is_none_or(|start| context.next_offset.is_some_and(|next_offset| next_offset > start));
-        if self.leader != context.last_fired && has_caught_up {
-            context.last_fired = self.leader;
-            context.listener.handle_leader_change(self.leader);
-        }
-    }
+fn static_voters(voters: &[(i32, Endpoint)]) -> VoterSet {
+    VoterSet::new(voters.iter().map(|(id, endpoint)| VoterNode {
+        key: ReplicaKey {
+            id: *id,
+            directory_id: None,
+        },
+        endpoints: vec![endpoint.clone()],
+        min_kraft_version: 0,
+        max_kraft_version: 0,
+    }))
 }
 
 /// Once more without the reserve, then a few times.
-fn try_for_room(
+fn retry_on_full_disk(
     log: &MetadataLog,
     mut write: impl FnMut() -> Result<(), RaftError>,
 ) -> Result<(), RaftError> {

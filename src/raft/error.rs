@@ -18,6 +18,12 @@ pub enum RaftError {
     EmptyBatch,
     #[error("snapshot {id} cannot be made: {reason}")]
     InvalidSnapshot { id: OffsetAndEpoch, reason: String },
+    #[error("the leader sent invalid data: {0}")]
+    InvalidFetchedData(String),
+    #[error(
+        "the leader's log differs from offset {offset} on, but this node has committed up to {committed}"
+    )]
+    CommittedRecordsDiverge { offset: i64, committed: i64 },
     #[error("raft is shut down")]
     ShutDown,
     #[error("{operation} of {} failed: {source}", path.display())]

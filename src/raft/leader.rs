@@ -5,42 +5,52 @@
 //! it has flushed all below n. For this node counts what it has flushed, not what it has written: the JVM leader
 //! counts the latter, and with one voter thereby acknowledges what is not on disk.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::rpc::ReplicaStatus;
 use super::voters::{ReplicaKey, VoterSet};
 
 /// An observer that has not fetched for so long is forgotten.
-pub const OBSERVER_SESSION_TIMEOUT_MS: i64 = 300_000;
+const OBSERVER_SESSION_TIMEOUT_MS: i64 = 300_000;
+/// Further observers are served, but not tracked.
+const OBSERVERS_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderState {
     pub epoch_start_offset: i64,
-    pub granting_voters: Vec<i32>,
+    /// What the voters of a static quorum have reported of themselves. An upgrade of kraft.version writes it.
+    pub reported_voters: Arc<VoterSet>,
+    /// Check-quorum starts anew whenever the voters change.
+    voters_changed_ms: i64,
     pub high_watermark: Option<i64>,
     local: ReplicaKey,
     /// What this node has on disk.
     flushed_end_offset: Option<i64>,
     log_end_offset: i64,
-    voters: BTreeMap<i32, ReplicaState>,
-    observers: BTreeMap<ReplicaKey, ReplicaState>,
+    voters: BTreeMap<i32, ReplicaProgress>,
+    observers: BTreeMap<ReplicaKey, ReplicaProgress>,
 }
 
 /// A replica's progress. Times are wall-clock, as DescribeQuorum shows them; -1: never.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct ReplicaState {
+struct ReplicaProgress {
     key: ReplicaKey,
     end_offset: Option<i64>,
+    /// The monotonic time of the last Fetch or FetchSnapshot.
+    contact_ms: Option<i64>,
     last_fetch_timestamp: i64,
     last_fetch_leader_log_end_offset: i64,
     last_caught_up_timestamp: i64,
 }
 
-impl ReplicaState {
+impl ReplicaProgress {
     fn new(key: ReplicaKey) -> Self {
         Self {
             key,
             end_offset: None,
+            contact_ms: None,
             last_fetch_timestamp: -1,
             last_fetch_leader_log_end_offset: -1,
             last_caught_up_timestamp: -1,
@@ -73,15 +83,11 @@ impl ReplicaState {
 }
 
 impl LeaderState {
-    pub fn new(
-        local: ReplicaKey,
-        epoch_start_offset: i64,
-        granting_voters: Vec<i32>,
-        voters: &VoterSet,
-    ) -> Self {
+    pub fn new(local: ReplicaKey, epoch_start_offset: i64, voters: &VoterSet, now_ms: i64) -> Self {
         let mut state = Self {
             epoch_start_offset,
-            granting_voters,
+            reported_voters: Arc::default(),
+            voters_changed_ms: now_ms,
             high_watermark: None,
             local,
             flushed_end_offset: None,
@@ -89,16 +95,73 @@ impl LeaderState {
             voters: BTreeMap::new(),
             observers: BTreeMap::new(),
         };
-        state.update_voters(voters);
+        state.update_voters(voters, now_ms);
         state
     }
 
-    pub fn voter_ids(&self) -> Vec<i32> {
-        self.voters.keys().copied().collect()
+    pub fn note_contact(&mut self, replica: ReplicaKey, now_ms: i64) {
+        if let Some(voter) = self
+            .voters
+            .get_mut(&replica.id)
+            .filter(|voter| voter.key.matches(&replica))
+        {
+            voter.contact_ms = Some(now_ms);
+        }
+    }
+
+    pub fn contact_ms(&self, voter_id: i32) -> Option<i64> {
+        self.voters.get(&voter_id)?.contact_ms
+    }
+
+    /// The latest time since which a majority of the voters has fetched. It is `i64::MAX` for a sole voter.
+    pub fn majority_contact_ms(&self) -> i64 {
+        let contact_ms = self.reached_by_majority(Some(i64::MAX), |voter| voter.contact_ms);
+        contact_ms.unwrap_or(i64::MIN).max(self.voters_changed_ms)
+    }
+
+    /// The largest value that a majority of the voters has reached. The leader counts only if it is a voter.
+    fn reached_by_majority(
+        &self,
+        own: Option<i64>,
+        value: fn(&ReplicaProgress) -> Option<i64>,
+    ) -> Option<i64> {
+        let of_voter = |voter: &ReplicaProgress| {
+            if voter.key.matches(&self.local) {
+                own
+            } else {
+                value(voter)
+            }
+        };
+        let mut values: Vec<_> = self.voters.values().map(of_voter).collect();
+        values.sort_unstable_by_key(|value| Reverse(*value));
+        *values.get(values.len() / 2)?
+    }
+
+    /// The other voters, longest log first.
+    pub fn successors(&self) -> Vec<ReplicaKey> {
+        let mut others: Vec<_> = self
+            .voters
+            .values()
+            .filter(|voter| voter.key.id != self.local.id)
+            .collect();
+        others.sort_by_key(|voter| Reverse(voter.end_offset));
+        others.iter().map(|voter| voter.key).collect()
+    }
+
+    pub fn has_observer_caught_up(&self, key: ReplicaKey, wall_ms: i64) -> bool {
+        self.observers.get(&key).is_some_and(|observer| {
+            observer.last_caught_up_timestamp >= 0
+                && wall_ms - observer.last_fetch_timestamp < OBSERVER_SESSION_TIMEOUT_MS
+        })
+    }
+
+    pub fn observer_count(&self) -> usize {
+        self.observers.len()
     }
 
     /// Takes over a new voter set: who joins or leaves keeps its progress.
-    pub fn update_voters(&mut self, voters: &VoterSet) {
+    pub fn update_voters(&mut self, voters: &VoterSet, now_ms: i64) {
+        self.voters_changed_ms = now_ms;
         let mut old = std::mem::take(&mut self.voters);
         for node in voters.nodes() {
             let known = match old.remove(&node.key.id) {
@@ -111,7 +174,7 @@ impl LeaderState {
             };
             let mut state = known
                 .or_else(|| self.observers.remove(&node.key))
-                .unwrap_or_else(|| ReplicaState::new(node.key));
+                .unwrap_or_else(|| ReplicaProgress::new(node.key));
             state.key = node.key;
             self.voters.insert(node.key.id, state);
         }
@@ -144,9 +207,15 @@ impl LeaderState {
                 self.maybe_update_high_watermark()
             }
             _ => {
+                if !self.observers.contains_key(&replica) {
+                    self.forget_silent_observers(wall_ms);
+                    if self.observers.len() >= OBSERVERS_MAX {
+                        return false;
+                    }
+                }
                 self.observers
                     .entry(replica)
-                    .or_insert_with(|| ReplicaState::new(replica))
+                    .or_insert_with(|| ReplicaProgress::new(replica))
                     .fetched(wall_ms, fetch_offset, log_end_offset);
                 false
             }
@@ -154,19 +223,7 @@ impl LeaderState {
     }
 
     fn maybe_update_high_watermark(&mut self) -> bool {
-        let mut ends: Vec<Option<i64>> = self
-            .voters
-            .values()
-            .map(|voter| {
-                if voter.key.matches(&self.local) {
-                    self.flushed_end_offset
-                } else {
-                    voter.end_offset
-                }
-            })
-            .collect();
-        ends.sort_unstable_by(|left, right| right.cmp(left));
-        match ends.get(ends.len() / 2).copied().flatten() {
+        match self.reached_by_majority(self.flushed_end_offset, |voter| voter.end_offset) {
             Some(end) if end > self.epoch_start_offset && Some(end) > self.high_watermark => {
                 self.high_watermark = Some(end);
                 true
@@ -198,12 +255,16 @@ impl LeaderState {
             .collect()
     }
 
-    /// Forgets those that were silent for too long, and lists the rest.
-    pub fn observer_statuses(&mut self, wall_ms: i64) -> Vec<ReplicaStatus> {
+    fn forget_silent_observers(&mut self, wall_ms: i64) {
         let local = self.local;
         self.observers.retain(|key, state| {
             *key == local || wall_ms - state.last_fetch_timestamp < OBSERVER_SESSION_TIMEOUT_MS
         });
+    }
+
+    pub fn observer_statuses(&mut self, wall_ms: i64) -> Vec<ReplicaStatus> {
+        self.forget_silent_observers(wall_ms);
+        let local = self.local;
         self.observers
             .values()
             .map(|observer| {

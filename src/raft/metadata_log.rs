@@ -10,18 +10,23 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
-use super::control::ControlRecord;
 use super::node::LogView;
-use super::records::{self, DecodedBatch};
+use super::records::{self, DecodedBatch, MAX_BATCH_SIZE_BYTES};
+use super::rpc::{SnapshotFetch, SnapshotSlice};
 use super::snapshot::{SnapshotFileName, SnapshotReader, deleted_path, snapshot_path};
 use super::voters::QuorumHistory;
-use super::{BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, OffsetAndEpoch, RaftError, SnapshotContents};
+use super::{
+    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CommittedBatch, OffsetAndEpoch, RaftError,
+    SnapshotContents,
+};
 use crate::io::disk::{Disk, OpenMode, is_no_space};
 use crate::log::{FetchIsolation, LogError, UnifiedLog};
+use crate::protocol::ErrorCode;
 use crate::record::{BatchHeader, Batches, RecordError};
 
 /// Kafka's `file.delete.delay.ms`.
@@ -56,10 +61,6 @@ fn log_error(error: LogError) -> RaftError {
     } else {
         RaftError::Log(error.to_string())
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl MetadataLog {
@@ -116,16 +117,41 @@ impl MetadataLog {
         let Some(latest) = self.latest_snapshot_id() else {
             return Ok(());
         };
-        let epoch = self.log.latest_epoch().unwrap_or(0);
-        let behind =
-            latest.epoch > epoch || (latest.epoch == epoch && latest.offset > self.log.log_end_offset());
-        if behind {
-            self.log
-                .truncate_fully_and_start_at(latest.offset, None)
-                .map_err(log_error)?;
-            self.forget_snapshots_before(latest, i64::MIN)?;
+        let (start, last_offset) = (self.log.log_start_offset(), latest.offset - 1);
+        let is_continued = self.log.log_end_offset() >= latest.offset
+            && (last_offset < start || self.header_at(last_offset)?.partition_leader_epoch == latest.epoch);
+        if is_continued {
+            Ok(())
+        } else {
+            self.restart_at_snapshot(latest)
         }
-        Ok(())
+    }
+
+    fn header_at(&self, offset: i64) -> Result<BatchHeader, RaftError> {
+        BatchHeader::parse(&self.read(offset, 1)?).map_err(|error| self.corrupt(error))
+    }
+
+    /// Empties the log, so that it starts where the snapshot ends.
+    pub fn restart_at_snapshot(&self, id: OffsetAndEpoch) -> Result<(), RaftError> {
+        self.forget_snapshots_before(id, i64::MIN)?;
+        self.log
+            .truncate_fully_and_start_at(id.offset, None)
+            .map_err(log_error)
+    }
+
+    /// Fails if the leader demands the removal of committed records. That happens only if a majority of the
+    /// voters has lost data, and this node's copy may then be the last one.
+    pub fn check_uncommitted_from(&self, offset: i64, high_watermark: Option<i64>) -> Result<(), RaftError> {
+        match high_watermark.max(self.latest_snapshot_id().map(|id| id.offset)) {
+            Some(committed) if offset < committed => {
+                Err(RaftError::CommittedRecordsDiverge { offset, committed })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn truncate_to(&self, end_offset: i64) -> Result<(), RaftError> {
+        self.log.truncate_to(end_offset).map(drop).map_err(log_error)
     }
 
     /// Enters a snapshot file that has its final name.
@@ -141,7 +167,7 @@ impl MetadataLog {
             size,
             last_contained_log_timestamp: contents.last_contained_log_timestamp,
         };
-        locked(&self.snapshots).insert(id, file);
+        self.snapshots.lock().insert(id, file);
         Ok(())
     }
 
@@ -154,7 +180,7 @@ impl MetadataLog {
     }
 
     pub fn contains_snapshot(&self, id: OffsetAndEpoch) -> bool {
-        locked(&self.snapshots).contains_key(&id)
+        self.snapshots.lock().contains_key(&id)
     }
 
     /// The latest snapshot that is more than the formatting checkpoint.
@@ -170,26 +196,32 @@ impl MetadataLog {
         }
     }
 
-    /// Size, and bytes from `position` on: for FetchSnapshot. `None`: no such snapshot.
-    pub fn read_snapshot(
-        &self,
-        id: OffsetAndEpoch,
-        position: u64,
-        max_bytes: usize,
-    ) -> Result<Option<(u64, Bytes)>, RaftError> {
-        let Some(size) = locked(&self.snapshots).get(&id).map(|file| file.size) else {
-            return Ok(None);
-        };
-        let path = snapshot_path(&self.dir, id);
-        let length = size.saturating_sub(position).min(max_bytes as u64) as usize;
-        let mut bytes = vec![0; length];
+    /// The bootstrap checkpoint is never served: the first leader writes its content to the log.
+    pub fn read_snapshot(&self, fetch: &SnapshotFetch) -> Result<SnapshotSlice, ErrorCode> {
+        let (id, position) = (fetch.snapshot_id, fetch.position);
+        let size = self.snapshots.lock().get(&id).map(|file| file.size as i64);
+        let size = size
+            .filter(|_| id != BOOTSTRAP_SNAPSHOT_ID)
+            .ok_or(ErrorCode::SnapshotNotFound)?;
+        if !(0..size).contains(&position) {
+            return Err(ErrorCode::PositionOutOfRange);
+        }
+        let mut bytes = vec![0; response_limit(fetch.max_bytes).min((size - position) as usize)];
         let read = self
             .disk
-            .open(&path, OpenMode::Read)
-            .and_then(|file| file.read_at(&mut bytes, position))
-            .map_err(|error| RaftError::io("reading", &path, error))?;
+            .open(&snapshot_path(&self.dir, id), OpenMode::Read)
+            .and_then(|file| file.read_at(&mut bytes, position.unsigned_abs()))
+            .map_err(|error| {
+                tracing::error!(%error, %id, "a snapshot of the metadata log cannot be read");
+                ErrorCode::UnknownServerError
+            })?;
         bytes.truncate(read);
-        Ok(Some((size, Bytes::from(bytes))))
+        Ok(SnapshotSlice {
+            id,
+            size,
+            position,
+            bytes: bytes.into(),
+        })
     }
 
     /// Control records along snapshot and log: voters and kraft.version. Reads the whole log once.
@@ -197,25 +229,19 @@ impl MetadataLog {
         let mut next_offset = self.log.log_start_offset();
         if let Some(id) = self.latest_snapshot_id() {
             let path = snapshot_path(&self.dir, id);
-            // Control records of a snapshot count as of its last record; those of the formatting checkpoint as of offset -1.
-            let offset = id.offset - 1;
             let mut reader = SnapshotReader::open(&*self.disk, &path, id)?;
             if let Some(header) = reader.next_batch()? {
-                for record in header.control_records {
-                    note_control_record(history, offset, record);
-                }
+                history.restart_from_snapshot(id, header.control_records);
             }
             next_offset = id.offset;
         }
         while next_offset < self.log.log_end_offset() {
             let bytes = self.read(next_offset, READ_CHUNK_BYTES)?;
             for (header, batch) in self.whole_batches(&bytes, next_offset)? {
-                if header.is_control() {
-                    let decoded =
-                        records::decode_batch(header, &batch).map_err(|reason| self.corrupt(reason))?;
-                    for (offset, record) in (header.base_offset..).zip(decoded.control_records) {
-                        note_control_record(history, offset, record);
-                    }
+                for (offset, record) in
+                    records::control_records(&batch).map_err(|reason| self.corrupt(reason))?
+                {
+                    history.apply(offset, record);
                 }
                 next_offset = header.next_offset();
             }
@@ -252,7 +278,7 @@ impl MetadataLog {
     }
 
     /// The decoded batches in [offset, end), or the first part of them: at least one, if there is one.
-    pub fn read_batches(&self, offset: i64, end: i64) -> Result<Vec<DecodedBatch>, RaftError> {
+    pub fn read_batches(&self, offset: i64, end: i64) -> Result<Vec<CommittedBatch>, RaftError> {
         if offset >= end {
             return Ok(Vec::new());
         }
@@ -261,7 +287,9 @@ impl MetadataLog {
             .into_iter()
             .take_while(|(header, _)| header.base_offset < end)
             .map(|(header, batch)| {
-                records::decode_batch(header, &batch).map_err(|reason| self.corrupt(reason))
+                records::decode_batch(header, &batch)
+                    .map(DecodedBatch::into_committed)
+                    .map_err(|reason| self.corrupt(reason))
             })
             .collect()
     }
@@ -309,16 +337,8 @@ impl MetadataLog {
         if end.epoch != id.epoch || end.offset < id.offset {
             return Err(invalid(format!("the log has {end}")));
         }
-        if id.offset < self.log.log_end_offset() {
-            let bytes = self.read(id.offset, 1)?;
-            let base_offset = Batches::new(&bytes)
-                .next()
-                .transpose()
-                .map_err(|error| self.corrupt(error))?
-                .map(|(header, _)| header.base_offset);
-            if base_offset != Some(id.offset) {
-                return Err(invalid("it ends within a batch".to_owned()));
-            }
+        if id.offset < self.log.log_end_offset() && self.header_at(id.offset)?.base_offset != id.offset {
+            return Err(invalid("it ends within a batch".to_owned()));
         }
         Ok(true)
     }
@@ -329,7 +349,9 @@ impl MetadataLog {
         self.remove_forgotten(now_ms)?;
         let mut cleaned = false;
         loop {
-            let snapshots: Vec<(OffsetAndEpoch, SnapshotFile)> = locked(&self.snapshots)
+            let snapshots: Vec<(OffsetAndEpoch, SnapshotFile)> = self
+                .snapshots
+                .lock()
                 .iter()
                 .map(|(id, file)| (*id, *file))
                 .collect();
@@ -349,21 +371,21 @@ impl MetadataLog {
 
     /// Starts the log at a snapshot and forgets those before it.
     fn delete_before_snapshot(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<bool, RaftError> {
-        if self.log.log_start_offset() >= id.offset
-            || !self
-                .log
-                .maybe_increment_log_start_offset(id.offset)
-                .map_err(log_error)?
-        {
+        // After a restart the log's high watermark may be below a snapshot until the leader has answered.
+        if id.offset > self.log.high_watermark() {
             return Ok(false);
         }
-        self.log.delete_old_segments(now_ms).map_err(log_error)?;
+        // The snapshots go first: `end_offset_for_epoch` needs the epochs from the earliest one on.
         self.forget_snapshots_before(id, now_ms)?;
+        self.log
+            .maybe_increment_log_start_offset(id.offset)
+            .map_err(log_error)?;
+        self.log.delete_old_segments(now_ms).map_err(log_error)?;
         Ok(true)
     }
 
     fn forget_snapshots_before(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<(), RaftError> {
-        let mut snapshots = locked(&self.snapshots);
+        let mut snapshots = self.snapshots.lock();
         let kept = snapshots.split_off(&id);
         let old = std::mem::replace(&mut *snapshots, kept);
         drop(snapshots);
@@ -380,13 +402,19 @@ impl MetadataLog {
                 }
                 Err(error) => return Err(RaftError::io("renaming", &from, error)),
             }
-            locked(&self.forgotten).push((to, now_ms.saturating_add(FILE_DELETE_DELAY_MS)));
+            self.forgotten
+                .lock()
+                .push((to, now_ms.saturating_add(FILE_DELETE_DELAY_MS)));
         }
-        Ok(())
+        self.disk
+            .sync_dir(&self.dir)
+            .map_err(|error| RaftError::io("syncing", &self.dir, error))
     }
 
     fn remove_forgotten(&self, now_ms: i64) -> Result<(), RaftError> {
-        let due: Vec<PathBuf> = locked(&self.forgotten)
+        let due: Vec<PathBuf> = self
+            .forgotten
+            .lock()
             .extract_if(.., |(_, due_ms)| *due_ms <= now_ms)
             .map(|(path, _)| path)
             .collect();
@@ -402,15 +430,9 @@ impl MetadataLog {
 /// How much of the log is decoded and handed to a listener at a time. Little in tests, so that they meet chunks that cut batches.
 const READ_CHUNK_BYTES: usize = if cfg!(test) { 700 } else { 1024 * 1024 };
 
-fn note_control_record(history: &mut QuorumHistory, offset: i64, record: ControlRecord) {
-    match record {
-        ControlRecord::KRaftVersion(version) => history.add_kraft_version(offset, version),
-        ControlRecord::KRaftVoters(voters) => history.add_voters(offset, voters),
-        ControlRecord::LeaderChange { .. }
-        | ControlRecord::SnapshotHeader { .. }
-        | ControlRecord::SnapshotFooter
-        | ControlRecord::Other(_) => {}
-    }
+/// The most bytes that a Fetch or FetchSnapshot with this limit gets.
+pub fn response_limit(max_bytes: i32) -> usize {
+    usize::try_from(max_bytes).unwrap_or(0).min(MAX_BATCH_SIZE_BYTES)
 }
 
 impl LogView for MetadataLog {
@@ -438,11 +460,17 @@ impl LogView for MetadataLog {
     }
 
     fn latest_snapshot_id(&self) -> Option<OffsetAndEpoch> {
-        locked(&self.snapshots).last_key_value().map(|(id, _)| *id)
+        self.snapshots.lock().last_key_value().map(|(id, _)| *id)
     }
 
     fn earliest_snapshot_id(&self) -> Option<OffsetAndEpoch> {
-        locked(&self.snapshots).first_key_value().map(|(id, _)| *id)
+        // A snapshot that was being written during a download lies below the log start.
+        let start = self.log.log_start_offset();
+        self.snapshots
+            .lock()
+            .keys()
+            .copied()
+            .find(|id| id.offset >= start)
     }
 }
 

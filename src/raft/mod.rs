@@ -1,41 +1,54 @@
-//! CONSENSUS: KRaft (KIP-595, KIP-630, KIP-853, KIP-996), a pure step machine and the driver that runs its outputs.
+//! CONSENSUS: KRaft (KIP-595, KIP-630, KIP-853, KIP-996), as a state machine and a driver that runs it.
 //!
 //! ```text
-//! client.rs             the handle that the rest of the node holds: append, listen, snapshots, remote requests
-//! driver.rs             the raft thread: runs the machine's outputs on the metadata log, in order
-//! node.rs*  requests.rs* the machine: (now, input) -> outputs; state.rs* leader.rs* its parts, voters.rs* rpc.rs* its vocabulary
-//! metadata_log.rs       the log of __cluster_metadata-0 and the snapshots beside it
-//! records.rs* control.rs* batches and control records as bytes
-//! snapshot.rs           checkpoint files; quorum_state_file.rs the durable vote; storage.rs what `format` writes
+//! client, appends, status   the handle that the rest of the node holds
+//! driver, delivery          the raft thread: it executes the state machine's outputs and feeds the listeners
+//! transport, wire           requests to other nodes
+//! node                      the state machine, without I/O, clock or threads
+//!   election, follower, leading, voter_changes      its rules
+//!   state, leader, voters, outbox, rpc              its data
+//! metadata_log, snapshot, quorum_state_file, storage   files
+//! records, control          batches and control records as bytes
 //! ```
-//! `*` = pure: no I/O, clock, threads or randomness.
 //!
-//! Invariants: a vote and an epoch are durable before anybody hears of them; a record is committed only after the log is
-//! fsynced (the JVM leader counts its own unflushed end, which with one voter acknowledges what a power cut may
-//! lose: we do not); a listener sees every committed batch once, in order, and nothing else. A disk error ends the
-//! raft thread: nothing is committed after it, and every listener is told.
+//! - A vote and an epoch are on disk before another node hears of them.
+//! - A record counts for a commit only where it is synced, on the leader too.
+//! - A listener sees every committed batch once, in order, and nothing else.
+//! - A disk error ends the raft thread, and every listener is told.
 
+mod appends;
 mod client;
 mod config;
 mod control;
+mod delivery;
 mod driver;
+mod election;
 mod error;
+mod follower;
 mod leader;
+mod leading;
 mod listener;
 mod metadata_log;
 mod node;
+mod outbox;
 mod quorum_state_file;
 mod records;
-mod requests;
 pub mod rpc;
 mod snapshot;
 mod state;
+mod status;
 pub mod storage;
+mod transport;
 mod types;
+mod voter_changes;
 mod voters;
+mod wire;
 
-pub use client::{FetchReply, RaftClient, SnapshotReply};
+pub use client::RaftClient;
+#[cfg(test)]
+pub use config::PlantedBug;
 pub use config::{RaftConfig, metadata_log_config};
+pub use driver::RaftDriver;
 pub use error::RaftError;
 pub use listener::{CommittedBatch, RaftListener, SnapshotContents};
 pub use types::{
@@ -43,5 +56,6 @@ pub use types::{
     MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, VersionedRecord,
 };
 pub use voters::{ReplicaKey, VoterNode, VoterSet};
+pub use wire::metadata_topic_name;
 
 pub use crate::protocol::records::metadata::MetadataRecord;

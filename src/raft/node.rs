@@ -1,55 +1,41 @@
-//! The raft machine of one replica: `step(now, input) -> outputs`. Pure: it asks the log by a read-only view and changes
-//! nothing but itself; the driver executes the outputs in order, each only after the one before has succeeded.
+//! The raft state machine of one replica: `step(now, input) -> outputs`. Pure.
 //!
-//! Owns epoch, vote, leader, voters, replication progress and waiting fetches. The states and their transitions: `state.rs`.
-//!
-//! Two persists with nothing between them become one: a sole voter goes from start through candidate to leader with one fsync
-//! of `quorum-state`, and nobody can have heard of what lay between.
-//!
-//! What is not here yet: requests to others (votes, BeginQuorumEpoch, fetching as a follower), check-quorum, changes of the voter
-//! set. A node whose quorum has other voters asks for votes by an output that no driver sends, and so never leads.
+//! It reads the log through [`LogView`] and changes nothing but itself. The driver executes the outputs in
+//! order, each only after the previous one has succeeded. This file holds the state and dispatches the inputs;
+//! the rules are in `election.rs`, `follower.rs`, `leading.rs` and `voter_changes.rs`.
 
-use std::cmp::min;
+use std::sync::Arc;
+
+use bytes::Bytes;
 
 use super::control::ControlRecord;
-use super::leader::LeaderState;
+use super::leading::ParkedFetch;
+use super::outbox::{Outbox, RequestPurpose};
 use super::rpc::{
-    Answer, BeginQuorumEpochRequest, CurrentLeader, EndQuorumEpochRequest, MetadataFetch, SnapshotFetch,
-    VoteRequest,
+    CurrentLeader, OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendFailure, SendResult,
+    SnapshotSlice,
 };
-use super::state::{ElectionState, State};
-use super::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
-use super::{Endpoint, LeaderAndEpoch, OffsetAndEpoch};
-use crate::protocol::error_code::ErrorCode;
+use super::state::{ElectionState, QuorumRole};
+use super::voter_changes::VoterChange;
+use super::voters::{QuorumHistory, ReplicaKey, VoterNode};
+use super::{Endpoint, LeaderAndEpoch, MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftConfig};
+use crate::protocol::ErrorCode;
 
 /// Both clocks at the moment of a step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Now {
     pub monotonic_ms: i64,
     pub wall_ms: i64,
 }
 
-/// Finds the asker again when its answer is ready.
+/// Identifies a received request until it is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-#[derive(Debug, Clone)]
-pub struct NodeConfig {
-    pub local: ReplicaKey,
-    pub cluster_id: String,
-    /// The advertised controller listeners of this node.
-    pub listeners: Vec<Endpoint>,
-    pub election_timeout_ms: i64,
-    pub fetch_timeout_ms: i64,
-    pub election_backoff_max_ms: i64,
-    /// Seed of the election timeouts.
-    pub seed: u64,
-}
-
-/// What the machine may ask of log and snapshots.
+/// What the state machine reads of the log and its snapshots.
 pub trait LogView {
     fn log_start_offset(&self) -> i64;
-    /// Log end offset and the epoch of the last record (of the snapshot, if the log is empty behind one).
+    /// The log end offset and the epoch of the last record, which may be in a snapshot.
     fn end_offset(&self) -> OffsetAndEpoch;
     /// Where the largest epoch at or below `epoch` ends.
     fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch;
@@ -59,73 +45,101 @@ pub trait LogView {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// First and once, with what `quorum-state` held.
+    /// The first input, with the content of `quorum-state`.
     Start(ElectionState),
     /// A deadline may have passed.
     Tick,
-    /// Batches of this leader are in the log, not yet on disk.
+    /// The only input that yields `Output::Send`. The driver gives it after it has executed every `Flush`,
+    /// because a fetch from offset n tells the leader that everything below n is on disk.
+    SendRequests,
+    Request(Token, RaftRequest),
+    Answered(RequestId, SendResult),
+    /// These records were written at these offsets. `Appended` or `Replicated` follows.
+    ControlRecordsWritten(Vec<(i64, ControlRecord)>),
+    /// Batches of this leader are in the log, but not yet on disk.
     Appended {
         end_offset: i64,
     },
-    /// All below is on disk.
+    /// Everything below this offset is on disk.
     Flushed {
         end_offset: i64,
     },
+    /// `Output::AppendFetched` has succeeded.
+    Replicated {
+        leader_high_watermark: i64,
+    },
+    /// A downloaded snapshot has replaced the log.
+    SnapshotInstalled {
+        id: OffsetAndEpoch,
+        header: Vec<ControlRecord>,
+    },
+    /// Fetched data was invalid, or the disk was full.
+    ReplicationFailed,
     Resign {
         epoch: i32,
     },
-    /// From here on leader's requests are refused.
     Shutdown,
-    Fetch(Token, MetadataFetch),
-    FetchSnapshot(Token, SnapshotFetch),
-    DescribeQuorum(Token),
-    Vote(Token, VoteRequest),
-    BeginQuorumEpoch(Token, BeginQuorumEpochRequest),
-    EndQuorumEpoch(Token, EndQuorumEpochRequest),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
-    /// Make durable before anything that follows.
+    /// Write and sync `quorum-state`.
     Persist(ElectionState),
-    /// This node leads: write the batch that opens the epoch, then take appends from `base_offset + records.len()` on.
+    /// Write the first batch of this node's epoch, then accept appends.
     OpenEpoch {
         epoch: i32,
         base_offset: i64,
         records: Vec<ControlRecord>,
     },
-    /// This node leads no more: refuse appends.
+    /// Queue a control batch behind the appends that are already accepted.
+    AppendControl(ControlRecord),
+    /// Refuse appends, and drop those that are not written yet.
     CloseEpoch,
-    /// fsync the log, then give `Flushed`.
+    AppendFetched {
+        batches: Bytes,
+        leader_high_watermark: i64,
+    },
+    Truncate {
+        end_offset: i64,
+    },
+    /// Add a slice to the download. After the last slice, replace the log with the snapshot.
+    WriteSnapshotSlice(SnapshotSlice),
+    /// Sync the log before the next `Input::SendRequests`.
     Flush,
-    /// All below is committed.
     HighWatermark(i64),
-    /// Tell the listeners; for this node as leader, once they have seen all before `epoch_start_offset`.
+    /// Tell the listeners. If this node leads, they must first have read up to `epoch_start_offset`.
     LeaderChanged {
         leader: LeaderAndEpoch,
         epoch_start_offset: Option<i64>,
     },
-    Answer(Token, Answer),
-    /// Ask every other voter.
-    RequestVotes {
-        epoch: i32,
-        pre_vote: bool,
-    },
+    Answer(Token, RaftResponse),
+    Send(OutgoingRequest),
 }
 
 #[derive(Debug)]
-pub(super) struct ParkedFetch {
-    pub(super) token: Token,
-    pub(super) request: MetadataFetch,
-    pub(super) deadline_ms: i64,
-}
-
 pub struct RaftNode {
-    pub(super) config: NodeConfig,
-    pub(super) quorum: QuorumHistory,
+    pub(super) config: RaftConfig,
+    pub(super) local: ReplicaKey,
+    pub(super) quorum: Arc<QuorumHistory>,
+    /// The time of the current step.
+    pub(super) now: Now,
     pub(super) epoch: i32,
-    pub(super) state: State,
+    pub(super) voted: Option<ReplicaKey>,
+    /// The leader of `epoch`, even if it has resigned or cannot be reached.
+    pub(super) leader_id: Option<i32>,
+    pub(super) leader_endpoints: Vec<Endpoint>,
+    pub(super) role: QuorumRole,
+    /// When the fetch timer or the election timer of the role expires.
+    pub(super) role_deadline_ms: i64,
+    /// An election before this time is early: Kafka's timeouts would not have started it yet.
+    pub(super) regular_election_ms: i64,
+    /// The rounds of votes that this node has lost since it last had a working leader.
+    pub(super) lost_rounds: u32,
+    /// The highest known in any epoch since the start.
+    pub(super) high_watermark: Option<i64>,
     pub(super) parked: Vec<ParkedFetch>,
+    pub(super) voter_change: Option<VoterChange>,
+    pub(super) outbox: Outbox,
     pub(super) shutting_down: bool,
     outputs: Vec<Output>,
     announced: LeaderAndEpoch,
@@ -133,168 +147,286 @@ pub struct RaftNode {
 }
 
 impl RaftNode {
-    /// Nothing happens before `Input::Start`.
-    pub fn new(config: NodeConfig, quorum: QuorumHistory) -> Self {
-        let random = config.seed;
+    pub fn new(config: RaftConfig, quorum: QuorumHistory) -> Self {
         Self {
+            local: ReplicaKey::new(config.node_id, config.directory_id),
+            random: config.seed | 1,
             config,
-            quorum,
+            quorum: Arc::new(quorum),
+            now: Now::default(),
             epoch: 0,
-            state: State::Unattached {
-                leader_id: None,
-                voted: None,
-                election_deadline_ms: i64::MAX,
-            },
+            voted: None,
+            leader_id: None,
+            leader_endpoints: Vec::new(),
+            role: QuorumRole::Unattached,
+            role_deadline_ms: i64::MAX,
+            regular_election_ms: 0,
+            lost_rounds: 0,
+            high_watermark: None,
             parked: Vec::new(),
+            voter_change: None,
+            outbox: Outbox::default(),
             shutting_down: false,
             outputs: Vec::new(),
             announced: LeaderAndEpoch::UNKNOWN,
-            random,
         }
     }
 
     pub fn step(&mut self, now: Now, input: Input, log: &dyn LogView) -> Vec<Output> {
+        self.now = now;
         match input {
-            Input::Start(stored) => self.start(now, stored, log),
-            Input::Tick => self.tick(now, log),
-            Input::Appended { end_offset } => self.appended(now, end_offset, log),
-            Input::Flushed { end_offset } => self.flushed(now, end_offset, log),
-            Input::Resign { epoch } => self.resign(now, epoch, log),
-            Input::Shutdown => self.shutting_down = true,
-            Input::Fetch(token, request) => self.on_fetch(now, token, request, log),
-            Input::FetchSnapshot(token, request) => self.on_fetch_snapshot(token, request),
-            Input::DescribeQuorum(token) => self.on_describe_quorum(now, token),
-            Input::Vote(token, request) => self.on_vote(now, token, request, log),
-            Input::BeginQuorumEpoch(token, request) => self.on_begin_quorum_epoch(now, token, request, log),
-            Input::EndQuorumEpoch(token, request) => self.on_end_quorum_epoch(now, token, request, log),
+            Input::Start(stored) => self.start(stored, log),
+            Input::Tick => self.tick(log),
+            Input::SendRequests => self.send_requests(log),
+            Input::Request(token, request) => self.on_request(token, request, log),
+            Input::Answered(id, result) => self.on_answer(id, result, log),
+            Input::ControlRecordsWritten(records) => self.on_control_records_written(records),
+            Input::Appended { end_offset } => self.on_appended(end_offset, log),
+            Input::Flushed { end_offset } => self.on_flushed(end_offset, log),
+            Input::Replicated {
+                leader_high_watermark,
+            } => self.on_replicated(leader_high_watermark, log),
+            Input::SnapshotInstalled { id, header } => self.on_snapshot_installed(id, header),
+            Input::ReplicationFailed => self.on_replication_failed(),
+            Input::Resign { epoch } if epoch == self.epoch => self.resign(log),
+            Input::Resign { .. } => {}
+            Input::Shutdown => {
+                self.shutting_down = true;
+                if !self.is_only_voter() {
+                    self.resign(log);
+                }
+            }
         }
-        self.announce();
+        self.announce_leader();
         std::mem::take(&mut self.outputs)
     }
 
-    /// When the next `Tick` is due.
+    /// When the next `Tick` and `SendRequests` are due.
     pub fn next_deadline_ms(&self) -> i64 {
-        let parked = self.parked.iter().map(|fetch| fetch.deadline_ms).min();
-        let election = if self.is_voter() {
-            match &self.state {
-                State::Unattached {
-                    election_deadline_ms, ..
-                }
-                | State::Prospective {
-                    election_deadline_ms, ..
-                }
-                | State::Candidate { election_deadline_ms }
-                | State::Resigned { election_deadline_ms } => *election_deadline_ms,
-                State::Follower {
-                    fetch_deadline_ms, ..
-                } => *fetch_deadline_ms,
-                State::Leader(_) => i64::MAX,
-            }
-        } else {
-            i64::MAX
-        };
-        min(parked.unwrap_or(i64::MAX), election)
+        let parked = self.parked.iter().map(|fetch| fetch.deadline_ms);
+        let voter_change = self.voter_change.as_ref().map(|change| change.deadline_ms);
+        parked
+            .chain(voter_change)
+            .fold(self.role_timer_ms().min(self.outbox.next_deadline_ms()), i64::min)
     }
 
-    pub fn epoch(&self) -> i32 {
-        self.epoch
-    }
-
-    #[cfg(test)]
-    pub fn state(&self) -> &State {
-        &self.state
-    }
-
-    pub fn quorum(&self) -> &QuorumHistory {
-        &self.quorum
-    }
-
-    /// Who can be asked to lead. A resigned leader can not, though answers still name it.
-    pub fn leader_and_epoch(&self) -> LeaderAndEpoch {
-        let leader_id = match self.state {
-            State::Resigned { .. } => None,
-            _ => self.known_leader().0,
-        };
-        LeaderAndEpoch {
-            leader_id,
-            epoch: self.epoch,
+    fn tick(&mut self, log: &dyn LogView) {
+        let now_ms = self.now.monotonic_ms;
+        self.answer_parked_fetches(|fetch| fetch.deadline_ms <= now_ms, log);
+        for id in self.outbox.timed_out(now_ms) {
+            self.on_answer(id, Err(SendFailure::NoAnswer), log);
+        }
+        self.expire_voter_change();
+        if now_ms >= self.role_timer_ms() {
+            self.on_role_timer(log);
         }
     }
 
-    pub fn leader_endpoints(&self) -> Vec<Endpoint> {
-        self.known_leader().1
-    }
-
-    pub(super) fn is_voter(&self) -> bool {
-        self.quorum.last_voters().is_voter(&self.config.local)
-    }
-
-    fn is_only_voter(&self) -> bool {
-        self.quorum.last_voters().is_only_voter(&self.config.local)
-    }
-
-    fn known_leader(&self) -> (Option<i32>, Vec<Endpoint>) {
-        match &self.state {
-            State::Unattached { leader_id, .. } => (*leader_id, Vec::new()),
-            State::Follower {
-                leader_id,
-                leader_endpoints,
-                ..
-            } => (Some(*leader_id), leader_endpoints.clone()),
-            State::Prospective {
-                leader: Some((leader_id, endpoints)),
-                ..
-            } => (Some(*leader_id), endpoints.clone()),
-            State::Prospective { leader: None, .. } | State::Candidate { .. } => (None, Vec::new()),
-            State::Leader(_) | State::Resigned { .. } => {
-                (Some(self.config.local.id), self.config.listeners.clone())
+    fn send_requests(&mut self, log: &dyn LogView) {
+        self.outbox.begin_round();
+        self.send_end_quorum_epoch();
+        if self.shutting_down {
+            return;
+        }
+        match self.role {
+            QuorumRole::Unattached | QuorumRole::Resigned { .. } => self.look_for_leader(log),
+            QuorumRole::Follower(_) => {
+                self.fetch_from_leader(log);
+                self.send_own_voter_change();
             }
+            QuorumRole::Prospective(_) => {
+                self.request_votes(log);
+                // The voters that this node knows may all have been replaced while it was away.
+                self.look_for_leader(log);
+            }
+            QuorumRole::Candidate(_) => self.request_votes(log),
+            QuorumRole::Leader(_) => {
+                self.send_begin_quorum_epoch();
+                self.ask_new_voter_for_versions();
+            }
+        }
+    }
+
+    fn on_request(&mut self, token: Token, request: RaftRequest, log: &dyn LogView) {
+        if request
+            .cluster_id()
+            .is_some_and(|id| id != self.config.cluster_id)
+        {
+            return self.answer(token, RaftResponse::Failed(ErrorCode::InconsistentClusterId));
+        }
+        let response = match request {
+            RaftRequest::Fetch(request) => return self.on_fetch(token, request, log),
+            RaftRequest::AddVoter(request) => return self.on_add_voter(token, request),
+            RaftRequest::RemoveVoter(request) => return self.on_remove_voter(token, &request),
+            RaftRequest::UpdateVoter(request) => self.on_update_voter(request),
+            RaftRequest::FetchSnapshot(request) => self.on_fetch_snapshot(&request),
+            RaftRequest::DescribeQuorum => self.on_describe_quorum(),
+            RaftRequest::Vote(request) => self.on_vote(&request, log),
+            RaftRequest::BeginQuorumEpoch(request) => self.on_begin_quorum_epoch(request, log),
+            RaftRequest::EndQuorumEpoch(request) => self.on_end_quorum_epoch(request, log),
+            RaftRequest::KraftVersions => RaftResponse::KraftVersions(MIN_KRAFT_VERSION..=MAX_KRAFT_VERSION),
+        };
+        self.answer(token, response);
+    }
+
+    fn on_answer(&mut self, id: RequestId, result: SendResult, log: &dyn LogView) {
+        let Some(lane) = self.outbox.complete(id) else {
+            return;
+        };
+        let leader = result.as_ref().ok().and_then(RaftResponse::error_and_leader);
+        if leader.is_some_and(|(_, leader)| self.adopt_leader(leader.clone(), log)) {
+            return;
+        }
+        let succeeded =
+            leader.is_some_and(|(error, leader)| error == ErrorCode::None && leader.epoch == self.epoch);
+        let now_ms = self.now.monotonic_ms;
+        if !succeeded || lane.0 == RequestPurpose::FindLeader {
+            self.outbox.back_off(&lane, now_ms, self.config.retry_backoff_ms);
+        }
+        match (lane.0, result) {
+            (RequestPurpose::Replicate, Ok(response)) if succeeded => self.on_fetched(response, log),
+            (RequestPurpose::Replicate, result) => self.on_fetch_failed(&result),
+            (RequestPurpose::FindLeader, Ok(RaftResponse::Fetch(answer))) => {
+                self.correct_leader_endpoints(&answer.leader)
+            }
+            (RequestPurpose::FindLeader, _) => {}
+            (RequestPurpose::Vote { voter_id }, result) => self.on_vote_answer(voter_id, &result, log),
+            (RequestPurpose::BeginEpoch, Ok(_)) => self
+                .outbox
+                .pause_until(&lane, now_ms + self.begin_quorum_epoch_period_ms()),
+            (RequestPurpose::BeginEpoch, Err(_)) => {}
+            (RequestPurpose::EndEpoch { voter_id }, _) => {
+                if let QuorumRole::Resigned { uninformed, .. } = &mut self.role {
+                    uninformed.retain(|id| *id != voter_id);
+                }
+            }
+            (RequestPurpose::ChangeOwnVoter, result) => self.on_own_voter_change_answer(&lane, &result),
+            (RequestPurpose::CheckNewVoter, result) => self.on_new_voter_versions(&result),
+        }
+    }
+
+    /// The leader as listeners see it. A resigned leader counts as none, although answers still name it.
+    pub fn leader_and_epoch(&self) -> LeaderAndEpoch {
+        LeaderAndEpoch {
+            leader_id: self
+                .leader_id
+                .filter(|_| !matches!(self.role, QuorumRole::Resigned { .. })),
+            epoch: self.epoch,
         }
     }
 
     pub(super) fn current_leader(&self) -> CurrentLeader {
-        let (leader_id, endpoints) = self.known_leader();
         CurrentLeader {
-            leader_id,
+            leader_id: self.leader_id,
             epoch: self.epoch,
-            endpoints,
+            endpoints: self.leader_endpoints.clone(),
         }
     }
 
-    fn election_state(&self) -> ElectionState {
-        let voted = match &self.state {
-            State::Unattached { voted, .. }
-            | State::Follower { voted, .. }
-            | State::Prospective { voted, .. } => *voted,
-            State::Candidate { .. } => Some(self.config.local),
-            State::Leader(_) | State::Resigned { .. } => None,
-        };
-        ElectionState {
-            epoch: self.epoch,
-            leader_id: self.known_leader().0,
-            voted,
+    pub(super) fn leader_endpoint(&self) -> Option<Endpoint> {
+        self.quorum_endpoint(&self.leader_endpoints)
+    }
+
+    /// Chooses the listener by which this node reaches another one.
+    pub(super) fn quorum_endpoint(&self, endpoints: &[Endpoint]) -> Option<Endpoint> {
+        let named = endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == self.config.listener_name);
+        named.or(endpoints.first()).cloned()
+    }
+
+    pub(super) fn other_voters(&self) -> Vec<(ReplicaKey, Endpoint)> {
+        let others = self
+            .quorum
+            .last_voters()
+            .nodes()
+            .filter(|voter| voter.key.id != self.local.id);
+        others
+            .filter_map(|voter| Some((voter.key, self.quorum_endpoint(&voter.endpoints)?)))
+            .collect()
+    }
+
+    pub(super) fn is_voter(&self) -> bool {
+        self.config.is_controller && self.quorum.last_voters().is_voter(&self.local)
+    }
+
+    pub(super) fn is_only_voter(&self) -> bool {
+        self.is_voter() && self.quorum.last_voters().len() == 1
+    }
+
+    /// The entry that this node should have in the voter set.
+    pub(super) fn local_voter(&self) -> VoterNode {
+        VoterNode {
+            key: self.local,
+            endpoints: self.config.listeners.clone(),
+            min_kraft_version: MIN_KRAFT_VERSION,
+            max_kraft_version: MAX_KRAFT_VERSION,
         }
+    }
+
+    pub(super) fn cluster_id(&self) -> Option<String> {
+        Some(self.config.cluster_id.clone())
     }
 
     pub(super) fn output(&mut self, output: Output) {
-        if let (Some(Output::Persist(_)), Output::Persist(_)) = (self.outputs.last(), &output) {
-            self.outputs.pop();
-        }
         self.outputs.push(output);
     }
 
-    pub(super) fn answer(&mut self, token: Token, answer: Answer) {
-        self.output(Output::Answer(token, answer));
+    pub(super) fn answer(&mut self, token: Token, response: RaftResponse) {
+        self.output(Output::Answer(token, response));
     }
 
-    fn announce(&mut self) {
+    /// Sends a request, unless one for the same purpose is in flight to that endpoint or has just failed.
+    pub(super) fn send(
+        &mut self,
+        purpose: RequestPurpose,
+        to: Endpoint,
+        build: impl FnOnce(&Self) -> RaftRequest,
+    ) {
+        let lane = (purpose, to);
+        if let Some(id) = self
+            .outbox
+            .try_send(&lane, self.now.monotonic_ms, self.config.request_timeout_ms)
+        {
+            let request = build(self);
+            self.output(Output::Send(OutgoingRequest {
+                id,
+                to: lane.1,
+                request,
+            }));
+        }
+    }
+
+    /// Two persists in a row become one, since no other node can have heard of the state between them.
+    pub(super) fn persist(&mut self) {
+        if let Some(Output::Persist(_)) = self.outputs.last() {
+            self.outputs.pop();
+        }
+        let voted = self.voted;
+        #[cfg(test)]
+        let voted = voted.filter(|_| self.config.planted_bug != Some(super::PlantedBug::VoteIsNotPersisted));
+        self.output(Output::Persist(ElectionState {
+            epoch: self.epoch,
+            leader_id: self.leader_id,
+            voted,
+        }));
+    }
+
+    pub(super) fn advance_high_watermark(&mut self, high_watermark: i64) {
+        if Some(high_watermark) > self.high_watermark {
+            self.high_watermark = Some(high_watermark);
+            self.output(Output::HighWatermark(high_watermark));
+        }
+    }
+
+    fn announce_leader(&mut self) {
         let leader = self.leader_and_epoch();
         if leader == self.announced {
             return;
         }
         self.announced = leader;
-        let epoch_start_offset = match &self.state {
-            State::Leader(state) => Some(state.epoch_start_offset),
+        let epoch_start_offset = match &self.role {
+            QuorumRole::Leader(state) => Some(state.epoch_start_offset),
             _ => None,
         };
         self.output(Output::LeaderChanged {
@@ -303,347 +435,12 @@ impl RaftNode {
         });
     }
 
-    /// The only place where state and epoch change.
-    fn transition(&mut self, epoch: i32, next: State, log: &dyn LogView) {
-        assert!(epoch >= self.epoch, "epochs never go back");
-        assert!(
-            epoch > self.epoch || self.state.may_become_in_same_epoch(&next),
-            "{} may not become {} in epoch {epoch}",
-            self.state.name(),
-            next.name()
-        );
-        let led = self.state.is_leader();
-        let durable = !matches!(next, State::Prospective { .. } | State::Resigned { .. });
-        self.epoch = epoch;
-        self.state = next;
-        if led {
-            self.output(Output::CloseEpoch);
-        }
-        if durable {
-            let election = self.election_state();
-            self.output(Output::Persist(election));
-        }
-        if led {
-            self.refuse_parked_fetches(ErrorCode::NotLeaderOrFollower, log);
-        }
-    }
-
-    /// Uniform in [timeout, 2 * timeout).
-    fn election_deadline(&mut self, now: Now) -> i64 {
-        // xorshift64*: good enough to keep two voters apart, and repeatable from a seed.
+    /// The generator is xorshift64*, which is enough to keep two voters apart.
+    pub(super) fn random_below(&mut self, limit: i64) -> i64 {
         self.random ^= self.random >> 12;
         self.random ^= self.random << 25;
         self.random ^= self.random >> 27;
-        let random = self.random.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33;
-        let timeout = self.config.election_timeout_ms.max(1);
-        now.monotonic_ms + timeout + (random as i64) % timeout
-    }
-
-    /// A higher epoch does not give a voter more time than it had.
-    fn remaining_election_deadline(&mut self, now: Now) -> i64 {
-        match self.state {
-            State::Unattached {
-                election_deadline_ms, ..
-            }
-            | State::Prospective {
-                election_deadline_ms, ..
-            }
-            | State::Candidate { election_deadline_ms }
-            | State::Resigned { election_deadline_ms }
-                if election_deadline_ms != i64::MAX =>
-            {
-                election_deadline_ms
-            }
-            _ => self.election_deadline(now),
-        }
-    }
-
-    fn start(&mut self, now: Now, stored: ElectionState, log: &dyn LogView) {
-        let local = self.config.local;
-        let log_epoch = log.end_offset().epoch;
-        let election_deadline_ms = self.election_deadline(now);
-        self.epoch = stored.epoch.max(log_epoch);
-        let endpoints = |voters: &VoterSet, leader: i32| voters.endpoints(leader).to_vec();
-        self.state = if stored.epoch < log_epoch {
-            State::Unattached {
-                leader_id: None,
-                voted: None,
-                election_deadline_ms,
-            }
-        } else if stored.leader_id == Some(local.id) {
-            State::Resigned { election_deadline_ms }
-        } else if stored.leader_id.is_none() && stored.voted.is_some_and(|voted| voted.matches(&local)) {
-            State::Candidate { election_deadline_ms }
-        } else {
-            match stored.leader_id {
-                Some(leader_id) if !self.quorum.last_voters().endpoints(leader_id).is_empty() => {
-                    State::Follower {
-                        leader_id,
-                        leader_endpoints: endpoints(self.quorum.last_voters(), leader_id),
-                        voted: stored.voted,
-                        fetch_deadline_ms: now.monotonic_ms + self.config.fetch_timeout_ms,
-                        has_fetched_from_leader: false,
-                    }
-                }
-                leader_id => State::Unattached {
-                    leader_id,
-                    voted: stored.voted,
-                    election_deadline_ms,
-                },
-            }
-        };
-        let election = self.election_state();
-        self.output(Output::Persist(election));
-        if self.is_only_voter() {
-            match self.state {
-                // Its vote for itself is all it takes.
-                State::Candidate { .. } => self.become_leader(log),
-                _ => self.become_candidate(now, log),
-            }
-        }
-    }
-
-    fn tick(&mut self, now: Now, log: &dyn LogView) {
-        self.expire_parked_fetches(now, log);
-        if !self.is_voter() {
-            return;
-        }
-        let due = |deadline: i64| now.monotonic_ms >= deadline;
-        match &self.state {
-            State::Unattached {
-                leader_id,
-                voted,
-                election_deadline_ms,
-            } if due(*election_deadline_ms) => {
-                let leader = leader_id.map(|id| (id, Vec::new()));
-                let voted = *voted;
-                self.become_prospective(now, leader, voted, log);
-            }
-            State::Follower {
-                leader_id,
-                leader_endpoints,
-                voted,
-                fetch_deadline_ms,
-                ..
-            } if due(*fetch_deadline_ms) => {
-                let leader = Some((*leader_id, leader_endpoints.clone()));
-                let voted = *voted;
-                self.become_prospective(now, leader, voted, log);
-            }
-            State::Prospective {
-                leader,
-                voted,
-                election_deadline_ms,
-            } if due(*election_deadline_ms) => {
-                let (leader, voted) = (leader.clone(), *voted);
-                self.leave_prospective(now, leader, voted, log);
-            }
-            State::Candidate { election_deadline_ms } if due(*election_deadline_ms) => {
-                let voted = Some(self.config.local);
-                self.become_prospective(now, None, voted, log);
-            }
-            State::Resigned { election_deadline_ms } if due(*election_deadline_ms) => {
-                let election_deadline_ms = self.election_deadline(now);
-                let next = State::Unattached {
-                    leader_id: None,
-                    voted: None,
-                    election_deadline_ms,
-                };
-                self.transition(self.epoch + 1, next, log);
-            }
-            _ => {}
-        }
-    }
-
-    fn become_prospective(
-        &mut self,
-        now: Now,
-        leader: Option<(i32, Vec<Endpoint>)>,
-        voted: Option<ReplicaKey>,
-        log: &dyn LogView,
-    ) {
-        let next = State::Prospective {
-            leader,
-            voted,
-            election_deadline_ms: self.election_deadline(now),
-        };
-        self.transition(self.epoch, next, log);
-        if self.is_only_voter() {
-            self.become_candidate(now, log);
-        } else {
-            self.output(Output::RequestVotes {
-                epoch: self.epoch,
-                pre_vote: true,
-            });
-        }
-    }
-
-    fn leave_prospective(
-        &mut self,
-        now: Now,
-        leader: Option<(i32, Vec<Endpoint>)>,
-        voted: Option<ReplicaKey>,
-        log: &dyn LogView,
-    ) {
-        let next = match leader {
-            Some((leader_id, leader_endpoints)) if !leader_endpoints.is_empty() => State::Follower {
-                leader_id,
-                leader_endpoints,
-                voted,
-                fetch_deadline_ms: now.monotonic_ms + self.config.fetch_timeout_ms,
-                has_fetched_from_leader: false,
-            },
-            leader => State::Unattached {
-                leader_id: leader.map(|(id, _)| id),
-                voted,
-                election_deadline_ms: self.election_deadline(now),
-            },
-        };
-        self.transition(self.epoch, next, log);
-    }
-
-    fn become_candidate(&mut self, now: Now, log: &dyn LogView) {
-        let next = State::Candidate {
-            election_deadline_ms: self.election_deadline(now),
-        };
-        self.transition(self.epoch + 1, next, log);
-        if self.is_only_voter() {
-            self.become_leader(log);
-        } else {
-            self.output(Output::RequestVotes {
-                epoch: self.epoch,
-                pre_vote: false,
-            });
-        }
-    }
-
-    fn become_leader(&mut self, log: &dyn LogView) {
-        let base_offset = log.end_offset().offset;
-        let local = self.config.local;
-        let state = LeaderState::new(local, base_offset, vec![local.id], self.quorum.last_voters());
-        let mut records = vec![ControlRecord::LeaderChange {
-            leader_id: local.id,
-            voters: state.voter_ids(),
-            granting_voters: state.granting_voters.clone(),
-        }];
-        self.transition(self.epoch, State::Leader(state), log);
-        if let Some(voters) = self.voters_to_write() {
-            let version = self.quorum.last_kraft_version();
-            self.quorum.add_kraft_version(base_offset + 1, version);
-            self.quorum.add_voters(base_offset + 2, voters.clone());
-            if let State::Leader(state) = &mut self.state {
-                state.update_voters(&voters);
-            }
-            records.push(ControlRecord::KRaftVersion(version));
-            records.push(ControlRecord::KRaftVoters(voters));
-        }
-        self.output(Output::OpenEpoch {
-            epoch: self.epoch,
-            base_offset,
-            records,
-        });
-    }
-
-    /// With kraft.version 1 a new leader writes the voters if the log has none yet (they come from the formatting checkpoint, which is
-    /// never replicated) or if its own entry is out of date.
-    fn voters_to_write(&self) -> Option<VoterSet> {
-        let local = self.config.local;
-        if self.quorum.last_kraft_version() < 1 {
-            return None;
-        }
-        let voters = self.quorum.last_voters();
-        let current = voters.get(local.id).filter(|voter| voter.key.matches(&local))?;
-        let mine = VoterNode {
-            key: local,
-            endpoints: self.config.listeners.clone(),
-            min_kraft_version: super::MIN_KRAFT_VERSION,
-            max_kraft_version: super::MAX_KRAFT_VERSION,
-        };
-        let never_written = self.quorum.last_voters_offset() == Some(-1);
-        (never_written || *current != mine).then(|| voters.with_updated(mine))
-    }
-
-    fn appended(&mut self, now: Now, end_offset: i64, log: &dyn LogView) {
-        let State::Leader(state) = &mut self.state else {
-            return;
-        };
-        state.appended(end_offset);
-        self.output(Output::Flush);
-        self.complete_parked_fetches(now, end_offset, log);
-    }
-
-    fn flushed(&mut self, now: Now, end_offset: i64, log: &dyn LogView) {
-        let State::Leader(state) = &mut self.state else {
-            return;
-        };
-        if state.flushed(end_offset) {
-            self.high_watermark_moved(now, log);
-        }
-    }
-
-    pub(super) fn high_watermark_moved(&mut self, now: Now, log: &dyn LogView) {
-        let State::Leader(state) = &self.state else {
-            return;
-        };
-        if let Some(high_watermark) = state.high_watermark {
-            self.output(Output::HighWatermark(high_watermark));
-        }
-        self.complete_parked_fetches(now, i64::MAX, log);
-    }
-
-    fn resign(&mut self, now: Now, epoch: i32, log: &dyn LogView) {
-        if epoch != self.epoch || !self.state.is_leader() {
-            return;
-        }
-        let next = State::Resigned {
-            election_deadline_ms: self.election_deadline(now),
-        };
-        self.transition(self.epoch, next, log);
-    }
-
-    /// A later epoch whose leader is not known.
-    pub(super) fn become_unattached(&mut self, now: Now, epoch: i32, log: &dyn LogView) {
-        let next = State::Unattached {
-            leader_id: None,
-            voted: None,
-            election_deadline_ms: self.remaining_election_deadline(now),
-        };
-        self.transition(epoch, next, log);
-    }
-
-    pub(super) fn become_follower(
-        &mut self,
-        now: Now,
-        epoch: i32,
-        leader_id: i32,
-        leader_endpoints: Vec<Endpoint>,
-        log: &dyn LogView,
-    ) {
-        let voted = match &self.state {
-            State::Unattached { voted, .. } | State::Prospective { voted, .. } if epoch == self.epoch => {
-                *voted
-            }
-            State::Candidate { .. } if epoch == self.epoch => Some(self.config.local),
-            _ => None,
-        };
-        let next = State::Follower {
-            leader_id,
-            leader_endpoints,
-            voted,
-            fetch_deadline_ms: now.monotonic_ms + self.config.fetch_timeout_ms,
-            has_fetched_from_leader: false,
-        };
-        self.transition(epoch, next, log);
-    }
-
-    /// Records the vote, in this epoch.
-    pub(super) fn add_vote(&mut self, candidate: ReplicaKey) {
-        match &mut self.state {
-            State::Unattached { voted, .. } | State::Prospective { voted, .. } => *voted = Some(candidate),
-            _ => unreachable!("only unattached and prospective replicas vote"),
-        }
-        let election = self.election_state();
-        self.output(Output::Persist(election));
+        (self.random.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33) as i64 % limit.max(1)
     }
 }
 

@@ -1,7 +1,12 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::raft::rpc::{FetchAnswer, FetchContent, QuorumDescription, ReplicaStatus};
+use crate::raft::VoterSet;
+use crate::raft::leader::LeaderState;
+use crate::raft::rpc::{
+    BeginEpoch, Candidacy, EndEpoch, FetchAnswer, FetchContent, MetadataFetch, QuorumDescription,
+    ReplicaStatus,
+};
 
 const DIRECTORY: Uuid = Uuid::from_u128(0xd1);
 const OTHER_DIRECTORY: Uuid = Uuid::from_u128(0xd2);
@@ -82,15 +87,11 @@ impl LogView for TestLog {
     }
 }
 
-fn config() -> NodeConfig {
-    NodeConfig {
-        local: local(),
-        cluster_id: "cluster".to_owned(),
+fn config() -> RaftConfig {
+    RaftConfig {
         listeners: vec![endpoint(9093)],
-        election_timeout_ms: 1000,
-        fetch_timeout_ms: 2000,
-        election_backoff_max_ms: 1000,
         seed: 42,
+        ..RaftConfig::new(1, DIRECTORY, "cluster")
     }
 }
 
@@ -145,6 +146,7 @@ fn fetch(fetch_offset: i64, last_fetched_epoch: i32) -> MetadataFetch {
         cluster_id: Some("cluster".to_owned()),
         replica: OBSERVER,
         max_wait_ms: 500,
+        max_bytes: 1000,
         current_leader_epoch: 1,
         fetch_offset,
         last_fetched_epoch,
@@ -160,8 +162,8 @@ fn leader_of(epoch: i32) -> CurrentLeader {
     }
 }
 
-fn fetch_answer(high_watermark: i64, content: FetchContent) -> Answer {
-    Answer::Fetch(FetchAnswer {
+fn fetch_answer(high_watermark: i64, content: FetchContent) -> RaftResponse {
+    RaftResponse::Fetch(FetchAnswer {
         error: ErrorCode::None,
         leader: leader_of(1),
         high_watermark,
@@ -170,8 +172,8 @@ fn fetch_answer(high_watermark: i64, content: FetchContent) -> Answer {
     })
 }
 
-fn fetch_error(error: ErrorCode) -> Answer {
-    Answer::Fetch(FetchAnswer {
+fn fetch_error(error: ErrorCode) -> RaftResponse {
+    RaftResponse::Fetch(FetchAnswer {
         error,
         leader: leader_of(1),
         high_watermark: -1,
@@ -181,6 +183,20 @@ fn fetch_error(error: ErrorCode) -> Answer {
 }
 
 const TOKEN: Token = Token(9);
+
+fn request_of(request: RaftRequest) -> Input {
+    Input::Request(TOKEN, request)
+}
+
+fn sent(node: &mut RaftNode, now_ms: i64, log: &TestLog) -> Vec<OutgoingRequest> {
+    let outputs = node.step(at(now_ms), Input::SendRequests, log).into_iter();
+    outputs
+        .map(|output| match output {
+            Output::Send(request) => request,
+            other => panic!("{other:?}"),
+        })
+        .collect()
+}
 
 // ---- start
 
@@ -215,7 +231,7 @@ fn start_of_sole_voter_on_empty_log_leads_at_once_with_one_persist_and_writes_vo
         ]
     );
     assert_eq!(node.next_deadline_ms(), i64::MAX);
-    assert_eq!(node.quorum().last_voters_offset(), Some(2));
+    assert_eq!(node.quorum.last_voters_offset(), Some(2));
 }
 
 #[test]
@@ -225,7 +241,7 @@ fn start_of_former_sole_leader_leads_the_next_epoch_and_writes_voters_only_if_th
     quorum.add_voters(2, VoterSet::new([voter(1, Some(DIRECTORY), 9093)]));
     let log = TestLog::of(&[(2, 0)], 10);
     for (listeners, count) in [(vec![endpoint(9093)], 1), (vec![endpoint(19093)], 3)] {
-        let config = NodeConfig {
+        let config = RaftConfig {
             listeners,
             ..config()
         };
@@ -298,24 +314,26 @@ fn start_of_voter_of_three_that_led_is_resigned_and_then_asks_for_votes() {
         ]
     );
     let deadline = node.next_deadline_ms();
-    assert!((1000..2000).contains(&deadline), "{deadline}");
+    assert!((15..30).contains(&deadline), "{deadline}");
     assert_eq!(node.step(at(deadline - 1), Input::Tick, &log), []);
     let outputs = node.step(at(deadline), Input::Tick, &log);
     assert_eq!(outputs[0], Output::Persist(elected(3, None, None)));
 
     let deadline = node.next_deadline_ms();
+    assert_eq!(node.step(at(deadline), Input::Tick, &log), []);
+    let mut requests = sent(&mut node, deadline, &log);
+    requests.retain(
+        |sent| matches!(&sent.request, RaftRequest::Vote(vote) if vote.pre_vote && vote.candidate_epoch == 3),
+    );
     assert_eq!(
-        node.step(at(deadline), Input::Tick, &log),
-        [Output::RequestVotes {
-            epoch: 3,
-            pre_vote: true,
-        }]
+        requests.iter().map(|sent| sent.to.port).collect::<Vec<_>>(),
+        [9094, 9095]
     );
     // No answers: back to waiting, without a new epoch.
     let deadline = node.next_deadline_ms();
     node.step(at(deadline), Input::Tick, &log);
-    assert_eq!(node.state().name(), "Unattached");
-    assert_eq!(node.epoch(), 3);
+    assert_eq!(node.role.name(), "unattached");
+    assert_eq!(node.epoch, 3);
 }
 
 #[test]
@@ -325,8 +343,8 @@ fn start_of_follower_follows_the_stored_leader_and_keeps_its_vote() {
     let stored = elected(2, Some(2), Some(ReplicaKey::new(2, Uuid::from_u128(2))));
     let outputs = node.step(at(0), Input::Start(stored.clone()), &log);
     assert_eq!(outputs[0], Output::Persist(stored));
-    assert_eq!(node.state().name(), "Follower");
-    assert_eq!(node.leader_endpoints(), [endpoint(9094)]);
+    assert_eq!(node.role.name(), "follower");
+    assert_eq!(node.leader_endpoints, [endpoint(9094)]);
     assert_eq!(node.next_deadline_ms(), 2000);
 }
 
@@ -334,7 +352,7 @@ fn start_of_follower_follows_the_stored_leader_and_keeps_its_vote() {
 fn start_of_observer_waits_for_nothing() {
     let mut node = formatted([voter(2, Some(OTHER_DIRECTORY), 9094)]);
     node.step(at(0), Input::Start(ElectionState::default()), &TestLog::default());
-    assert_eq!(node.state().name(), "Unattached");
+    assert_eq!(node.role.name(), "unattached");
     assert_eq!(node.next_deadline_ms(), i64::MAX);
 }
 
@@ -342,7 +360,7 @@ fn start_of_observer_waits_for_nothing() {
 fn start_with_another_directory_than_the_voters_is_an_observer() {
     let mut node = formatted([voter(1, Some(OTHER_DIRECTORY), 9093)]);
     node.step(at(0), Input::Start(ElectionState::default()), &TestLog::default());
-    assert_eq!(node.state().name(), "Unattached");
+    assert_eq!(node.role.name(), "unattached");
 }
 
 // ---- append, flush, commit
@@ -369,7 +387,7 @@ fn high_watermark_needs_a_record_of_the_epoch_on_a_majority() {
         voter(2, Some(OTHER_DIRECTORY), 2),
         voter(3, Some(OBSERVER.directory_id.unwrap()), 3),
     ]);
-    let mut state = LeaderState::new(local(), 10, vec![1, 2], &voters);
+    let mut state = LeaderState::new(local(), 10, &voters, 0);
     state.appended(12);
     assert!(!state.flushed(11), "alone");
     let second = ReplicaKey::new(2, OTHER_DIRECTORY);
@@ -415,7 +433,7 @@ fn resign_closes_the_epoch_and_a_sole_voter_leads_again_two_epochs_later() {
 fn fetch_of_what_is_there_is_answered_at_once_and_noted() {
     let (mut node, log) = leader();
     assert_eq!(
-        node.step(at(4), Input::Fetch(TOKEN, fetch(0, 0)), &log),
+        node.step(at(4), request_of(RaftRequest::Fetch(fetch(0, 0))), &log),
         [Output::Answer(
             TOKEN,
             fetch_answer(3, FetchContent::RecordsFrom(0))
@@ -438,26 +456,25 @@ fn fetch_of_what_is_there_is_answered_at_once_and_noted() {
     let description = |observers| {
         Output::Answer(
             TOKEN,
-            Answer::DescribeQuorum(QuorumDescription {
-                error: ErrorCode::None,
+            RaftResponse::DescribeQuorum(Some(QuorumDescription {
                 leader_id: 1,
                 leader_epoch: 1,
                 high_watermark: 3,
                 voters: vec![leader_status],
                 observers,
                 nodes: vec![(1, vec![endpoint(9093)])],
-            }),
+            })),
         )
     };
     assert_eq!(
-        node.step(at(6), Input::DescribeQuorum(TOKEN), &log),
+        node.step(at(6), Input::Request(TOKEN, RaftRequest::DescribeQuorum), &log),
         [description(vec![status(0, -1)])]
     );
     // Silent for five minutes: forgotten.
     let later = at(300_004);
-    match &node.step(later, Input::DescribeQuorum(TOKEN), &log)[..] {
-        [Output::Answer(_, Answer::DescribeQuorum(description))] => {
-            assert_eq!(description.observers, []);
+    match &node.step(later, Input::Request(TOKEN, RaftRequest::DescribeQuorum), &log)[..] {
+        [Output::Answer(_, RaftResponse::DescribeQuorum(description))] => {
+            assert_eq!(description.as_ref().unwrap().observers, []);
         }
         other => panic!("{other:?}"),
     }
@@ -466,7 +483,7 @@ fn fetch_of_what_is_there_is_answered_at_once_and_noted() {
 #[test]
 fn fetch_at_the_end_waits_for_an_append_or_the_high_watermark_or_its_deadline() {
     let (mut node, mut log) = leader();
-    let wait = Input::Fetch(TOKEN, fetch(3, 1));
+    let wait = request_of(RaftRequest::Fetch(fetch(3, 1)));
     assert_eq!(node.step(at(0), wait.clone(), &log), []);
     assert_eq!(node.next_deadline_ms(), 500);
     log.end = 4;
@@ -478,7 +495,7 @@ fn fetch_at_the_end_waits_for_an_append_or_the_high_watermark_or_its_deadline() 
         ]
     );
 
-    let at_end = Input::Fetch(TOKEN, fetch(4, 1));
+    let at_end = request_of(RaftRequest::Fetch(fetch(4, 1)));
     assert_eq!(node.step(at(2), at_end.clone(), &log), []);
     assert_eq!(
         node.step(at(3), Input::Flushed { end_offset: 4 }, &log),
@@ -499,7 +516,10 @@ fn fetch_at_the_end_waits_for_an_append_or_the_high_watermark_or_its_deadline() 
 
     let mut knowing = fetch(4, 1);
     knowing.high_watermark = 4;
-    assert_eq!(node.step(at(10), Input::Fetch(TOKEN, knowing), &log), []);
+    assert_eq!(
+        node.step(at(10), request_of(RaftRequest::Fetch(knowing)), &log),
+        []
+    );
     assert_eq!(node.step(at(509), Input::Tick, &log), []);
     assert_eq!(
         node.step(at(510), Input::Tick, &log),
@@ -515,10 +535,10 @@ fn fetch_at_the_end_waits_for_an_append_or_the_high_watermark_or_its_deadline() 
 fn fetch_with_wrong_values_gets_kafkas_error() {
     let (mut node, log) = leader();
     type Change = fn(&mut MetadataFetch);
-    let cases: [(Change, Answer); 9] = [
+    let cases: [(Change, RaftResponse); 9] = [
         (
             |fetch| fetch.cluster_id = Some("other".to_owned()),
-            Answer::Top(ErrorCode::InconsistentClusterId),
+            RaftResponse::Failed(ErrorCode::InconsistentClusterId),
         ),
         (
             |fetch| fetch.max_wait_ms = -1,
@@ -558,7 +578,7 @@ fn fetch_with_wrong_values_gets_kafkas_error() {
         let mut request = fetch(2, 1);
         change(&mut request);
         assert_eq!(
-            node.step(at(0), Input::Fetch(TOKEN, request.clone()), &log),
+            node.step(at(0), request_of(RaftRequest::Fetch(request.clone())), &log),
             [Output::Answer(TOKEN, expected)],
             "{request:?}"
         );
@@ -576,11 +596,11 @@ fn fetch_by_position_gets_records_divergence_or_a_snapshot() {
     };
     let latest = FetchContent::Snapshot(OffsetAndEpoch::new(25, 4));
     let cases = [
-        (0, 0, latest),
-        (9, 2, latest),
-        (10, 1, latest),
+        (0, 0, latest.clone()),
+        (9, 2, latest.clone()),
+        (10, 1, latest.clone()),
         (10, 2, FetchContent::RecordsFrom(10)),
-        (15, 1, latest),
+        (15, 1, latest.clone()),
         (20, 2, FetchContent::RecordsFrom(20)),
         (21, 2, FetchContent::Diverging(OffsetAndEpoch::new(20, 2))),
         (25, 3, FetchContent::Diverging(OffsetAndEpoch::new(20, 2))),
@@ -591,8 +611,8 @@ fn fetch_by_position_gets_records_divergence_or_a_snapshot() {
     for (offset, epoch, content) in cases {
         let mut request = fetch(offset, epoch);
         request.current_leader_epoch = 6;
-        match &node.step(at(0), Input::Fetch(TOKEN, request), &log)[..] {
-            [Output::Answer(_, Answer::Fetch(answer)), ..] => {
+        match &node.step(at(0), request_of(RaftRequest::Fetch(request)), &log)[..] {
+            [Output::Answer(_, RaftResponse::Fetch(answer)), ..] => {
                 assert_eq!(answer.content, content, "offset {offset} epoch {epoch}");
                 assert_eq!(answer.log_start_offset, 10);
             }
@@ -606,7 +626,7 @@ fn fetch_from_the_start_is_served_by_the_log_if_only_the_formatting_checkpoint_i
     let (mut node, mut log) = leader();
     log.snapshots = vec![super::super::BOOTSTRAP_SNAPSHOT_ID];
     assert_eq!(
-        node.step(at(0), Input::Fetch(TOKEN, fetch(0, 0)), &log),
+        node.step(at(0), request_of(RaftRequest::Fetch(fetch(0, 0))), &log),
         [Output::Answer(
             TOKEN,
             fetch_answer(3, FetchContent::RecordsFrom(0))
@@ -617,7 +637,7 @@ fn fetch_from_the_start_is_served_by_the_log_if_only_the_formatting_checkpoint_i
 #[test]
 fn fetch_that_waits_is_refused_when_the_leader_resigns() {
     let (mut node, log) = leader();
-    node.step(at(0), Input::Fetch(TOKEN, fetch(3, 1)), &log);
+    node.step(at(0), request_of(RaftRequest::Fetch(fetch(3, 1))), &log);
     let outputs = node.step(at(1), Input::Resign { epoch: 1 }, &log);
     assert!(
         outputs.contains(&Output::Answer(
@@ -633,19 +653,19 @@ fn leaders_requests_after_shutdown_or_elsewhere_are_refused() {
     let (mut node, log) = leader();
     assert_eq!(node.step(at(0), Input::Shutdown, &log), []);
     assert_eq!(
-        node.step(at(0), Input::Fetch(TOKEN, fetch(3, 1)), &log),
+        node.step(at(0), request_of(RaftRequest::Fetch(fetch(3, 1))), &log),
         [Output::Answer(TOKEN, fetch_error(ErrorCode::BrokerNotAvailable))]
     );
 
     let mut node = voter_of_three();
     let log = TestLog::of(&[(1, 0)], 3);
     node.step(at(0), Input::Start(elected(1, Some(2), None)), &log);
-    let outputs = node.step(at(0), Input::Fetch(TOKEN, fetch(3, 1)), &log);
+    let outputs = node.step(at(0), request_of(RaftRequest::Fetch(fetch(3, 1))), &log);
     assert_eq!(
         outputs,
         [Output::Answer(
             TOKEN,
-            Answer::Fetch(FetchAnswer {
+            RaftResponse::Fetch(FetchAnswer {
                 error: ErrorCode::NotLeaderOrFollower,
                 leader: CurrentLeader {
                     leader_id: Some(2),
@@ -658,9 +678,9 @@ fn leaders_requests_after_shutdown_or_elsewhere_are_refused() {
             })
         )]
     );
-    match &node.step(at(0), Input::DescribeQuorum(TOKEN), &log)[..] {
-        [Output::Answer(_, Answer::DescribeQuorum(description))] => {
-            assert_eq!(description.error, ErrorCode::NotLeaderOrFollower);
+    match &node.step(at(0), Input::Request(TOKEN, RaftRequest::DescribeQuorum), &log)[..] {
+        [Output::Answer(_, RaftResponse::DescribeQuorum(description))] => {
+            assert_eq!(*description, None);
         }
         other => panic!("{other:?}"),
     }
@@ -668,8 +688,8 @@ fn leaders_requests_after_shutdown_or_elsewhere_are_refused() {
 
 // ---- votes
 
-fn vote(candidate_epoch: i32, last: OffsetAndEpoch, pre_vote: bool) -> VoteRequest {
-    VoteRequest {
+fn vote(candidate_epoch: i32, last: OffsetAndEpoch, pre_vote: bool) -> Candidacy {
+    Candidacy {
         cluster_id: Some("cluster".to_owned()),
         voter: Some(local()),
         candidate: ReplicaKey::new(5, Uuid::from_u128(5)),
@@ -683,7 +703,7 @@ fn vote(candidate_epoch: i32, last: OffsetAndEpoch, pre_vote: bool) -> VoteReque
 fn vote_answer(error: ErrorCode, leader: CurrentLeader, vote_granted: bool) -> Output {
     Output::Answer(
         TOKEN,
-        Answer::Vote {
+        RaftResponse::Vote {
             error,
             leader,
             vote_granted,
@@ -697,11 +717,11 @@ fn vote_asked_of_a_leader_in_its_epoch_is_refused() {
     for pre_vote in [false, true] {
         let request = vote(1, OffsetAndEpoch::new(100, 0), pre_vote);
         assert_eq!(
-            node.step(at(0), Input::Vote(TOKEN, request), &log),
+            node.step(at(0), request_of(RaftRequest::Vote(request)), &log),
             [vote_answer(ErrorCode::None, leader_of(1), false)]
         );
     }
-    assert_eq!(node.state().name(), "Leader");
+    assert_eq!(node.role.name(), "leader");
 }
 
 #[test]
@@ -715,7 +735,7 @@ fn vote_asked_of_a_leader_for_a_later_epoch_ends_its_own_and_is_granted_once() {
     let candidate = ReplicaKey::new(5, Uuid::from_u128(5));
     let request = vote(4, OffsetAndEpoch::new(3, 1), false);
     assert_eq!(
-        node.step(at(0), Input::Vote(TOKEN, request.clone()), &log),
+        node.step(at(0), request_of(RaftRequest::Vote(request.clone())), &log),
         [
             Output::CloseEpoch,
             Output::Persist(elected(4, None, Some(candidate))),
@@ -731,15 +751,15 @@ fn vote_asked_of_a_leader_for_a_later_epoch_ends_its_own_and_is_granted_once() {
     );
     // The same again is granted again, another is not.
     assert_eq!(
-        node.step(at(0), Input::Vote(TOKEN, request.clone()), &log),
+        node.step(at(0), request_of(RaftRequest::Vote(request.clone())), &log),
         [vote_answer(ErrorCode::None, nobody.clone(), true)]
     );
-    let other = VoteRequest {
+    let other = Candidacy {
         candidate: ReplicaKey::new(6, Uuid::from_u128(6)),
         ..request
     };
     assert_eq!(
-        node.step(at(0), Input::Vote(TOKEN, other), &log),
+        node.step(at(0), request_of(RaftRequest::Vote(other)), &log),
         [vote_answer(ErrorCode::None, nobody, false)]
     );
     // Nobody came: it leads again by itself.
@@ -752,13 +772,13 @@ fn vote_asked_of_a_leader_for_a_later_epoch_ends_its_own_and_is_granted_once() {
 fn vote_for_a_candidate_whose_log_is_behind_is_refused_but_its_epoch_is_taken() {
     let (mut node, log) = leader();
     let request = vote(4, OffsetAndEpoch::new(2, 1), false);
-    let outputs = node.step(at(0), Input::Vote(TOKEN, request), &log);
+    let outputs = node.step(at(0), request_of(RaftRequest::Vote(request)), &log);
     assert_eq!(outputs[1], Output::Persist(elected(4, None, None)));
     assert!(matches!(
         outputs[2],
         Output::Answer(
             _,
-            Answer::Vote {
+            RaftResponse::Vote {
                 vote_granted: false,
                 ..
             }
@@ -772,28 +792,28 @@ fn vote_with_wrong_values_gets_kafkas_error() {
     let valid = vote(1, OffsetAndEpoch::new(3, 0), false);
     let cases = [
         (
-            VoteRequest {
+            Candidacy {
                 last_epoch: 1,
                 ..valid.clone()
             },
             ErrorCode::InvalidRequest,
         ),
         (
-            VoteRequest {
+            Candidacy {
                 last_epoch_end_offset: -1,
                 ..valid.clone()
             },
             ErrorCode::InvalidRequest,
         ),
         (
-            VoteRequest {
+            Candidacy {
                 candidate: ReplicaKey::new(-1, Uuid::nil()),
                 ..valid.clone()
             },
             ErrorCode::InvalidRequest,
         ),
         (
-            VoteRequest {
+            Candidacy {
                 candidate_epoch: 0,
                 pre_vote: true,
                 ..valid.clone()
@@ -801,7 +821,7 @@ fn vote_with_wrong_values_gets_kafkas_error() {
             ErrorCode::FencedLeaderEpoch,
         ),
         (
-            VoteRequest {
+            Candidacy {
                 voter: Some(ReplicaKey::new(1, OTHER_DIRECTORY)),
                 ..valid.clone()
             },
@@ -810,19 +830,19 @@ fn vote_with_wrong_values_gets_kafkas_error() {
     ];
     for (request, error) in cases {
         assert_eq!(
-            node.step(at(0), Input::Vote(TOKEN, request), &log),
+            node.step(at(0), request_of(RaftRequest::Vote(request)), &log),
             [vote_answer(error, leader_of(1), false)]
         );
     }
-    let other_cluster = VoteRequest {
+    let other_cluster = Candidacy {
         cluster_id: Some("other".to_owned()),
         ..valid
     };
     assert_eq!(
-        node.step(at(0), Input::Vote(TOKEN, other_cluster), &log),
+        node.step(at(0), request_of(RaftRequest::Vote(other_cluster)), &log),
         [Output::Answer(
             TOKEN,
-            Answer::Top(ErrorCode::InconsistentClusterId)
+            RaftResponse::Failed(ErrorCode::InconsistentClusterId)
         )]
     );
 }
@@ -833,16 +853,16 @@ fn pre_vote_asked_of_a_resigned_leader_is_granted() {
     node.step(at(0), Input::Resign { epoch: 1 }, &log);
     let request = vote(1, OffsetAndEpoch::new(3, 1), true);
     assert_eq!(
-        node.step(at(0), Input::Vote(TOKEN, request), &log),
+        node.step(at(0), request_of(RaftRequest::Vote(request)), &log),
         [vote_answer(ErrorCode::None, leader_of(1), true)]
     );
-    assert_eq!(node.state().name(), "Resigned");
+    assert_eq!(node.role.name(), "resigned");
 }
 
 // ---- BeginQuorumEpoch, EndQuorumEpoch
 
-fn begin(leader_id: i32, leader_epoch: i32, leader_endpoints: Vec<Endpoint>) -> BeginQuorumEpochRequest {
-    BeginQuorumEpochRequest {
+fn begin(leader_id: i32, leader_epoch: i32, leader_endpoints: Vec<Endpoint>) -> BeginEpoch {
+    BeginEpoch {
         cluster_id: None,
         voter: None,
         leader_id,
@@ -852,7 +872,7 @@ fn begin(leader_id: i32, leader_epoch: i32, leader_endpoints: Vec<Endpoint>) -> 
 }
 
 fn quorum_epoch_answer(error: ErrorCode, leader: CurrentLeader) -> Output {
-    Output::Answer(TOKEN, Answer::QuorumEpoch { error, leader })
+    Output::Answer(TOKEN, RaftResponse::Leader { error, leader })
 }
 
 #[test]
@@ -860,7 +880,7 @@ fn begin_quorum_epoch_of_a_later_epoch_makes_a_follower() {
     let (mut node, log) = leader();
     let outputs = node.step(
         at(0),
-        Input::BeginQuorumEpoch(TOKEN, begin(2, 3, vec![endpoint(9094)])),
+        request_of(RaftRequest::BeginQuorumEpoch(begin(2, 3, vec![endpoint(9094)]))),
         &log,
     );
     let leader = CurrentLeader {
@@ -884,7 +904,7 @@ fn begin_quorum_epoch_of_a_later_epoch_makes_a_follower() {
         ]
     );
     // Its leader ends the epoch and does not name us: we stand after the longest wait.
-    let end = EndQuorumEpochRequest {
+    let end = EndEpoch {
         cluster_id: None,
         leader_id: 2,
         leader_epoch: 3,
@@ -892,15 +912,15 @@ fn begin_quorum_epoch_of_a_later_epoch_makes_a_follower() {
         leader_endpoints: Vec::new(),
     };
     assert_eq!(
-        node.step(at(10), Input::EndQuorumEpoch(TOKEN, end.clone()), &log),
+        node.step(at(10), request_of(RaftRequest::EndQuorumEpoch(end.clone())), &log),
         [quorum_epoch_answer(ErrorCode::None, leader)]
     );
     assert_eq!(node.next_deadline_ms(), 1010);
-    let first = EndQuorumEpochRequest {
+    let first = EndEpoch {
         preferred_candidates: vec![local()],
         ..end
     };
-    node.step(at(10), Input::EndQuorumEpoch(TOKEN, first), &log);
+    node.step(at(10), request_of(RaftRequest::EndQuorumEpoch(first)), &log);
     assert_eq!(node.next_deadline_ms(), 10);
 }
 
@@ -919,15 +939,15 @@ fn begin_quorum_epoch_that_cannot_be_is_answered_without_harm() {
         // A second leader of our own epoch; ourselves in an epoch that we know nothing of; a leader nobody can reach.
         (
             begin(2, 1, vec![endpoint(1)]),
-            Output::Answer(TOKEN, Answer::Top(ErrorCode::UnknownServerError)),
+            Output::Answer(TOKEN, RaftResponse::Failed(ErrorCode::UnknownServerError)),
         ),
         (
             begin(1, 9, vec![endpoint(1)]),
-            Output::Answer(TOKEN, Answer::Top(ErrorCode::UnknownServerError)),
+            Output::Answer(TOKEN, RaftResponse::Failed(ErrorCode::UnknownServerError)),
         ),
         (
             begin(2, 9, Vec::new()),
-            Output::Answer(TOKEN, Answer::Top(ErrorCode::UnknownServerError)),
+            Output::Answer(TOKEN, RaftResponse::Failed(ErrorCode::UnknownServerError)),
         ),
         (
             begin(1, 1, Vec::new()),
@@ -936,10 +956,10 @@ fn begin_quorum_epoch_that_cannot_be_is_answered_without_harm() {
     ];
     for (request, expected) in cases {
         assert_eq!(
-            node.step(at(0), Input::BeginQuorumEpoch(TOKEN, request), &log),
+            node.step(at(0), request_of(RaftRequest::BeginQuorumEpoch(request)), &log),
             [expected]
         );
-        assert_eq!(node.state().name(), "Leader");
+        assert_eq!(node.role.name(), "leader");
     }
 }
 
@@ -949,36 +969,39 @@ fn epoch_from_outside_that_no_cluster_reaches_is_refused_and_not_kept() {
     for epoch in [i32::MAX, i32::MAX - 1, i32::MAX / 2 + 1] {
         let (mut node, log) = leader();
         let inputs = [
-            Input::Vote(TOKEN, vote(epoch, OffsetAndEpoch::new(3, 1), false)),
-            Input::BeginQuorumEpoch(TOKEN, begin(9, epoch, vec![endpoint(9)])),
-            Input::EndQuorumEpoch(
-                TOKEN,
-                EndQuorumEpochRequest {
-                    cluster_id: None,
-                    leader_id: 9,
-                    leader_epoch: epoch,
-                    leader_endpoints: vec![endpoint(9)],
-                    preferred_candidates: Vec::new(),
-                },
-            ),
+            request_of(RaftRequest::Vote(vote(epoch, OffsetAndEpoch::new(3, 1), false))),
+            request_of(RaftRequest::BeginQuorumEpoch(begin(9, epoch, vec![endpoint(9)]))),
+            request_of(RaftRequest::EndQuorumEpoch(EndEpoch {
+                cluster_id: None,
+                leader_id: 9,
+                leader_epoch: epoch,
+                leader_endpoints: vec![endpoint(9)],
+                preferred_candidates: Vec::new(),
+            })),
         ];
         for input in inputs {
             let outputs = node.step(at(0), input.clone(), &log);
             let expected = match input {
-                Input::Vote(..) => vote_answer(ErrorCode::InvalidRequest, leader_of(1), false),
+                Input::Request(_, RaftRequest::Vote(_)) => {
+                    vote_answer(ErrorCode::InvalidRequest, leader_of(1), false)
+                }
                 _ => quorum_epoch_answer(ErrorCode::InvalidRequest, leader_of(1)),
             };
             assert_eq!(outputs, [expected], "{epoch}");
-            assert_eq!(node.epoch(), 1);
+            assert_eq!(node.epoch, 1);
         }
     }
     let (mut node, log) = leader();
     node.step(
         at(0),
-        Input::Vote(TOKEN, vote(i32::MAX / 2, OffsetAndEpoch::new(3, 1), false)),
+        request_of(RaftRequest::Vote(vote(
+            i32::MAX / 2,
+            OffsetAndEpoch::new(3, 1),
+            false,
+        ))),
         &log,
     );
     node.step(at(10_000), Input::Tick, &log);
-    assert_eq!(node.epoch(), i32::MAX / 2 + 1);
-    assert!(node.state().is_leader());
+    assert_eq!(node.epoch, i32::MAX / 2 + 1);
+    assert!(node.role.is_leader());
 }

@@ -6,8 +6,10 @@
 use bytes::{Bytes, BytesMut};
 
 use super::control::ControlRecord;
-use super::{CommittedBatch, MetadataRecord, VersionedRecord};
-use crate::record::{BatchBuilder, BatchHeader, BatchOptions, crc_is_valid, records_of};
+use super::{CommittedBatch, MetadataRecord, OffsetAndEpoch, VersionedRecord};
+use crate::record::{
+    BatchBuilder, BatchHeader, BatchOptions, Batches, RecordError, crc_is_valid, records_of,
+};
 
 /// Kafka's `MAX_BATCH_SIZE_BYTES`.
 pub const MAX_BATCH_SIZE_BYTES: usize = 8 * 1024 * 1024;
@@ -116,6 +118,47 @@ pub fn decode_batch(header: BatchHeader, batch: &Bytes) -> Result<DecodedBatch, 
         }
     }
     Ok(decoded)
+}
+
+/// The control records of whole batches, with their offsets.
+pub fn control_records(batches: &Bytes) -> Result<Vec<(i64, ControlRecord)>, BatchError> {
+    let mut found = Vec::new();
+    for batch in Batches::of_bytes(batches) {
+        let (header, batch) = batch.map_err(|error| error.to_string())?;
+        if header.is_control() {
+            found.extend((header.base_offset..).zip(decode_batch(header, &batch)?.control_records));
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the fetched batches that may follow a log that ends at `end`. Kafka cuts the last batch off at the
+/// size limit. It also reads its file only while it sends, so it can send batches of a later leader.
+pub fn appendable_prefix(
+    fetched: &Bytes,
+    mut end: OffsetAndEpoch,
+    leader_epoch: i32,
+) -> Result<Bytes, BatchError> {
+    let mut length = 0;
+    for batch in Batches::of_bytes(fetched) {
+        let (header, batch) = match batch {
+            Ok((header, _)) if header.partition_leader_epoch > leader_epoch => break,
+            Err(RecordError::Torn { .. }) => break,
+            batch => batch.map_err(|error| error.to_string())?,
+        };
+        let (offset, epoch) = (header.base_offset, header.partition_leader_epoch);
+        if !crc_is_valid(&batch) {
+            return Err(format!("the batch at offset {offset} fails its CRC"));
+        }
+        if offset != end.offset || epoch < end.epoch || header.next_offset() <= offset {
+            return Err(format!(
+                "the batch at offset {offset} of epoch {epoch} cannot follow {end}"
+            ));
+        }
+        end = OffsetAndEpoch::new(header.next_offset(), epoch);
+        length += batch.len();
+    }
+    Ok(fetched.slice(..length))
 }
 
 #[cfg(test)]

@@ -1,10 +1,69 @@
-//! Remote requests and their answers as values, without versions or codecs: `api` translates. Pure.
+//! The requests and responses between replicas, as values without versions. Pure.
+//!
+//! `api/` translates the requests that this node receives, and `wire.rs` those that it sends.
 
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
 use uuid::Uuid;
 
-use super::voters::ReplicaKey;
+use super::voters::{ReplicaKey, VoterNode};
 use super::{Endpoint, OffsetAndEpoch};
-use crate::protocol::error_code::ErrorCode;
+use crate::protocol::{ApiError, ErrorCode};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RaftRequest {
+    Fetch(MetadataFetch),
+    FetchSnapshot(SnapshotFetch),
+    DescribeQuorum,
+    Vote(Candidacy),
+    BeginQuorumEpoch(BeginEpoch),
+    EndQuorumEpoch(EndEpoch),
+    AddVoter(AddVoter),
+    RemoveVoter(RemoveVoter),
+    UpdateVoter(UpdateVoter),
+    /// Asks for the supported range of kraft.version. On the wire this is ApiVersions.
+    KraftVersions,
+}
+
+impl RaftRequest {
+    pub fn cluster_id(&self) -> Option<&str> {
+        match self {
+            Self::Fetch(request) => request.cluster_id.as_deref(),
+            Self::FetchSnapshot(request) => request.cluster_id.as_deref(),
+            Self::Vote(request) => request.cluster_id.as_deref(),
+            Self::BeginQuorumEpoch(request) => request.cluster_id.as_deref(),
+            Self::EndQuorumEpoch(request) => request.cluster_id.as_deref(),
+            Self::AddVoter(request) => request.cluster_id.as_deref(),
+            Self::RemoveVoter(request) => request.cluster_id.as_deref(),
+            Self::UpdateVoter(request) => request.cluster_id.as_deref(),
+
+            Self::DescribeQuorum | Self::KraftVersions => None,
+        }
+    }
+}
+
+/// Matches an answer to the request that this node sent. It is unique until the node restarts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequestId(pub u64);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OutgoingRequest {
+    pub id: RequestId,
+    pub to: Endpoint,
+    pub request: RaftRequest,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SendFailure {
+    /// The connection was refused or reset, which usually means that the process has ended.
+    PeerGone,
+    /// The request timed out, or its answer could not be read.
+    NoAnswer,
+    UnsupportedVersion,
+}
+
+pub type SendResult = Result<RaftResponse, SendFailure>;
 
 /// What names the receiver in Vote, BeginQuorumEpoch and EndQuorumEpoch; `None` in old versions: anybody.
 pub type VoterKey = Option<ReplicaKey>;
@@ -15,6 +74,7 @@ pub struct MetadataFetch {
     pub cluster_id: Option<String>,
     pub replica: ReplicaKey,
     pub max_wait_ms: i32,
+    pub max_bytes: i32,
     pub current_leader_epoch: i32,
     pub fetch_offset: i64,
     pub last_fetched_epoch: i32,
@@ -34,7 +94,7 @@ pub struct SnapshotFetch {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VoteRequest {
+pub struct Candidacy {
     pub cluster_id: Option<String>,
     pub voter: VoterKey,
     pub candidate: ReplicaKey,
@@ -45,7 +105,7 @@ pub struct VoteRequest {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BeginQuorumEpochRequest {
+pub struct BeginEpoch {
     pub cluster_id: Option<String>,
     pub voter: VoterKey,
     pub leader_id: i32,
@@ -55,12 +115,34 @@ pub struct BeginQuorumEpochRequest {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EndQuorumEpochRequest {
+pub struct EndEpoch {
     pub cluster_id: Option<String>,
     pub leader_id: i32,
     pub leader_epoch: i32,
     pub preferred_candidates: Vec<ReplicaKey>,
     pub leader_endpoints: Vec<Endpoint>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddVoter {
+    pub cluster_id: Option<String>,
+    pub timeout_ms: i32,
+    pub voter: ReplicaKey,
+    pub endpoints: Vec<Endpoint>,
+    pub ack_when_committed: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemoveVoter {
+    pub cluster_id: Option<String>,
+    pub voter: ReplicaKey,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UpdateVoter {
+    pub cluster_id: Option<String>,
+    pub current_leader_epoch: i32,
+    pub voter: VoterNode,
 }
 
 /// Who leads, as every partition-level answer says it.
@@ -73,6 +155,14 @@ pub struct CurrentLeader {
 }
 
 impl CurrentLeader {
+    pub fn unknown(epoch: i32) -> Self {
+        Self {
+            leader_id: None,
+            epoch,
+            endpoints: Vec::new(),
+        }
+    }
+
     pub fn leader_id_or_sentinel(&self) -> i32 {
         self.leader_id.unwrap_or(-1)
     }
@@ -84,22 +174,54 @@ impl CurrentLeader {
     }
 }
 
-/// An error for the whole request (`Top`), or an answer with an error code for the partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
-    Top(ErrorCode),
+pub enum RaftResponse {
+    /// The top-level error of any request.
+    Failed(ErrorCode),
     Fetch(FetchAnswer),
-    FetchSnapshot(SnapshotAnswer),
+    FetchSnapshot {
+        error: ErrorCode,
+        leader: CurrentLeader,
+        slice: Option<SnapshotSlice>,
+    },
     Vote {
         error: ErrorCode,
         leader: CurrentLeader,
         vote_granted: bool,
     },
-    QuorumEpoch {
+    /// Answers BeginQuorumEpoch, EndQuorumEpoch and UpdateRaftVoter.
+    Leader {
         error: ErrorCode,
         leader: CurrentLeader,
     },
-    DescribeQuorum(QuorumDescription),
+    /// `None` if this node is not the leader.
+    DescribeQuorum(Option<QuorumDescription>),
+    /// Answers AddRaftVoter and RemoveRaftVoter.
+    VoterChange(Result<(), ApiError>),
+    KraftVersions(RangeInclusive<i16>),
+}
+
+impl RaftResponse {
+    /// `None` for the responses that do not name the leader.
+    pub fn error_and_leader(&self) -> Option<(ErrorCode, &CurrentLeader)> {
+        match self {
+            Self::Fetch(FetchAnswer { error, leader, .. })
+            | Self::FetchSnapshot { error, leader, .. }
+            | Self::Vote { error, leader, .. }
+            | Self::Leader { error, leader } => Some((*error, leader)),
+            Self::Failed(_) | Self::DescribeQuorum(_) | Self::VoterChange(_) | Self::KraftVersions(_) => None,
+        }
+    }
+
+    pub fn error(&self) -> ErrorCode {
+        match self {
+            Self::Failed(code) | Self::VoterChange(Err(ApiError { code, .. })) => *code,
+            Self::DescribeQuorum(None) => ErrorCode::NotLeaderOrFollower,
+            _ => self
+                .error_and_leader()
+                .map_or(ErrorCode::None, |(error, _)| error),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,11 +234,13 @@ pub struct FetchAnswer {
     pub content: FetchContent,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchContent {
     Nothing,
-    /// Batches from this offset to the log end (they may be uncommitted).
+    /// The state machine's form of `Records`. The driver reads the batches before it takes another input.
     RecordsFrom(i64),
+    /// The batches may be uncommitted, and the last one may be cut off.
+    Records(Bytes),
     /// The replica has what the log never had: truncate to this.
     Diverging(OffsetAndEpoch),
     /// Fetch this snapshot instead.
@@ -124,15 +248,22 @@ pub enum FetchContent {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotAnswer {
-    pub error: ErrorCode,
-    pub leader: CurrentLeader,
+pub struct SnapshotSlice {
+    pub id: OffsetAndEpoch,
+    /// The size of the whole file.
+    pub size: i64,
+    pub position: i64,
+    pub bytes: Bytes,
+}
+
+impl SnapshotSlice {
+    pub fn end(&self) -> i64 {
+        self.position + self.bytes.len() as i64
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumDescription {
-    /// `NOT_LEADER_OR_FOLLOWER` comes alone.
-    pub error: ErrorCode,
     pub leader_id: i32,
     pub leader_epoch: i32,
     pub high_watermark: i64,

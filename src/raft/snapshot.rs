@@ -19,7 +19,7 @@ use super::records::{self, DecodedBatch};
 use super::voters::VoterSet;
 use super::{OffsetAndEpoch, RaftError, SnapshotContents, VersionedRecord};
 use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD};
+use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
 
 const SUFFIX: &str = ".checkpoint";
 const PARTIAL_SUFFIX: &str = ".checkpoint.part";
@@ -75,14 +75,101 @@ impl SnapshotFileName {
     }
 }
 
-/// Writes one checkpoint; nothing is seen of it before [`SnapshotWriter::freeze`].
-pub struct SnapshotWriter {
+/// A checkpoint under its temporary name. It is removed if it is dropped before `publish`.
+pub struct PartialSnapshot {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     id: OffsetAndEpoch,
-    partial_path: PathBuf,
+    path: PathBuf,
     file: Arc<dyn DiskFile>,
-    position: u64,
+    size: u64,
+    is_published: bool,
+}
+
+impl PartialSnapshot {
+    /// `writer_id` keeps two writers of the same snapshot apart.
+    pub fn create(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        id: OffsetAndEpoch,
+        writer_id: u64,
+    ) -> Result<Self, RaftError> {
+        let path = dir.join(format!("{}-{writer_id}{PARTIAL_SUFFIX}", stem(id)));
+        let file = disk
+            .open(&path, OpenMode::CreateTruncate)
+            .map_err(|error| RaftError::io("creating", &path, error))?;
+        Ok(Self {
+            disk,
+            dir: dir.to_owned(),
+            id,
+            path,
+            file,
+            size: 0,
+            is_published: false,
+        })
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), RaftError> {
+        self.file
+            .write_all_at(bytes, self.size)
+            .map_err(|error| RaftError::io("writing", &self.path, error))?;
+        self.size += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Checks the header, every CRC and the footer of a download. Returns the records of the header batch.
+    pub fn verify(&self) -> Result<Vec<ControlRecord>, RaftError> {
+        let mut reader = SnapshotReader::open(&*self.disk, &self.path, self.id)?;
+        let first = reader
+            .next_batch()?
+            .map(|batch| batch.control_records)
+            .unwrap_or_default();
+        let mut has_footer = false;
+        while let Some((_, batch)) = reader.next_raw_batch()? {
+            if !crc_is_valid(&batch) {
+                return Err(RaftError::corrupt(&self.path, "a batch fails its CRC"));
+            }
+            has_footer = matches!(
+                records::control_records(&batch).as_deref(),
+                Ok([.., (_, ControlRecord::SnapshotFooter)])
+            );
+        }
+        match first.first() {
+            Some(ControlRecord::SnapshotHeader { .. }) if has_footer => Ok(first),
+            _ => Err(RaftError::corrupt(
+                &self.path,
+                "it lacks its header or its footer",
+            )),
+        }
+    }
+
+    /// Syncs the file and gives it its final name. Returns its size.
+    pub fn publish(mut self) -> Result<u64, RaftError> {
+        self.file
+            .sync_data()
+            .map_err(|error| RaftError::io("syncing", &self.path, error))?;
+        self.disk
+            .set_read_only(&self.path)
+            .and_then(|()| self.disk.rename(&self.path, &snapshot_path(&self.dir, self.id)))
+            .and_then(|()| self.disk.sync_dir(&self.dir))
+            .map_err(|error| RaftError::io("renaming", &self.path, error))?;
+        self.is_published = true;
+        Ok(self.size)
+    }
+}
+
+impl Drop for PartialSnapshot {
+    fn drop(&mut self) {
+        if !self.is_published {
+            // If this fails, the next start removes the file.
+            let _ = self.disk.remove_file(&self.path);
+        }
+    }
+}
+
+/// Writes one checkpoint from records.
+pub struct SnapshotWriter {
+    partial: PartialSnapshot,
     next_offset: i64,
 }
 
@@ -97,18 +184,8 @@ impl SnapshotWriter {
         voters: Option<&VoterSet>,
         now_ms: i64,
     ) -> Result<Self, RaftError> {
-        let name = format!("{}-{}{PARTIAL_SUFFIX}", stem(id), fastrand::u64(..));
-        let partial_path = dir.join(name);
-        let file = disk
-            .open(&partial_path, OpenMode::CreateTruncate)
-            .map_err(|error| RaftError::io("creating", &partial_path, error))?;
         let mut writer = Self {
-            disk,
-            dir: dir.to_owned(),
-            id,
-            partial_path,
-            file,
-            position: 0,
+            partial: PartialSnapshot::create(disk, dir, id, fastrand::u64(1..))?,
             next_offset: 0,
         };
         let mut header = vec![ControlRecord::SnapshotHeader {
@@ -118,13 +195,8 @@ impl SnapshotWriter {
             header.push(ControlRecord::KRaftVersion(kraft_version));
             header.extend(voters.cloned().map(ControlRecord::KRaftVoters));
         }
-        match writer.append_control(&header, now_ms) {
-            Ok(()) => Ok(writer),
-            Err(error) => {
-                writer.abort();
-                Err(error)
-            }
-        }
+        writer.append_control(&header, now_ms)?;
+        Ok(writer)
     }
 
     /// One data batch (more, if it would be too large for one).
@@ -132,8 +204,8 @@ impl SnapshotWriter {
         if records.is_empty() {
             return Ok(());
         }
-        let batch = records::encode_data_batch(self.next_offset, self.id.epoch, now_ms, records)
-            .map_err(|reason| RaftError::corrupt(&self.partial_path, reason))?;
+        let batch = records::encode_data_batch(self.next_offset, self.partial.id.epoch, now_ms, records)
+            .map_err(|reason| RaftError::corrupt(&self.partial.path, reason))?;
         if batch.len() > records::MAX_BATCH_SIZE_BYTES && records.len() > 1 {
             let (left, right) = records.split_at(records.len() / 2);
             self.append(left, now_ms)?;
@@ -143,47 +215,21 @@ impl SnapshotWriter {
     }
 
     fn append_control(&mut self, control: &[ControlRecord], now_ms: i64) -> Result<(), RaftError> {
-        let batch = records::encode_control_batch(self.next_offset, self.id.epoch, now_ms, control)
-            .map_err(|reason| RaftError::corrupt(&self.partial_path, reason))?;
+        let batch = records::encode_control_batch(self.next_offset, self.partial.id.epoch, now_ms, control)
+            .map_err(|reason| RaftError::corrupt(&self.partial.path, reason))?;
         self.write(&batch, control.len())
     }
 
     fn write(&mut self, batch: &[u8], records: usize) -> Result<(), RaftError> {
-        self.file
-            .write_all_at(batch, self.position)
-            .map_err(|error| RaftError::io("writing", &self.partial_path, error))?;
-        self.position += batch.len() as u64;
+        self.partial.write(batch)?;
         self.next_offset += records as i64;
         Ok(())
     }
 
-    /// Footer, fsync, read-only, rename, fsync of the directory. Returns the size.
+    /// Writes the footer and publishes the file. Returns its size.
     pub fn freeze(mut self, now_ms: i64) -> Result<u64, RaftError> {
-        match self.complete(now_ms) {
-            Ok(()) => Ok(self.position),
-            Err(error) => {
-                self.abort();
-                Err(error)
-            }
-        }
-    }
-
-    fn complete(&mut self, now_ms: i64) -> Result<(), RaftError> {
         self.append_control(&[ControlRecord::SnapshotFooter], now_ms)?;
-        self.file
-            .sync_data()
-            .map_err(|error| RaftError::io("syncing", &self.partial_path, error))?;
-        let path = snapshot_path(&self.dir, self.id);
-        self.disk
-            .set_read_only(&self.partial_path)
-            .and_then(|()| self.disk.rename(&self.partial_path, &path))
-            .and_then(|()| self.disk.sync_dir(&self.dir))
-            .map_err(|error| RaftError::io("renaming", &self.partial_path, error))
-    }
-
-    /// Removes what was written; best effort, a start removes it too.
-    pub fn abort(self) {
-        let _ = self.disk.remove_file(&self.partial_path);
+        self.partial.publish()
     }
 }
 

@@ -79,9 +79,19 @@ pub const MIN_KRAFT_VERSION: i16 = 0;
 pub const MAX_KRAFT_VERSION: i16 = 1;
 
 /// Where a node listens, under a listener's name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
     pub name: Arc<str>,
     pub host: Arc<str>,
     pub port: u16,
+}
+
+impl Endpoint {
+    pub fn new(name: &str, host: &str, port: u16) -> Self {
+        Self {
+            name: name.into(),
+            host: host.into(),
+            port,
+        }
+    }
 }

@@ -4,10 +4,14 @@
 //! records (kraft.version 1). The latest one in the log counts at once, committed or not. Records of the formatting checkpoint 0-0 lie at offset -1.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use uuid::Uuid;
 
-use super::Endpoint;
+use super::control::ControlRecord;
+use super::{Endpoint, OffsetAndEpoch};
 
 /// A node and the disk of its metadata log. `None` matches any disk (static voters, requests of old versions).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -41,6 +45,32 @@ pub struct VoterNode {
     pub endpoints: Vec<Endpoint>,
     pub min_kraft_version: i16,
     pub max_kraft_version: i16,
+}
+
+impl VoterNode {
+    pub fn supports(&self, kraft_version: i16) -> bool {
+        (self.min_kraft_version..=self.max_kraft_version).contains(&kraft_version)
+    }
+}
+
+/// Prints as in Kafka's error messages.
+impl fmt::Display for ReplicaKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let directory = self.directory_id.map(|id| URL_SAFE_NO_PAD.encode(id));
+        write!(
+            formatter,
+            "ReplicaKey(id={}, directoryId={})",
+            self.id,
+            directory.as_deref().unwrap_or("<undefined>")
+        )
+    }
+}
+
+impl fmt::Display for VoterSet {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let keys: Vec<_> = self.nodes().map(|voter| voter.key.to_string()).collect();
+        write!(formatter, "[{}]", keys.join(", "))
+    }
 }
 
 /// Ordered by id.
@@ -82,8 +112,18 @@ impl VoterSet {
             .is_some_and(|voter| voter.key.matches(key))
     }
 
-    pub fn is_only_voter(&self, key: &ReplicaKey) -> bool {
-        self.voters.len() == 1 && self.is_voter(key)
+    /// True if the set has exactly this entry. Kafka does not keep the order of the endpoints.
+    pub fn has_entry(&self, node: &VoterNode) -> bool {
+        self.get(node.key.id).is_some_and(|voter| {
+            voter.key == node.key
+                && voter.min_kraft_version == node.min_kraft_version
+                && voter.max_kraft_version == node.max_kraft_version
+                && voter.endpoints.len() == node.endpoints.len()
+                && node
+                    .endpoints
+                    .iter()
+                    .all(|endpoint| voter.endpoints.contains(endpoint))
+        })
     }
 
     /// Where a voter listens; empty if it is none.
@@ -144,6 +184,37 @@ impl QuorumHistory {
 
     pub fn add_kraft_version(&mut self, offset: i64, version: i16) {
         self.kraft_versions.add_at(offset, version);
+    }
+
+    pub fn apply(&mut self, offset: i64, record: ControlRecord) {
+        match record {
+            ControlRecord::KRaftVersion(version) => self.add_kraft_version(offset, version),
+            ControlRecord::KRaftVoters(voters) => self.add_voters(offset, voters),
+            ControlRecord::LeaderChange { .. }
+            | ControlRecord::SnapshotHeader { .. }
+            | ControlRecord::SnapshotFooter
+            | ControlRecord::Other(_) => {}
+        }
+    }
+
+    /// Takes back the records at and above `end_offset`.
+    pub fn truncate_to(&mut self, end_offset: i64) {
+        self.voters.entries.retain(|(offset, _)| *offset < end_offset);
+        self.kraft_versions
+            .entries
+            .retain(|(offset, _)| *offset < end_offset);
+    }
+
+    /// The control records of a snapshot count from the last offset that the snapshot covers.
+    pub fn restart_from_snapshot(&mut self, id: OffsetAndEpoch, header: Vec<ControlRecord>) {
+        self.truncate_to(i64::MIN);
+        for record in header {
+            self.apply(id.offset - 1, record);
+        }
+    }
+
+    pub fn previous_voters(&self) -> Option<&VoterSet> {
+        self.voters_at(self.last_voters_offset()? - 1)
     }
 
     pub fn last_voters(&self) -> &VoterSet {

@@ -150,7 +150,14 @@ impl Components {
         };
         let connect_timeout = Duration::from_millis(config.socket_connection_setup_timeout_ms.unsigned_abs());
         let connector = Connector::new(config.node_id.to_string(), connect_timeout);
-        let raft = RaftClient::start(raft_config, metadata_log, disk.clone(), clock.clone())?;
+        let raft = RaftClient::start(
+            raft_config,
+            metadata_log,
+            disk.clone(),
+            clock.clone(),
+            &connector,
+            control.handle(),
+        )?;
 
         let controller_channel =
             ControllerChannel::new(config.node_id, connector.clone(), raft.active_controller());

@@ -78,7 +78,7 @@ const PURE: &[&str] = &[
     "src/raft/leader.rs",
     "src/raft/node.rs",
     "src/raft/records.rs",
-    "src/raft/requests.rs",
+    "src/raft/leading.rs",
     "src/raft/rpc.rs",
     "src/raft/state.rs",
     "src/raft/voters.rs",

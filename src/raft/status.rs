@@ -1,0 +1,68 @@
+//! What the raft thread publishes for other threads after each turn, and the metrics made from it.
+
+use std::sync::Arc;
+
+use super::node::RaftNode;
+use super::rpc::CurrentLeader;
+use super::state::QuorumRole;
+use super::voters::{QuorumHistory, VoterSet};
+use super::{LeaderAndEpoch, OffsetAndEpoch};
+use crate::metrics::Page;
+
+#[derive(Debug, Clone)]
+pub(super) struct QuorumStatus {
+    pub(super) leader: LeaderAndEpoch,
+    /// The leader as responses name it, even if it has resigned.
+    pub(super) named_leader: CurrentLeader,
+    pub(super) high_watermark: Option<i64>,
+    pub(super) quorum: Arc<QuorumHistory>,
+    /// On the leader: the voters that an upgrade of kraft.version would write.
+    pub(super) reported_voters: Option<Arc<VoterSet>>,
+    state: &'static str,
+    voted_id: Option<i32>,
+    /// Only the leader knows it.
+    observer_count: Option<usize>,
+    has_uncommitted_voters: bool,
+}
+
+impl QuorumStatus {
+    pub(super) fn of(node: &RaftNode) -> Self {
+        let leading = match &node.role {
+            QuorumRole::Leader(state) => Some(state),
+            _ => None,
+        };
+        Self {
+            leader: node.leader_and_epoch(),
+            named_leader: node.current_leader(),
+            high_watermark: node.high_watermark,
+            quorum: Arc::clone(&node.quorum),
+            reported_voters: leading.map(|state| Arc::clone(&state.reported_voters)),
+            state: match (&node.role, node.voted) {
+                (QuorumRole::Follower(_), _) if !node.is_voter() => "observer",
+                (QuorumRole::Unattached, Some(_)) => "unattached-voted",
+                (QuorumRole::Prospective(_), Some(_)) => "prospective-voted",
+                (role, _) => role.name(),
+            },
+            voted_id: leading.map(|_| node.local).or(node.voted).map(|key| key.id),
+            observer_count: leading.map(|state| state.observer_count()),
+            has_uncommitted_voters: node.voter_change.is_some() || !node.are_voters_committed(),
+        }
+    }
+
+    pub(super) fn write_metrics(&self, log_end: OffsetAndEpoch, page: &mut Page) {
+        let mbean = |name| ("kafka.server", "raft-metrics", name);
+        page.gauge(mbean("current-state"), [(&[("state", self.state)][..], 1.0)]);
+        let mut gauge = |name, value: i64| page.gauge(mbean(name), [(&[][..], value as f64)]);
+        gauge("current-leader", self.named_leader.leader_id_or_sentinel().into());
+        gauge("current-vote", self.voted_id.unwrap_or(-1).into());
+        gauge("current-epoch", self.leader.epoch.into());
+        gauge("high-watermark", self.high_watermark.unwrap_or(-1));
+        gauge("log-end-offset", log_end.offset);
+        gauge("log-end-epoch", log_end.epoch.into());
+        gauge("number-of-voters", self.quorum.last_voters().len() as i64);
+        if let Some(count) = self.observer_count {
+            gauge("number-of-observers", count as i64);
+            gauge("uncommitted-voter-change", self.has_uncommitted_voters.into());
+        }
+    }
+}
