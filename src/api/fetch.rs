@@ -19,8 +19,10 @@
 //! What we do differently: nothing on the wire. A session's partitions are looked at in memory, and no record is.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use indexmap::IndexMap;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::current_leader::CurrentLeaders;
@@ -35,7 +37,8 @@ use crate::replica::fetch_session::{
     FetchAnswer, FetchContext, FetchMetadata, INVALID_SESSION_ID, SessionError, SessionPartition,
 };
 use crate::replica::{
-    FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError, TopicIdPartition,
+    FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, FetchResult, IdlePartitions,
+    ReplicaError, ReplicaManager, TopicIdPartition,
 };
 
 const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
@@ -54,11 +57,15 @@ pub async fn handle(
     let isolation_level = request.isolation_level;
     let uses_topic_ids = context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let topic_name = |topic_id: Uuid| image.topics.name_of(topic_id);
-    let fetch_context = broker.replica_manager.fetch_sessions().new_context(
-        session_metadata(context.api_version, &request),
+    let sessions = broker.replica_manager.fetch_sessions();
+    let session = session_metadata(context.api_version, &request);
+    let requested = requested_partitions(&request, uses_topic_ids, &image);
+    let forgotten = forgotten_partitions(&request, uses_topic_ids);
+    let fetch_context = sessions.shard_of(session.session_id).new_context(
+        session,
         uses_topic_ids,
-        requested_partitions(&request, uses_topic_ids, &image),
-        &forgotten_partitions(&request, uses_topic_ids),
+        requested,
+        &forgotten,
         &topic_name,
         context.now_ms,
     );
@@ -73,25 +80,42 @@ pub async fn handle(
             partitions,
         } => (SessionOutcome::Incremental { session_id, epoch }, partitions),
     };
-    let (interesting, erroneous) = sort_out(partitions, &image);
-    // Kafka looks at the level only when there is something to read; the session has moved on by then.
-    if !interesting.is_empty() && !is_isolation_level(isolation_level) {
+    let mut resolved = ResolvedPartitions::default();
+    resolved.extend(partitions, &image);
+    // Kafka checks the level only when there is something to read. The session has advanced by then.
+    if !resolved.known.is_empty() && !is_isolation_level(isolation_level) {
         return Err(ErrorCode::UnknownServerError.into());
     }
-    let mut answers = fetch(context, &params, interesting).await;
-    answers.extend(erroneous);
-    let sessions = broker.replica_manager.fetch_sessions();
+    let idle = match outcome {
+        SessionOutcome::Incremental { session_id, .. } if params.is_from_follower() => {
+            sessions.idle_partitions(session_id)
+        }
+        _ => None,
+    };
+    let result = match &idle {
+        Some(idle) => fetch_with_parked(&broker.replica_manager, params.clone(), &mut resolved, idle).await,
+        None => {
+            broker
+                .replica_manager
+                .fetch_messages(&params, &resolved.known)
+                .await
+        }
+    };
+    let mut answers = resolved.into_answers(result);
     let session_id = match outcome {
         SessionOutcome::None => INVALID_SESSION_ID,
-        SessionOutcome::Create => sessions.maybe_create(
-            params.is_from_follower(),
-            uses_topic_ids,
-            &answers,
-            broker.clock.now_ms(),
-        ),
+        SessionOutcome::Create => {
+            sessions.maybe_create(&params, uses_topic_ids, &answers, broker.clock.now_ms())
+        }
         SessionOutcome::Incremental { session_id, epoch } => {
-            if let Err(error) = sessions.finish_incremental(session_id, epoch, &mut answers) {
-                return Ok(session_failed(context, error, session_id));
+            let quiet = sessions
+                .shard_of(session_id)
+                .finish_incremental(session_id, epoch, &mut answers);
+            match (quiet, idle) {
+                (Err(error), _) => return Ok(session_failed(context, error, session_id)),
+                // Parking pays only while other partitions keep the follower fetching.
+                (Ok(quiet), Some(idle)) if !answers.is_empty() => idle.park(&broker.replica_manager, &quiet),
+                (Ok(_), _) => {}
             }
             session_id
         }
@@ -150,6 +174,7 @@ fn params(context: &RequestContext, request: &FetchRequest) -> FetchParams {
         isolation,
         // From 11 on a consumer knows what to do with an answer of a follower; a debugging one may read anywhere.
         allow_follower: version >= 11 || replica_id < FetchParams::ORDINARY_CONSUMER_ID,
+        rack: (!request.rack_id.is_empty()).then(|| Arc::from(&*request.rack_id)),
     }
 }
 
@@ -235,46 +260,71 @@ fn forgotten_partitions(request: &FetchRequest, uses_topic_ids: bool) -> Vec<Ses
     all
 }
 
-/// What can be read, and the answers to what is refused before: they follow in the answer.
-fn sort_out(
-    partitions: Vec<(SessionPartition, FetchPartition)>,
-    image: &MetadataImage,
-) -> (Vec<(TopicIdPartition, FetchPartition)>, Vec<FetchAnswer>) {
-    let mut interesting = Vec::with_capacity(partitions.len());
-    let mut erroneous = Vec::new();
-    for (partition, request) in partitions {
-        match resolve(&partition, image) {
-            Ok(id) => interesting.push((id, request)),
-            Err(error) => erroneous.push(FetchAnswer {
-                partition,
-                request,
-                data: refused(error),
-            }),
-        }
-    }
-    (interesting, erroneous)
+/// The partitions of a fetch, split by whether the metadata knows them.
+#[derive(Default)]
+struct ResolvedPartitions {
+    known: Vec<(TopicIdPartition, FetchPartition)>,
+    unknown: Vec<FetchAnswer>,
 }
 
-async fn fetch(
-    context: &RequestContext,
-    params: &FetchParams,
-    partitions: Vec<(TopicIdPartition, FetchPartition)>,
-) -> Vec<FetchAnswer> {
-    if partitions.is_empty() {
-        return Vec::new();
+impl ResolvedPartitions {
+    fn extend(&mut self, partitions: Vec<(SessionPartition, FetchPartition)>, image: &MetadataImage) {
+        self.known.reserve(partitions.len());
+        for (partition, request) in partitions {
+            match resolve(&partition, image) {
+                Ok(id) => self.known.push((id, request)),
+                Err(error) => self.unknown.push(FetchAnswer {
+                    partition,
+                    request,
+                    data: refused(error),
+                }),
+            }
+        }
     }
-    let replica_manager = &context.broker.replica_manager;
-    let result = replica_manager.fetch_messages(params, &partitions).await;
-    let answer = |((id, data), (_, request)): ((TopicIdPartition, _), (_, FetchPartition))| FetchAnswer {
-        partition: SessionPartition {
-            topic_id: id.topic_id,
-            topic: Some(id.topic_partition.topic),
-            partition: id.topic_partition.partition,
-        },
-        request,
-        data,
-    };
-    result.into_iter().zip(partitions).map(answer).collect()
+
+    /// Unknown partitions come last in the response, as in Kafka.
+    fn into_answers(self, result: FetchResult) -> Vec<FetchAnswer> {
+        let answer = |((id, data), (_, request)): ((TopicIdPartition, _), (_, FetchPartition))| FetchAnswer {
+            partition: SessionPartition {
+                topic_id: id.topic_id,
+                topic: Some(id.topic_partition.topic),
+                partition: id.topic_partition.partition,
+            },
+            request,
+            data,
+        };
+        result
+            .into_iter()
+            .zip(self.known)
+            .map(answer)
+            .chain(self.unknown)
+            .collect()
+    }
+}
+
+/// A follower's incremental fetch. When a parked partition has an event, the fetch begins again with it.
+async fn fetch_with_parked(
+    replicas: &ReplicaManager,
+    mut params: FetchParams,
+    resolved: &mut ResolvedPartitions,
+    idle: &IdlePartitions,
+) -> FetchResult {
+    let deadline = Instant::now() + Duration::from_millis(params.max_wait_ms);
+    loop {
+        resolved.extend(idle.unpark(replicas), &replicas.metadata.load());
+        let fetch = async {
+            if resolved.known.is_empty() && resolved.unknown.is_empty() && params.min_bytes > 0 {
+                tokio::time::sleep_until(deadline).await;
+            }
+            replicas.fetch_messages(&params, &resolved.known).await
+        };
+        tokio::select! {
+            biased;
+            result = fetch => return result,
+            () = idle.changed() => {}
+        }
+        params.max_wait_ms = deadline.duration_since(Instant::now()).as_millis() as u64;
+    }
 }
 
 fn resolve(partition: &SessionPartition, image: &MetadataImage) -> Result<TopicIdPartition, ReplicaError> {

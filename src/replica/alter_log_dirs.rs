@@ -16,10 +16,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use uuid::Uuid;
-
 use crate::log::{LogError, LogManager, TopicPartition};
-use crate::metadata::ConfigResource;
+
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 /// Bytes copied at a time, as `replica.fetch.max.bytes`.
@@ -226,7 +224,8 @@ impl ReplicaManager {
         cancelled.is_cancelled.store(true, Ordering::Release);
         let was_told = cancelled.assignment.load(Ordering::Acquire) != NOT_ASSIGNED;
         // A swap that had begun is over then, and no other comes.
-        let stays_in = partition.and_then(|partition| self.directories.id_of(&partition.settled_log_dir()));
+        let stays_in =
+            partition.and_then(|partition| self.directories.id_of(&partition.log_dir_after_swap()));
         if let Some(topic_id) = partition.and_then(Partition::topic_id)
             && was_told
             && let Some(directory) = stays_in
@@ -324,25 +323,13 @@ impl ReplicaManager {
 
     /// How long to wait after these bytes.
     fn charge(&self, bytes: usize) -> Duration {
-        let Some(bytes_per_second) = self.alter_log_dirs_rate() else {
+        let Some(bytes_per_second) = self.context.dynamic_rate(RATE_CONFIG).filter(|rate| *rate > 0) else {
             return Duration::ZERO;
         };
         let now_ms = self.clock.monotonic_ms() as f64;
         let mut state = self.moves.state();
-        state.free_at_ms = state.free_at_ms.max(now_ms) + bytes as f64 / bytes_per_second * 1000.0;
+        state.free_at_ms = state.free_at_ms.max(now_ms) + bytes as f64 / bytes_per_second as f64 * 1000.0;
         Duration::from_secs_f64(((state.free_at_ms - now_ms) / 1000.0).clamp(0.0, 3600.0))
-    }
-
-    /// A dynamic config of the broker, else of all brokers; there is none by default, and none in the node's file.
-    fn alter_log_dirs_rate(&self) -> Option<f64> {
-        let image = self.metadata.load();
-        let own = ConfigResource::broker(self.config.node_id);
-        [own, ConfigResource::broker_default()]
-            .iter()
-            .find_map(|resource| image.configs.get(resource)?.get(RATE_CONFIG))
-            .and_then(|value| value.trim().parse::<i64>().ok())
-            .filter(|rate| (1..i64::MAX).contains(rate))
-            .map(|rate| rate as f64)
     }
 
     /// Moves that are under way.
@@ -390,11 +377,6 @@ fn wait(manager: &ReplicaManager, moving: &Move, pause: Duration) {
         std::thread::sleep(piece);
         left -= piece;
     }
-}
-
-/// For the answer of the controller: which directory it should say.
-pub(crate) fn assignment_differs(assigned: Option<Uuid>, actual: Option<Uuid>) -> Option<Uuid> {
-    actual.filter(|actual| assigned != Some(*actual))
 }
 
 #[cfg(test)]

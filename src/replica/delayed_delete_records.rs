@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::log::TopicPartition;
-use crate::replica::delayed_produce::INTERNAL_TOPICS;
-use crate::replica::purgatory::ProduceWaiter;
+use crate::protocol::internal_topics;
+use crate::replica::purgatory::{Watermark, wait_for_all};
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 /// What one partition of a DeleteRecords request comes to; the low watermark is -1 beside an error, but for a timeout.
@@ -26,7 +26,7 @@ impl DeleteRecordsResult {
     }
 }
 
-struct Pending {
+struct PendingDeletion {
     index: usize,
     partition: Arc<Partition>,
     required_offset: i64,
@@ -35,7 +35,7 @@ struct Pending {
 /// Records that are deleted here; what is left is to wait for the followers.
 pub struct DeletedRecords {
     results: Vec<(TopicPartition, DeleteRecordsResult)>,
-    pending: Vec<Pending>,
+    pending: Vec<PendingDeletion>,
 }
 
 impl DeletedRecords {
@@ -43,19 +43,23 @@ impl DeletedRecords {
     pub async fn completed(mut self, timeout_ms: u64) -> Vec<(TopicPartition, DeleteRecordsResult)> {
         let deadline = Instant::now() + Duration::from_millis(timeout_ms);
         while !self.pending.is_empty() {
-            let waiter = ProduceWaiter::new(self.pending.len());
-            let mut watching = Vec::with_capacity(self.pending.len());
-            for pending in &self.pending {
-                let required = pending.required_offset;
-                let watch = pending.partition.waiters.watch_low_watermark(&waiter, required);
-                // Registered first, looked at afterwards: an event in between is not lost.
-                match pending.partition.low_watermark_if_leader() {
-                    Ok(low_watermark) if low_watermark < required => watching.push(watch),
-                    Ok(_) | Err(_) => watch.complete(),
-                }
-            }
-            let in_time = waiter.wait_until(deadline).await;
-            drop(watching);
+            let in_time = wait_for_all(
+                &self.pending,
+                |pending| {
+                    (
+                        &pending.partition.waiters,
+                        Watermark::Low(pending.required_offset),
+                    )
+                },
+                |pending| {
+                    pending
+                        .partition
+                        .low_watermark()
+                        .is_ok_and(|offset| offset < pending.required_offset)
+                },
+                deadline,
+            )
+            .await;
             self.settle();
             if !in_time {
                 break;
@@ -71,7 +75,7 @@ impl DeletedRecords {
     fn settle(&mut self) {
         let results = &mut self.results;
         self.pending
-            .retain(|pending| match pending.partition.low_watermark_if_leader() {
+            .retain(|pending| match pending.partition.low_watermark() {
                 Ok(low_watermark) if low_watermark < pending.required_offset => true,
                 Ok(low_watermark) => {
                     results[pending.index].1.low_watermark = low_watermark;
@@ -95,7 +99,7 @@ impl ReplicaManager {
                 Ok((partition, required_offset, low_watermark)) => {
                     if low_watermark < required_offset {
                         let index = results.len();
-                        pending.push(Pending {
+                        pending.push(PendingDeletion {
                             index,
                             partition,
                             required_offset,
@@ -123,7 +127,7 @@ impl ReplicaManager {
         offset: i64,
     ) -> Result<(Arc<Partition>, i64, i64), ReplicaError> {
         let topic: &str = &topic_partition.topic;
-        if INTERNAL_TOPICS.contains(&topic) {
+        if internal_topics::is_internal(topic) {
             return Err(ReplicaError::InvalidTopic {
                 topic: topic.to_owned(),
             });

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::*;
 use crate::coordinator::runtime::context::marker_batch;
 use crate::coordinator::runtime::{TransactionEnd, TransactionalProducer};
+use crate::log::FetchIsolation;
 
 use crate::record::BatchOptions;
 use crate::replica::test_support::*;
@@ -181,7 +182,11 @@ async fn partitions_where_nothing_happened_are_answered_as_they_are() {
         until_waiting(&fixture, "written", 1).await;
         // It moves the start without an event.
         let shortened = fixture.manager.get_partition(&topic_partition("shortened"));
-        shortened.unwrap().delete_records_on_leader(1).unwrap();
+        shortened
+            .unwrap()
+            .log()
+            .maybe_increment_log_start_offset(1)
+            .unwrap();
         let size = fixture.fill("written", b"value");
         let (result, waited) = fetch.await.unwrap();
         assert_eq!(waited, Duration::ZERO);

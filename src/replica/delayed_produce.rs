@@ -11,12 +11,9 @@ use crate::log::validator::ValidationError;
 use crate::log::{
     AppendOrigin, LogAppendInfo, LogError, TopicPartition, TransactionCheck, VerificationGuard,
 };
-use crate::replica::purgatory::ProduceWaiter;
-use crate::replica::{Partition, ReplicaError, ReplicaManager, TopicIdPartition};
-
-/// Topics that only coordinators write to (`Topic.isInternal`).
-pub(crate) const INTERNAL_TOPICS: [&str; 3] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+use crate::protocol::internal_topics;
+use crate::replica::purgatory::{Watermark, wait_for_all};
+use crate::replica::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
 
 /// One record that made its batch fail (KIP-467).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +64,9 @@ impl AppendResult {
     fn refused(error: ReplicaError, partition: Option<&Partition>) -> Self {
         let mut result = Self::failed(error);
         if !result.error.as_ref().is_some_and(is_well_known) {
-            result.log_start_offset = partition.map_or(-1, Partition::log_start_offset_if_leader);
+            result.log_start_offset = partition
+                .and_then(|partition| partition.leader_offsets().ok())
+                .map_or(-1, |offsets| offsets.log_start_offset);
         }
         if let Some(ReplicaError::Log(LogError::Validation(
             ValidationError::InvalidRecord {
@@ -118,16 +117,24 @@ fn is_well_known(error: &ReplicaError) -> bool {
     )
 }
 
-struct Pending {
+struct PendingAppend {
     index: usize,
     partition: Arc<Partition>,
+    leader_epoch: i32,
     required_offset: i64,
+}
+
+impl PendingAppend {
+    fn is_replicated(&self) -> Result<bool, ReplicaError> {
+        self.partition
+            .is_replicated(self.leader_epoch, self.required_offset)
+    }
 }
 
 /// An append whose order is fixed; what is left is to wait for the replicas.
 pub struct Appended {
     results: Vec<(TopicIdPartition, AppendResult)>,
-    pending: Vec<Pending>,
+    pending: Vec<PendingAppend>,
     deadline: Instant,
 }
 
@@ -152,6 +159,7 @@ impl Appended {
 
     /// The results in the order of the entries, once replicated or timed out.
     pub async fn completed(mut self) -> Vec<(TopicIdPartition, AppendResult)> {
+        self.settle();
         // A change of leadership wakes too, and may have decided nothing: then it goes on to wait.
         while !self.pending.is_empty() && self.changed().await {
             self.settle();
@@ -165,35 +173,31 @@ impl Appended {
 
     /// Until something happened to all that is pending. False: the deadline came first.
     async fn changed(&self) -> bool {
-        let waiter = ProduceWaiter::new(self.pending.len());
-        let mut watching = Vec::with_capacity(self.pending.len());
-        for pending in &self.pending {
-            let watch = pending
-                .partition
-                .waiters
-                .watch_offset(&waiter, pending.required_offset);
-            // Registered first, looked at afterwards: an event in between is not lost.
-            match pending.partition.is_replicated(pending.required_offset) {
-                Ok(false) => watching.push(watch),
-                Ok(true) | Err(_) => watch.complete(),
-            }
-        }
-        waiter.wait_until(self.deadline).await
+        wait_for_all(
+            &self.pending,
+            |pending| {
+                (
+                    &pending.partition.waiters,
+                    Watermark::High(pending.required_offset),
+                )
+            },
+            |pending| matches!(pending.is_replicated(), Ok(false)),
+            self.deadline,
+        )
+        .await
     }
 
     /// Takes out of `pending` what is decided.
-    fn settle(&mut self) {
+    pub fn settle(&mut self) {
         let results = &mut self.results;
-        self.pending.retain(
-            |pending| match pending.partition.is_replicated(pending.required_offset) {
-                Ok(is_replicated) => !is_replicated,
-                Err(error) => {
-                    // The offsets stay in the answer, as in Kafka.
-                    results[pending.index].1.error = Some(error);
-                    false
-                }
-            },
-        );
+        self.pending.retain(|pending| match pending.is_replicated() {
+            Ok(is_replicated) => !is_replicated,
+            Err(error) => {
+                // The offsets stay in the answer, as in Kafka.
+                results[pending.index].1.error = Some(error);
+                false
+            }
+        });
     }
 }
 
@@ -219,7 +223,7 @@ impl ReplicaManager {
         }
         self.append_all(timeout_ms, required_acks, entries, |id| {
             let topic: &str = &id.topic_partition.topic;
-            if !internal_topics_allowed && INTERNAL_TOPICS.contains(&topic) {
+            if !internal_topics_allowed && internal_topics::is_internal(topic) {
                 let topic = topic.to_owned();
                 return Err(ReplicaError::InvalidTopic { topic });
             }
@@ -240,12 +244,11 @@ impl ReplicaManager {
         transaction_version: i16,
         entries: Vec<(TopicIdPartition, Bytes)>,
     ) -> Appended {
-        const ALL_REPLICAS: i16 = -1;
         let check = TransactionCheck {
             marker_version: transaction_version,
             ..Default::default()
         };
-        self.append_all(timeout_ms, ALL_REPLICAS, entries, |_| {
+        self.append_all(timeout_ms, ACKS_ALL, entries, |_| {
             Ok((AppendOrigin::Coordinator, check))
         })
         .await
@@ -267,13 +270,14 @@ impl ReplicaManager {
                 Ok(terms) => {
                     let (result, partition) =
                         self.append_to_local_log(&id, records, required_acks, terms).await;
-                    if required_acks == -1
-                        && let Some(partition) = partition
+                    if required_acks == ACKS_ALL
+                        && let Some((partition, leader_epoch)) = partition
                     {
                         let required_offset = result.last_offset + 1;
-                        pending.push(Pending {
+                        pending.push(PendingAppend {
                             index: results.len(),
                             partition,
+                            leader_epoch,
                             required_offset,
                         });
                     }
@@ -303,7 +307,7 @@ impl ReplicaManager {
         records: Bytes,
         required_acks: i16,
         (origin, check): (AppendOrigin, TransactionCheck),
-    ) -> (AppendResult, Option<Arc<Partition>>) {
+    ) -> (AppendResult, Option<(Arc<Partition>, i32)>) {
         let partition = match self.partition_of_topic(id, ReplicaError::UnknownTopicId) {
             Ok(partition) => partition,
             Err(error) => return (AppendResult::refused(error, None), None),
@@ -316,7 +320,10 @@ impl ReplicaManager {
             move || appending.append_as_leader(&records, origin, required_acks, None, now_ms, &check);
         let appended = self.gate.run(&log_dir, syncs, append).await;
         match appended.unwrap_or(Err(ReplicaError::RequestTimedOut)) {
-            Ok(info) => (AppendResult::appended(&info), Some(partition)),
+            Ok(info) => (
+                AppendResult::appended(&info),
+                Some((partition, info.last_leader_epoch)),
+            ),
             Err(error) => {
                 tracing::debug!(partition = %id.topic_partition, %error, "append refused");
                 (AppendResult::refused(error, Some(&partition)), None)

@@ -7,6 +7,7 @@ use uuid::Uuid;
 use super::*;
 use crate::log::TopicPartition;
 use crate::record::BatchOptions;
+use crate::replica::fetcher::{LogChange, LogUpdate};
 use crate::replica::test_support::*;
 use crate::replica::{PartitionListener, replica_manager::ReplicaManager};
 
@@ -370,10 +371,70 @@ async fn listener_hears_of_the_high_watermark_and_of_the_end() {
     );
     append_coordinator_batch(&fixture.manager, 0).unwrap();
     follower_has(&fixture, 1).await;
+    append_coordinator_batch(&fixture.manager, 0).unwrap();
     fixture.publish(&[change(id(0), Some(2), None)]);
+    // The listener must not hear of a high watermark that this broker reaches as a follower.
+    let partition = fixture.manager.get_partition(&topic_partition("t")).unwrap();
+    let change = LogChange::Append {
+        records: Bytes::new(),
+        high_watermark: 2,
+        log_start_offset: 0,
+    };
+    partition
+        .apply_update(&LogUpdate {
+            partition: partition.id().clone(),
+            leader_epoch: 1,
+            fetch_offset: Some(2),
+            change,
+        })
+        .unwrap();
+    assert_eq!(partition.log().high_watermark(), 2);
     fixture.publish(&[removed(id(0))]);
     assert_eq!(
         *heard.0.lock().unwrap(),
         ["high watermark 1", "follower", "deleted"]
     );
+}
+
+/// The offset of the first record is replicated in the end, but it holds another record by then.
+#[tokio::test(start_paused = true)]
+async fn record_that_was_truncated_between_two_leaderships_is_not_acknowledged() {
+    let fixture = replicated("1");
+    fixture.publish(&topic("u", id(1), &[NODE, 2], &[NODE, 2]));
+    let entry = |topic: &str| (TopicIdPartition::new(Uuid::nil(), topic, 0), batch(b"first"));
+    let (entries, guards) = (vec![entry("t"), entry("u")], VerificationGuards::new());
+    let appended = fixture
+        .manager
+        .append_records(1_000, -1, false, entries, &guards)
+        .await;
+    let waiting = tokio::spawn(appended.completed());
+    tokio::task::yield_now().await;
+
+    fixture.publish(&[change(id(0), Some(2), None)]);
+    let partition = fixture.manager.get_partition(&topic_partition("t")).unwrap();
+    partition.log().truncate_to(0).unwrap();
+    fixture.publish(&[change(id(0), Some(NODE), None)]);
+    fixture.fill("t", b"second");
+    follower_has(&fixture, 1).await;
+    fixture
+        .manager
+        .fetch_messages(&follower(2, 0), &[fetch_from("u", 1)])
+        .await;
+
+    let results = waiting.await.unwrap();
+    let error = &results[0].1.error;
+    assert!(
+        matches!(error, Some(ReplicaError::NotLeaderOrFollower { .. })),
+        "{error:?}"
+    );
+    assert!(results[1].1.error.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn record_that_was_replicated_before_the_leadership_ended_is_acknowledged() {
+    let fixture = replicated("1");
+    let appended = fixture.append("t", -1, batch(b"one"));
+    follower_has(&fixture, 1).await;
+    fixture.publish(&[change(id(0), Some(2), None)]);
+    assert!(only(appended.completed().await).error.is_none());
 }

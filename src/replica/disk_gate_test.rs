@@ -9,8 +9,8 @@ use crate::io::clock::SystemClock;
 use crate::io::sim_disk::SimDisk;
 use crate::io::stalling_disk::{StallingCall, StallingDisk};
 use crate::log::{LogConfig, LogManager, LogManagerConfig, VerificationRequest};
-use crate::metadata::{MetadataCache, MetadataDelta, MetadataProvenance, MetadataPublisher};
-use crate::replica::test_support::{NODE, TestClock, batch, id, topic, topic_partition};
+use crate::metadata::MetadataCache;
+use crate::replica::test_support::{NODE, TestClock, batch, change, id, publish_to, topic, topic_partition};
 use crate::replica::{FetchIsolation, OffsetSpec, ReplicaManager, ReplicaManagerConfig, TopicIdPartition};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -226,6 +226,7 @@ impl TwoDirs {
             alter_log_dirs_threads: 1,
             node_id: NODE,
             replica_lag_time_max_ms: 30_000,
+            replication: Default::default(),
             max_incremental_fetch_session_cache_slots: 10,
             data_workers: WORKERS,
             transaction_partition_verification_enable: true,
@@ -234,13 +235,7 @@ impl TwoDirs {
         let metadata = MetadataCache::default();
         let manager = ReplicaManager::new(config, logs, metadata.clone(), log_config, clock);
         for (name, number) in [("slow", 0), ("fast", 1)] {
-            let mut delta = MetadataDelta::new(metadata.image());
-            for record in topic(name, id(number), &[NODE], &[NODE]) {
-                delta.replay(&record).unwrap();
-            }
-            let image = Arc::new(delta.apply(MetadataProvenance::default()));
-            metadata.store(image.clone());
-            manager.on_metadata_update(&delta, &image);
+            publish_to(&manager, &topic(name, id(number), &[NODE], &[NODE]));
         }
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(WORKERS)
@@ -342,4 +337,32 @@ fn directory_whose_writes_stall_delays_only_what_is_for_it() {
     let mut offsets = node.await_all(stalled);
     offsets.sort_unstable();
     assert_eq!(offsets, (0..30).collect::<Vec<i64>>());
+}
+
+#[test]
+fn stalled_directory_does_not_keep_the_broker_from_following_elections() {
+    let node = TwoDirs::new();
+    node.manager.reconcile_queues.use_threads();
+    let [slow, fast] =
+        ["slow", "fast"].map(|name| node.manager.get_partition(&topic_partition(name)).unwrap());
+    node.disk.stall(&slow.log().parent_dir(), StallingCall::Write);
+    let stalled = node.spawn_produce("slow");
+    while node.disk.hanging() == 0 {
+        std::thread::yield_now();
+    }
+    let manager = node.manager.clone();
+    let elect_twice = move || {
+        for _ in 0..2 {
+            publish_to(
+                &manager,
+                &[0, 1].map(|number| change(id(number), Some(NODE), None)),
+            );
+        }
+    };
+    node.await_all(vec![node.runtime.spawn_blocking(elect_twice)]);
+    assert_eq!((slow.leader_epoch(), fast.leader_epoch()), (0, 2));
+    node.disk.release();
+    node.await_all(vec![stalled]);
+    node.manager.reconcile_queues.wait(PATIENCE);
+    assert_eq!(slow.leader_epoch(), 2);
 }

@@ -1,5 +1,7 @@
 //! What a fetch, a ListOffsets and an OffsetForLeaderEpoch ask of a partition, and what they get: plain data.
 
+use std::sync::Arc;
+
 use crate::io::disk::FileSlice;
 pub use crate::log::{AbortedTransaction, FetchIsolation};
 use crate::replica::{ReplicaError, TopicIdPartition};
@@ -17,6 +19,8 @@ pub struct FetchParams {
     pub isolation: FetchIsolation,
     /// KIP-392: a consumer may read from a follower.
     pub allow_follower: bool,
+    /// The consumer's `client.rack`.
+    pub rack: Option<Arc<str>>,
 }
 
 impl FetchParams {
@@ -42,6 +46,21 @@ pub struct FetchPartition {
 pub struct DivergingEpoch {
     pub epoch: i32,
     pub end_offset: i64,
+}
+
+impl DivergingEpoch {
+    /// The offset to which a follower truncates when the leader answers with this (KIP-101, KIP-279).
+    /// `own` is the follower's largest epoch up to `self.epoch`, with its end offset.
+    ///
+    /// The high watermark plays no part: a follower's lags behind, and records above it may be committed.
+    pub fn truncation_offset(self, own: Option<(i32, i64)>) -> i64 {
+        match own {
+            Some((epoch, own_end)) if epoch == self.epoch => own_end.min(self.end_offset),
+            // The follower lacks that epoch. It drops the later ones, and its next fetch checks the rest.
+            Some((_, own_end)) => own_end,
+            None => self.end_offset,
+        }
+    }
 }
 
 /// One partition's part of the answer (`FetchPartitionData`). Offsets are -1 where Kafka answers -1.
@@ -135,7 +154,7 @@ pub(crate) fn test_slice(length: usize) -> FileSlice {
         }
     }
     FileSlice {
-        file: std::sync::Arc::new(NoFile),
+        file: Arc::new(NoFile),
         position: 0,
         length,
     }

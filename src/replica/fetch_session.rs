@@ -10,12 +10,12 @@
 //!
 //! Must never: look at the clock, make random numbers (both are handed in), or resolve names by itself.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::replica::fetch::{FetchPartition, FetchPartitionData};
+use crate::replica::{FetchPartition, FetchPartitionData, PartitionKey};
 
 pub const INVALID_SESSION_ID: i32 = 0;
 pub const INITIAL_EPOCH: i32 = 0;
@@ -29,6 +29,8 @@ pub const SHARDS: i32 = 8;
 pub const SHARD_PARTITIONS_MAX: usize = 250_000;
 /// No topic has a longer name (`Topic.MAX_NAME_LENGTH`): who fetches by one gets an error each time, and no session that remembers it.
 const NAME_MAX: usize = 249;
+/// A follower's partition may be parked after this many responses in a row without news of it.
+const QUIET_RESPONSES_TO_PARK: u8 = 8;
 
 /// Session id and epoch of a request (`FetchMetadata`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,17 +73,17 @@ impl SessionPartition {
     }
 
     /// With an id the name plays no part: an id with a name unknown is the same partition as the id with its name.
-    fn key(&self) -> Key {
+    fn key(&self) -> SessionKey {
         if self.topic_id.is_nil() {
-            Key::Name(self.topic.clone().unwrap_or_default(), self.partition)
+            SessionKey::Name(self.topic.clone().unwrap_or_default(), self.partition)
         } else {
-            Key::Id(self.topic_id, self.partition)
+            SessionKey::Id(self.topic_id, self.partition)
         }
     }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Key {
+enum SessionKey {
     Id(Uuid, i32),
     Name(Arc<str>, i32),
 }
@@ -128,6 +130,7 @@ struct CachedPartition {
     request: FetchPartition,
     high_watermark: i64,
     local_log_start_offset: i64,
+    quiet_responses: u8,
 }
 
 impl CachedPartition {
@@ -149,122 +152,52 @@ impl CachedPartition {
             // Makes the partition be sent again when the error goes away.
             self.high_watermark = -1;
         }
+        self.quiet_responses = if must_respond {
+            0
+        } else {
+            self.quiet_responses.saturating_add(1)
+        };
         must_respond
     }
 }
 
-const NONE: usize = usize::MAX;
-
-#[derive(Debug)]
-struct Node {
-    value: CachedPartition,
-    previous: usize,
-    next: usize,
+/// A session's partitions in the order in which they are read. Parked ones are not read.
+#[derive(Debug, Default)]
+struct OrderedPartitions {
+    /// The key is the partition's turn.
+    active: BTreeMap<u64, CachedPartition>,
+    turns: HashMap<SessionKey, u64>,
+    next_turn: u64,
+    parked: HashMap<SessionKey, CachedPartition>,
 }
 
-/// A map that keeps an order in which an entry can move to the end at no cost (`ImplicitLinkedHashCollection`).
-#[derive(Debug)]
-struct LinkedPartitions {
-    index: HashMap<Key, usize>,
-    nodes: Vec<Option<Node>>,
-    free: Vec<usize>,
-    first: usize,
-    last: usize,
-}
-
-impl LinkedPartitions {
-    fn with_capacity(capacity: usize) -> Self {
-        Self {
-            index: HashMap::with_capacity(capacity),
-            nodes: Vec::with_capacity(capacity),
-            free: Vec::new(),
-            first: NONE,
-            last: NONE,
-        }
-    }
-
+impl OrderedPartitions {
     fn len(&self) -> usize {
-        self.index.len()
+        self.active.len() + self.parked.len()
     }
 
-    fn get_mut(&mut self, key: &Key) -> Option<(usize, &mut CachedPartition)> {
-        let at = *self.index.get(key)?;
-        self.nodes[at].as_mut().map(|node| (at, &mut node.value))
+    fn get_mut(&mut self, key: &SessionKey) -> Option<&mut CachedPartition> {
+        self.active.get_mut(self.turns.get(key)?)
     }
 
-    fn node(&mut self, at: usize) -> Option<&mut Node> {
-        self.nodes.get_mut(at).and_then(Option::as_mut)
+    fn push(&mut self, cached: CachedPartition) {
+        self.turns.insert(cached.partition.key(), self.next_turn);
+        self.active.insert(self.next_turn, cached);
+        self.next_turn += 1;
     }
 
-    fn push(&mut self, value: CachedPartition) {
-        let key = value.partition.key();
-        let node = Node {
-            value,
-            previous: NONE,
-            next: NONE,
-        };
-        let at = match self.free.pop() {
-            Some(at) => {
-                self.nodes[at] = Some(node);
-                at
-            }
-            None => {
-                self.nodes.push(Some(node));
-                self.nodes.len() - 1
-            }
-        };
-        self.link_last(at);
-        self.index.insert(key, at);
-    }
-
-    fn link_last(&mut self, at: usize) {
-        let last = self.last;
-        if let Some(node) = self.node(at) {
-            node.previous = last;
-            node.next = NONE;
-        }
-        match self.node(last) {
-            Some(node) => node.next = at,
-            None => self.first = at,
-        }
-        self.last = at;
-    }
-
-    fn unlink(&mut self, at: usize) {
-        let Some((previous, next)) = self.node(at).map(|node| (node.previous, node.next)) else {
-            return;
-        };
-        match self.node(previous) {
-            Some(node) => node.next = next,
-            None => self.first = next,
-        }
-        match self.node(next) {
-            Some(node) => node.previous = previous,
-            None => self.last = previous,
+    fn remove(&mut self, key: &SessionKey) -> Option<CachedPartition> {
+        match self.turns.remove(key) {
+            Some(turn) => self.active.remove(&turn),
+            None => self.parked.remove(key),
         }
     }
 
-    fn move_to_end(&mut self, at: usize) {
-        self.unlink(at);
-        self.link_last(at);
-    }
-
-    fn remove(&mut self, key: &Key) -> bool {
-        let Some(at) = self.index.remove(key) else {
-            return false;
-        };
-        self.unlink(at);
-        self.nodes[at] = None;
-        self.free.push(at);
-        true
-    }
-
-    fn for_each(&mut self, mut visit: impl FnMut(&mut CachedPartition)) {
-        let mut at = self.first;
-        while let Some(node) = self.node(at) {
-            visit(&mut node.value);
-            at = node.next;
-        }
+    fn unpark(&mut self, key: &SessionKey) -> Option<(SessionPartition, FetchPartition)> {
+        let cached = self.parked.remove(key)?;
+        let fetch = (cached.partition.clone(), cached.request);
+        self.push(cached);
+        Some(fetch)
     }
 }
 
@@ -277,7 +210,7 @@ struct FetchSession {
     created_ms: i64,
     last_used_ms: i64,
     epoch: i32,
-    partitions: LinkedPartitions,
+    partitions: OrderedPartitions,
     /// The size under which it stands in the eviction order.
     cached_size: usize,
 }
@@ -291,13 +224,16 @@ impl FetchSession {
 
     fn update(&mut self, fetch: Vec<(SessionPartition, FetchPartition)>, forgotten: &[SessionPartition]) {
         for (partition, request) in fetch {
-            match self.partitions.get_mut(&partition.key()) {
-                Some((_, cached)) => cached.request = request,
+            let key = partition.key();
+            self.partitions.unpark(&key);
+            match self.partitions.get_mut(&key) {
+                Some(cached) => cached.request = request,
                 None => self.partitions.push(CachedPartition {
                     partition,
                     request,
                     high_watermark: -1,
                     local_log_start_offset: -1,
+                    quiet_responses: 0,
                 }),
             }
         }
@@ -306,17 +242,17 @@ impl FetchSession {
         }
     }
 
-    fn all_partitions(
+    fn active_partitions(
         &mut self,
         topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>,
     ) -> Vec<(SessionPartition, FetchPartition)> {
-        let mut all = Vec::with_capacity(self.partitions.len());
-        self.partitions.for_each(|cached| {
+        let mut all = Vec::with_capacity(self.partitions.active.len());
+        for cached in self.partitions.active.values_mut() {
             if cached.partition.topic.is_none() {
                 cached.partition.topic = topic_name(cached.partition.topic_id);
             }
             all.push((cached.partition.clone(), cached.request));
-        });
+        }
         all
     }
 }
@@ -408,7 +344,7 @@ impl FetchSessionShard {
             return self.give_up(metadata.session_id);
         }
         session.epoch = next_epoch(session.epoch);
-        let (epoch, partitions) = (session.epoch, session.all_partitions(topic_name));
+        let (epoch, partitions) = (session.epoch, session.active_partitions(topic_name));
         self.touch(metadata.session_id, now_ms);
         FetchContext::Incremental {
             session_id: metadata.session_id,
@@ -446,13 +382,14 @@ impl FetchSessionShard {
         if !room {
             return INVALID_SESSION_ID;
         }
-        let mut partitions = LinkedPartitions::with_capacity(answers.len());
+        let mut partitions = OrderedPartitions::default();
         for answer in answers {
             partitions.push(CachedPartition {
                 partition: answer.partition.clone(),
                 request: answer.request,
                 high_watermark: answer.data.high_watermark,
                 local_log_start_offset: answer.data.log_start_offset,
+                quiet_responses: 0,
             });
         }
         let id = self.new_session_id(random);
@@ -478,26 +415,61 @@ impl FetchSessionShard {
         session_id: i32,
         epoch: i32,
         answers: &mut Vec<FetchAnswer>,
-    ) -> Result<(), SessionError> {
-        // An evicted session still answers the request that was under way, as in Kafka: nothing is remembered, all is sent.
+    ) -> Result<Vec<FetchAnswer>, SessionError> {
+        let mut quiet = Vec::new();
+        // If the session was evicted during the request, the response holds all that was read, as in Kafka.
         let Some(session) = self.sessions.get_mut(&session_id) else {
-            return Ok(());
+            return Ok(quiet);
         };
         if session.epoch != epoch {
             answers.clear();
             return Err(SessionError::InvalidEpoch);
         }
         answers.retain(|answer| {
-            let Some((at, cached)) = session.partitions.get_mut(&answer.partition.key()) else {
+            let key = answer.partition.key();
+            let Some(cached) = session.partitions.get_mut(&key) else {
                 return true;
             };
             let must_respond = cached.update_and_check(&answer.data);
-            if must_respond && !answer.data.records.is_empty() {
-                session.partitions.move_to_end(at);
+            if session.privileged && cached.quiet_responses >= QUIET_RESPONSES_TO_PARK {
+                quiet.push(answer.clone());
+            }
+            if !answer.data.records.is_empty()
+                && let Some(cached) = session.partitions.remove(&key)
+            {
+                session.partitions.push(cached);
             }
             must_respond
         });
-        Ok(())
+        Ok(quiet)
+    }
+
+    pub fn contains(&self, session_id: i32) -> bool {
+        self.sessions.contains_key(&session_id)
+    }
+
+    /// Leaves the partition out of the session's fetches until it is unparked or a request names it.
+    pub fn park(&mut self, session_id: i32, (topic_id, index): PartitionKey) {
+        let key = SessionKey::Id(topic_id, index);
+        if let Some(session) = self.sessions.get_mut(&session_id)
+            && let Some(cached) = session.partitions.remove(&key)
+        {
+            session.partitions.parked.insert(key, cached);
+        }
+    }
+
+    /// Returns those of the partitions that were parked.
+    pub fn unpark(
+        &mut self,
+        session_id: i32,
+        keys: &[PartitionKey],
+    ) -> Vec<(SessionPartition, FetchPartition)> {
+        let Some(session) = self.sessions.get_mut(&session_id) else {
+            return Vec::new();
+        };
+        keys.iter()
+            .filter_map(|&(topic_id, index)| session.partitions.unpark(&SessionKey::Id(topic_id, index)))
+            .collect()
     }
 
     fn new_session_id(&self, random: &mut dyn FnMut() -> u32) -> i32 {

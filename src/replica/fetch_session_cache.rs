@@ -1,80 +1,62 @@
-//! The shared cache of fetch sessions: eight shards of the pure `fetch_session`, each under a lock of its own.
+//! The broker's fetch sessions: the shards of `fetch_session`, each behind its own lock.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use uuid::Uuid;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
-use crate::replica::fetch::FetchPartition;
-use crate::replica::fetch_session::{
-    FetchAnswer, FetchContext, FetchMetadata, FetchSessionShard, SHARDS, SessionError, SessionPartition,
-    shard_of,
-};
+use crate::replica::FetchParams;
+use crate::replica::fetch_session::{FetchAnswer, FetchSessionShard, INVALID_SESSION_ID, SHARDS, shard_of};
+use crate::replica::idle_partitions::IdlePartitions;
 
 pub struct FetchSessionCache {
     shards: Vec<Mutex<FetchSessionShard>>,
-    next_shard: AtomicU32,
+    next_shard: AtomicUsize,
+    /// By session id, for followers only. The entries of closed sessions go when the next one is added.
+    idle_partitions: RwLock<HashMap<i32, Arc<IdlePartitions>>>,
 }
 
 impl FetchSessionCache {
     pub fn new(slots: usize) -> Self {
-        let shards = (0..SHARDS)
-            .map(|number| Mutex::new(FetchSessionShard::new(number, slots)))
-            .collect();
         Self {
-            shards,
-            next_shard: AtomicU32::new(0),
+            shards: (0..SHARDS)
+                .map(|number| Mutex::new(FetchSessionShard::new(number, slots)))
+                .collect(),
+            next_shard: AtomicUsize::new(0),
+            idle_partitions: RwLock::default(),
         }
     }
 
-    fn shard(&self, index: usize) -> MutexGuard<'_, FetchSessionShard> {
-        // A session is data of its own: a panic over one leaves the others as they were.
-        self.shards[index].lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn shard_of(&self, session_id: i32) -> MutexGuard<'_, FetchSessionShard> {
+        self.shards[shard_of(session_id)].lock()
     }
 
-    pub fn new_context(
-        &self,
-        metadata: FetchMetadata,
-        uses_topic_ids: bool,
-        fetch: Vec<(SessionPartition, FetchPartition)>,
-        forgotten: &[SessionPartition],
-        topic_name: &dyn Fn(Uuid) -> Option<Arc<str>>,
-        now_ms: i64,
-    ) -> FetchContext {
-        let mut shard = self.shard(shard_of(metadata.session_id));
-        shard.new_context(metadata, uses_topic_ids, fetch, forgotten, topic_name, now_ms)
-    }
-
-    /// The new session's id, or 0 where there is no room. Shards take turns.
+    /// Returns the new session's id, or `INVALID_SESSION_ID` if the shard whose turn it is has no room.
     pub fn maybe_create(
         &self,
-        privileged: bool,
+        params: &FetchParams,
         uses_topic_ids: bool,
         answers: &[FetchAnswer],
         now_ms: i64,
     ) -> i32 {
-        let index = self.next_shard.fetch_add(1, Ordering::Relaxed) as usize % self.shards.len();
-        let mut random = || fastrand::u32(..);
-        self.shard(index)
-            .maybe_create(privileged, uses_topic_ids, answers, &mut random, now_ms)
+        let shard = &self.shards[self.next_shard.fetch_add(1, Ordering::Relaxed) % self.shards.len()];
+        let (is_follower, mut random) = (params.is_from_follower(), || fastrand::u32(..));
+        let session_id = shard
+            .lock()
+            .maybe_create(is_follower, uses_topic_ids, answers, &mut random, now_ms);
+        if is_follower && session_id != INVALID_SESSION_ID {
+            let mut idle_partitions = self.idle_partitions.write();
+            idle_partitions.retain(|id, _| self.shard_of(*id).contains(*id));
+            idle_partitions.insert(
+                session_id,
+                Arc::new(IdlePartitions::new(session_id, params.replica_id)),
+            );
+        }
+        session_id
     }
 
-    pub fn finish_incremental(
-        &self,
-        session_id: i32,
-        epoch: i32,
-        answers: &mut Vec<FetchAnswer>,
-    ) -> Result<(), SessionError> {
-        self.shard(shard_of(session_id))
-            .finish_incremental(session_id, epoch, answers)
-    }
-
-    /// Sessions, their partitions, and sessions evicted so far.
-    pub fn counts(&self) -> (usize, usize, u64) {
-        (0..self.shards.len())
-            .map(|index| self.shard(index).counts())
-            .fold((0, 0, 0), |sum, counts| {
-                (sum.0 + counts.0, sum.1 + counts.1, sum.2 + counts.2)
-            })
+    pub fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
+        self.idle_partitions.read().get(&session_id).cloned()
     }
 }

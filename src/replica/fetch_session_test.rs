@@ -320,8 +320,8 @@ fn answer_to_a_request_that_another_overtook_is_an_epoch_error_without_partition
     incremental(&mut shard, id, 2);
     let mut answers = vec![answer(named("a", 0), with_records(9))];
     assert_eq!(
-        shard.finish_incremental(id, 2, &mut answers),
-        Err(SessionError::InvalidEpoch)
+        shard.finish_incremental(id, 2, &mut answers).err(),
+        Some(SessionError::InvalidEpoch)
     );
     assert!(answers.is_empty());
 }

@@ -1,21 +1,21 @@
-//! REPLICATION: partitions, high watermark, delayed produce and fetch, fetch sessions.
+//! REPLICATION: the partitions that this broker hosts, as their leader or as a follower.
 //!
-//! Owns the hosted partitions and decides what may be appended to, read from and acknowledged by them. Never touches files
-//! (that is `log`), never knows request versions (that is `api`), never writes metadata (that is `controller`).
+//! This layer decides what may be appended, read and acknowledged. Files belong to `log`, the versions of
+//! clients' requests to `api`, and every change of the metadata to `controller`.
 //!
-//! ```text
-//! replica_manager     which partitions are here; follows the metadata; the coordinators' doors
-//!   delayed_produce   append now, wait for the replicas      delayed_fetch   read now, wait for more
-//!   delayed_delete_records   move the log start now, wait for the followers
-//!     purgatory       who waits on a partition and what wakes them
-//!   disk_gate         a disk that stalls holds no worker but one
-//!   partition         roles, append, read, high watermark: the shell around replica_state*
-//! alter_log_dirs      replicas on their way to another log directory    directory_assignments   the controller is told where they lie
-//! fetch_session_cache the shell around fetch_session*        producer_ids    ids in blocks from the controller
-//! ```
-//! `*` = pure.
+//! | job | files |
+//! | --- | --- |
+//! | which partitions are hosted | `replica_manager`, `reconcile`, `reconcile_queues`, `log_placement` |
+//! | one partition | `partition/`, with its rules in `replica_state` and its surroundings in `context` |
+//! | requests that wait | `delayed_produce`, `delayed_fetch`, `delayed_delete_records`, `purgatory` |
+//! | fetch sessions | `fetch_session`, `fetch_session_cache`, `idle_partitions` |
+//! | replication | `replication` runs `fetcher/`, `alter_partition` and `handover`; `throttle` limits it |
+//! | log directories | `disk_gate`, `alter_log_dirs`, `directory_assignments` |
+//! | producer ids from the controller | `producer_ids` |
 
 pub mod alter_log_dirs;
+mod alter_partition;
+mod context;
 pub mod delayed_delete_records;
 pub mod delayed_fetch;
 pub mod delayed_produce;
@@ -25,15 +25,27 @@ pub mod error;
 pub mod fetch;
 pub mod fetch_session;
 pub mod fetch_session_cache;
+pub mod fetcher;
+mod handover;
+mod idle_partitions;
+mod log_placement;
+mod metrics;
 pub mod partition;
 pub mod producer_ids;
 pub mod purgatory;
+mod reconcile;
+mod reconcile_queues;
 pub mod replica_manager;
 pub mod replica_state;
+mod replication;
+#[cfg(test)]
+pub(crate) mod test_brokers;
 #[cfg(test)]
 pub(crate) mod test_support;
+mod throttle;
 
 pub use alter_log_dirs::AlterLogDirError;
+pub use context::ReplicationConfig;
 pub use delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
 pub use delayed_produce::{AppendResult, Appended, RecordError, VerificationGuards};
 pub use directory_assignments::{DirectoryAssigner, DirectoryAssignments};
@@ -44,16 +56,24 @@ pub use fetch::{
     FetchResult, OffsetResult, OffsetSpec,
 };
 pub use fetch_session_cache::FetchSessionCache;
+pub use idle_partitions::IdlePartitions;
 pub use partition::{LeaderOffsets, Partition, PartitionListener};
 pub use producer_ids::{
     ControllerProducerIdAllocator, ProducerIdAllocator, ProducerIdBlock, ProducerIdManager,
 };
 pub use replica_manager::{ReplicaManager, ReplicaManagerConfig, TopicLogConfig};
+pub use replication::ClusterLinks;
 
 use std::fmt;
 use uuid::Uuid;
 
 use crate::log::TopicPartition;
+
+/// The `acks` of a produce that waits for all in-sync replicas.
+const ACKS_ALL: i16 = -1;
+
+/// A topic id and a partition index.
+pub type PartitionKey = (Uuid, i32);
 
 /// A partition with its topic's id; the id is nil where a request of an old version named the topic only.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -69,6 +89,10 @@ impl TopicIdPartition {
             topic_id,
             topic_partition: TopicPartition { topic, partition },
         }
+    }
+
+    pub fn key(&self) -> PartitionKey {
+        (self.topic_id, self.topic_partition.partition)
     }
 }
 

@@ -1,42 +1,42 @@
-//! Delayed produce and fetch: an event and a deadline, no polling, no thread.
+//! Lets requests wait for events of partitions, without polling and without a thread.
 //!
-//! Each partition has a [`WaitList`]. Who waits registers on the lists of its partitions and sleeps; who changes a partition tells its
-//! list what happened, and only those whose condition may hold now are woken: a fetch when the bytes it misses have arrived, a produce when the
-//! high watermark reached the offset it needs on the last of its partitions. A registration ends with its guard, so a connection that is
-//! closed while it waits leaves nothing behind. An idle waiter costs its registrations and one timer entry.
+//! Each partition has a [`WaitList`]. A request registers a [`Waiter`] on the lists of its partitions and
+//! sleeps. An event wakes only the requests that may be able to complete: a fetch when its missing bytes have
+//! arrived, a produce when the last of its partitions is replicated. A registration ends when its guard is
+//! dropped, so a closed connection leaves nothing behind.
 //!
-//! No wake-up is lost: the change comes before the event, and the waiter looks once more after it registered. Each list counts its events, so
-//! that this second look is a comparison of numbers and no second read.
-//!
-//! Must never: hold a list's lock while it calls anything but a waker.
+//! No wake-up is lost, because a partition changes before it reports the event, and a request checks again
+//! after it has registered. A list counts its events, so for a fetch that check only compares two numbers.
 
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::log::FetchIsolation;
+use crate::replica::PartitionKey;
+use crate::replica::idle_partitions::ChangedPartitions;
 
-/// A fetch that waits for bytes.
+/// A countdown that wakes a request at zero. A fetch counts bytes; other requests count partitions.
 #[derive(Debug)]
-pub struct FetchWaiter {
-    missing_bytes: AtomicI64,
+pub struct Waiter {
+    missing: AtomicUsize,
     notify: Notify,
 }
 
-impl FetchWaiter {
-    pub fn new(missing_bytes: usize) -> Arc<Self> {
+impl Waiter {
+    pub fn new(missing: usize) -> Arc<Self> {
         Arc::new(Self {
-            missing_bytes: AtomicI64::new(i64::try_from(missing_bytes).unwrap_or(i64::MAX)),
+            missing: AtomicUsize::new(missing),
             notify: Notify::new(),
         })
     }
 
-    fn arrived(&self, bytes: i64) {
-        let missing = self.missing_bytes.fetch_sub(bytes, Ordering::AcqRel);
-        if missing <= bytes {
-            self.notify.notify_one();
+    fn count_down(&self, amount: usize) {
+        if self.missing.fetch_sub(amount, Ordering::AcqRel) <= amount {
+            self.wake();
         }
     }
 
@@ -44,7 +44,7 @@ impl FetchWaiter {
         self.notify.notify_one();
     }
 
-    /// False: the deadline came first.
+    /// Returns false if the deadline came first.
     pub async fn wait_until(&self, deadline: Instant) -> bool {
         tokio::time::timeout_at(deadline, self.notify.notified())
             .await
@@ -52,280 +52,163 @@ impl FetchWaiter {
     }
 }
 
-/// A produce with acks=all that waits for the replicas of its partitions.
-#[derive(Debug)]
-pub struct ProduceWaiter {
-    pending: AtomicUsize,
-    notify: Notify,
+/// An offset that a request waits for.
+#[derive(Debug, Clone, Copy)]
+pub enum Watermark {
+    High(i64),
+    Low(i64),
 }
 
-impl ProduceWaiter {
-    pub fn new(pending: usize) -> Arc<Self> {
-        Arc::new(Self {
-            pending: AtomicUsize::new(pending),
-            notify: Notify::new(),
-        })
-    }
-
-    fn one_done(&self) {
-        if self.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.notify.notify_one();
-        }
-    }
-
-    /// False: the deadline came first.
-    pub async fn wait_until(&self, deadline: Instant) -> bool {
-        tokio::time::timeout_at(deadline, self.notify.notified())
-            .await
-            .is_ok()
-    }
+/// The size and kind of an append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NewBytes {
+    Records(usize),
+    /// A transaction marker can make any number of earlier bytes visible to read_committed consumers.
+    Marker(usize),
 }
 
 #[derive(Debug)]
 enum Watch {
-    Data {
-        waiter: Arc<FetchWaiter>,
-        isolation: FetchIsolation,
-    },
-    Offset {
-        waiter: Arc<ProduceWaiter>,
-        required_offset: i64,
-    },
-    LowWatermark {
-        waiter: Arc<ProduceWaiter>,
-        required_offset: i64,
-    },
+    Data(Arc<Waiter>, FetchIsolation),
+    /// Ends when the watermark is reached.
+    Offset(Arc<Waiter>, Watermark),
+    /// Ends with the next event of any kind.
+    Idle(Arc<ChangedPartitions>, PartitionKey),
 }
 
-impl Watch {
-    /// What a waiter for an offset waited for is there; a waiter for data knows by itself.
-    fn one_done(&self) {
-        match self {
-            Self::Offset { waiter, .. } | Self::LowWatermark { waiter, .. } => waiter.one_done(),
-            Self::Data { .. } => {}
-        }
-    }
-}
-
-#[derive(Debug)]
-struct Slot {
-    id: u64,
-    watch: Watch,
-}
-
+/// A slot is in use until its guard is dropped. It is `None` when it is free or its watch has ended.
 #[derive(Debug, Default)]
-struct Slots {
-    /// Grows with every event.
+struct WatchSlots {
     events: u64,
-    next_id: u64,
-    slots: Vec<Option<Slot>>,
+    slots: Vec<Option<Watch>>,
     free: Vec<usize>,
 }
 
-impl Slots {
-    fn add(&mut self, watch: Watch) -> Ticket {
-        let id = self.next_id;
-        self.next_id += 1;
-        let slot = Some(Slot { id, watch });
-        let index = match self.free.pop() {
-            Some(index) => {
-                self.slots[index] = slot;
-                index
-            }
-            None => {
-                self.slots.push(slot);
-                self.slots.len() - 1
-            }
-        };
-        Ticket { index, id }
-    }
-
-    fn remove(&mut self, index: usize) -> Option<Slot> {
-        let slot = self.slots.get_mut(index)?.take()?;
-        self.free.push(index);
-        Some(slot)
-    }
-
-    /// Unless the watch was completed.
-    fn take(&mut self, ticket: Ticket) -> Option<Slot> {
-        match self.slots.get(ticket.index) {
-            Some(Some(slot)) if slot.id == ticket.id => self.remove(ticket.index),
-            _ => None,
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.free.len() == self.slots.len()
-    }
-
-    /// Ends the watches for high watermarks that `is_reached`.
-    fn complete_offsets(&mut self, is_reached: impl Fn(i64) -> bool) {
-        self.complete_where(
-            |watch| matches!(watch, Watch::Offset { required_offset, .. } if is_reached(*required_offset)),
-        );
-    }
-
-    /// The same for low watermarks.
-    fn complete_low_watermarks(&mut self, is_reached: impl Fn(i64) -> bool) {
-        self.complete_where(|watch| {
-            matches!(watch, Watch::LowWatermark { required_offset, .. } if is_reached(*required_offset))
-        });
-    }
-
-    fn complete_where(&mut self, is_reached: impl Fn(&Watch) -> bool) {
-        for index in 0..self.slots.len() {
-            let reached = matches!(&self.slots[index], Some(slot) if is_reached(&slot.watch));
-            if reached && let Some(slot) = self.remove(index) {
-                slot.watch.one_done();
-            }
-        }
-    }
-}
-
-/// A place in a list; stale once the watch was completed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ticket {
-    index: usize,
-    id: u64,
-}
-
-/// Who waits on one partition.
+/// The requests that wait for one partition.
 #[derive(Debug, Default)]
 pub struct WaitList {
-    slots: Mutex<Slots>,
-}
-
-/// What became visible by an event: the number of bytes, where it is known.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Visible {
-    Bytes(usize),
-    /// Of the end of a transaction, by which what was appended before becomes stable.
-    Marker(usize),
-    Unknown,
-}
-
-impl Visible {
-    fn bytes(self, isolation: FetchIsolation) -> i64 {
-        match self {
-            // Enough for anyone: the waiter looks by itself.
-            Self::Marker(_) if isolation == FetchIsolation::TxnCommitted => i64::MAX / 2,
-            Self::Unknown => i64::MAX / 2,
-            Self::Bytes(bytes) | Self::Marker(bytes) => i64::try_from(bytes).unwrap_or(i64::MAX),
-        }
-    }
+    watches: Mutex<WatchSlots>,
 }
 
 impl WaitList {
-    fn lock(&self) -> MutexGuard<'_, Slots> {
-        // The lock is never held where something can panic, and a list stays usable in any case.
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The number of events so far: taken before a read, compared by `watch_data`.
+    /// The number of events so far. A fetch takes it before it reads and passes it to `watch_data`.
     pub fn events(&self) -> u64 {
-        self.lock().events
+        self.watches.lock().events
     }
 
-    /// The log grew (followers see it at once), and the high watermark moved too if it is given (consumers see that).
-    pub fn on_append(&self, visible: Visible, high_watermark: Option<i64>) {
-        let mut slots = self.lock();
-        slots.events += 1;
-        if slots.is_empty() {
+    fn dispatch(
+        &self,
+        notify_fetch: impl Fn(&Waiter, FetchIsolation),
+        is_reached: impl Fn(Watermark) -> bool,
+    ) {
+        let mut watches = self.watches.lock();
+        watches.events += 1;
+        if watches.free.len() == watches.slots.len() {
             return;
         }
-        for slot in slots.slots.iter().flatten() {
-            if let Watch::Data { waiter, isolation } = &slot.watch
-                && (*isolation == FetchIsolation::LogEnd || high_watermark.is_some())
-            {
-                waiter.arrived(visible.bytes(*isolation));
+        for slot in &mut watches.slots {
+            match slot {
+                Some(Watch::Data(waiter, isolation)) => notify_fetch(waiter, *isolation),
+                Some(Watch::Offset(waiter, watermark)) if is_reached(*watermark) => {
+                    waiter.count_down(1);
+                    *slot = None;
+                }
+                Some(Watch::Idle(changed, key)) => {
+                    changed.push(*key);
+                    *slot = None;
+                }
+                Some(Watch::Offset(..)) | None => {}
             }
         }
-        if let Some(high_watermark) = high_watermark {
-            slots.complete_offsets(|required| required <= high_watermark);
-        }
     }
 
-    /// The high watermark moved without an append. Followers hear of it too: they take it over from the answer.
-    pub fn on_high_watermark(&self, visible: Visible, high_watermark: i64) {
-        self.on_append(visible, Some(high_watermark));
+    /// Followers see an append at once. Consumers see it only if it has raised the high watermark, too.
+    pub fn on_append(&self, appended: NewBytes, high_watermark: Option<i64>) {
+        self.dispatch(
+            |waiter, isolation| match appended {
+                _ if isolation != FetchIsolation::LogEnd && high_watermark.is_none() => {}
+                NewBytes::Marker(_) if isolation == FetchIsolation::TxnCommitted => waiter.wake(),
+                NewBytes::Records(bytes) | NewBytes::Marker(bytes) => waiter.count_down(bytes),
+            },
+            |watermark| matches!(watermark, Watermark::High(required) if Some(required) <= high_watermark),
+        );
     }
 
-    /// Leadership, epoch or existence changed: everyone looks anew.
-    pub fn on_state_change(&self) {
-        let mut slots = self.lock();
-        slots.events += 1;
-        for slot in slots.slots.iter().flatten() {
-            if let Watch::Data { waiter, .. } = &slot.watch {
-                waiter.wake();
-            }
-        }
-        slots.complete_offsets(|_| true);
-        slots.complete_low_watermarks(|_| true);
+    /// Followers keep sleeping: they get the new high watermark with their next response.
+    pub fn on_high_watermark(&self, high_watermark: i64) {
+        self.dispatch(
+            |waiter, isolation| {
+                if isolation != FetchIsolation::LogEnd {
+                    waiter.wake()
+                }
+            },
+            |watermark| matches!(watermark, Watermark::High(required) if required <= high_watermark),
+        );
     }
 
-    /// A follower's log starts later now.
     pub fn on_low_watermark(&self, low_watermark: i64) {
-        let mut slots = self.lock();
-        if !slots.is_empty() {
-            slots.complete_low_watermarks(|required| required <= low_watermark);
+        self.dispatch(
+            |_, _| {},
+            |watermark| matches!(watermark, Watermark::Low(required) if required <= low_watermark),
+        );
+    }
+
+    pub fn wake_followers(&self) {
+        self.dispatch(
+            |waiter, isolation| {
+                if isolation == FetchIsolation::LogEnd {
+                    waiter.wake()
+                }
+            },
+            |_| false,
+        );
+    }
+
+    /// The role, the epoch or the log itself has changed, so every request has to check again.
+    pub fn on_state_change(&self) {
+        self.dispatch(|waiter, _| waiter.wake(), |_| true);
+    }
+
+    fn register(self: &Arc<Self>, watches: &mut WatchSlots, watch: Watch) -> WatchGuard {
+        let index = watches.free.pop().unwrap_or_else(|| {
+            watches.slots.push(None);
+            watches.slots.len() - 1
+        });
+        watches.slots[index] = Some(watch);
+        WatchGuard {
+            list: self.clone(),
+            index,
         }
     }
 
-    /// Registers a fetch. `None`: something happened since `events` was taken, so read again first.
+    /// Returns `None` if there was an event since `events` was taken. The fetch has to read again then.
     pub fn watch_data(
         self: &Arc<Self>,
-        waiter: &Arc<FetchWaiter>,
+        waiter: &Arc<Waiter>,
         isolation: FetchIsolation,
         events: u64,
-    ) -> Option<Watching> {
-        let mut slots = self.lock();
-        if slots.events != events {
-            return None;
-        }
-        let ticket = slots.add(Watch::Data {
-            waiter: waiter.clone(),
-            isolation,
-        });
-        drop(slots);
-        Some(Watching {
-            list: self.clone(),
-            ticket: Some(ticket),
-        })
+    ) -> Option<WatchGuard> {
+        let mut watches = self.watches.lock();
+        (watches.events == events)
+            .then(|| self.register(&mut watches, Watch::Data(waiter.clone(), isolation)))
     }
 
-    /// Registers a produce until the high watermark is at or above `required_offset`. The caller looks once more afterwards, and calls
-    /// `Watching::complete` if it is there already.
-    pub fn watch_offset(self: &Arc<Self>, waiter: &Arc<ProduceWaiter>, required_offset: i64) -> Watching {
-        let ticket = self.lock().add(Watch::Offset {
-            waiter: waiter.clone(),
-            required_offset,
-        });
-        Watching {
-            list: self.clone(),
-            ticket: Some(ticket),
-        }
+    /// The caller checks the watermark afterwards, and calls `WatchGuard::complete` if it is already reached.
+    pub fn watch_offset(self: &Arc<Self>, waiter: &Arc<Waiter>, watermark: Watermark) -> WatchGuard {
+        self.register(&mut self.watches.lock(), Watch::Offset(waiter.clone(), watermark))
     }
 
-    /// Registers a DeleteRecords until the low watermark is at or above `required_offset`, in the same way.
-    pub fn watch_low_watermark(
+    pub(super) fn watch_idle(
         self: &Arc<Self>,
-        waiter: &Arc<ProduceWaiter>,
-        required_offset: i64,
-    ) -> Watching {
-        let ticket = self.lock().add(Watch::LowWatermark {
-            waiter: waiter.clone(),
-            required_offset,
-        });
-        Watching {
-            list: self.clone(),
-            ticket: Some(ticket),
-        }
+        changed: &Arc<ChangedPartitions>,
+        key: PartitionKey,
+    ) -> WatchGuard {
+        self.register(&mut self.watches.lock(), Watch::Idle(changed.clone(), key))
     }
 
-    /// How many wait, for metrics and tests.
+    /// The number of watches that have not ended.
     pub fn len(&self) -> usize {
-        let slots = self.lock();
-        slots.slots.len() - slots.free.len()
+        self.watches.lock().slots.iter().flatten().count()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -333,42 +216,51 @@ impl WaitList {
     }
 }
 
-/// A registration; ends when dropped.
+/// A registration in a `WaitList`. It ends when this is dropped.
 #[derive(Debug)]
-pub struct Watching {
+pub struct WatchGuard {
     list: Arc<WaitList>,
-    /// `None`: it has ended.
-    ticket: Option<Ticket>,
+    index: usize,
 }
 
-impl Watching {
-    /// What was waited for is there: counts as done unless an event came first.
-    pub fn complete(mut self) {
-        let slot = self
-            .ticket
-            .take()
-            .and_then(|ticket| self.list.lock().take(ticket));
-        if let Some(slot) = slot {
-            slot.watch.one_done();
+impl WatchGuard {
+    /// Counts the watermark as reached, unless an event has already done so.
+    pub fn complete(self) {
+        let watch = self.list.watches.lock().slots[self.index].take();
+        if let Some(Watch::Offset(waiter, _)) = watch {
+            waiter.count_down(1);
         }
-    }
-
-    /// Ends it; tells the number of events so far.
-    pub fn end(mut self) -> u64 {
-        let mut slots = self.list.lock();
-        if let Some(ticket) = self.ticket.take() {
-            slots.take(ticket);
-        }
-        slots.events
     }
 }
 
-impl Drop for Watching {
+impl Drop for WatchGuard {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket.take() {
-            self.list.lock().take(ticket);
+        let mut watches = self.list.watches.lock();
+        watches.slots[self.index] = None;
+        watches.free.push(self.index);
+    }
+}
+
+/// Waits until each item has reached its watermark or its partition has changed state. `is_waiting` is the
+/// check after the registration. Returns false if the deadline came first.
+pub(super) async fn wait_for_all<T>(
+    items: &[T],
+    target: impl Fn(&T) -> (&Arc<WaitList>, Watermark),
+    is_waiting: impl Fn(&T) -> bool,
+    deadline: Instant,
+) -> bool {
+    let waiter = Waiter::new(items.len());
+    let mut guards = Vec::with_capacity(items.len());
+    for item in items {
+        let (list, watermark) = target(item);
+        let guard = list.watch_offset(&waiter, watermark);
+        if is_waiting(item) {
+            guards.push(guard)
+        } else {
+            guard.complete()
         }
     }
+    waiter.wait_until(deadline).await
 }
 
 #[cfg(test)]

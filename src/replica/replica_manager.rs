@@ -1,37 +1,34 @@
-//! The partitions that this node hosts, and what the metadata makes of them.
+//! The table of the partitions that this broker hosts, and the entry points for requests and coordinators.
 //!
-//! Follows the metadata as a publisher: at the first image it has the logs loaded (strays are set aside), then in every delta it deletes first,
-//! for a name may come back with another topic id, then leads, then follows, then takes over changed topic settings.
-//! Appends are in `delayed_produce`, fetches in `delayed_fetch`.
-//!
-//! Must never: delete a log whose topic id is not the one that was deleted, or do file work with the table of partitions locked.
+//! `reconcile` fills the table from the metadata. The table is never locked during file work.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::watch;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use crate::io::clock::Clock;
 use crate::log::{
     AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, TopicPartition, TransactionCheck,
-    UnifiedLog, VerificationGuard, VerificationRequest,
+    VerificationGuard, VerificationRequest,
 };
-use crate::metadata::partition::directory_id;
-use crate::metadata::{
-    ConfigResourceType, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher, PartitionInfo,
-};
-use crate::replica::alter_log_dirs::{Moves, assignment_differs};
-use crate::replica::disk_gate::DiskGate;
-use crate::replica::fetch_session_cache::FetchSessionCache;
-use crate::replica::partition::PartitionContext;
+use crate::metadata::MetadataCache;
+use crate::replica::alter_log_dirs::Moves;
+use crate::replica::context::ReplicationContext;
+use crate::replica::reconcile_queues::ReconcileQueues;
 use crate::replica::{
-    DirectoryAssignments, OffsetResult, OffsetSpec, Partition, PartitionListener, ReplicaError,
-    TopicIdPartition,
+    ACKS_ALL, DirectoryAssignments, DiskGate, FetchSessionCache, OffsetResult, OffsetSpec, Partition,
+    PartitionKey, PartitionListener, ReplicaError, ReplicationConfig, TopicIdPartition,
 };
+
+/// How long a shutdown waits for a log that is being created or deleted.
+const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Makes a topic's settings out of its overrides: the node's settings are in it.
 pub type TopicLogConfig = Arc<dyn Fn(&BTreeMap<String, String>) -> LogConfig + Send + Sync>;
@@ -40,6 +37,7 @@ pub type TopicLogConfig = Arc<dyn Fn(&BTreeMap<String, String>) -> LogConfig + S
 pub struct ReplicaManagerConfig {
     pub node_id: i32,
     pub replica_lag_time_max_ms: i64,
+    pub replication: ReplicationConfig,
     pub max_incremental_fetch_session_cache_slots: usize,
     /// Threads of the runtime that requests run on.
     pub data_workers: usize,
@@ -52,15 +50,29 @@ pub struct ReplicaManagerConfig {
 }
 
 #[derive(Clone)]
-enum Hosted {
+pub(super) enum HostedPartition {
     Online(Arc<Partition>),
-    /// In a log directory that is offline.
-    Offline,
-    /// A full disk did not take its log: tried again now and then.
-    WithoutRoom,
+    /// The log of the topic with this id is in an offline log directory.
+    Offline(Uuid),
+    /// The disk was too full to create the log of the topic with this id.
+    WaitingForSpace(Uuid),
 }
 
-type HostedPartitions = HashMap<Arc<str>, HashMap<i32, Hosted>>;
+impl HostedPartition {
+    pub fn topic_id(&self) -> Uuid {
+        match self {
+            Self::Online(partition) => partition.id().topic_id,
+            Self::Offline(topic_id) | Self::WaitingForSpace(topic_id) => *topic_id,
+        }
+    }
+
+    pub fn online(&self) -> Option<Arc<Partition>> {
+        match self {
+            Self::Online(partition) => Some(partition.clone()),
+            Self::Offline(_) | Self::WaitingForSpace(_) => None,
+        }
+    }
+}
 
 pub struct ReplicaManager {
     pub(crate) config: ReplicaManagerConfig,
@@ -70,17 +82,20 @@ pub struct ReplicaManager {
     pub(crate) directories: Arc<DirectoryAssignments>,
     pub(crate) moves: Moves,
     pub(crate) weak: Weak<Self>,
-    topic_log_config: TopicLogConfig,
-    hosted: RwLock<HostedPartitions>,
-    /// Held while partitions are made, led or deleted.
-    changes: Mutex<()>,
-    has_some_without_room: AtomicBool,
+    pub(super) context: Arc<ReplicationContext>,
+    pub(super) topic_log_config: TopicLogConfig,
+    hosted: RwLock<HashMap<Arc<str>, BTreeMap<i32, HostedPartition>>>,
+    pub(super) reconcile_queues: ReconcileQueues,
+    /// Counts the changes of log configs and is held during one, so that a log being created misses none.
+    pub(super) config_changes: Mutex<u64>,
+    pub(super) is_waiting_for_space: AtomicBool,
+    pub(super) shutdown_requested: Notify,
     verifies_transactions: AtomicBool,
     fetch_sessions: FetchSessionCache,
     /// Between requests and the files.
     pub(crate) gate: DiskGate,
     /// `None` until the first image was published.
-    started: watch::Sender<Option<Result<(), LogError>>>,
+    pub(super) started: watch::Sender<Option<Result<(), LogError>>>,
 }
 
 impl ReplicaManager {
@@ -96,6 +111,7 @@ impl ReplicaManager {
         let verifies_transactions = AtomicBool::new(config.transaction_partition_verification_enable);
         let gate = DiskGate::new(log_manager.log_dirs(), config.data_workers, clock.clone());
         Arc::new_cyclic(|weak| Self {
+            context: Arc::new(ReplicationContext::new(&config, metadata.clone(), clock.clone())),
             gate,
             directories,
             moves: Moves::default(),
@@ -106,8 +122,10 @@ impl ReplicaManager {
             metadata,
             topic_log_config,
             hosted: RwLock::default(),
-            changes: Mutex::default(),
-            has_some_without_room: AtomicBool::new(false),
+            reconcile_queues: ReconcileQueues::default(),
+            config_changes: Mutex::default(),
+            shutdown_requested: Notify::new(),
+            is_waiting_for_space: AtomicBool::new(false),
             verifies_transactions,
             fetch_sessions,
             started: watch::Sender::new(None),
@@ -148,32 +166,13 @@ impl ReplicaManager {
 
     /// A partition that is hosted here, whatever its role.
     pub fn get_partition(&self, topic_partition: &TopicPartition) -> Result<Arc<Partition>, ReplicaError> {
-        let (topic, partition) = (&topic_partition.topic, topic_partition.partition);
-        match self
-            .hosted()
-            .get(topic)
-            .and_then(|partitions| partitions.get(&partition))
-        {
-            Some(Hosted::Online(partition)) => return Ok(partition.clone()),
-            Some(Hosted::Offline | Hosted::WithoutRoom) => {
-                return Err(ReplicaError::KafkaStorage {
-                    partition: topic_partition.to_string(),
-                });
-            }
-            None => {}
+        match self.hosted_partition(topic_partition) {
+            Some(HostedPartition::Online(partition)) => Ok(partition),
+            Some(_) => Err(ReplicaError::KafkaStorage {
+                partition: topic_partition.to_string(),
+            }),
+            None => Err(self.context.not_hosted(topic_partition)),
         }
-        let image = self.metadata.load();
-        let exists = image
-            .topics
-            .by_name(topic)
-            .is_some_and(|image| image.partitions.contains_key(&partition));
-        let partition = topic_partition.to_string();
-        Err(if exists {
-            // Elsewhere: the client has to look for it.
-            ReplicaError::NotLeaderOrFollower { partition }
-        } else {
-            ReplicaError::UnknownTopicOrPartition { partition }
-        })
     }
 
     /// The same, unless it is of another topic of that name: that is the error `differs`. (A nil id is any topic's.)
@@ -190,23 +189,73 @@ impl ReplicaManager {
         Ok(partition)
     }
 
-    /// All partitions that are online, in no order.
+    pub(super) fn partition_by_key(&self, (topic_id, index): PartitionKey) -> Option<Arc<Partition>> {
+        let id = TopicIdPartition::new(topic_id, self.metadata.load().topics.name_of(topic_id)?, index);
+        self.partition_of_topic(&id, ReplicaError::UnknownTopicId).ok()
+    }
+
+    /// The partitions that are online, in no particular order.
     pub fn online_partitions(&self) -> Vec<Arc<Partition>> {
-        let hosted = self.hosted();
-        let all = hosted.values().flat_map(HashMap::values);
-        all.filter_map(|hosted| match hosted {
-            Hosted::Online(partition) => Some(partition.clone()),
-            Hosted::Offline | Hosted::WithoutRoom => None,
-        })
-        .collect()
+        self.hosted
+            .read()
+            .values()
+            .flat_map(BTreeMap::values)
+            .filter_map(HostedPartition::online)
+            .collect()
     }
 
-    fn hosted(&self) -> RwLockReadGuard<'_, HostedPartitions> {
-        self.hosted.read().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn online_partitions_of(&self, topic: &str) -> Vec<Arc<Partition>> {
+        self.hosted
+            .read()
+            .get(topic)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .filter_map(HostedPartition::online)
+            .collect()
     }
 
-    fn hosted_mut(&self) -> RwLockWriteGuard<'_, HostedPartitions> {
-        self.hosted.write().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn offline_partition_count(&self) -> usize {
+        self.hosted
+            .read()
+            .values()
+            .flat_map(BTreeMap::values)
+            .filter(|hosted| hosted.online().is_none())
+            .count()
+    }
+
+    pub(super) fn partitions_waiting_for_space(&self) -> Vec<TopicPartition> {
+        let mut waiting = Vec::new();
+        for (topic, partitions) in self.hosted.read().iter() {
+            for (index, hosted) in partitions {
+                if let HostedPartition::WaitingForSpace(_) = hosted {
+                    waiting.push(TopicPartition::new(topic.clone(), *index));
+                }
+            }
+        }
+        waiting
+    }
+
+    pub(super) fn hosted_partition(&self, name: &TopicPartition) -> Option<HostedPartition> {
+        self.hosted.read().get(&name.topic)?.get(&name.partition).cloned()
+    }
+
+    pub(super) fn insert_hosted(&self, name: &TopicPartition, partition: HostedPartition) {
+        self.hosted
+            .write()
+            .entry(name.topic.clone())
+            .or_default()
+            .insert(name.partition, partition);
+    }
+
+    pub(super) fn remove_hosted(&self, name: &TopicPartition) -> Option<HostedPartition> {
+        let mut hosted = self.hosted.write();
+        let partitions = hosted.get_mut(&name.topic)?;
+        let removed = partitions.remove(&name.partition);
+        if partitions.is_empty() {
+            hosted.remove(&name.topic);
+            self.context.counters.forget_topic(&name.topic);
+        }
+        removed
     }
 
     /// `None`: there is no such offset. `isolation` is `None` for followers and the debugging consumer. Reads files, which may
@@ -259,24 +308,35 @@ impl ReplicaManager {
     }
 
     fn take_offline(&self, log_dir: &Path) {
-        let mut failed = Vec::new();
-        for partitions in self.hosted_mut().values_mut() {
-            for hosted in partitions.values_mut() {
-                if let Hosted::Online(partition) = hosted
-                    && *partition.log().parent_dir() == *log_dir
-                {
-                    failed.push(partition.clone());
-                    *hosted = Hosted::Offline;
-                }
+        let mut failed = self.online_partitions();
+        failed.retain(|partition| *partition.log().parent_dir() == *log_dir);
+        self.mark_offline(&failed);
+    }
+
+    /// The table changes first, because stopping a partition can wait for the failed disk.
+    pub(super) fn mark_offline(&self, partitions: &[Arc<Partition>]) {
+        for partition in partitions {
+            let TopicIdPartition {
+                topic_id,
+                topic_partition: name,
+            } = partition.id();
+            if let Some(of_topic) = self.hosted.write().get_mut(&name.topic)
+                && let Some(hosted) = of_topic.get_mut(&name.partition)
+                && hosted.topic_id() == *topic_id
+            {
+                *hosted = HostedPartition::Offline(*topic_id);
             }
         }
-        for partition in failed {
+        for partition in partitions {
             partition.on_offline();
         }
     }
 
     /// Wakes all that wait and writes the high watermarks. The log manager is shut down after it.
     pub fn shutdown(&self) {
+        self.shutdown_requested.notify_one();
+        self.reconcile_queues.close();
+        self.reconcile_queues.wait(SHUTDOWN_PATIENCE);
         self.moves.stop();
         for partition in self.online_partitions() {
             partition.waiters.on_state_change();
@@ -301,7 +361,6 @@ impl ReplicaManager {
         batch: Bytes,
         check: TransactionCheck,
     ) -> Result<i64, ReplicaError> {
-        const ALL_REPLICAS: i16 = -1;
         let partition = self.get_partition(topic_partition)?;
         let (origin, now_ms) = (AppendOrigin::Coordinator, self.clock.now_ms());
         let check = TransactionCheck {
@@ -309,7 +368,7 @@ impl ReplicaManager {
             ..check
         };
         let epoch = Some(leader_epoch);
-        let info = partition.append_as_leader(&batch, origin, ALL_REPLICAS, epoch, now_ms, &check)?;
+        let info = partition.append_as_leader(&batch, origin, ACKS_ALL, epoch, now_ms, &check)?;
         Ok(info.last_offset + 1)
     }
 
@@ -366,340 +425,6 @@ impl ReplicaManager {
     ) {
         if let Ok(partition) = self.get_partition(topic_partition) {
             partition.remove_listener(listener);
-        }
-    }
-}
-
-/// Following the metadata.
-impl ReplicaManager {
-    /// Whether a log that was found on disk does not belong here (`LogManager.isStrayReplica`).
-    fn is_stray(&self, image: &MetadataImage, log: &UnifiedLog) -> bool {
-        let TopicPartition { topic, partition } = log.topic_partition();
-        let Some(topic_id) = log.topic_id().or_else(|| self.adopt(image, log)) else {
-            tracing::warn!(%topic, partition, "log has no topic id and is none of this directory by the metadata: stray");
-            return true;
-        };
-        match image.topics.partition(topic_id, *partition) {
-            Some(registration) => !registration.replicas.contains(&self.config.node_id),
-            None => true,
-        }
-    }
-
-    /// A log whose `partition.metadata` is lost, empty or cut off belongs to the topic of its name if the metadata has that partition in its directory,
-    /// and neither what is left of the file nor the log's epochs are of an earlier topic of that name.
-    /// (Apache Kafka sets it aside when the file is lost, and then has none of its records; else it does not start.)
-    fn adopt(&self, image: &MetadataImage, log: &UnifiedLog) -> Option<Uuid> {
-        let TopicPartition { topic, partition } = log.topic_partition();
-        let topic_id = image.topics.by_name(topic)?.id;
-        let registration = image.topics.partition(topic_id, *partition)?;
-        let directory = registration.directory_of(self.config.node_id)?;
-        // Of a directory that the metadata does not know yet the topic's log may be in another one.
-        let is_here = match directory {
-            directory_id::MIGRATING | directory_id::UNASSIGNED => self.log_manager.log_dirs().len() == 1,
-            directory => self.directories.id_of(&log.parent_dir()) == Some(directory),
-        };
-        // An earlier topic of that name has epochs that this one has not come to, if it was led more often.
-        let is_older = log
-            .latest_epoch()
-            .is_none_or(|epoch| epoch <= registration.leader_epoch);
-        if !is_here || !is_older || !log.may_have_told(topic_id) {
-            return None;
-        }
-        tracing::warn!(
-            %topic, partition,
-            "partition.metadata is lost or cut off: by the metadata the log, which ends at offset {}, is of topic id {topic_id}",
-            log.log_end_offset()
-        );
-        if let Err(error) = log.assign_topic_id(topic_id) {
-            tracing::warn!(%topic, partition, "partition.metadata is not written: {error}; the next start tries again");
-        }
-        Some(topic_id)
-    }
-
-    fn load_logs(&self, image: &Arc<MetadataImage>) -> Result<(), LogError> {
-        let (assigned, directories, node_id) = (image.clone(), self.directories.clone(), self.config.node_id);
-        self.log_manager.set_assigned(move |log| {
-            let partition = log.topic_partition().partition;
-            let registration = log
-                .topic_id()
-                .and_then(|id| assigned.topics.partition(id, partition));
-            let directory = registration.and_then(|registration| registration.directory_of(node_id));
-            directory.is_some() && directory == directories.id_of(&log.parent_dir())
-        });
-        let config_of = |topic: &str| (self.topic_log_config)(&image.configs.topic_overrides(topic));
-        self.log_manager
-            .load_logs(&config_of, &|log| self.is_stray(image, log))
-    }
-
-    fn delete_partition(&self, topic: &Arc<str>, topic_id: Uuid, partition: i32) {
-        let topic_partition = TopicPartition {
-            topic: topic.clone(),
-            partition,
-        };
-        let hosted = {
-            let mut hosted = self.hosted_mut();
-            let Some(partitions) = hosted.get_mut(topic) else {
-                return;
-            };
-            let is_other = matches!(
-                partitions.get(&partition),
-                Some(Hosted::Online(partition)) if partition.topic_id().is_some_and(|id| id != topic_id)
-            );
-            if is_other {
-                return;
-            }
-            let removed = partitions.remove(&partition);
-            if partitions.is_empty() {
-                hosted.remove(topic);
-            }
-            removed
-        };
-        let what = match hosted {
-            Some(Hosted::Online(partition)) => {
-                partition.on_deleted();
-                "deleted"
-            }
-            // Whoever waited was told when it went offline. A topic made anew by this name must not find its log.
-            Some(Hosted::Offline) => {
-                "deleted, but for its files in a log directory that is offline: a start that finds them renames them to -stray"
-            }
-            Some(Hosted::WithoutRoom) | None => return,
-        };
-        self.cancel_move(&topic_partition, None);
-        match self.log_manager.async_delete(&topic_partition) {
-            Ok(()) => tracing::info!(partition = %topic_partition, "{what}"),
-            Err(error) => tracing::error!(partition = %topic_partition, %error, "could not delete"),
-        }
-    }
-
-    /// The partition, made with its log if it is new here; `None` if it is offline or cannot be made.
-    fn get_or_create_partition(&self, info: &PartitionInfo, image: &MetadataImage) -> Option<Arc<Partition>> {
-        let topic_partition = TopicPartition {
-            topic: info.topic.clone(),
-            partition: info.partition,
-        };
-        let known = self
-            .hosted()
-            .get(&info.topic)
-            .and_then(|partitions| partitions.get(&info.partition))
-            .cloned();
-        match known {
-            Some(Hosted::Online(partition)) if partition.topic_id() == Some(info.topic_id) => {
-                return Some(partition);
-            }
-            Some(Hosted::Online(partition)) => {
-                let known = partition.topic_id();
-                tracing::error!(partition = %topic_partition, ?known, named = %info.topic_id, "topic id differs");
-                return None;
-            }
-            Some(Hosted::Offline) => return None,
-            Some(Hosted::WithoutRoom) | None => {}
-        }
-        let created = self.create_partition(&topic_partition, info, image);
-        let hosted = match &created {
-            Ok(partition) => Hosted::Online(partition.clone()),
-            Err(error) if error.is_no_space() => {
-                tracing::debug!(partition = %topic_partition, %error, "could not make the log yet");
-                self.has_some_without_room.store(true, Ordering::Release);
-                Hosted::WithoutRoom
-            }
-            Err(error) => {
-                tracing::error!(partition = %topic_partition, %error, "could not open the log");
-                Hosted::Offline
-            }
-        };
-        self.hosted_mut()
-            .entry(info.topic.clone())
-            .or_default()
-            .insert(info.partition, hosted);
-        created.ok()
-    }
-
-    fn create_partition(
-        &self,
-        topic_partition: &TopicPartition,
-        info: &PartitionInfo,
-        image: &MetadataImage,
-    ) -> Result<Arc<Partition>, LogError> {
-        let topic_id = info.topic_id;
-        let config = (self.topic_log_config)(&image.configs.topic_overrides(&topic_partition.topic));
-        let assigned = info.registration.directory_of(self.config.node_id);
-        let wish = self.directory_of_new_log(topic_partition, topic_id, assigned)?;
-        let log =
-            self.log_manager
-                .get_or_create_in(topic_partition, Some(topic_id), config, wish.as_deref())?;
-        let actual = self.directories.id_of(&log.parent_dir());
-        if let Some(actual) = assignment_differs(assigned, actual) {
-            self.directories
-                .assign(topic_id, topic_partition.partition, actual, None);
-        }
-        let context = PartitionContext {
-            node_id: self.config.node_id,
-            replica_lag_time_max_ms: self.config.replica_lag_time_max_ms,
-            metadata: self.metadata.clone(),
-        };
-        Ok(Arc::new(Partition::new(topic_id, log, context)))
-    }
-
-    /// Where a log that is not there is to be made; `None` where that is left to us. An error where it may be there already, in a directory
-    /// that is offline: an empty one in its place would lose all that was acknowledged.
-    fn directory_of_new_log(
-        &self,
-        topic_partition: &TopicPartition,
-        topic_id: Uuid,
-        assigned: Option<Uuid>,
-    ) -> Result<Option<PathBuf>, LogError> {
-        let logs = &self.log_manager;
-        if logs.get(topic_partition).is_some() {
-            return Ok(None);
-        }
-        let wish = assigned.and_then(|id| self.directories.dir_of(id)).cloned();
-        if let Some(future) = logs.future(topic_partition)
-            && wish.as_deref() == Some(&*future.parent_dir())
-            && future.topic_id() == Some(topic_id)
-        {
-            // The controller has accepted that the copy is the log; the directory of the old one is gone.
-            logs.replace_current_with_future(topic_partition)?;
-            return Ok(None);
-        }
-        let is_online = wish.as_ref().is_some_and(|dir| logs.is_log_dir_online(dir));
-        let is_unknown =
-            assigned.is_none_or(|id| id == directory_id::UNASSIGNED || id == directory_id::MIGRATING);
-        let is_start = self.started.borrow().is_none();
-        if !is_online && logs.has_offline_log_dirs() && (is_start || !is_unknown) {
-            return Err(LogError::DirectoryOffline {
-                dir: wish.unwrap_or_default(),
-            });
-        }
-        Ok(wish.filter(|_| is_online))
-    }
-
-    fn make_leader(&self, info: &PartitionInfo, image: &MetadataImage) {
-        let Some(partition) = self.get_or_create_partition(info, image) else {
-            return;
-        };
-        if let Err(error) = partition.make_leader(&info.registration, self.clock.now_ms()) {
-            tracing::error!(partition = %partition.topic_partition(), %error, "could not become the leader");
-            self.mark_offline(&partition);
-        }
-    }
-
-    /// Makes the logs that a full disk did not take. Called every second or so; costs nothing when there are none.
-    pub fn make_what_found_no_room(&self) {
-        if !self.has_some_without_room.load(Ordering::Acquire) {
-            return;
-        }
-        let _changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
-        self.has_some_without_room.store(false, Ordering::Release);
-        let mut waiting = Vec::new();
-        for (topic, partitions) in self.hosted().iter() {
-            let without_room = |hosted: &Hosted| matches!(hosted, Hosted::WithoutRoom);
-            let indexes = partitions.iter().filter(|(_, hosted)| without_room(hosted));
-            waiting.extend(indexes.map(|(index, _)| (topic.clone(), *index)));
-        }
-        let image = self.metadata.image();
-        for (topic, partition) in waiting {
-            let found = image.topics.by_name(&topic).and_then(|topic| {
-                let registration = topic.partitions.get(&partition)?;
-                Some((topic.id, registration.clone()))
-            });
-            // One that is gone from the metadata goes with the delta that says so.
-            let Some((topic_id, registration)) = found else {
-                continue;
-            };
-            let info = PartitionInfo {
-                topic,
-                topic_id,
-                partition,
-                registration,
-            };
-            if info.registration.leader == self.config.node_id {
-                self.make_leader(&info, &image);
-            } else if let Some(partition) = self.get_or_create_partition(&info, &image) {
-                partition.make_follower(&info.registration);
-            }
-        }
-    }
-
-    fn mark_offline(&self, partition: &Partition) {
-        let TopicPartition {
-            topic,
-            partition: index,
-        } = partition.topic_partition();
-        if let Some(hosted) = self
-            .hosted_mut()
-            .get_mut(topic)
-            .and_then(|partitions| partitions.get_mut(index))
-        {
-            *hosted = Hosted::Offline;
-        }
-        partition.on_offline();
-    }
-
-    /// The node's defaults of topics changed. Logs that are offline keep what they had.
-    pub fn update_log_configs(&self, image: &MetadataImage) {
-        let config_of = |topic: &str| (self.topic_log_config)(&image.configs.topic_overrides(topic));
-        self.log_manager.update_configs(&config_of);
-    }
-
-    fn update_topic_config(&self, topic: &str, image: &MetadataImage) {
-        let config = (self.topic_log_config)(&image.configs.topic_overrides(topic));
-        self.log_manager.update_topic_config(topic, config.clone());
-        let partitions: Vec<_> = match self.hosted().get(topic) {
-            Some(partitions) => partitions.values().cloned().collect(),
-            None => return,
-        };
-        for hosted in partitions {
-            if let Hosted::Online(partition) = hosted {
-                partition.log().update_config(config.clone());
-            }
-        }
-    }
-}
-
-impl MetadataPublisher for ReplicaManager {
-    fn name(&self) -> &'static str {
-        "ReplicaManager"
-    }
-
-    fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
-        let _changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_first = self.started.borrow().is_none();
-        if is_first && let Err(error) = self.load_logs(image) {
-            match error {
-                LogError::ShuttingDown => tracing::info!("loading the logs ends early: the node shuts down"),
-                _ => tracing::error!(%error, "could not load the logs"),
-            }
-            self.started.send_replace(Some(Err(error)));
-        }
-        if matches!(&*self.started.borrow(), Some(Err(_))) {
-            return;
-        }
-        let changes = delta.topics_delta().local_changes(self.config.node_id);
-        for (topic, topic_id, partition) in &changes.deletes {
-            self.delete_partition(topic, *topic_id, *partition);
-        }
-        if !changes.deletes.is_empty()
-            && let Err(error) = self.log_manager.forget_deletions()
-        {
-            tracing::error!(%error, "deleted partitions stay in the checkpoints of their log directory");
-        }
-        for info in &changes.leaders {
-            self.make_leader(info, image);
-        }
-        for info in &changes.followers {
-            if let Some(partition) = self.get_or_create_partition(info, image) {
-                partition.make_follower(&info.registration);
-            }
-        }
-        for resource in delta.changed_configs() {
-            if resource.resource_type == ConfigResourceType::Topic {
-                self.update_topic_config(&resource.name, image);
-            }
-        }
-        if is_first {
-            self.resume_moves();
-            self.started.send_replace(Some(Ok(())));
         }
     }
 }

@@ -332,10 +332,10 @@ fn topic_that_is_made_on_a_full_disk_is_served_when_there_is_room() {
         "{:?}",
         results[0].1
     );
-    fixture.manager.make_what_found_no_room();
+    fixture.manager.retry_log_creation();
     assert!(latest(&fixture, "t").is_err());
     fixture.disk.heal();
-    fixture.manager.make_what_found_no_room();
+    fixture.manager.retry_log_creation();
     assert_eq!(offset_of(latest(&fixture, "t")), Some(0));
     assert!(fixture.manager.log_manager().is_log_dir_online("/data".as_ref()));
 }
@@ -351,7 +351,7 @@ fn topic_that_is_deleted_before_there_was_room_for_it_does_not_come_back() {
     fixture.publish(&topic("t", id(0), &[NODE], &[NODE]));
     fixture.publish(&[removed(id(0))]);
     fixture.disk.heal();
-    fixture.manager.make_what_found_no_room();
+    fixture.manager.retry_log_creation();
     assert!(matches!(
         latest(&fixture, "t"),
         Err(ReplicaError::UnknownTopicOrPartition { .. })

@@ -1,107 +1,188 @@
-//! The rules of one partition's replication, pure: epochs, ISR, followers' progress, high watermark.
+//! The rules of one partition's replication: epochs, the ISR, followers' progress, the high watermark. Pure.
 //!
-//! ISR states (KIP-497; a leader never changes the committed ISR by itself, it asks the controller by AlterPartition):
+//! A leader never changes the ISR by itself. It proposes a change to the controller (AlterPartition), and at
+//! most one proposal is pending:
 //!
-//! ```text
-//! state          isr        maximal isr       arrow
-//! Committed      isr        isr               follower caught up -> PendingExpand; follower lags -> PendingShrink
-//! PendingExpand  committed  committed + new   answered -> Committed (new ISR); refused -> Committed (as before)
-//! PendingShrink  committed  committed         answered -> Committed (new ISR); refused -> Committed (as before)
-//! ```
+//! | event | pending proposal | committed ISR |
+//! | --- | --- | --- |
+//! | a follower catches up, or lags for too long | is made | stays |
+//! | the controller accepts it | ends | is the controller's |
+//! | the controller surely did not apply it | ends | stays |
+//! | any other response, or none | stays, since it may have been applied | stays |
+//! | metadata with a newer partition epoch | ends | is the metadata's |
 //!
-//! The maximal ISR counts for the high watermark and for acknowledgements: waiting for one replica more is always safe.
-//! A metadata record with a newer partition epoch ends any pending state. The leader's high watermark never goes back.
+//! The *maximal ISR* is the union of the committed and the proposed ISR. The high watermark waits for all of
+//! it, so it is right whatever the controller decides. All times are from the monotonic clock.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use crate::log::LogOffsetMetadata;
-use crate::metadata::PartitionRegistration;
+use crate::metadata::partition::directory_id;
+use crate::metadata::{ClusterImage, NO_LEADER, PartitionRegistration};
 use crate::replica::ReplicaError;
 
+/// Fetch requests before version 15 do not carry the follower's broker epoch.
+pub const UNKNOWN_BROKER_EPOCH: i64 = -1;
+
+/// A new ISR, with the epochs of the state that it is based on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum IsrState {
-    Committed {
-        isr: Vec<i32>,
-    },
-    PendingExpand {
-        isr: Vec<i32>,
-        new_in_sync_replica: i32,
-    },
-    PendingShrink {
-        isr: Vec<i32>,
-        out_of_sync_replicas: Vec<i32>,
-    },
+pub struct IsrProposal {
+    pub leader_epoch: i32,
+    pub partition_epoch: i32,
+    /// Each member with the broker epoch of its last fetch. The controller refuses a member that has
+    /// restarted since, because it may have lost records (KIP-903).
+    pub members: Vec<(i32, i64)>,
 }
 
-impl Default for IsrState {
-    fn default() -> Self {
-        Self::Committed { isr: Vec::new() }
+/// The controller's final decision on a proposal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum IsrDecision {
+    Accepted { isr: Vec<i32>, partition_epoch: i32 },
+    Refused,
+}
+
+/// An uninterrupted time as the leader. It can span several leader epochs; the log is never truncated in it.
+#[derive(Debug, Clone)]
+struct Leadership {
+    first_epoch: i32,
+    /// The log end offset when the current leader epoch began.
+    epoch_start_offset: i64,
+    /// The highest high watermark that was decided. The log gets it a moment later.
+    high_watermark: i64,
+}
+
+/// What this broker knows of a partition's replication.
+#[derive(Debug, Clone)]
+pub struct PartitionState {
+    /// The newest metadata. `isr` and `partition_epoch` are ahead of it after an accepted proposal.
+    registration: Arc<PartitionRegistration>,
+    isr: Vec<i32>,
+    partition_epoch: i32,
+    pending: Option<IsrProposal>,
+    leadership: Option<Leadership>,
+    /// The leader epochs of the last leadership that ended, and the high watermark at its end.
+    previous_leadership: Option<(RangeInclusive<i32>, i64)>,
+    /// Empty unless this broker leads.
+    followers: Vec<FollowerState>,
+    lag_time_max_ms: i64,
+}
+
+impl PartitionState {
+    pub fn new(lag_time_max_ms: i64) -> Self {
+        let registration = PartitionRegistration {
+            leader: NO_LEADER,
+            leader_epoch: -1,
+            ..Default::default()
+        };
+        Self {
+            registration: Arc::new(registration),
+            isr: Vec::new(),
+            partition_epoch: -1,
+            pending: None,
+            leadership: None,
+            previous_leadership: None,
+            followers: Vec::new(),
+            lag_time_max_ms,
+        }
     }
-}
 
-impl IsrState {
-    /// What the controller knows.
+    pub fn registration(&self) -> &PartitionRegistration {
+        &self.registration
+    }
+
+    pub fn leader_epoch(&self) -> i32 {
+        self.registration.leader_epoch
+    }
+
+    /// The ISR that the controller has committed.
     pub fn isr(&self) -> &[i32] {
-        match self {
-            Self::Committed { isr } | Self::PendingExpand { isr, .. } | Self::PendingShrink { isr, .. } => {
-                isr
+        &self.isr
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.leadership.is_some()
+    }
+
+    /// `None` on a follower.
+    pub fn epoch_start_offset(&self) -> Option<i64> {
+        self.leadership
+            .as_ref()
+            .map(|leadership| leadership.epoch_start_offset)
+    }
+
+    pub fn is_newer_than(&self, registration: &PartitionRegistration) -> bool {
+        self.partition_epoch > registration.partition_epoch
+    }
+
+    fn adopt(&mut self, registration: &Arc<PartitionRegistration>) {
+        if registration.partition_epoch > self.partition_epoch {
+            self.partition_epoch = registration.partition_epoch;
+            self.isr.clone_from(&registration.isr);
+            self.pending = None;
+        }
+        self.registration = registration.clone();
+    }
+
+    /// Applies metadata in which this broker is the leader.
+    pub fn lead(&mut self, registration: &Arc<PartitionRegistration>, log_end_offset: i64, now_ms: i64) {
+        let previous_epoch = self.leader_epoch();
+        self.adopt(registration);
+        if registration.leader_epoch > previous_epoch.saturating_add(1) {
+            // Another broker may have led in the skipped epoch, and followers may have truncated for it.
+            self.followers.clear();
+        }
+        self.followers
+            .retain(|follower| registration.replicas.contains(&follower.replica_id));
+        for &id in &registration.replicas {
+            if id != registration.leader && self.follower(id).is_none() {
+                self.followers.push(FollowerState::new(id));
+            }
+        }
+        let leadership = self.leadership.get_or_insert(Leadership {
+            first_epoch: registration.leader_epoch,
+            epoch_start_offset: log_end_offset,
+            high_watermark: -1,
+        });
+        if registration.leader_epoch > previous_epoch {
+            leadership.epoch_start_offset = log_end_offset;
+            for follower in &mut self.followers {
+                follower.last_caught_up_ms = self.isr.contains(&follower.replica_id).then_some(now_ms);
+                follower.last_fetch = None;
             }
         }
     }
 
-    pub fn is_in_maximal_isr(&self, replica: i32) -> bool {
-        let joins = matches!(self, Self::PendingExpand { new_in_sync_replica, .. } if *new_in_sync_replica == replica);
-        joins || self.isr().contains(&replica)
+    /// Applies metadata in which another broker is the leader, or none.
+    pub fn follow(&mut self, registration: &Arc<PartitionRegistration>, high_watermark: i64) {
+        self.resign(high_watermark);
+        self.adopt(registration);
     }
 
-    pub fn maximal_isr_size(&self) -> usize {
-        self.isr().len() + usize::from(matches!(self, Self::PendingExpand { .. }))
-    }
-
-    pub fn is_inflight(&self) -> bool {
-        !matches!(self, Self::Committed { .. })
-    }
-}
-
-/// Who leads, since when, and who replicates: what the metadata said last, and pending changes of the ISR.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PartitionState {
-    pub leader_id: i32,
-    /// -1 before the first metadata.
-    pub leader_epoch: i32,
-    pub partition_epoch: i32,
-    /// The log end offset when this node became the leader of this epoch; `None` on a follower.
-    pub leader_epoch_start_offset: Option<i64>,
-    pub replicas: Vec<i32>,
-    pub isr: IsrState,
-}
-
-impl Default for PartitionState {
-    fn default() -> Self {
-        Self {
-            leader_id: crate::metadata::NO_LEADER,
-            leader_epoch: -1,
-            partition_epoch: -1,
-            leader_epoch_start_offset: None,
-            replicas: Vec::new(),
-            isr: IsrState::default(),
+    pub fn resign(&mut self, high_watermark: i64) {
+        if let Some(leadership) = self.leadership.take() {
+            self.previous_leadership = Some((leadership.first_epoch..=self.leader_epoch(), high_watermark));
         }
+        self.pending = None;
+        self.followers.clear();
     }
-}
 
-impl PartitionState {
-    /// Takes over what the metadata says of the assignment; the caller sets `leader_epoch_start_offset`.
-    pub fn follow_metadata(&mut self, registration: &PartitionRegistration) {
-        self.leader_id = registration.leader;
-        self.leader_epoch = registration.leader_epoch;
-        self.partition_epoch = registration.partition_epoch;
-        self.replicas.clone_from(&registration.replicas);
-        self.isr = IsrState::Committed {
-            isr: registration.isr.clone(),
-        };
+    /// True if this broker has led without interruption since `leader_epoch`.
+    pub fn has_led_since(&self, leader_epoch: i32) -> bool {
+        self.leadership
+            .as_ref()
+            .is_some_and(|leadership| leadership.first_epoch <= leader_epoch)
+    }
+
+    /// True if the records below `offset` were committed before the leadership of `leader_epoch` ended.
+    pub fn was_committed_before_resigning(&self, leader_epoch: i32, offset: i64) -> bool {
+        let previous = self.previous_leadership.as_ref();
+        previous.is_some_and(|(epochs, committed)| epochs.contains(&leader_epoch) && offset <= *committed)
     }
 
     /// An epoch that a request names must be the current one (KIP-320).
     pub fn check_leader_epoch(&self, requested: Option<i32>) -> Result<(), ReplicaError> {
-        let current = self.leader_epoch;
+        let current = self.leader_epoch();
         match requested {
             Some(requested) if requested < current => {
                 Err(ReplicaError::FencedLeaderEpoch { requested, current })
@@ -115,100 +196,233 @@ impl PartitionState {
 
     /// `min.insync.replicas`, but never more than there are replicas.
     pub fn effective_min_isr(&self, min_insync_replicas: i32) -> usize {
-        (min_insync_replicas.max(0) as usize).min(self.replicas.len().max(1))
+        (min_insync_replicas.max(0) as usize).min(self.registration.replicas.len().max(1))
+    }
+
+    pub fn is_under_min_isr(&self, min_insync_replicas: i32) -> bool {
+        self.isr.len() < self.effective_min_isr(min_insync_replicas)
+    }
+
+    fn proposed_members(&self) -> &[(i32, i64)] {
+        self.pending.as_ref().map_or(&[], |proposal| &proposal.members)
+    }
+
+    pub fn maximal_isr_size(&self) -> usize {
+        self.isr.len().max(self.proposed_members().len())
+    }
+
+    fn is_in_maximal_isr(&self, replica_id: i32) -> bool {
+        self.isr.contains(&replica_id) || self.proposed_members().iter().any(|(id, _)| *id == replica_id)
+    }
+
+    pub fn follower(&self, replica_id: i32) -> Option<&FollowerState> {
+        self.followers
+            .iter()
+            .find(|follower| follower.replica_id == replica_id)
+    }
+
+    pub fn follower_mut(&mut self, replica_id: i32) -> Option<&mut FollowerState> {
+        self.followers
+            .iter_mut()
+            .find(|follower| follower.replica_id == replica_id)
+    }
+
+    /// True if the replica has withdrawn from the partition: see `handover`.
+    pub fn is_withdrawn(&self, replica_id: i32) -> bool {
+        self.registration.directory_of(replica_id) == Some(directory_id::LOST)
+    }
+
+    /// A follower may join the ISR unless it is fenced, shutting down or withdrawn, or its last fetch came
+    /// from another incarnation than the registered one (KIP-841, KIP-903).
+    fn is_eligible(&self, follower: &FollowerState, cluster: &ClusterImage) -> bool {
+        let is_active = cluster.broker(follower.replica_id).is_some_and(|broker| {
+            broker.is_active() && [UNKNOWN_BROKER_EPOCH, broker.epoch].contains(&follower.broker_epoch)
+        });
+        is_active && !self.is_withdrawn(follower.replica_id)
+    }
+
+    /// The offset that the high watermark may be raised to.
+    ///
+    /// It also waits for followers that are about to join: under load they could never reach it otherwise.
+    /// Under min ISR it stands still, because the controller assumes that the replicas that left last (the
+    /// eligible leader replicas, KIP-966) have every committed record.
+    pub fn decide_high_watermark(
+        &mut self,
+        log_end: LogOffsetMetadata,
+        min_insync_replicas: i32,
+        cluster: &ClusterImage,
+        now_ms: i64,
+    ) -> Option<LogOffsetMetadata> {
+        if self.is_under_min_isr(min_insync_replicas) {
+            return None;
+        }
+        let is_about_to_join = |follower: &FollowerState| {
+            follower.is_caught_up(log_end.message_offset, now_ms, self.lag_time_max_ms)
+                && self.is_eligible(follower, cluster)
+        };
+        let mut lowest = log_end;
+        for follower in &self.followers {
+            if follower.log_end.message_offset < lowest.message_offset
+                && (self.is_in_maximal_isr(follower.replica_id) || is_about_to_join(follower))
+            {
+                lowest = follower.log_end;
+            }
+        }
+        let leadership = self.leadership.as_mut()?;
+        leadership.high_watermark = leadership.high_watermark.max(lowest.message_offset);
+        Some(lowest)
+    }
+
+    /// Proposes to add a follower that has every committed record. A new leader's high watermark can be below
+    /// what its predecessor committed, so the follower must have reached the start of the epoch, too.
+    pub fn propose_expansion(
+        &mut self,
+        replica_id: i32,
+        high_watermark: i64,
+        cluster: &ClusterImage,
+    ) -> Option<IsrProposal> {
+        if self.pending.is_some() || self.isr.contains(&replica_id) {
+            return None;
+        }
+        let (leadership, follower) = (self.leadership.as_ref()?, self.follower(replica_id)?);
+        let required = high_watermark
+            .max(leadership.high_watermark)
+            .max(leadership.epoch_start_offset);
+        if follower.log_end.message_offset < required || !self.is_eligible(follower, cluster) {
+            return None;
+        }
+        let isr = [&self.isr[..], &[replica_id]].concat();
+        Some(self.propose(&isr))
+    }
+
+    /// Proposes to remove the followers that have not caught up within `replica.lag.time.max.ms`.
+    pub fn propose_shrink(&mut self, log_end_offset: i64, now_ms: i64) -> Option<IsrProposal> {
+        let stays = |id: &i32| {
+            self.follower(*id)
+                .is_none_or(|follower| follower.is_caught_up(log_end_offset, now_ms, self.lag_time_max_ms))
+        };
+        if self.pending.is_some() || self.isr.iter().all(stays) {
+            return None;
+        }
+        let isr: Vec<i32> = self.isr.iter().copied().filter(stays).collect();
+        Some(self.propose(&isr))
+    }
+
+    fn propose(&mut self, isr: &[i32]) -> IsrProposal {
+        let epoch_of = |id| {
+            self.follower(id)
+                .map_or(UNKNOWN_BROKER_EPOCH, |follower| follower.broker_epoch)
+        };
+        let proposal = IsrProposal {
+            leader_epoch: self.leader_epoch(),
+            partition_epoch: self.partition_epoch,
+            members: isr.iter().map(|&id| (id, epoch_of(id))).collect(),
+        };
+        self.pending.insert(proposal).clone()
+    }
+
+    /// Does nothing if metadata has ended the proposal in the meantime.
+    pub fn end_proposal(&mut self, proposal: &IsrProposal, decision: IsrDecision) {
+        if self.pending.take_if(|pending| pending == proposal).is_some()
+            && let IsrDecision::Accepted { isr, partition_epoch } = decision
+        {
+            self.isr = isr;
+            self.partition_epoch = partition_epoch;
+        }
+    }
+
+    /// The smallest log start offset of the replicas on live brokers.
+    pub fn low_watermark(&self, log_start_offset: i64, cluster: &ClusterImage) -> i64 {
+        self.followers
+            .iter()
+            .filter(|follower| cluster.alive_broker(follower.replica_id).is_some())
+            .fold(log_start_offset, |lowest, follower| {
+                lowest.min(follower.log_start_offset)
+            })
+    }
+
+    /// The follower that a consumer in `rack` should read from (Kafka's `RackAwareReplicaSelector`): the most
+    /// advanced in-sync one in that rack that has the offset. `None` means the leader.
+    pub fn preferred_read_replica(
+        &self,
+        rack: &str,
+        fetch_offset: i64,
+        cluster: &ClusterImage,
+    ) -> Option<i32> {
+        let is_in_rack = |id| {
+            cluster
+                .alive_broker(id)
+                .is_some_and(|broker| broker.rack.as_deref() == Some(rack))
+        };
+        if is_in_rack(self.registration.leader) {
+            return None;
+        }
+        self.followers
+            .iter()
+            .filter(|follower| self.isr.contains(&follower.replica_id) && is_in_rack(follower.replica_id))
+            .filter(|follower| {
+                (follower.log_start_offset..=follower.log_end.message_offset).contains(&fetch_offset)
+            })
+            .max_by_key(|follower| {
+                (
+                    follower.log_end.message_offset,
+                    follower.last_caught_up_ms,
+                    follower.replica_id,
+                )
+            })
+            .map(|follower| follower.replica_id)
     }
 }
 
-/// What the leader knows of one follower (`Replica`).
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What the leader knows of one follower (Kafka's `Replica`). Offsets are -1 until it has fetched.
+#[derive(Debug, Clone)]
 pub struct FollowerState {
     pub replica_id: i32,
-    pub log_start_offset: i64,
-    pub log_end_offset: LogOffsetMetadata,
-    /// The leader's log end offset at the follower's last fetch, and when that was.
-    pub last_fetch_leader_log_end_offset: i64,
-    pub last_fetch_time_ms: i64,
-    /// The last time it had all that the leader had.
-    pub last_caught_up_time_ms: i64,
     pub broker_epoch: i64,
+    pub log_start_offset: i64,
+    pub log_end: LogOffsetMetadata,
+    /// The leader's offsets when it last read for this follower. A change can end the wait of a fetch.
+    pub sent_log_start_offset: i64,
+    pub sent_high_watermark: i64,
+    /// The time of its last fetch, and the leader's log end offset at that time.
+    last_fetch: Option<(i64, i64)>,
+    /// The last time at which it had all of the leader's records.
+    last_caught_up_ms: Option<i64>,
 }
 
 impl FollowerState {
-    pub fn new(replica_id: i32) -> Self {
+    fn new(replica_id: i32) -> Self {
         Self {
             replica_id,
+            broker_epoch: UNKNOWN_BROKER_EPOCH,
             log_start_offset: -1,
-            log_end_offset: LogOffsetMetadata::offset_only(-1),
-            last_fetch_leader_log_end_offset: 0,
-            last_fetch_time_ms: 0,
-            last_caught_up_time_ms: 0,
-            broker_epoch: -1,
+            log_end: LogOffsetMetadata::offset_only(-1),
+            sent_log_start_offset: 0,
+            sent_high_watermark: 0,
+            last_fetch: None,
+            last_caught_up_ms: None,
         }
     }
 
-    /// At a new leader epoch: members of the ISR count as caught up now, others as never.
-    pub fn reset(&mut self, now_ms: i64, leader_end_offset: i64, is_new_leader: bool, in_sync: bool) {
-        self.last_caught_up_time_ms = if in_sync { now_ms } else { 0 };
-        if is_new_leader {
-            self.log_start_offset = -1;
-            self.log_end_offset = LogOffsetMetadata::offset_only(-1);
-            self.last_fetch_leader_log_end_offset = -1;
-            self.last_fetch_time_ms = 0;
-            self.broker_epoch = -1;
-        } else {
-            self.last_fetch_leader_log_end_offset = leader_end_offset;
-            self.last_fetch_time_ms = if in_sync { now_ms } else { 0 };
+    /// Under steady load a follower is never at the log end when it fetches. So it also counts as caught up
+    /// at the time of its previous fetch, if it now has all that the leader had then.
+    pub fn record_fetch(&mut self, fetch_offset: LogOffsetMetadata, leader_end_offset: i64, now_ms: i64) {
+        let this_fetch = Some((now_ms, leader_end_offset));
+        for (time_ms, end_offset) in [self.last_fetch, this_fetch].into_iter().flatten() {
+            if fetch_offset.message_offset >= end_offset {
+                self.last_caught_up_ms = self.last_caught_up_ms.max(Some(time_ms));
+            }
         }
+        self.log_end = fetch_offset;
+        self.last_fetch = this_fetch;
     }
 
-    /// A fetch from `fetch_offset` on: it has all before. Caught up now if that is all there is; caught up at its last fetch if it has now
-    /// what was all there was then (a follower under steady load never has all at the moment it asks).
-    pub fn record_fetch(
-        &mut self,
-        fetch_offset: LogOffsetMetadata,
-        log_start_offset: i64,
-        now_ms: i64,
-        leader_end_offset: i64,
-        broker_epoch: i64,
-    ) {
-        if fetch_offset.message_offset >= leader_end_offset {
-            self.last_caught_up_time_ms = self.last_caught_up_time_ms.max(now_ms);
-        } else if fetch_offset.message_offset >= self.last_fetch_leader_log_end_offset {
-            self.last_caught_up_time_ms = self.last_caught_up_time_ms.max(self.last_fetch_time_ms);
-        }
-        self.log_start_offset = log_start_offset;
-        self.log_end_offset = fetch_offset;
-        self.last_fetch_leader_log_end_offset = self.last_fetch_leader_log_end_offset.max(leader_end_offset);
-        self.last_fetch_time_ms = now_ms;
-        self.broker_epoch = broker_epoch;
+    fn is_caught_up(&self, leader_end_offset: i64, now_ms: i64, lag_time_max_ms: i64) -> bool {
+        leader_end_offset == self.log_end.message_offset
+            || self
+                .last_caught_up_ms
+                .is_some_and(|time_ms| now_ms - time_ms <= lag_time_max_ms)
     }
-
-    pub fn is_caught_up(&self, leader_end_offset: i64, now_ms: i64, replica_lag_time_max_ms: i64) -> bool {
-        leader_end_offset == self.log_end_offset.message_offset
-            || now_ms - self.last_caught_up_time_ms <= replica_lag_time_max_ms
-    }
-}
-
-/// The highest offset that the leader's high watermark may take: what every replica of the maximal ISR has, and every one that is about
-/// to join it (else one that catches up would never get past the high watermark of an ISR of one). `None` under min ISR: it stalls.
-pub fn high_watermark_candidate(
-    state: &PartitionState,
-    min_insync_replicas: i32,
-    leader_end_offset: LogOffsetMetadata,
-    followers: &[FollowerState],
-    may_join: impl Fn(&FollowerState) -> bool,
-) -> Option<LogOffsetMetadata> {
-    if state.isr.isr().len() < state.effective_min_isr(min_insync_replicas) {
-        return None;
-    }
-    let mut candidate = leader_end_offset;
-    for follower in followers {
-        let behind = follower.log_end_offset.message_offset < candidate.message_offset;
-        if behind && (state.isr.is_in_maximal_isr(follower.replica_id) || may_join(follower)) {
-            candidate = follower.log_end_offset;
-        }
-    }
-    Some(candidate)
 }
 
 #[cfg(test)]

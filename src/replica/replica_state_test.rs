@@ -1,24 +1,41 @@
 //! Epoch checks, ISR sizes and high watermark rules.
 
 use super::*;
+use crate::metadata::cluster::BrokerRegistration;
+use crate::protocol::records::metadata::RegisterBrokerRecord;
 
-fn state(replicas: &[i32], isr: &[i32]) -> PartitionState {
-    let mut state = PartitionState::default();
-    state.follow_metadata(&PartitionRegistration {
+fn registration(replicas: &[i32], isr: &[i32], epoch: i32) -> Arc<PartitionRegistration> {
+    Arc::new(PartitionRegistration {
         replicas: replicas.to_vec(),
         isr: isr.to_vec(),
         leader: replicas[0],
-        leader_epoch: 5,
-        partition_epoch: 9,
-        ..PartitionRegistration::default()
-    });
+        leader_epoch: epoch,
+        partition_epoch: epoch,
+        ..Default::default()
+    })
+}
+
+/// A leader whose epoch 5 began at offset 5. Followers may lag for 500 ms.
+fn state(replicas: &[i32], isr: &[i32]) -> PartitionState {
+    let mut state = PartitionState::new(500);
+    state.lead(&registration(replicas, isr, 5), 5, 0);
     state
 }
 
-fn follower(replica_id: i32, log_end_offset: i64) -> FollowerState {
-    FollowerState {
-        log_end_offset: at(log_end_offset),
-        ..FollowerState::new(replica_id)
+fn cluster() -> ClusterImage {
+    let broker = |broker_id| {
+        (
+            broker_id,
+            Arc::new(BrokerRegistration::from_record(&RegisterBrokerRecord {
+                broker_id,
+                fenced: false,
+                ..Default::default()
+            })),
+        )
+    };
+    ClusterImage {
+        brokers: Arc::new([1, 2, 3].map(broker).into()),
+        ..Default::default()
     }
 }
 
@@ -26,9 +43,15 @@ fn at(offset: i64) -> LogOffsetMetadata {
     LogOffsetMetadata::offset_only(offset)
 }
 
-fn candidate(state: &PartitionState, min_isr: i32, end: i64, followers: &[FollowerState]) -> Option<i64> {
-    high_watermark_candidate(state, min_isr, at(end), followers, |_| false)
-        .map(|metadata| metadata.message_offset)
+/// The high watermark at time 0, with the followers at these offsets.
+fn candidate(state: &PartitionState, min_isr: i32, end: i64, followers: &[(i32, i64)]) -> Option<i64> {
+    let mut state = state.clone();
+    for (id, offset) in followers {
+        state.follower_mut(*id).unwrap().log_end = at(*offset);
+    }
+    state
+        .decide_high_watermark(at(end), min_isr, &cluster(), 0)
+        .map(|decided| decided.message_offset)
 }
 
 #[test]
@@ -69,7 +92,7 @@ fn high_watermark_of_a_single_replica_is_its_log_end() {
 
 #[test]
 fn high_watermark_waits_for_the_slowest_of_the_isr_only() {
-    let followers = [follower(2, 30), follower(3, 10)];
+    let followers = [(2, 30), (3, 10)];
     assert_eq!(
         candidate(&state(&[1, 2, 3], &[1, 2, 3]), 1, 42, &followers),
         Some(10)
@@ -84,56 +107,61 @@ fn high_watermark_waits_for_the_slowest_of_the_isr_only() {
 #[test]
 fn high_watermark_stalls_under_min_isr() {
     assert_eq!(
-        candidate(
-            &state(&[1, 2, 3], &[1]),
-            2,
-            42,
-            &[follower(2, 42), follower(3, 42)]
-        ),
+        candidate(&state(&[1, 2, 3], &[1]), 2, 42, &[(2, 42), (3, 42)]),
         None
     );
 }
 
 #[test]
-fn high_watermark_waits_for_a_replica_that_joins() {
+fn high_watermark_waits_for_a_replica_that_is_about_to_join() {
     let mut state = state(&[1, 2], &[1]);
-    state.isr = IsrState::PendingExpand {
-        isr: vec![1],
-        new_in_sync_replica: 2,
-    };
-    assert_eq!(candidate(&state, 1, 42, &[follower(2, 30)]), Some(30));
-    assert_eq!(state.isr.maximal_isr_size(), 2);
-    assert_eq!(state.isr.isr(), [1]);
+    state.follower_mut(2).unwrap().record_fetch(at(30), 30, 0);
+    assert_eq!(candidate(&state, 1, 42, &[]), Some(30));
+}
 
-    state.isr = IsrState::Committed { isr: vec![1] };
-    let joining = high_watermark_candidate(&state, 1, at(42), &[follower(2, 30)], |_| true);
-    assert_eq!(joining, Some(at(30)));
+#[test]
+fn pending_expansion_counts_until_metadata_of_a_newer_partition_epoch() {
+    let mut state = state(&[1, 2], &[1]);
+    state.follower_mut(2).unwrap().log_end = at(30);
+    assert!(state.propose_expansion(2, 30, &cluster()).is_some());
+    assert_eq!((state.isr(), state.maximal_isr_size()), (&[1][..], 2));
+    for (epoch, high_watermark) in [(5, 30), (6, 42)] {
+        state.lead(&registration(&[1, 2], &[1], epoch), 42, 0);
+        assert_eq!(candidate(&state, 1, 42, &[]), Some(high_watermark));
+    }
+}
+
+#[test]
+fn follower_joins_only_with_the_epoch_start_and_a_high_watermark_that_the_log_lacks_yet() {
+    let mut state = state(&[1, 2], &[1]);
+    state.follower_mut(2).unwrap().log_end = at(4);
+    assert!(state.propose_expansion(2, 0, &cluster()).is_none());
+    state.decide_high_watermark(at(42), 1, &cluster(), 0);
+    state.follower_mut(2).unwrap().log_end = at(30);
+    assert!(state.propose_expansion(2, 30, &cluster()).is_none());
 }
 
 #[test]
 fn pending_shrink_still_waits_for_the_removed_one() {
     let mut state = state(&[1, 2], &[1, 2]);
-    state.isr = IsrState::PendingShrink {
-        isr: vec![1, 2],
-        out_of_sync_replicas: vec![2],
-    };
-    assert_eq!(candidate(&state, 1, 42, &[follower(2, 30)]), Some(30));
-    assert!(state.isr.is_inflight());
+    assert!(state.propose_shrink(42, 501).is_some());
+    assert_eq!(candidate(&state, 1, 42, &[(2, 30)]), Some(30));
+    assert!(state.propose_shrink(42, 502).is_none());
 }
 
 #[test]
 fn follower_is_caught_up_now_at_the_end_and_at_its_last_fetch_where_it_reached_the_end_of_then() {
     let mut follower = FollowerState::new(2);
-    follower.reset(1_000, 100, true, false);
+
     assert!(!follower.is_caught_up(100, 2_000, 500));
 
-    follower.record_fetch(at(50), 0, 2_000, 100, 7);
-    assert_eq!(follower.last_caught_up_time_ms, 0);
+    follower.record_fetch(at(50), 100, 2_000);
+    assert_eq!(follower.last_caught_up_ms, None);
     // It reached 100, which was all at 2,000; by now there are 120.
-    follower.record_fetch(at(100), 0, 3_000, 120, 7);
-    assert_eq!(follower.last_caught_up_time_ms, 2_000);
-    follower.record_fetch(at(120), 0, 4_000, 120, 7);
-    assert_eq!(follower.last_caught_up_time_ms, 4_000);
+    follower.record_fetch(at(100), 120, 3_000);
+    assert_eq!(follower.last_caught_up_ms, Some(2_000));
+    follower.record_fetch(at(120), 120, 4_000);
+    assert_eq!(follower.last_caught_up_ms, Some(4_000));
     assert!(follower.is_caught_up(200, 4_500, 500));
     assert!(!follower.is_caught_up(200, 4_501, 500));
     assert!(follower.is_caught_up(120, 99_999, 500));
@@ -141,19 +169,18 @@ fn follower_is_caught_up_now_at_the_end_and_at_its_last_fetch_where_it_reached_t
 
 #[test]
 fn new_epoch_counts_isr_members_as_caught_up_and_others_as_never() {
-    let mut member = follower(2, 10);
-    member.reset(1_000, 50, false, true);
-    assert_eq!(
-        (
-            member.last_caught_up_time_ms,
-            member.log_end_offset.message_offset
-        ),
-        (1_000, 10)
-    );
-    let mut other = follower(3, 10);
-    other.reset(1_000, 50, true, false);
-    assert_eq!(
-        (other.last_caught_up_time_ms, other.log_end_offset.message_offset),
-        (0, -1)
-    );
+    for (epoch, offset) in [(6, 10), (7, -1)] {
+        let mut state = state(&[1, 2, 3], &[1, 2, 3]);
+        state.follower_mut(2).unwrap().log_end = at(10);
+        state.lead(&registration(&[1, 2, 3], &[1, 2], epoch), 50, 1_000);
+        assert_eq!(
+            [2, 3].map(|id| state.follower(id).unwrap().last_caught_up_ms),
+            [Some(1_000), None]
+        );
+        assert_eq!(
+            state.follower(2).unwrap().log_end,
+            at(offset),
+            "a skipped epoch voids the offset"
+        );
+    }
 }

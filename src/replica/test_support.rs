@@ -87,6 +87,10 @@ impl Fixture {
 
     /// With these log directories; their ids are `directory_id(0)` and so on.
     pub fn on_dirs(disk: Arc<SimDisk>, clock: Arc<TestClock>, dirs: &[&str]) -> Self {
+        Self::of_node(NODE, disk, clock, dirs)
+    }
+
+    pub fn of_node(node_id: i32, disk: Arc<SimDisk>, clock: Arc<TestClock>, dirs: &[&str]) -> Self {
         let dirs: Vec<PathBuf> = dirs.iter().map(PathBuf::from).collect();
         let config = LogManagerConfig::new(dirs.clone());
         let log_manager = Arc::new(LogManager::open(config, disk.clone(), clock.clone()).unwrap());
@@ -98,11 +102,22 @@ impl Fixture {
             if let Some(value) = overrides.get("cleanup.policy") {
                 config.cleanup_policy = vec![value.clone()];
             }
+            let list = |name: &str| {
+                overrides
+                    .get(name)
+                    .into_iter()
+                    .flat_map(|value| value.split(','))
+                    .map(String::from)
+                    .collect()
+            };
+            config.leader_replication_throttled_replicas = list("leader.replication.throttled.replicas");
+            config.follower_replication_throttled_replicas = list("follower.replication.throttled.replicas");
             config
         });
         let config = ReplicaManagerConfig {
-            node_id: NODE,
+            node_id,
             replica_lag_time_max_ms: 30_000,
+            replication: Default::default(),
             max_incremental_fetch_session_cache_slots: 1_000,
             directory_ids: dirs
                 .into_iter()
@@ -136,13 +151,7 @@ impl Fixture {
     }
 
     pub fn publish(&self, records: &[MetadataRecord]) {
-        let mut delta = MetadataDelta::new(self.metadata.image());
-        for record in records {
-            delta.replay(record).unwrap();
-        }
-        let image: Arc<MetadataImage> = Arc::new(delta.apply(MetadataProvenance::default()));
-        self.metadata.store(image.clone());
-        self.manager.on_metadata_update(&delta, &image);
+        publish_to(&self.manager, records);
     }
 
     pub fn append(&self, topic: &str, acks: i16, records: Bytes) -> crate::replica::Appended {
@@ -164,6 +173,16 @@ impl Fixture {
         assert!(results[0].1.error.is_none(), "{:?}", results[0].1);
         size
     }
+}
+
+pub fn publish_to(manager: &ReplicaManager, records: &[MetadataRecord]) {
+    let mut delta = MetadataDelta::new(manager.metadata.image());
+    for record in records {
+        delta.replay(record).unwrap();
+    }
+    let image: Arc<MetadataImage> = Arc::new(delta.apply(MetadataProvenance::default()));
+    manager.metadata.store(image.clone());
+    manager.on_metadata_update(&delta, &image);
 }
 
 pub fn batch(value: &[u8]) -> Bytes {
@@ -246,6 +265,7 @@ pub fn consumer(max_wait_ms: u64, min_bytes: usize) -> FetchParams {
         max_bytes: 1_000_000,
         isolation: FetchIsolation::HighWatermark,
         allow_follower: false,
+        rack: None,
     }
 }
 

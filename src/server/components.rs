@@ -37,7 +37,7 @@ use crate::network::descriptors::DescriptorBudget;
 use crate::network::{BoundListener, NetworkConfig, SocketServer};
 use crate::raft::{self, RaftClient, RaftConfig, storage};
 use crate::replica::{
-    ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
+    ClusterLinks, ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
 };
 
 /// How long a controlled shutdown may take, as Kafka's broker server waits.
@@ -64,6 +64,8 @@ pub(super) struct Components {
     raft: RaftClient,
     loader: MetadataLoader,
     controller_channel: ControllerChannel,
+    connector: Connector,
+    fatal: Fatal,
     /// The channels refer to it weakly, because it holds the services that hold the channels.
     _local_controller: Option<Arc<dyn LocalController>>,
     replica_manager: Arc<ReplicaManager>,
@@ -275,7 +277,7 @@ impl Components {
         let metrics = match metrics_listener {
             Some(listener) => Some(start_metrics(
                 listener,
-                &log_manager,
+                &replica_manager,
                 controller.clone(),
                 &config,
                 control.handle(),
@@ -292,6 +294,8 @@ impl Components {
             raft,
             loader,
             controller_channel,
+            connector,
+            fatal: fatal.clone(),
             _local_controller: local_controller,
             replica_manager,
             group_coordinator,
@@ -358,6 +362,7 @@ impl Components {
         publishers.push(Arc::new(lifecycle.clone()));
         self.loader.install_publishers(publishers);
         self.replica_manager.wait_until_started().await?;
+        self.start_replication(lifecycle.clone());
         lifecycle.set_ready_to_unfence().await;
         if !lifecycle.unfenced().await {
             return Err(ServerError::Fatal(
@@ -421,6 +426,27 @@ impl Components {
                 && image.cluster.broker_epoch(self.config.node_id) == Some(broker_epoch)
         };
         let _ = published.wait_for(is_published).await;
+    }
+
+    fn start_replication(&self, lifecycle: BrokerLifecycleManager) {
+        let links = ClusterLinks {
+            connector: self.connector.clone(),
+            controller: self.controller_channel.with_own_connection(),
+            listener_name: self.config.inter_broker_listener_name.clone(),
+            socket_timeout: Duration::from_millis(
+                self.config.replica_socket_timeout_ms.unsigned_abs().into(),
+            ),
+            broker_epoch: Box::new(move || lifecycle.broker_epoch()),
+        };
+        let replication = self.data.spawn(self.replica_manager.clone().replicate(links));
+        let fatal = self.fatal.clone();
+        self.control.spawn(async move {
+            if let Err(error) = replication.await
+                && error.is_panic()
+            {
+                fatal.end(&format!("replication has stopped: {error}"));
+            }
+        });
     }
 
     fn publishers(&self) -> Vec<Arc<dyn MetadataPublisher>> {
@@ -577,7 +603,7 @@ fn bind_metrics(config: &KafkaConfig) -> Result<Option<std::net::TcpListener>, S
 
 fn start_metrics(
     listener: std::net::TcpListener,
-    log_manager: &Arc<LogManager>,
+    replica_manager: &Arc<ReplicaManager>,
     controller: Option<ControllerService>,
     config: &KafkaConfig,
     runtime: &Handle,
@@ -586,10 +612,11 @@ fn start_metrics(
     if let Some(controller) = controller {
         registry.add(move |page| controller.collect_metrics(page));
     }
-    let logs = Arc::downgrade(log_manager);
+    let replicas = Arc::downgrade(replica_manager);
     registry.add(move |page| {
-        if let Some(logs) = logs.upgrade() {
-            logs.collect_metrics(page);
+        if let Some(replicas) = replicas.upgrade() {
+            replicas.log_manager().collect_metrics(page);
+            replicas.collect_metrics(page);
         }
     });
     let address = config.kavka_metrics_listener.as_deref().unwrap_or_default();
@@ -725,6 +752,7 @@ fn build_replica_manager(
         ReplicaManagerConfig {
             node_id: config.node_id,
             replica_lag_time_max_ms: config.replica_lag_time_max_ms,
+            replication: (&**config).into(),
             directory_ids: identities.directory_ids.iter().cloned().collect(),
             alter_log_dirs_threads: config
                 .num_replica_alter_log_dirs_threads

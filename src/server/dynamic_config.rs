@@ -36,6 +36,7 @@ impl DynamicConfigPublisher {
         }
         self.log_manager
             .set_producer_id_expiration_ms(now.producer_id_expiration_ms);
+        self.replica_manager.fetchers().resize(now.num_replica_fetchers);
         self.replica_manager
             .set_transaction_verification(now.transaction_partition_verification_enable);
         self.group_coordinator

@@ -87,7 +87,7 @@ async fn check_room(logs: Arc<LogManager>, replicas: Arc<ReplicaManager>) {
         let (logs, replicas) = (logs.clone(), replicas.clone());
         let look = move || {
             logs.check_room();
-            replicas.make_what_found_no_room();
+            replicas.retry_log_creation();
         };
         if let Err(error) = tokio::task::spawn_blocking(look).await {
             tracing::error!(%error, "the look for room panicked; it is tried again");

@@ -1,0 +1,158 @@
+//! The settings and services that all partitions of a broker share.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::config::KafkaConfig;
+use crate::io::clock::Clock;
+use crate::log::TopicPartition;
+use crate::metadata::{ConfigResource, MetadataCache};
+use crate::replica::alter_partition::AlterPartitionQueue;
+use crate::replica::fetcher::{FetcherConfig, FetcherPool};
+use crate::replica::metrics::ReplicaCounters;
+use crate::replica::replica_state::IsrProposal;
+use crate::replica::throttle::ReplicationThrottle;
+use crate::replica::{PartitionKey, ReplicaError, ReplicaManagerConfig};
+
+const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+
+#[derive(Debug, Clone)]
+pub struct ReplicationConfig {
+    pub fetcher: FetcherConfig,
+    /// `num.replica.fetchers` at the start.
+    pub fetchers_per_leader: i32,
+    /// Consumers are sent to a follower in their rack (`replica.selector.class`).
+    pub has_follower_reads: bool,
+    pub throttle_window_ms: i64,
+}
+
+impl From<&KafkaConfig> for ReplicationConfig {
+    fn from(config: &KafkaConfig) -> Self {
+        let selector = config.replica_selector_class.as_deref().unwrap_or_default();
+        if !["", RACK_AWARE_SELECTOR].contains(&selector) {
+            tracing::warn!(
+                "kavka cannot load replica.selector.class {selector}: consumers read from leaders"
+            );
+        }
+        Self {
+            fetcher: FetcherConfig {
+                wait_max_ms: config.replica_fetch_wait_max_ms,
+                min_bytes: config.replica_fetch_min_bytes,
+                partition_max_bytes: config.replica_fetch_max_bytes,
+                response_max_bytes: config.replica_fetch_response_max_bytes,
+                backoff_ms: config.replica_fetch_backoff_ms.into(),
+            },
+            fetchers_per_leader: config.num_replica_fetchers,
+            has_follower_reads: selector == RACK_AWARE_SELECTOR,
+            throttle_window_ms: (i64::from(config.replication_quota_window_size_seconds) * 1_000)
+                .saturating_mul(config.replication_quota_window_num.into()),
+        }
+    }
+}
+
+/// Kafka's defaults.
+#[cfg(test)]
+impl Default for ReplicationConfig {
+    fn default() -> Self {
+        Self {
+            fetcher: FetcherConfig {
+                wait_max_ms: 500,
+                min_bytes: 1,
+                partition_max_bytes: 1 << 20,
+                response_max_bytes: 10 << 20,
+                backoff_ms: 1_000,
+            },
+            fetchers_per_leader: 1,
+            has_follower_reads: false,
+            throttle_window_ms: 11_000,
+        }
+    }
+}
+
+pub(crate) struct ReplicationContext {
+    pub node_id: i32,
+    pub lag_time_max_ms: i64,
+    pub config: ReplicationConfig,
+    pub metadata: MetadataCache,
+    clock: Arc<dyn Clock>,
+    pub fetchers: FetcherPool,
+    pub proposals: Mutex<AlterPartitionQueue>,
+    pub proposal_submitted: Notify,
+    /// Makes the periodic check of the partitions run early.
+    pub check_requested: Notify,
+    pub leader_throttle: Mutex<ReplicationThrottle>,
+    pub follower_throttle: Mutex<ReplicationThrottle>,
+    pub counters: ReplicaCounters,
+}
+
+impl ReplicationContext {
+    pub fn new(config: &ReplicaManagerConfig, metadata: MetadataCache, clock: Arc<dyn Clock>) -> Self {
+        let replication = &config.replication;
+        let throttle = || Mutex::new(ReplicationThrottle::new(replication.throttle_window_ms));
+        Self {
+            node_id: config.node_id,
+            lag_time_max_ms: config.replica_lag_time_max_ms,
+            config: replication.clone(),
+            metadata,
+            clock,
+            fetchers: FetcherPool::new(
+                config.node_id,
+                replication.fetcher,
+                replication.fetchers_per_leader,
+            ),
+            proposals: Mutex::default(),
+            proposal_submitted: Notify::new(),
+            check_requested: Notify::new(),
+            leader_throttle: throttle(),
+            follower_throttle: throttle(),
+            counters: ReplicaCounters::default(),
+        }
+    }
+
+    /// Monotonic time: a jump of the wall clock must not shrink every ISR.
+    pub fn now_ms(&self) -> i64 {
+        self.clock.monotonic_ms()
+    }
+
+    /// The caller holds the partition's state, so that an older proposal cannot replace a newer one.
+    pub fn submit_proposal(&self, key: PartitionKey, proposal: IsrProposal) {
+        self.proposals.lock().submit(key, proposal);
+        self.proposal_submitted.notify_one();
+    }
+
+    /// The error for a partition that has no replica on this broker.
+    pub fn not_hosted(&self, topic_partition: &TopicPartition) -> ReplicaError {
+        let image = self.metadata.load();
+        let topic = image.topics.by_name(&topic_partition.topic);
+        let partition = topic_partition.to_string();
+        if topic.is_some_and(|topic| topic.partitions.contains_key(&topic_partition.partition)) {
+            ReplicaError::NotLeaderOrFollower { partition }
+        } else {
+            ReplicaError::UnknownTopicOrPartition { partition }
+        }
+    }
+
+    /// A limit in bytes per second that exists only as a dynamic config, of this broker or of all brokers.
+    pub fn dynamic_rate(&self, name: &str) -> Option<u64> {
+        let image = self.metadata.load();
+        [
+            ConfigResource::broker(self.node_id),
+            ConfigResource::broker_default(),
+        ]
+        .iter()
+        .find_map(|resource| image.configs.get(resource)?.get(name))
+        .and_then(|value| value.trim().parse().ok())
+        .filter(|rate| *rate < i64::MAX as u64)
+    }
+
+    pub fn update_throttle_rates(&self) {
+        self.leader_throttle
+            .lock()
+            .set_rate(self.dynamic_rate("leader.replication.throttled.rate"));
+        self.follower_throttle
+            .lock()
+            .set_rate(self.dynamic_rate("follower.replication.throttled.rate"));
+    }
+}

@@ -1,0 +1,507 @@
+//! Decides what a replica fetcher sends, and what the leader's responses mean for each log. Pure.
+//!
+//! The driver calls `next_action`, carries the action out, reports the result to an `on_` method, and repeats.
+//! Partitions can be added and removed at any time. Each of them is in one of four phases:
+//!
+//! ```text
+//! added --> Updating --the log's new position--> Fetching --records or a diverging epoch--> Updating
+//!                                                Fetching --OFFSET_OUT_OF_RANGE--> OutOfRange
+//!           OutOfRange --the leader's end and start, by ListOffsets--> Updating
+//!           any phase --an error, or the throttle--> Paused --time passes--> Updating
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::session::ClientSession;
+use crate::protocol::messages::fetch_response::PartitionData;
+use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::protocol::messages::{
+    BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
+};
+use crate::protocol::{ErrorCode, StrBytes};
+use crate::replica::fetch_session::INVALID_SESSION_ID;
+use crate::replica::{DivergingEpoch, FetchPartition, PartitionKey, TopicIdPartition};
+
+/// The first pause after an error. It doubles up to `replica.fetch.backoff.ms`. It is short because the usual
+/// cause is a leader that gets the same metadata a moment later than its follower.
+const FIRST_BACKOFF_MS: i64 = 5;
+/// A partition's error is worth a log line when it has occurred this often in a row.
+const FAILURES_TO_REPORT: u32 = 10;
+/// Partitions tend to be added in bursts. For `BURST_MS` after one, a fetch waits only `SHORT_WAIT_MS` on the
+/// leader and is never abandoned.
+const BURST_MS: i64 = 500;
+const SHORT_WAIT_MS: i64 = 25;
+const THROTTLE_PAUSE_MS: i64 = 100;
+const LATEST_TIMESTAMP: i64 = -1;
+const EARLIEST_TIMESTAMP: i64 = -2;
+
+/// The `replica.fetch.*` settings.
+#[derive(Debug, Clone, Copy)]
+pub struct FetcherConfig {
+    pub wait_max_ms: i32,
+    pub min_bytes: i32,
+    pub partition_max_bytes: i32,
+    pub response_max_bytes: i32,
+    pub backoff_ms: i64,
+}
+
+#[derive(Debug)]
+pub enum FetcherAction {
+    /// Apply each update to its partition and report it to `on_log_updated`.
+    UpdateLogs(Vec<LogUpdate>),
+    /// Send it and report to `on_fetch_response`, `on_request_failed` or `on_fetch_abandoned`.
+    Fetch(Box<FetchRequest>),
+    /// Send it and report to `on_list_offsets_response` or `on_request_failed`.
+    ListOffsets(ListOffsetsRequest),
+    /// Do nothing until this time, or until a partition is added.
+    Wait { until_ms: Option<i64> },
+}
+
+#[derive(Debug, Clone)]
+pub struct LogUpdate {
+    pub partition: TopicIdPartition,
+    /// The epoch and the offset of the fetch that led to the change. `Start` has no offset.
+    pub leader_epoch: i32,
+    pub fetch_offset: Option<i64>,
+    pub change: LogChange,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LogChange {
+    /// The fetcher asks where to begin.
+    Start,
+    Append {
+        records: Bytes,
+        high_watermark: i64,
+        log_start_offset: i64,
+    },
+    Diverged(DivergingEpoch),
+    OutOfRange {
+        leader_start: i64,
+        leader_end: i64,
+    },
+}
+
+/// Where a follower continues to fetch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FollowerPosition {
+    pub fetch_offset: i64,
+    pub last_fetched_epoch: Option<i32>,
+    pub log_start_offset: i64,
+    /// The follower throttle applies, unless the replica has reached the leader's high watermark.
+    pub is_throttled: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FetchPhase {
+    Updating,
+    Fetching,
+    OutOfRange { leader_end: Option<i64> },
+    Paused { until_ms: i64 },
+}
+
+#[derive(Debug)]
+struct FollowedPartition {
+    id: TopicIdPartition,
+    leader_epoch: i32,
+    phase: FetchPhase,
+    fetch_offset: i64,
+    leader_high_watermark: Option<i64>,
+    failures: u32,
+}
+
+#[derive(Debug)]
+pub struct ReplicaFetcher {
+    node_id: i32,
+    config: FetcherConfig,
+    partitions: BTreeMap<PartitionKey, FollowedPartition>,
+    // These five index `partitions` by phase, so that no step has to visit all partitions.
+    updates: BTreeMap<PartitionKey, LogUpdate>,
+    session: ClientSession,
+    throttled: BTreeSet<PartitionKey>,
+    out_of_range: BTreeSet<PartitionKey>,
+    paused: BTreeSet<(i64, PartitionKey)>,
+    has_new_partitions: bool,
+    burst_until_ms: i64,
+    is_long_fetch: bool,
+    request_failures: u32,
+    no_request_before_ms: i64,
+}
+
+impl ReplicaFetcher {
+    pub fn new(node_id: i32, config: FetcherConfig) -> Self {
+        Self {
+            node_id,
+            config,
+            partitions: BTreeMap::new(),
+            updates: BTreeMap::new(),
+            session: ClientSession::default(),
+            throttled: BTreeSet::new(),
+            out_of_range: BTreeSet::new(),
+            paused: BTreeSet::new(),
+            has_new_partitions: false,
+            burst_until_ms: 0,
+            is_long_fetch: false,
+            request_failures: 0,
+            no_request_before_ms: 0,
+        }
+    }
+
+    /// A partition that is already here starts again from its log's position.
+    pub fn add(&mut self, id: TopicIdPartition, leader_epoch: i32) {
+        let key = id.key();
+        self.remove(key);
+        let phase = FetchPhase::Updating;
+        let partition = FollowedPartition {
+            id,
+            leader_epoch,
+            phase,
+            fetch_offset: 0,
+            leader_high_watermark: None,
+            failures: 0,
+        };
+        self.partitions.insert(key, partition);
+        self.queue_update(key, LogChange::Start);
+        self.has_new_partitions = true;
+    }
+
+    /// Returns the arguments with which the partition was added.
+    pub fn remove(&mut self, key: PartitionKey) -> Option<(TopicIdPartition, i32)> {
+        self.set_phase(key, FetchPhase::Updating);
+        self.partitions
+            .remove(&key)
+            .map(|partition| (partition.id, partition.leader_epoch))
+    }
+
+    /// Each partition with the number of offsets by which it is behind the leader's high watermark.
+    pub fn lags(&self) -> impl Iterator<Item = (&TopicIdPartition, i64)> {
+        self.partitions.values().map(|partition| {
+            let lag = partition
+                .leader_high_watermark
+                .unwrap_or(0)
+                .saturating_sub(partition.fetch_offset);
+            (&partition.id, lag.max(0))
+        })
+    }
+
+    pub fn partition_count(&self) -> usize {
+        self.partitions.len()
+    }
+
+    /// The number of partitions that keep failing.
+    pub fn failed_partitions(&self) -> usize {
+        self.partitions
+            .values()
+            .filter(|partition| partition.failures >= FAILURES_TO_REPORT)
+            .count()
+    }
+
+    /// True if the fetch in flight can wait long on the leader and lacks a partition. Producers of that
+    /// partition would wait with it.
+    pub fn should_abandon_fetch(&self) -> bool {
+        self.is_long_fetch && self.has_new_partitions
+    }
+
+    pub fn next_action(
+        &mut self,
+        now_ms: i64,
+        broker_epoch: i64,
+        is_throttle_exceeded: bool,
+    ) -> FetcherAction {
+        if std::mem::take(&mut self.has_new_partitions) {
+            self.burst_until_ms = now_ms + BURST_MS;
+            // A leader that was just elected is alive, whatever happened to earlier requests.
+            (self.request_failures, self.no_request_before_ms) = (0, 0);
+        }
+        while let Some(&(until_ms, key)) = self.paused.first()
+            && until_ms <= now_ms
+        {
+            self.queue_update(key, LogChange::Start);
+        }
+        if !self.updates.is_empty() {
+            return FetcherAction::UpdateLogs(std::mem::take(&mut self.updates).into_values().collect());
+        }
+        if now_ms < self.no_request_before_ms {
+            return FetcherAction::Wait {
+                until_ms: Some(self.no_request_before_ms),
+            };
+        }
+        if !self.out_of_range.is_empty() {
+            return FetcherAction::ListOffsets(self.list_offsets_request());
+        }
+        if is_throttle_exceeded {
+            for key in std::mem::take(&mut self.throttled) {
+                self.set_phase(
+                    key,
+                    FetchPhase::Paused {
+                        until_ms: now_ms + THROTTLE_PAUSE_MS,
+                    },
+                );
+            }
+        }
+        let resume_ms = self.paused.first().map(|(until_ms, _)| *until_ms);
+        if self.session.is_empty() {
+            // The leader would not repeat offsets that it has sent in this session and that were not applied.
+            self.session.reset();
+            return FetcherAction::Wait { until_ms: resume_ms };
+        }
+        FetcherAction::Fetch(Box::new(self.fetch_request(now_ms, broker_epoch, resume_ms)))
+    }
+
+    fn fetch_request(&mut self, now_ms: i64, broker_epoch: i64, resume_ms: Option<i64>) -> FetchRequest {
+        let limits = [
+            resume_ms.map(|resume_ms| resume_ms - now_ms),
+            (now_ms < self.burst_until_ms).then_some(SHORT_WAIT_MS),
+        ];
+        let wait_ms = limits
+            .into_iter()
+            .flatten()
+            .fold(self.config.wait_max_ms.into(), i64::min);
+        self.is_long_fetch = wait_ms > SHORT_WAIT_MS;
+        let mut request = self.session.next_request();
+        request.replica_state.replica_id = BrokerId(self.node_id);
+        request.replica_state.replica_epoch = broker_epoch;
+        request.max_wait_ms = wait_ms as i32;
+        request.min_bytes = self.config.min_bytes;
+        request.max_bytes = self.config.response_max_bytes;
+        request
+    }
+
+    /// Returns the errors that are worth a log line.
+    pub fn on_fetch_response(
+        &mut self,
+        now_ms: i64,
+        response: FetchResponse,
+    ) -> Vec<(TopicIdPartition, ErrorCode)> {
+        let mut errors = Vec::new();
+        let error = ErrorCode::from_code(response.error_code);
+        if error.is_error() {
+            if error == ErrorCode::FetchSessionIdNotFound {
+                self.session.on_response(INVALID_SESSION_ID);
+            }
+            self.on_request_failed(now_ms);
+            return errors;
+        }
+        self.request_failures = 0;
+        self.session.on_response(response.session_id);
+        for topic in response.responses {
+            for data in topic.partitions {
+                errors.extend(self.on_partition_data(now_ms, (topic.topic_id, data.partition_index), data));
+            }
+        }
+        errors
+    }
+
+    fn on_partition_data(
+        &mut self,
+        now_ms: i64,
+        key: PartitionKey,
+        data: PartitionData,
+    ) -> Option<(TopicIdPartition, ErrorCode)> {
+        let partition = self.partitions.get_mut(&key)?;
+        if partition.phase != FetchPhase::Fetching {
+            // It was added again during the request, so this answers another epoch or offset. Only a new
+            // session makes the leader repeat the high watermark that is dropped here.
+            self.session.reset();
+            return None;
+        }
+        let (epoch, end_offset) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
+        match ErrorCode::from_code(data.error_code) {
+            ErrorCode::None if epoch >= 0 && end_offset >= 0 => {
+                self.queue_update(key, LogChange::Diverged(DivergingEpoch { epoch, end_offset }));
+            }
+            ErrorCode::None => {
+                partition.leader_high_watermark = Some(data.high_watermark);
+                let change = LogChange::Append {
+                    records: data.records.unwrap_or_default(),
+                    high_watermark: data.high_watermark,
+                    log_start_offset: data.log_start_offset,
+                };
+                self.queue_update(key, change);
+            }
+            ErrorCode::OffsetOutOfRange => self.set_phase(key, FetchPhase::OutOfRange { leader_end: None }),
+            error => {
+                let id = partition.id.clone();
+                return self.back_off(now_ms, key).then_some((id, error));
+            }
+        }
+        None
+    }
+
+    /// A request can name a partition only once, so the leader's end and start take one request each.
+    fn list_offsets_request(&self) -> ListOffsetsRequest {
+        let mut request = ListOffsetsRequest::default();
+        request.replica_id = BrokerId(self.node_id);
+        for followed in self
+            .out_of_range
+            .iter()
+            .filter_map(|key| self.partitions.get(key))
+        {
+            let name = &*followed.id.topic_partition.topic;
+            let mut partition = ListOffsetsPartition::default();
+            partition.partition_index = followed.id.topic_partition.partition;
+            partition.current_leader_epoch = followed.leader_epoch;
+            partition.timestamp = match followed.phase {
+                FetchPhase::OutOfRange { leader_end: None } => LATEST_TIMESTAMP,
+                _ => EARLIEST_TIMESTAMP,
+            };
+            match request.topics.last_mut() {
+                Some(topic) if topic.name.as_str() == name => topic.partitions.push(partition),
+                _ => {
+                    let mut topic = ListOffsetsTopic::default();
+                    topic.name = TopicName(StrBytes::from_string(name.to_owned()));
+                    topic.partitions.push(partition);
+                    request.topics.push(topic);
+                }
+            }
+        }
+        request
+    }
+
+    pub fn on_list_offsets_response(&mut self, now_ms: i64, response: &ListOffsetsResponse) {
+        let mut offsets = BTreeMap::new();
+        for topic in &response.topics {
+            for partition in &topic.partitions {
+                if partition.error_code == ErrorCode::None.code() && partition.offset >= 0 {
+                    offsets.insert((topic.name.as_str(), partition.partition_index), partition.offset);
+                }
+            }
+        }
+        for key in self.out_of_range.clone() {
+            let Some(partition) = self.partitions.get(&key) else {
+                continue;
+            };
+            let offset = offsets
+                .get(&(&*partition.id.topic_partition.topic, key.1))
+                .copied();
+            match (partition.phase, offset) {
+                (
+                    FetchPhase::OutOfRange {
+                        leader_end: Some(leader_end),
+                    },
+                    Some(leader_start),
+                ) => {
+                    self.queue_update(
+                        key,
+                        LogChange::OutOfRange {
+                            leader_start,
+                            leader_end,
+                        },
+                    );
+                }
+                (_, Some(_)) => self.set_phase(key, FetchPhase::OutOfRange { leader_end: offset }),
+                (_, None) => {
+                    self.back_off(now_ms, key);
+                }
+            }
+        }
+    }
+
+    /// `position` is `None` if the update failed. Returns true if that is worth a log line.
+    pub fn on_log_updated(
+        &mut self,
+        now_ms: i64,
+        update: &LogUpdate,
+        position: Option<FollowerPosition>,
+    ) -> bool {
+        let key = update.partition.key();
+        let was_added_again = self.updates.contains_key(&key);
+        let Some(partition) = self.partitions.get_mut(&key).filter(|_| !was_added_again) else {
+            return false;
+        };
+        let Some(position) = position else {
+            return self.back_off(now_ms, key);
+        };
+        if matches!(update.change, LogChange::Append { .. }) {
+            partition.failures = 0;
+        }
+        partition.phase = FetchPhase::Fetching;
+        partition.fetch_offset = position.fetch_offset;
+        if position.is_throttled
+            && partition
+                .leader_high_watermark
+                .is_none_or(|offset| position.fetch_offset < offset)
+        {
+            self.throttled.insert(key);
+        }
+        let fetch = FetchPartition {
+            fetch_offset: position.fetch_offset,
+            log_start_offset: position.log_start_offset,
+            max_bytes: self.config.partition_max_bytes,
+            current_leader_epoch: Some(partition.leader_epoch),
+            last_fetched_epoch: position.last_fetched_epoch,
+        };
+        self.session.insert(key, fetch);
+        false
+    }
+
+    /// Returns true if this is worth a log line.
+    pub fn on_request_failed(&mut self, now_ms: i64) -> bool {
+        self.session.reset();
+        self.no_request_before_ms = now_ms + self.config.backoff_after(self.request_failures);
+        self.request_failures = self.request_failures.saturating_add(1);
+        self.request_failures == FAILURES_TO_REPORT
+    }
+
+    pub fn on_fetch_abandoned(&mut self) {
+        self.session.reset();
+    }
+
+    /// Pauses the partition. Returns true once for a series of failures.
+    fn back_off(&mut self, now_ms: i64, key: PartitionKey) -> bool {
+        let Some(partition) = self.partitions.get_mut(&key) else {
+            return false;
+        };
+        let until_ms = now_ms + self.config.backoff_after(partition.failures);
+        partition.failures = partition.failures.saturating_add(1);
+        let is_worth_reporting = partition.failures == FAILURES_TO_REPORT;
+        self.set_phase(key, FetchPhase::Paused { until_ms });
+        is_worth_reporting
+    }
+
+    fn queue_update(&mut self, key: PartitionKey, change: LogChange) {
+        self.set_phase(key, FetchPhase::Updating);
+        if let Some(partition) = self.partitions.get(&key) {
+            let update = LogUpdate {
+                partition: partition.id.clone(),
+                leader_epoch: partition.leader_epoch,
+                fetch_offset: (change != LogChange::Start).then_some(partition.fetch_offset),
+                change,
+            };
+            self.updates.insert(key, update);
+        }
+    }
+
+    /// Changes the phase and keeps the indexes in step.
+    fn set_phase(&mut self, key: PartitionKey, phase: FetchPhase) {
+        let Some(partition) = self.partitions.get_mut(&key) else {
+            return;
+        };
+        if let FetchPhase::Paused { until_ms } = std::mem::replace(&mut partition.phase, phase) {
+            self.paused.remove(&(until_ms, key));
+        }
+        self.updates.remove(&key);
+        self.session.remove(key);
+        self.throttled.remove(&key);
+        self.out_of_range.remove(&key);
+        if let FetchPhase::Paused { until_ms } = phase {
+            self.paused.insert((until_ms, key));
+        } else if let FetchPhase::OutOfRange { .. } = phase {
+            self.out_of_range.insert(key);
+        }
+    }
+}
+
+impl FetcherConfig {
+    fn backoff_after(&self, earlier_failures: u32) -> i64 {
+        (FIRST_BACKOFF_MS << earlier_failures.min(30))
+            .min(self.backoff_ms)
+            .max(1)
+    }
+}
+
+#[cfg(test)]
+#[path = "state_machine_test.rs"]
+mod state_machine_test;

@@ -1,0 +1,141 @@
+//! The requests that a fetcher sends, and when.
+
+use super::*;
+use crate::protocol::messages::fetch_response::FetchableTopicResponse;
+use crate::replica::ReplicationConfig;
+use crate::replica::test_support::id;
+
+const SESSION_ID: i32 = 42;
+const NOW: i64 = 10_000;
+
+fn partition(index: i32) -> TopicIdPartition {
+    TopicIdPartition::new(id(0), "t", index)
+}
+
+/// Each log starts at offset 0, and each append adds one offset.
+fn next_fetch(fetcher: &mut ReplicaFetcher, now_ms: i64) -> Option<FetchRequest> {
+    loop {
+        match fetcher.next_action(now_ms, 7, false) {
+            FetcherAction::UpdateLogs(updates) => {
+                for update in updates {
+                    let fetch_offset = update.fetch_offset.map_or(0, |offset| offset + 1);
+                    let position = FollowerPosition {
+                        fetch_offset,
+                        last_fetched_epoch: None,
+                        log_start_offset: 0,
+                        is_throttled: false,
+                    };
+                    fetcher.on_log_updated(now_ms, &update, Some(position));
+                }
+            }
+            FetcherAction::Fetch(request) => return Some(*request),
+            _ => return None,
+        }
+    }
+}
+
+fn response(partitions: &[(i32, ErrorCode)]) -> FetchResponse {
+    let data = |(index, error): &(i32, ErrorCode)| {
+        PartitionData::default()
+            .with_partition_index(*index)
+            .with_error_code(error.code())
+    };
+    let topic = FetchableTopicResponse::default()
+        .with_topic_id(id(0))
+        .with_partitions(partitions.iter().map(data).collect());
+    FetchResponse::default()
+        .with_session_id(SESSION_ID)
+        .with_responses(vec![topic])
+}
+
+fn offsets(request: &FetchRequest) -> BTreeMap<i32, i64> {
+    request
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|asked| (asked.partition, asked.fetch_offset))
+        .collect()
+}
+
+/// A fetcher of partitions 0 to 2 with an incremental fetch in flight.
+fn in_session() -> ReplicaFetcher {
+    let mut fetcher = ReplicaFetcher::new(2, ReplicationConfig::default().fetcher);
+    (0..3).for_each(|index| fetcher.add(partition(index), 0));
+    assert_eq!(offsets(&next_fetch(&mut fetcher, 0).unwrap()).len(), 3);
+    fetcher.on_fetch_response(0, response(&[]));
+    let request = next_fetch(&mut fetcher, NOW).unwrap();
+    assert_eq!(
+        (request.session_id, request.session_epoch, request.max_wait_ms),
+        (SESSION_ID, 1, 500)
+    );
+    fetcher
+}
+
+#[test]
+fn incremental_fetch_names_only_what_changed() {
+    let mut fetcher = in_session();
+    fetcher.remove(partition(2).key());
+    fetcher.on_fetch_response(NOW, response(&[(1, ErrorCode::None), (2, ErrorCode::None)]));
+    let request = next_fetch(&mut fetcher, NOW).unwrap();
+    assert_eq!(offsets(&request), [(1, 1)].into());
+    assert_eq!(request.forgotten_topics_data[0].partitions, [2]);
+}
+
+#[test]
+fn session_error_leads_to_a_full_fetch() {
+    for (error, closed_session) in [
+        (ErrorCode::FetchSessionIdNotFound, 0),
+        (ErrorCode::InvalidFetchSessionEpoch, SESSION_ID),
+    ] {
+        let mut fetcher = in_session();
+        fetcher.on_fetch_response(NOW, FetchResponse::default().with_error_code(error.code()));
+        assert!(next_fetch(&mut fetcher, NOW).is_none());
+        let request = next_fetch(&mut fetcher, NOW + FIRST_BACKOFF_MS).unwrap();
+        assert_eq!(
+            (request.session_id, request.session_epoch, offsets(&request).len()),
+            (closed_session, 0, 3)
+        );
+    }
+}
+
+#[test]
+fn response_to_a_fetch_of_the_previous_epoch_is_dropped() {
+    let mut fetcher = in_session();
+    fetcher.add(partition(1), 1);
+    fetcher.on_fetch_response(NOW, response(&[(0, ErrorCode::None), (1, ErrorCode::None)]));
+    assert_eq!(
+        offsets(&next_fetch(&mut fetcher, NOW).unwrap()),
+        [(0, 1), (1, 0), (2, 0)].into()
+    );
+}
+
+#[test]
+fn new_partition_ends_a_long_fetch_but_not_the_short_ones_after_it() {
+    let mut fetcher = in_session();
+    assert!(!fetcher.should_abandon_fetch());
+    fetcher.add(partition(3), 0);
+    assert!(fetcher.should_abandon_fetch());
+    fetcher.on_fetch_abandoned();
+    let request = next_fetch(&mut fetcher, NOW).unwrap();
+    assert_eq!(
+        (offsets(&request).len(), request.max_wait_ms.into()),
+        (4, SHORT_WAIT_MS)
+    );
+    fetcher.add(partition(4), 0);
+    assert!(!fetcher.should_abandon_fetch());
+}
+
+#[test]
+fn refused_partition_is_retried_soon_and_the_others_do_not_wait_longer() {
+    let (mut fetcher, mut now_ms) = (in_session(), NOW);
+    for pause_ms in [5, 10, 20, 40] {
+        fetcher.on_fetch_response(now_ms, response(&[(1, ErrorCode::UnknownLeaderEpoch)]));
+        assert_eq!(next_fetch(&mut fetcher, now_ms).unwrap().max_wait_ms, pause_ms);
+        now_ms += i64::from(pause_ms);
+        fetcher.on_fetch_response(now_ms, response(&[]));
+        assert_eq!(
+            offsets(&next_fetch(&mut fetcher, now_ms).unwrap()),
+            [(1, 0)].into()
+        );
+    }
+}

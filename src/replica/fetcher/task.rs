@@ -1,0 +1,233 @@
+//! Runs the fetchers: one task for each, which carries out the actions of its state machine.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use super::{FetcherAction, FetcherHandle, LogChange, LogUpdate};
+use crate::client::{Address, Peer};
+use crate::metadata::MetadataVersion;
+use crate::protocol::Request;
+use crate::protocol::messages::{FetchRequest, ListOffsetsRequest};
+use crate::replica::{ClusterLinks, ReplicaError, ReplicaManager};
+
+/// A fetch that lacks a new partition gets this long before it is abandoned. A busy leader answers within
+/// this time, and then the connection and the session survive.
+const ABANDON_GRACE: Duration = Duration::from_millis(5);
+
+/// Starts a task for every fetcher that the pool creates. A panic in one of them is passed on.
+pub(in crate::replica) async fn run_fetchers(manager: &Arc<ReplicaManager>, links: &Arc<ClusterLinks>) {
+    let mut tasks = JoinSet::new();
+    loop {
+        for handle in manager.fetchers().all().into_iter().skip(tasks.len()) {
+            tasks.spawn(
+                FetcherTask {
+                    manager: manager.clone(),
+                    links: links.clone(),
+                    handle,
+                    peer: None,
+                }
+                .run(),
+            );
+        }
+        tokio::select! {
+            () = manager.fetchers().fetcher_created.notified() => {}
+            Some(Err(error)) = tasks.join_next() => match error.try_into_panic() {
+                Ok(panic) => std::panic::resume_unwind(panic),
+                Err(_) => return,
+            }
+        }
+    }
+}
+
+struct FetcherTask {
+    manager: Arc<ReplicaManager>,
+    links: Arc<ClusterLinks>,
+    handle: Arc<FetcherHandle>,
+    peer: Option<Peer>,
+}
+
+impl FetcherTask {
+    async fn run(mut self) {
+        loop {
+            let (now_ms, broker_epoch) = (self.now_ms(), (self.links.broker_epoch)());
+            let is_exceeded = self.manager.context.follower_throttle.lock().is_exceeded(now_ms);
+            let action = self
+                .handle
+                .fetcher
+                .lock()
+                .next_action(now_ms, broker_epoch, is_exceeded);
+            match action {
+                FetcherAction::UpdateLogs(updates) => {
+                    for update in updates {
+                        self.update_log(update).await;
+                        tokio::task::coop::consume_budget().await;
+                    }
+                }
+                FetcherAction::Fetch(request) => self.fetch(*request).await,
+                FetcherAction::ListOffsets(request) => self.list_offsets(request).await,
+                FetcherAction::Wait {
+                    until_ms: Some(until_ms),
+                } => {
+                    let pause = Duration::from_millis(until_ms.abs_diff(now_ms));
+                    let _ = tokio::time::timeout(pause, self.handle.partition_added.notified()).await;
+                }
+                FetcherAction::Wait { until_ms: None } => {
+                    self.peer = None;
+                    self.handle.partition_added.notified().await;
+                }
+            }
+        }
+    }
+
+    fn now_ms(&self) -> i64 {
+        self.manager.context.now_ms()
+    }
+
+    async fn update_log(&self, update: LogUpdate) {
+        let apply = async {
+            let partition = self
+                .manager
+                .partition_of_topic(&update.partition, ReplicaError::UnknownTopicId)?;
+            let log = partition.log();
+            let syncs = match update.change {
+                LogChange::Start => false,
+                LogChange::Append { .. } => log.config().flush_messages < i64::MAX,
+                LogChange::Diverged(_) | LogChange::OutOfRange { .. } => true,
+            };
+            let update = update.clone();
+            let work = move || partition.apply_update(&update);
+            self.manager
+                .gate
+                .run(&log.parent_dir(), syncs, work)
+                .await
+                .unwrap_or(Ok(None))
+        };
+        let result = apply.await;
+        let position = result.as_ref().ok().copied().flatten();
+        let keeps_failing = self
+            .handle
+            .fetcher
+            .lock()
+            .on_log_updated(self.now_ms(), &update, position);
+        if keeps_failing && let Err(error) = result {
+            let partition = &update.partition.topic_partition;
+            tracing::warn!(%partition, %error, "this replica cannot follow its leader and keeps trying");
+        }
+    }
+
+    async fn fetch(&mut self, request: FetchRequest) {
+        let handle = self.handle.clone();
+        let abandon = async {
+            while !handle.fetcher.lock().should_abandon_fetch() {
+                handle.partition_added.notified().await;
+            }
+            tokio::time::sleep(ABANDON_GRACE).await;
+        };
+        let response = tokio::select! {
+            biased;
+            response = self.send(fetch_version, |version| for_version(request, version)) => response,
+            () = abandon => return handle.fetcher.lock().on_fetch_abandoned(),
+        };
+        let Some(response) = response else { return };
+        let errors = handle.fetcher.lock().on_fetch_response(self.now_ms(), response);
+        for (id, error) in errors {
+            let (partition, leader, error) = (id.topic_partition, handle.leader_id, error.name());
+            tracing::warn!(%partition, leader, error, "the leader refuses this replica's fetches");
+        }
+    }
+
+    async fn list_offsets(&mut self, request: ListOffsetsRequest) {
+        if let Some(response) = self.send(list_offsets_version, |_| request).await {
+            self.handle
+                .fetcher
+                .lock()
+                .on_list_offsets_response(self.now_ms(), &response);
+        }
+    }
+
+    /// Reports a failure to the state machine and returns `None` for it.
+    async fn send<R: Request>(
+        &mut self,
+        max_version: fn(MetadataVersion) -> i16,
+        build: impl FnOnce(i16) -> R,
+    ) -> Option<R::Response> {
+        let max_version = max_version(
+            self.manager
+                .metadata
+                .load()
+                .features
+                .metadata_version_or_minimum(),
+        );
+        let timeout = self.links.socket_timeout;
+        let error = match self.leader() {
+            Some(peer) => match peer.send_up_to(max_version, timeout, build).await {
+                Ok(response) => return Some(response),
+                Err(error) => format!("{}: {error}", peer.address()),
+            },
+            None => format!("it has no listener named {}", self.links.listener_name),
+        };
+        if self.handle.fetcher.lock().on_request_failed(self.now_ms()) {
+            tracing::warn!(
+                leader = self.handle.leader_id,
+                error,
+                "the replica fetcher cannot reach the leader"
+            );
+        }
+        None
+    }
+
+    /// The leader at the address of its current registration.
+    fn leader(&mut self) -> Option<&mut Peer> {
+        let image = self.manager.metadata.load();
+        let endpoint = image
+            .cluster
+            .broker(self.handle.leader_id)?
+            .listener(&self.links.listener_name)?;
+        self.peer
+            .take_if(|peer| *peer.address().host != *endpoint.host || peer.address().port != endpoint.port);
+        Some(self.peer.get_or_insert_with(|| {
+            let client_id = format!(
+                "broker-{}-fetcher-{}",
+                self.manager.config.node_id, self.handle.index
+            );
+            let address = Address {
+                host: (&*endpoint.host).into(),
+                port: endpoint.port,
+            };
+            self.links.connector.with_client_id(client_id).peer(address)
+        }))
+    }
+}
+
+/// `MetadataVersion.fetchRequestVersion`.
+fn fetch_version(metadata_version: MetadataVersion) -> i16 {
+    match metadata_version.level() {
+        ..=8 => 13,
+        9 => 14,
+        10..=18 => 15,
+        19..=20 => 16,
+        21..=26 => 17,
+        27.. => 18,
+    }
+}
+
+/// `MetadataVersion.listOffsetRequestVersion`.
+fn list_offsets_version(metadata_version: MetadataVersion) -> i16 {
+    match metadata_version.level() {
+        ..=8 => 7,
+        9..=20 => 8,
+        21..=24 => 9,
+        25..=28 => 10,
+        29.. => 11,
+    }
+}
+
+/// Before version 15 the follower names itself in another field, without its broker epoch.
+fn for_version(mut request: FetchRequest, version: i16) -> FetchRequest {
+    if version < 15 {
+        request.replica_id = std::mem::take(&mut request.replica_state).replica_id;
+    }
+    request
+}

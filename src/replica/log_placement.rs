@@ -1,0 +1,128 @@
+//! Decides which logs on disk belong to this broker, and in which log directory a new log is created.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::log::{LogError, TopicPartition, UnifiedLog};
+use crate::metadata::partition::directory_id;
+use crate::metadata::{MetadataImage, PartitionRegistration};
+use crate::replica::ReplicaManager;
+
+impl ReplicaManager {
+    /// Whether a log that was found on disk does not belong here (`LogManager.isStrayReplica`).
+    fn is_stray(&self, image: &MetadataImage, log: &UnifiedLog) -> bool {
+        let TopicPartition { topic, partition } = log.topic_partition();
+        let Some(topic_id) = log.topic_id().or_else(|| self.adopt(image, log)) else {
+            tracing::warn!(%topic, partition, "log has no topic id and is none of this directory by the metadata: stray");
+            return true;
+        };
+        match image.topics.partition(topic_id, *partition) {
+            Some(registration) => !registration.replicas.contains(&self.config.node_id),
+            None => true,
+        }
+    }
+
+    /// A log whose `partition.metadata` is lost, empty or cut off belongs to the topic of its name if the metadata has that partition in its directory,
+    /// and neither what is left of the file nor the log's epochs are of an earlier topic of that name.
+    /// (Apache Kafka sets it aside when the file is lost, and then has none of its records; else it does not start.)
+    fn adopt(&self, image: &MetadataImage, log: &UnifiedLog) -> Option<Uuid> {
+        let TopicPartition { topic, partition } = log.topic_partition();
+        let topic_id = image.topics.by_name(topic)?.id;
+        let registration = image.topics.partition(topic_id, *partition)?;
+        let directory = registration.directory_of(self.config.node_id)?;
+        // Of a directory that the metadata does not know yet the topic's log may be in another one.
+        let is_here = match directory {
+            directory_id::MIGRATING | directory_id::UNASSIGNED => self.log_manager().log_dirs().len() == 1,
+            directory => self.directories.id_of(&log.parent_dir()) == Some(directory),
+        };
+        // An earlier topic of that name has epochs that this one has not come to, if it was led more often.
+        let is_older = log
+            .latest_epoch()
+            .is_none_or(|epoch| epoch <= registration.leader_epoch);
+        if !is_here || !is_older || !log.may_have_told(topic_id) {
+            return None;
+        }
+        tracing::warn!(
+            %topic, partition,
+            "partition.metadata is lost or cut off: by the metadata the log, which ends at offset {}, is of topic id {topic_id}",
+            log.log_end_offset()
+        );
+        if let Err(error) = log.assign_topic_id(topic_id) {
+            tracing::warn!(%topic, partition, "partition.metadata is not written: {error}; the next start tries again");
+        }
+        Some(topic_id)
+    }
+
+    pub(super) fn load_logs(&self, image: &Arc<MetadataImage>) -> Result<(), LogError> {
+        let (assigned, directories, node_id) = (image.clone(), self.directories.clone(), self.config.node_id);
+        self.log_manager().set_assigned(move |log| {
+            let partition = log.topic_partition().partition;
+            let registration = log
+                .topic_id()
+                .and_then(|id| assigned.topics.partition(id, partition));
+            let directory = registration.and_then(|registration| registration.directory_of(node_id));
+            directory.is_some() && directory == directories.id_of(&log.parent_dir())
+        });
+        let config_of = |topic: &str| (self.topic_log_config)(&image.configs.topic_overrides(topic));
+        self.log_manager()
+            .load_logs(&config_of, &|log| self.is_stray(image, log))
+    }
+
+    /// Finds or creates a partition's log, and tells the controller if the metadata has it elsewhere.
+    pub(super) fn open_log(
+        &self,
+        name: &TopicPartition,
+        topic_id: Uuid,
+        registration: &PartitionRegistration,
+    ) -> Result<Arc<UnifiedLog>, LogError> {
+        let config = self.log_config_of(&name.topic);
+        let assigned = registration.directory_of(self.config.node_id);
+        let log_dir = self.directory_of_new_log(name, topic_id, assigned)?;
+        let log = self
+            .log_manager()
+            .get_or_create_in(name, Some(topic_id), config, log_dir.as_deref())?;
+        if let Some(actual) = self.directories.id_of(&log.parent_dir())
+            && assigned != Some(actual)
+        {
+            self.directories.assign(topic_id, name.partition, actual, None);
+        }
+        Ok(log)
+    }
+
+    /// Where a log that is not there is to be made; `None` where that is left to us. An error where it may be there already, in a directory
+    /// that is offline: an empty one in its place would lose all that was acknowledged.
+    fn directory_of_new_log(
+        &self,
+        topic_partition: &TopicPartition,
+        topic_id: Uuid,
+        assigned: Option<Uuid>,
+    ) -> Result<Option<PathBuf>, LogError> {
+        let logs = self.log_manager();
+        if logs.get(topic_partition).is_some() {
+            return Ok(None);
+        }
+        let assigned_dir = assigned.and_then(|id| self.directories.dir_of(id)).cloned();
+        if let Some(future) = logs.future(topic_partition)
+            && assigned_dir.as_deref() == Some(&*future.parent_dir())
+            && future.topic_id() == Some(topic_id)
+        {
+            // The controller has accepted that the copy is the log; the directory of the old one is gone.
+            logs.replace_current_with_future(topic_partition)?;
+            return Ok(None);
+        }
+        let is_online = assigned_dir
+            .as_ref()
+            .is_some_and(|dir| logs.is_log_dir_online(dir));
+        let is_unknown =
+            assigned.is_none_or(|id| id == directory_id::UNASSIGNED || id == directory_id::MIGRATING);
+        let is_start = self.started.borrow().is_none();
+        if !is_online && logs.has_offline_log_dirs() && (is_start || !is_unknown) {
+            return Err(LogError::DirectoryOffline {
+                dir: assigned_dir.unwrap_or_default(),
+            });
+        }
+        Ok(assigned_dir.filter(|_| is_online))
+    }
+}

@@ -1,0 +1,201 @@
+//! Followers end up with their leader's log, whatever happened before.
+
+use super::*;
+use crate::log::FetchIsolation;
+use crate::protocol::records::metadata::ConfigRecord;
+use crate::record::{BatchBuilder, BatchOptions};
+use crate::replica::OffsetSpec;
+use crate::replica::test_brokers::Brokers;
+use crate::replica::test_support::*;
+
+fn append(brokers: &Brokers, leader_epoch: i32, fetch_offset: i64, records: Bytes) -> LogUpdate {
+    let change = LogChange::Append {
+        records,
+        high_watermark: 0,
+        log_start_offset: 0,
+    };
+    LogUpdate {
+        partition: brokers.partition(1).id().clone(),
+        leader_epoch,
+        fetch_offset: Some(fetch_offset),
+        change,
+    }
+}
+
+fn batch_at(base_offset: i64, partition_leader_epoch: i32) -> Bytes {
+    batch_of(
+        BatchOptions {
+            base_offset,
+            partition_leader_epoch,
+            ..Default::default()
+        },
+        b"value",
+    )
+}
+
+#[test]
+fn followers_copy_the_records_and_the_high_watermark() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    let mut appended = brokers.node(1).append("t", -1, batch(b"one"));
+    for id in [2, 3] {
+        assert!(!appended.is_complete());
+        brokers.catch_up(id);
+        assert_eq!(brokers.bytes(id), brokers.bytes(1));
+        appended.settle();
+    }
+    assert!(appended.is_complete());
+    assert_eq!(brokers.log(3).high_watermark(), 1);
+}
+
+#[test]
+fn logs_are_equal_after_many_leaders_that_each_left_a_tail() {
+    for seed in 0..60 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let brokers = Brokers::with_isr(&[1, 2, 3]);
+        for round in 0..8 {
+            let leader = random.i32(1..=3);
+            brokers.elect(leader);
+            for step in 0..random.u8(0..5) {
+                match random.u8(0..3) {
+                    0 => brokers.catch_up(random.i32(1..=3)),
+                    _ => drop(brokers.node(leader).append("t", 1, batch(&[round, step]))),
+                }
+            }
+        }
+        (1..=3).for_each(|id| brokers.catch_up(id));
+        assert_eq!(
+            [brokers.bytes(2), brokers.bytes(3)],
+            [brokers.bytes(1), brokers.bytes(1)],
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn tail_is_dropped_when_the_leader_has_compacted_the_divergence_away() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    brokers.node(1).fill("t", b"shared");
+    brokers.catch_up(2);
+    brokers.node(1).fill("t", b"tail");
+    brokers.elect(2);
+    // Epoch 1 began at offset 1, and only its record at offset 5 has survived.
+    brokers.log(2).append_as_follower(&batch_at(5, 1), 1).unwrap();
+    for id in [1, 3] {
+        brokers.catch_up(id);
+        assert_eq!(brokers.bytes(id), brokers.bytes(2));
+    }
+}
+
+#[test]
+fn new_epoch_does_not_truncate_to_the_high_watermark() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    brokers.node(1).fill("t", b"one");
+    brokers.catch_up(2);
+    // Only the follower hears of the election, so it could not fetch the record again.
+    brokers.node(2).publish(&[change(id(0), Some(3), None)]);
+    brokers.catch_up(2);
+    assert_eq!(
+        (brokers.log(2).high_watermark(), brokers.log(2).log_end_offset()),
+        (0, 1)
+    );
+}
+
+#[test]
+fn late_response_and_batches_of_the_wrong_epoch_are_not_appended() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    brokers.elect(3);
+    let end_after = |epoch, offset, records| {
+        let _ = brokers
+            .partition(2)
+            .apply_update(&append(&brokers, epoch, offset, records));
+        brokers.log(2).log_end_offset()
+    };
+    assert_eq!(end_after(0, 0, batch_at(0, 0)), 0, "the request had an old epoch");
+    assert_eq!(
+        end_after(1, 4, batch_at(4, 1)),
+        0,
+        "the request had another offset"
+    );
+    assert_eq!(
+        end_after(1, 0, [batch_at(0, 1), batch_at(1, 2)].concat().into()),
+        1,
+        "the second batch is too new"
+    );
+    assert_eq!(end_after(1, 1, batch_at(1, 0)), 1, "the batch is too old");
+}
+
+#[test]
+fn follower_below_the_log_start_begins_there_even_within_a_batch() {
+    let brokers = Brokers::with_isr(&[1]);
+    brokers.node(1).fill("t", b"deleted");
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    for value in [b"1", b"2", b"3"] {
+        builder.append(1_699_999_999_000, None, Some(value), &[]);
+    }
+    brokers.node(1).append("t", 1, builder.build().unwrap());
+    brokers.partition(1).delete_records_on_leader(2).unwrap();
+    for id in [2, 3] {
+        brokers.catch_up(id);
+        assert_eq!(brokers.bytes(id), brokers.bytes(1));
+    }
+    assert_eq!(brokers.partition(1).low_watermark().unwrap(), 2);
+}
+
+#[test]
+fn new_leader_does_not_report_an_end_below_the_one_that_consumers_saw() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    let latest = |id, isolation| {
+        brokers
+            .partition(id)
+            .list_offset(OffsetSpec::Latest, Some(isolation), None, true)
+            .map(|found| found.unwrap().offset)
+    };
+    brokers.node(1).fill("t", b"one");
+    brokers.catch_up(2);
+    brokers.catch_up(3);
+    assert_eq!(latest(1, FetchIsolation::HighWatermark).unwrap(), 1);
+    brokers.elect(2);
+    for isolation in [FetchIsolation::HighWatermark, FetchIsolation::TxnCommitted] {
+        assert!(matches!(
+            latest(2, isolation),
+            Err(ReplicaError::OffsetNotAvailable { .. })
+        ));
+    }
+    brokers.catch_up(1);
+    brokers.catch_up(3);
+    assert_eq!(latest(2, FetchIsolation::TxnCommitted).unwrap(), 1);
+}
+
+#[test]
+fn throttles_hold_back_only_replicas_outside_the_isr() {
+    for side in ["leader", "follower"] {
+        let brokers = Brokers::with_isr(&[1, 2]);
+        let name = text(&format!("{side}.replication.throttled.rate"));
+        let rate = ConfigRecord {
+            resource_type: 4,
+            name,
+            value: Some(text("500000")),
+            ..Default::default()
+        };
+        let replicas = topic_config(
+            "t",
+            &format!("{side}.replication.throttled.replicas"),
+            "0:1,0:2,0:3",
+        );
+        brokers.publish(&[rate.into(), replicas]);
+        for _ in 0..3 {
+            brokers.node(1).fill("t", &vec![0; 900_000]);
+        }
+        brokers.catch_up(2);
+        brokers.clock.advance(20_000);
+        for expected in 1..=3 {
+            brokers.catch_up(3);
+            assert_eq!(
+                [2, 3].map(|id| brokers.log(id).log_end_offset()),
+                [3, expected],
+                "{side}"
+            );
+            brokers.clock.advance(1_800);
+        }
+    }
+}

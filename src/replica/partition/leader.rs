@@ -1,0 +1,210 @@
+//! What a partition does as the leader: it appends, raises the high watermark and changes the ISR.
+
+use bytes::Bytes;
+
+use super::Partition;
+use crate::log::{AppendOrigin, LogAppendInfo, TransactionCheck, VerificationGuard, VerificationRequest};
+use crate::replica::purgatory::NewBytes;
+use crate::replica::replica_state::{IsrDecision, IsrProposal, PartitionState};
+use crate::replica::{ACKS_ALL, ReplicaError};
+
+/// `DeleteRecordsRequest.HIGH_WATERMARK`.
+const DELETE_UP_TO_HIGH_WATERMARK: i64 = -1;
+
+impl Partition {
+    /// The result's `last_leader_epoch` is the epoch to pass to `is_replicated`.
+    pub(crate) fn append_as_leader(
+        &self,
+        records: &Bytes,
+        origin: AppendOrigin,
+        required_acks: i16,
+        expected_epoch: Option<i32>,
+        now_ms: i64,
+        check: &TransactionCheck,
+    ) -> Result<LogAppendInfo, ReplicaError> {
+        let _role = self.role.read();
+        let log = self.log.load();
+        let state = self.checked_state(expected_epoch, true)?;
+        let required = log.config().min_insync_replicas;
+        if required_acks == ACKS_ALL && state.is_under_min_isr(required) {
+            let partition = self.topic_partition().to_string();
+            return Err(ReplicaError::NotEnoughReplicas {
+                partition,
+                in_sync: state.isr().len(),
+                required,
+            });
+        }
+        let leader_epoch = state.leader_epoch();
+        drop(state);
+
+        let mut info = log
+            .append_checked(records, leader_epoch, origin, now_ms, check)
+            .inspect_err(|error| self.on_append_failure(error))?;
+        info.last_leader_epoch = leader_epoch;
+        for traffic in [&*self.topic_traffic, &self.context.counters.all_topics] {
+            traffic.count_append(&info);
+        }
+        let appended = match origin {
+            _ if info.duplicate => NewBytes::Records(0),
+            AppendOrigin::Coordinator => NewBytes::Marker(info.valid_bytes),
+            _ => NewBytes::Records(info.valid_bytes),
+        };
+        let high_watermark = self.raise_high_watermark();
+        self.waiters.on_append(appended, high_watermark);
+        if let Some(high_watermark) = high_watermark {
+            self.report_to_listeners(high_watermark);
+        }
+        Ok(info)
+    }
+
+    /// `None` if the transaction is already open on this partition.
+    pub(crate) fn start_verification(
+        &self,
+        request: &VerificationRequest,
+        now_ms: i64,
+    ) -> Result<Option<VerificationGuard>, ReplicaError> {
+        let _role = self.role.read();
+        self.check_leads()?;
+        Ok(self.log.load().start_verification(request, now_ms)?)
+    }
+
+    /// Whether records that were appended in `leader_epoch` and end below `required_offset` may be
+    /// acknowledged. `Ok(false)` means not yet.
+    ///
+    /// The offset alone would not do. If this broker has followed in between, the records may have been
+    /// truncated, and other records may have been committed at their offsets.
+    pub(crate) fn is_replicated(
+        &self,
+        leader_epoch: i32,
+        required_offset: i64,
+    ) -> Result<bool, ReplicaError> {
+        let (state, log) = (self.state(), self.log.load());
+        if state.was_committed_before_resigning(leader_epoch, required_offset) {
+            return Ok(true);
+        }
+        if !state.has_led_since(leader_epoch) {
+            return Err(self.not_leader());
+        }
+        if log.high_watermark() < required_offset {
+            return Ok(false);
+        }
+        if state.maximal_isr_size() < state.effective_min_isr(log.config().min_insync_replicas) {
+            let partition = self.topic_partition().to_string();
+            return Err(ReplicaError::NotEnoughReplicasAfterAppend { partition });
+        }
+        Ok(true)
+    }
+
+    /// Returns the new high watermark if it moved. The caller holds `role`.
+    fn raise_high_watermark(&self) -> Option<i64> {
+        let log = self.log.load();
+        let decided = self.state().decide_high_watermark(
+            log.log_end_offset_metadata(),
+            log.config().min_insync_replicas,
+            &self.context.metadata.load().cluster,
+            self.context.now_ms(),
+        )?;
+        // Most calls change nothing, and they should not wait for the log's writer lock.
+        let current = log.high_watermark_metadata();
+        if decided == current || decided.message_offset < current.message_offset {
+            return None;
+        }
+        log.maybe_increment_high_watermark(decided)
+            .map(|_| log.high_watermark())
+    }
+
+    /// The caller holds `role`.
+    pub(super) fn raise_and_announce_high_watermark(&self) {
+        let Some(high_watermark) = self.raise_high_watermark() else {
+            return;
+        };
+        self.waiters.on_high_watermark(high_watermark);
+        if self.context.config.has_follower_reads {
+            self.waiters.wake_followers();
+        }
+        self.report_to_listeners(high_watermark);
+    }
+
+    /// For callers that have changed the ISR. It can wait for the disk.
+    pub(crate) fn update_high_watermark(&self) {
+        let _role = self.role.read();
+        self.raise_and_announce_high_watermark();
+    }
+
+    fn report_to_listeners(&self, high_watermark: i64) {
+        let mut listeners = self.listeners.lock();
+        // Two threads can arrive here in either order, and listeners must never see the offset go back.
+        if high_watermark > listeners.reported_high_watermark {
+            listeners.reported_high_watermark = high_watermark;
+            for listener in &listeners.all {
+                listener.on_high_watermark_updated(self.topic_partition(), high_watermark);
+            }
+        }
+    }
+
+    pub(crate) fn shrink_isr_if_followers_lag(&self) {
+        let mut state = self.state();
+        if let Some(proposal) = state.propose_shrink(self.log.load().log_end_offset(), self.context.now_ms())
+        {
+            self.context.submit_proposal(self.id.key(), proposal);
+        }
+    }
+
+    pub(crate) fn end_proposal(&self, proposal: &IsrProposal, decision: IsrDecision) {
+        self.change_state(|state| state.end_proposal(proposal, decision));
+    }
+
+    /// Counts and logs it if `change` alters the ISR of a partition that this broker leads.
+    pub(super) fn change_state(&self, change: impl FnOnce(&mut PartitionState)) {
+        let mut state = self.state();
+        let (was_leader, before) = (state.is_leader(), state.isr().to_vec());
+        change(&mut state);
+        let after = state.isr().to_vec();
+        drop(state);
+        if !was_leader || before == after {
+            return;
+        }
+        let counters = &self.context.counters;
+        counters
+            .isr_shrinks
+            .add(before.iter().any(|id| !after.contains(id)).into());
+        counters
+            .isr_expands
+            .add(after.iter().any(|id| !before.contains(id)).into());
+        tracing::info!(partition = %self.topic_partition(), "the ISR changed from {before:?} to {after:?}");
+    }
+
+    /// Raises the log start offset. Returns the offset that `offset` stands for, and the low watermark.
+    pub(crate) fn delete_records_on_leader(&self, offset: i64) -> Result<(i64, i64), ReplicaError> {
+        let _role = self.role.read();
+        self.check_leads()?;
+        let log = self.log();
+        if !log.config().is_deleting() {
+            let partition = self.topic_partition().to_string();
+            return Err(ReplicaError::PolicyViolation { partition });
+        }
+        let offset = match offset {
+            DELETE_UP_TO_HIGH_WATERMARK => log.high_watermark(),
+            ..0 => return Err(self.out_of_range(offset)),
+            offset => offset,
+        };
+        if log.maybe_increment_log_start_offset(offset)? {
+            self.waiters.wake_followers();
+        }
+        Ok((offset, self.low_watermark()?))
+    }
+
+    /// The smallest log start offset of the replicas on live brokers. Only the leader knows it.
+    pub(crate) fn low_watermark(&self) -> Result<i64, ReplicaError> {
+        let image = self.context.metadata.load();
+        Ok(self
+            .leader_state()?
+            .low_watermark(self.log.load().log_start_offset(), &image.cluster))
+    }
+
+    pub(super) fn announce_low_watermark(&self) {
+        if let Ok(low_watermark) = self.low_watermark() {
+            self.waiters.on_low_watermark(low_watermark);
+        }
+    }
+}

@@ -1,0 +1,301 @@
+//! One hosted partition: its log, its role, and the requests that wait for it.
+//!
+//! This file changes the role. The rules are in `replica_state`, and the other jobs have a file each:
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `leader` | appends, the high watermark, changes of the ISR, DeleteRecords |
+//! | `read` | Fetch, for consumers and followers |
+//! | `offsets` | ListOffsets and OffsetForLeaderEpoch |
+//! | `follower` | applies what the fetcher got from the leader |
+//! | `future_log` | copies the log to another log directory |
+//!
+//! Locks, in the order in which they are taken:
+//!
+//! 1. `role` is shared by everything that reads or writes files, and exclusive for a change of role. So no
+//!    append continues under an old epoch. A stalled disk can hold it for long.
+//! 2. `state`, `handover` and `listeners` are never held during file work, so any thread may take them.
+
+mod follower;
+mod future_log;
+mod leader;
+mod offsets;
+mod read;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use uuid::Uuid;
+
+pub use offsets::LeaderOffsets;
+pub(crate) use read::{PartitionRead, ReadLimits};
+
+use crate::log::{LogConfig, LogError, TopicPartition, UnifiedLog};
+use crate::metadata::PartitionRegistration;
+use crate::replica::context::ReplicationContext;
+use crate::replica::handover::Handover;
+use crate::replica::metrics::ClientTraffic;
+use crate::replica::purgatory::WaitList;
+use crate::replica::replica_state::PartitionState;
+use crate::replica::{ReplicaError, TopicIdPartition, throttle};
+
+/// Receives a partition's events in order, on the thread that causes them. The coordinators implement it.
+/// A listener must not block and must not call back into the partition.
+pub trait PartitionListener: Send + Sync + 'static {
+    /// Only a leader reports its high watermark. On a follower the same offsets can hold other records than
+    /// those that a coordinator appended.
+    fn on_high_watermark_updated(&self, topic_partition: &TopicPartition, high_watermark: i64);
+    /// The log directory went offline.
+    fn on_failed(&self, topic_partition: &TopicPartition);
+    fn on_deleted(&self, topic_partition: &TopicPartition);
+    fn on_become_follower(&self, topic_partition: &TopicPartition);
+}
+
+#[derive(Default)]
+struct PartitionListeners {
+    all: Vec<Arc<dyn PartitionListener>>,
+    reported_high_watermark: i64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StopReason {
+    Deleted,
+    Offline,
+}
+
+pub struct Partition {
+    id: TopicIdPartition,
+    context: Arc<ReplicationContext>,
+    /// A move to another log directory replaces the log while it holds `role` exclusively.
+    log: ArcSwap<UnifiedLog>,
+    role: RwLock<()>,
+    state: Mutex<PartitionState>,
+    handover: Mutex<Handover>,
+    listeners: Mutex<PartitionListeners>,
+    stopped: OnceLock<StopReason>,
+    is_throttled_as_leader: AtomicBool,
+    is_throttled_as_follower: AtomicBool,
+    topic_traffic: Arc<ClientTraffic>,
+    pub(crate) waiters: Arc<WaitList>,
+}
+
+impl Partition {
+    pub(crate) fn new(topic_id: Uuid, log: Arc<UnifiedLog>, context: Arc<ReplicationContext>) -> Self {
+        let topic_partition = log.topic_partition().clone();
+        let partition = Self {
+            topic_traffic: context.counters.of_topic(&topic_partition.topic),
+            id: TopicIdPartition {
+                topic_id,
+                topic_partition,
+            },
+            log: ArcSwap::from(log),
+            role: RwLock::default(),
+            state: Mutex::new(PartitionState::new(context.lag_time_max_ms)),
+            handover: Mutex::default(),
+            listeners: Mutex::default(),
+            stopped: OnceLock::new(),
+            is_throttled_as_leader: AtomicBool::default(),
+            is_throttled_as_follower: AtomicBool::default(),
+            waiters: Arc::default(),
+            context,
+        };
+        partition.update_throttles(&partition.log().config());
+        partition
+    }
+
+    pub fn id(&self) -> &TopicIdPartition {
+        &self.id
+    }
+
+    pub fn topic_partition(&self) -> &TopicPartition {
+        &self.id.topic_partition
+    }
+
+    pub fn topic_id(&self) -> Option<Uuid> {
+        (!self.id.topic_id.is_nil()).then_some(self.id.topic_id)
+    }
+
+    pub fn log(&self) -> Arc<UnifiedLog> {
+        self.log.load_full()
+    }
+
+    pub fn leader_epoch(&self) -> i32 {
+        self.state().leader_epoch()
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.state().is_leader()
+    }
+
+    /// True if there is neither a follower to watch nor a handover to make or finish.
+    pub(crate) fn is_only_replica(&self) -> bool {
+        let state = self.state();
+        state.is_leader() && state.registration().replicas.len() == 1
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, PartitionState> {
+        self.state.lock()
+    }
+
+    pub(crate) fn update_config(&self, config: LogConfig) {
+        self.update_throttles(&config);
+        self.log().update_config(config);
+    }
+
+    fn update_throttles(&self, config: &LogConfig) {
+        for (flag, replicas) in [
+            (
+                &self.is_throttled_as_leader,
+                &config.leader_replication_throttled_replicas,
+            ),
+            (
+                &self.is_throttled_as_follower,
+                &config.follower_replication_throttled_replicas,
+            ),
+        ] {
+            let is_listed =
+                throttle::is_listed(replicas, self.topic_partition().partition, self.context.node_id);
+            flag.store(is_listed, Ordering::Relaxed);
+        }
+    }
+
+    /// Takes the role that the metadata gives this broker. Outdated metadata is ignored.
+    pub(crate) fn apply_registration(
+        &self,
+        registration: &Arc<PartitionRegistration>,
+    ) -> Result<(), LogError> {
+        let _role = self.role.write();
+        if self.stopped.get().is_some() || self.state().is_newer_than(registration) {
+            return Ok(());
+        }
+        let is_new_epoch = registration.leader_epoch > self.leader_epoch();
+        if registration.leader == self.context.node_id {
+            self.make_leader(registration, is_new_epoch)?;
+        } else {
+            self.make_follower(registration, is_new_epoch);
+        }
+        if is_new_epoch {
+            self.waiters.on_state_change();
+        }
+        Ok(())
+    }
+
+    fn make_leader(
+        &self,
+        registration: &Arc<PartitionRegistration>,
+        is_new_epoch: bool,
+    ) -> Result<(), LogError> {
+        let log = self.log();
+        if is_new_epoch {
+            self.context.fetchers.remove(self.id.key());
+            // Followers must learn where the previous epoch ends even before this one has records.
+            log.maybe_assign_epoch_start_offset(registration.leader_epoch, log.log_end_offset())?;
+        }
+        self.change_state(|state| state.lead(registration, log.log_end_offset(), self.context.now_ms()));
+        // The followers that held the watermarks back may have left.
+        self.raise_and_announce_high_watermark();
+        self.announce_low_watermark();
+        Ok(())
+    }
+
+    fn make_follower(&self, registration: &Arc<PartitionRegistration>, is_new_epoch: bool) {
+        self.state().follow(registration, self.log().high_watermark());
+        if !is_new_epoch {
+            return;
+        }
+        if registration.has_leader() {
+            self.context
+                .fetchers
+                .add(self.id.clone(), registration.leader, registration.leader_epoch);
+        } else {
+            self.context.fetchers.remove(self.id.key());
+        }
+        // A follower's high watermark can go back.
+        self.listeners.lock().reported_high_watermark = -1;
+        self.for_each_listener(|listener| listener.on_become_follower(self.topic_partition()));
+    }
+
+    pub(crate) fn on_deleted(&self) {
+        self.stop(StopReason::Deleted);
+        self.for_each_listener(|listener| listener.on_deleted(self.topic_partition()));
+    }
+
+    pub(crate) fn on_offline(&self) {
+        self.stop(StopReason::Offline);
+        self.for_each_listener(|listener| listener.on_failed(self.topic_partition()));
+    }
+
+    /// Requests that still hold this partition fail from now on.
+    fn stop(&self, reason: StopReason) {
+        self.stopped.get_or_init(|| reason);
+        let _role = self.role.write();
+        self.state().resign(self.log().high_watermark());
+        self.context.fetchers.remove(self.id.key());
+        self.waiters.on_state_change();
+    }
+
+    pub(crate) fn add_listener(&self, listener: Arc<dyn PartitionListener>) {
+        self.listeners.lock().all.push(listener);
+    }
+
+    pub(crate) fn remove_listener(&self, listener: &Arc<dyn PartitionListener>) {
+        self.listeners
+            .lock()
+            .all
+            .retain(|other| !Arc::ptr_eq(other, listener));
+    }
+
+    fn for_each_listener(&self, call: impl Fn(&dyn PartitionListener)) {
+        for listener in &self.listeners.lock().all {
+            call(listener.as_ref());
+        }
+    }
+
+    /// The state, if a request may use the partition. Kafka checks the epoch before the role.
+    fn checked_state(
+        &self,
+        epoch: Option<i32>,
+        needs_leader: bool,
+    ) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
+        let state = self.state();
+        state.check_leader_epoch(epoch)?;
+        if needs_leader && !state.is_leader() {
+            return Err(self.not_leader());
+        }
+        Ok(state)
+    }
+
+    fn leader_state(&self) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
+        self.checked_state(None, true)
+    }
+
+    fn check_leads(&self) -> Result<(), ReplicaError> {
+        self.leader_state().map(drop)
+    }
+
+    /// For a stopped partition this is the error that a new request would get.
+    fn not_leader(&self) -> ReplicaError {
+        let partition = self.topic_partition().to_string();
+        match self.stopped.get() {
+            Some(StopReason::Offline) => ReplicaError::KafkaStorage { partition },
+            Some(StopReason::Deleted) => self.context.not_hosted(self.topic_partition()),
+            None => ReplicaError::NotLeaderOrFollower { partition },
+        }
+    }
+
+    fn out_of_range(&self, offset: i64) -> ReplicaError {
+        ReplicaError::OffsetOutOfRange {
+            partition: self.topic_partition().to_string(),
+            offset,
+        }
+    }
+
+    fn on_append_failure(&self, error: &LogError) {
+        if error.is_no_space() {
+            self.handover.lock().on_append_without_space();
+            self.context.check_requested.notify_one();
+        }
+    }
+}

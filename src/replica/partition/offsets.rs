@@ -1,0 +1,96 @@
+//! Looks up a partition's offsets: by time or position (ListOffsets), and by leader epoch.
+
+use super::Partition;
+use crate::replica::{FetchIsolation, OffsetResult, OffsetSpec, ReplicaError};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LeaderOffsets {
+    pub log_start_offset: i64,
+    pub last_stable_offset: i64,
+    pub high_watermark: i64,
+    pub log_end_offset: i64,
+}
+
+impl Partition {
+    /// The log's offsets if this broker leads the partition.
+    pub fn leader_offsets(&self) -> Result<LeaderOffsets, ReplicaError> {
+        let _state = self.leader_state()?;
+        let log = self.log.load();
+        Ok(LeaderOffsets {
+            log_start_offset: log.log_start_offset(),
+            last_stable_offset: log.last_stable_offset(),
+            high_watermark: log.high_watermark(),
+            log_end_offset: log.log_end_offset(),
+        })
+    }
+
+    /// Returns `None` if no record matches. `isolation` is `None` for followers and the debugging consumer.
+    pub(crate) fn list_offset(
+        &self,
+        spec: OffsetSpec,
+        isolation: Option<FetchIsolation>,
+        current_leader_epoch: Option<i32>,
+        needs_leader: bool,
+    ) -> Result<Option<OffsetResult>, ReplicaError> {
+        let _role = self.role.read();
+        let log = self.log.load();
+        let epoch_start_offset = self
+            .checked_state(current_leader_epoch, needs_leader)?
+            .epoch_start_offset();
+        // A new leader's high watermark can be below the one that consumers saw on the previous leader. They
+        // get an error instead of an offset that goes back (KIP-207). This is decided before the offset is
+        // read, since the high watermark can rise in between.
+        let is_behind = isolation.is_some() && epoch_start_offset > Some(log.high_watermark());
+        let visible_end = match isolation {
+            Some(FetchIsolation::TxnCommitted) => log.last_stable_offset(),
+            Some(FetchIsolation::HighWatermark) => log.high_watermark(),
+            Some(FetchIsolation::LogEnd) | None => log.log_end_offset(),
+        };
+        let position = |offset, leader_epoch| {
+            Ok(Some(OffsetResult {
+                timestamp: -1,
+                offset,
+                leader_epoch,
+            }))
+        };
+        let found = match spec {
+            OffsetSpec::Latest if is_behind => None,
+            OffsetSpec::Latest => return position(visible_end, Some(self.leader_epoch())),
+            OffsetSpec::Earliest | OffsetSpec::EarliestLocal => {
+                let offset = log.log_start_offset();
+                // A log that begins with old message formats has no epoch at its start.
+                let first = log
+                    .leader_epochs()
+                    .first()
+                    .copied()
+                    .filter(|(_, start)| *start <= offset);
+                return position(offset, first.map(|(epoch, _)| epoch));
+            }
+            // There is no tiered storage.
+            OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => return position(-1, None),
+            OffsetSpec::MaxTimestamp => log.offset_of_max_timestamp()?,
+            OffsetSpec::Timestamp(timestamp) => log.offset_for_timestamp(timestamp)?,
+        };
+        match found.filter(|found| found.offset < visible_end) {
+            Some(found) => Ok(Some(OffsetResult {
+                timestamp: found.timestamp,
+                offset: found.offset,
+                leader_epoch: found.leader_epoch,
+            })),
+            None if is_behind => Err(ReplicaError::OffsetNotAvailable {
+                partition: self.topic_partition().to_string(),
+            }),
+            None => Ok(None),
+        }
+    }
+
+    /// The largest epoch up to `leader_epoch` and its end offset, or `None` if the log does not know it.
+    pub(crate) fn last_offset_for_leader_epoch(
+        &self,
+        current_leader_epoch: Option<i32>,
+        leader_epoch: i32,
+    ) -> Result<Option<(i32, i64)>, ReplicaError> {
+        let _state = self.checked_state(current_leader_epoch, true)?;
+        Ok(self.log.load().end_offset_for_epoch(leader_epoch))
+    }
+}

@@ -1,0 +1,276 @@
+//! Reads one partition for a Fetch. A follower's fetch also tells the leader how far that follower is.
+
+use std::sync::atomic::Ordering;
+
+use super::Partition;
+use crate::log::{FetchDataInfo, LogOffsetMetadata, UnifiedLog};
+use crate::replica::replica_state::UNKNOWN_BROKER_EPOCH;
+use crate::replica::{
+    DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError,
+};
+
+/// How much room the response has left for a partition.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReadLimits {
+    pub max_bytes: usize,
+    /// The first batch is returned whole even if it is larger than `max_bytes`.
+    pub min_one_batch: bool,
+}
+
+impl ReadLimits {
+    const NOTHING: Self = Self {
+        max_bytes: 0,
+        min_one_batch: false,
+    };
+}
+
+pub(crate) struct PartitionRead {
+    pub data: FetchPartitionData,
+    /// The fetch must not wait for more bytes.
+    pub is_urgent: bool,
+    /// The log has no records for this fetcher. False if they only did not fit into the response.
+    pub is_at_end: bool,
+}
+
+impl Partition {
+    /// A fetch that has waited reads again with `is_first_read` false: its position is old news by then.
+    pub(crate) fn fetch_records(
+        &self,
+        params: &FetchParams,
+        request: &FetchPartition,
+        limits: ReadLimits,
+        is_first_read: bool,
+    ) -> Result<PartitionRead, ReplicaError> {
+        let _role = self.role.read();
+        let log = self.log.load();
+        if params.is_from_follower() {
+            return self.fetch_for_follower(&log, params, request, limits, is_first_read);
+        }
+        let state = self.checked_state(request.current_leader_epoch, !params.allow_follower)?;
+        let rack = params
+            .rack
+            .as_deref()
+            .filter(|_| self.context.config.has_follower_reads);
+        let preferred = rack.and_then(|rack| {
+            state.preferred_read_replica(rack, request.fetch_offset, &self.context.metadata.load().cluster)
+        });
+        drop(state);
+
+        let mut data = offsets_of(&log);
+        match preferred {
+            Some(replica_id) => data.preferred_read_replica = replica_id,
+            None => data.diverging_epoch = self.diverging_epoch(&log, request)?,
+        }
+        if preferred.is_some() || data.diverging_epoch.is_some() {
+            return Ok(PartitionRead::urgent(data));
+        }
+        let found = log.read(
+            request.fetch_offset,
+            limits.max_bytes,
+            params.isolation,
+            limits.min_one_batch,
+        )?;
+        Ok(PartitionRead::of(&log, data, found, params.isolation, limits))
+    }
+
+    fn fetch_for_follower(
+        &self,
+        log: &UnifiedLog,
+        params: &FetchParams,
+        request: &FetchPartition,
+        limits: ReadLimits,
+        is_first_read: bool,
+    ) -> Result<PartitionRead, ReplicaError> {
+        let is_in_sync = self.check_is_follower(params.replica_id, request)?;
+        if let diverging_epoch @ Some(_) = self.diverging_epoch(log, request)? {
+            return Ok(PartitionRead::urgent(FetchPartitionData {
+                diverging_epoch,
+                ..offsets_of(log)
+            }));
+        }
+        let is_held_back = !is_in_sync
+            && self.is_throttled_as_leader.load(Ordering::Relaxed)
+            && self
+                .context
+                .leader_throttle
+                .lock()
+                .is_exceeded(self.context.now_ms());
+        let limits = if is_held_back { ReadLimits::NOTHING } else { limits };
+        // Taken before the read, so that a concurrent append does not make the follower look slow.
+        let leader_end_offset = log.log_end_offset();
+        let found = log.read(
+            request.fetch_offset,
+            limits.max_bytes,
+            params.isolation,
+            limits.min_one_batch,
+        )?;
+        if is_first_read {
+            self.record_follower_fetch(params, request, found.fetch_offset_metadata, leader_end_offset)?;
+        }
+        let mut read = PartitionRead::of(log, offsets_of(log), found, params.isolation, limits);
+        read.is_urgent &= !is_held_back;
+        read.is_urgent |= self.has_offsets_to_send(params.replica_id, &read.data);
+        Ok(read)
+    }
+
+    /// Returns whether the follower is in the ISR.
+    fn check_is_follower(&self, replica_id: i32, request: &FetchPartition) -> Result<bool, ReplicaError> {
+        let state = self.checked_state(request.current_leader_epoch, true)?;
+        match (state.follower(replica_id), request.current_leader_epoch) {
+            (Some(_), _) => Ok(state.isr().contains(&replica_id)),
+            // It may have heard of a reassignment before this broker, so it should try again.
+            (None, Some(requested)) => Err(ReplicaError::UnknownLeaderEpoch {
+                requested,
+                current: state.leader_epoch(),
+            }),
+            (None, None) => Err(self.not_leader()),
+        }
+    }
+
+    fn record_follower_fetch(
+        &self,
+        params: &FetchParams,
+        request: &FetchPartition,
+        position: LogOffsetMetadata,
+        leader_end_offset: i64,
+    ) -> Result<(), ReplicaError> {
+        let image = self.context.metadata.load();
+        let mut state = self.state();
+        let Some(follower) = state.follower_mut(params.replica_id) else {
+            return Ok(());
+        };
+        let newest_epoch = image
+            .cluster
+            .broker_epoch(params.replica_id)
+            .max(Some(follower.broker_epoch));
+        if params.replica_epoch != UNKNOWN_BROKER_EPOCH && Some(params.replica_epoch) < newest_epoch {
+            // The broker has restarted since it sent this fetch, and it may have lost records (KIP-903).
+            return Err(self.not_leader());
+        }
+        let has_moved = follower.log_end.message_offset != position.message_offset;
+        let starts_later = follower.log_start_offset < request.log_start_offset;
+        follower.broker_epoch = params.replica_epoch;
+        follower.log_start_offset = request.log_start_offset;
+        follower.record_fetch(position, leader_end_offset, self.context.now_ms());
+        let high_watermark = self.log.load().high_watermark();
+        if let Some(proposal) = state.propose_expansion(params.replica_id, high_watermark, &image.cluster) {
+            self.context.submit_proposal(self.id.key(), proposal);
+        }
+        drop(state);
+
+        if starts_later {
+            self.announce_low_watermark();
+        }
+        // The high watermark may also have waited for another follower that no longer counts.
+        if has_moved || high_watermark < position.message_offset {
+            self.raise_and_announce_high_watermark();
+        }
+        Ok(())
+    }
+
+    /// A DeleteRecords request waits until the followers have the new log start offset, and consumers that
+    /// read from a follower wait until it has the new high watermark.
+    fn has_offsets_to_send(&self, replica_id: i32, data: &FetchPartitionData) -> bool {
+        let mut state = self.state();
+        let Some(follower) = state.follower_mut(replica_id) else {
+            return false;
+        };
+        let has_news = follower.sent_log_start_offset < data.log_start_offset
+            || (follower.sent_high_watermark < data.high_watermark && self.context.config.has_follower_reads);
+        follower.sent_log_start_offset = data.log_start_offset;
+        follower.sent_high_watermark = data.high_watermark;
+        has_news
+    }
+
+    /// The last epoch that the fetcher's log shares with this one, if the fetcher has records beyond its end.
+    fn diverging_epoch(
+        &self,
+        log: &UnifiedLog,
+        request: &FetchPartition,
+    ) -> Result<Option<DivergingEpoch>, ReplicaError> {
+        let Some(last_fetched_epoch) = request.last_fetched_epoch else {
+            return Ok(None);
+        };
+        match log.end_offset_for_epoch(last_fetched_epoch) {
+            Some((epoch @ 0.., end_offset @ 0..)) if request.fetch_offset >= log.log_start_offset() => {
+                let diverges = epoch < last_fetched_epoch || end_offset < request.fetch_offset;
+                Ok(diverges.then_some(DivergingEpoch { epoch, end_offset }))
+            }
+            _ => Err(self.out_of_range(request.fetch_offset)),
+        }
+    }
+
+    /// True if an in-sync follower that sends this fetch has all records.
+    pub(crate) fn is_idle_for(&self, replica_id: i32, request: &FetchPartition) -> bool {
+        matches!(self.check_is_follower(replica_id, request), Ok(true))
+            && request.fetch_offset == self.log.load().log_end_offset()
+    }
+
+    /// Counts the bytes of a response for the metrics and the throttle.
+    pub(crate) fn record_sent_bytes(&self, params: &FetchParams, bytes: usize) {
+        let context = &self.context;
+        if !params.is_from_follower() {
+            self.topic_traffic.bytes_out.add(bytes);
+            context.counters.all_topics.bytes_out.add(bytes);
+            return;
+        }
+        context.counters.replication_bytes_out.add(bytes);
+        if self.is_throttled_as_leader.load(Ordering::Relaxed) {
+            context.leader_throttle.lock().record(context.now_ms(), bytes);
+        }
+    }
+}
+
+fn offsets_of(log: &UnifiedLog) -> FetchPartitionData {
+    FetchPartitionData {
+        error: None,
+        last_stable_offset: log.last_stable_offset(),
+        high_watermark: log.high_watermark(),
+        log_start_offset: log.log_start_offset(),
+        aborted_transactions: None,
+        diverging_epoch: None,
+        preferred_read_replica: -1,
+        records: Vec::new(),
+    }
+}
+
+impl PartitionRead {
+    fn urgent(data: FetchPartitionData) -> Self {
+        Self {
+            data,
+            is_urgent: true,
+            is_at_end: false,
+        }
+    }
+
+    fn of(
+        log: &UnifiedLog,
+        mut data: FetchPartitionData,
+        found: FetchDataInfo,
+        isolation: FetchIsolation,
+        limits: ReadLimits,
+    ) -> Self {
+        let start = found.fetch_offset_metadata;
+        let end = match isolation {
+            FetchIsolation::LogEnd => log.log_end_offset_metadata(),
+            FetchIsolation::HighWatermark => log.high_watermark_metadata(),
+            FetchIsolation::TxnCommitted => log.last_stable_offset_metadata(),
+        };
+        // A read stays within one segment, so waiting adds nothing to a read from an older one.
+        let is_urgent = start.message_offset < end.message_offset
+            && !start.is_offset_only()
+            && !end.is_offset_only()
+            && start.on_older_segment(&end);
+        let is_at_end = found.size_in_bytes() == 0 && limits.max_bytes > 0 && !found.first_entry_incomplete;
+        data.aborted_transactions = found.aborted_transactions;
+        // A part of a batch is of no use to the fetcher.
+        if !found.first_entry_incomplete {
+            data.records = found.slices;
+        }
+        Self {
+            data,
+            is_urgent,
+            is_at_end,
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! Makes the hosted partitions match the metadata: it deletes them, creates them and gives them their roles.
+//!
+//! A metadata delta only says which partitions to look at. The work is done from `reconcile_queues`, by the
+//! newest image. A log is never deleted while that image assigns its topic id and partition to this broker.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use indexmap::IndexSet;
+use uuid::Uuid;
+
+use crate::log::{LogConfig, LogError, TopicPartition};
+use crate::metadata::{
+    ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher, PartitionRegistration,
+};
+use crate::replica::reconcile_queues::QueueId;
+use crate::replica::replica_manager::HostedPartition;
+use crate::replica::{Partition, ReplicaManager};
+
+/// Publishing waits for the partitions, so that a topic is usable when CreateTopics returns. A disk that
+/// takes longer than this for one partition is left behind.
+const STALL_PATIENCE: Duration = Duration::from_secs(1);
+
+impl MetadataPublisher for ReplicaManager {
+    fn name(&self) -> &'static str {
+        "ReplicaManager"
+    }
+
+    fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        let is_first = self.started.borrow().is_none();
+        if is_first && let Err(error) = self.load_logs(image) {
+            match error {
+                LogError::ShuttingDown => tracing::info!("loading the logs ends early: the node shuts down"),
+                _ => tracing::error!(%error, "could not load the logs"),
+            }
+            self.started.send_replace(Some(Err(error)));
+        }
+        if matches!(&*self.started.borrow(), Some(Err(_))) {
+            return;
+        }
+        let changes = delta.topics_delta().local_changes(self.config.node_id);
+        let deleted = changes
+            .deletes
+            .into_iter()
+            .map(|(topic, _, partition)| TopicPartition { topic, partition });
+        let assigned = changes.leaders.into_iter().chain(changes.followers);
+        let mut changed: Vec<_> = deleted
+            .chain(assigned.map(|info| TopicPartition::new(info.topic, info.partition)))
+            .collect();
+        for resource in delta.changed_configs() {
+            if resource.resource_type == ConfigResourceType::Topic {
+                // A lower `min.insync.replicas` can let the high watermark rise.
+                changed.extend(self.update_topic_config(&resource.name));
+            }
+        }
+        self.context.update_throttle_rates();
+        self.reconcile(changed);
+        self.reconcile_queues.wait(STALL_PATIENCE);
+        if is_first {
+            self.resume_moves();
+            self.started.send_replace(Some(Ok(())));
+        }
+    }
+}
+
+impl ReplicaManager {
+    fn reconcile(&self, partitions: Vec<TopicPartition>) {
+        let with_queue = |name| match self.online_and_assigned(&name) {
+            Some((partition, _)) => (
+                QueueId::Roles {
+                    log_dir: partition.log().parent_dir(),
+                },
+                name,
+            ),
+            None => (QueueId::CreationAndDeletion, name),
+        };
+        for queue in self
+            .reconcile_queues
+            .push(partitions.into_iter().map(with_queue).collect())
+        {
+            if !self.spawn_worker(queue.clone()) {
+                self.drain(&queue);
+            }
+        }
+    }
+
+    fn spawn_worker(&self, queue: QueueId) -> bool {
+        let Some(manager) = self
+            .weak
+            .upgrade()
+            .filter(|_| self.reconcile_queues.uses_threads())
+        else {
+            return false;
+        };
+        let work = move || {
+            // A queue that lost its worker would never be drained again.
+            while catch_unwind(AssertUnwindSafe(|| manager.drain(&queue))).is_err() {
+                tracing::error!("applying metadata panicked, so some partitions may keep an outdated role");
+            }
+        };
+        std::thread::Builder::new()
+            .name("reconcile".into())
+            .spawn(work)
+            .is_ok()
+    }
+
+    fn drain(&self, queue: &QueueId) {
+        let creates_and_deletes = *queue == QueueId::CreationAndDeletion;
+        while let Some(partitions) = self.reconcile_queues.take(queue) {
+            // Deletions come first, because a name can return with another topic id.
+            if creates_and_deletes {
+                self.delete_unassigned(&partitions);
+            }
+            for name in &partitions {
+                if creates_and_deletes {
+                    self.create_if_missing(name);
+                }
+                self.update_role(name);
+                self.reconcile_queues.report_progress(queue);
+            }
+        }
+    }
+
+    /// The topic id and the registration, if the newest metadata assigns the partition to this broker.
+    fn assignment(&self, name: &TopicPartition) -> Option<(Uuid, Arc<PartitionRegistration>)> {
+        let image = self.metadata.load();
+        let topic = image.topics.by_name(&name.topic)?;
+        let registration = topic.partitions.get(&name.partition)?;
+        registration
+            .replicas
+            .contains(&self.config.node_id)
+            .then(|| (topic.id, registration.clone()))
+    }
+
+    fn online_and_assigned(
+        &self,
+        name: &TopicPartition,
+    ) -> Option<(Arc<Partition>, Arc<PartitionRegistration>)> {
+        let (topic_id, registration) = self.assignment(name)?;
+        let partition = self.hosted_partition(name)?.online()?;
+        (partition.id().topic_id == topic_id).then_some((partition, registration))
+    }
+
+    fn update_role(&self, name: &TopicPartition) {
+        if let Some((partition, registration)) = self.online_and_assigned(name)
+            && let Err(error) = partition.apply_registration(&registration)
+        {
+            tracing::error!(partition = %name, %error, "could not become the leader");
+            self.mark_offline(&[partition]);
+        }
+    }
+
+    fn delete_unassigned(&self, partitions: &IndexSet<TopicPartition>) {
+        let mut has_deleted = false;
+        for name in partitions {
+            let assigned_id = self.assignment(name).map(|(topic_id, _)| topic_id);
+            if self
+                .hosted_partition(name)
+                .is_some_and(|hosted| Some(hosted.topic_id()) != assigned_id)
+            {
+                self.delete_partition(name);
+                self.reconcile_queues
+                    .report_progress(&QueueId::CreationAndDeletion);
+                has_deleted = true;
+            }
+        }
+        if has_deleted && let Err(error) = self.log_manager().forget_deletions() {
+            tracing::error!(%error, "deleted partitions stay in the checkpoints of their log directory");
+        }
+    }
+
+    fn delete_partition(&self, name: &TopicPartition) {
+        let message = match self.remove_hosted(name) {
+            Some(HostedPartition::Online(partition)) => {
+                partition.on_deleted();
+                "deleted"
+            }
+            // The log manager must forget this log, too, or a new topic of the same name would get it.
+            Some(HostedPartition::Offline(_)) => {
+                "deleted, but its files are in an offline log directory: a later start renames them to -stray"
+            }
+            Some(HostedPartition::WaitingForSpace(_)) | None => return,
+        };
+        self.cancel_move(name, None);
+        match self.log_manager().async_delete(name) {
+            Ok(()) => tracing::info!(partition = %name, "{message}"),
+            Err(error) => tracing::error!(partition = %name, %error, "could not delete the log"),
+        }
+    }
+
+    fn create_if_missing(&self, name: &TopicPartition) {
+        let is_missing = matches!(
+            self.hosted_partition(name),
+            None | Some(HostedPartition::WaitingForSpace(_))
+        );
+        let Some((topic_id, registration)) = self.assignment(name).filter(|_| is_missing) else {
+            return;
+        };
+        let config_changes_before = *self.config_changes.lock();
+        let opened = self.open_log(name, topic_id, &registration);
+        let config_changes = self.config_changes.lock();
+        match opened {
+            Ok(log) => {
+                if *config_changes != config_changes_before {
+                    log.update_config(self.log_config_of(&name.topic));
+                }
+                let partition = Partition::new(topic_id, log, self.context.clone());
+                self.insert_hosted(name, HostedPartition::Online(Arc::new(partition)));
+            }
+            Err(error) if error.is_no_space() => {
+                tracing::debug!(partition = %name, %error, "the log is created when the disk has space");
+                self.insert_hosted(name, HostedPartition::WaitingForSpace(topic_id));
+                self.is_waiting_for_space.store(true, Ordering::Release);
+            }
+            Err(error) => {
+                tracing::error!(partition = %name, %error, "could not open the log");
+                self.insert_hosted(name, HostedPartition::Offline(topic_id));
+            }
+        }
+    }
+
+    /// Tries again to create the logs for which the disk was too full. It is cheap when there are none.
+    pub fn retry_log_creation(&self) {
+        if self.is_waiting_for_space.swap(false, Ordering::AcqRel) {
+            self.reconcile(self.partitions_waiting_for_space());
+        }
+    }
+
+    pub(super) fn log_config_of(&self, topic: &str) -> LogConfig {
+        (self.topic_log_config)(&self.metadata.load().configs.topic_overrides(topic))
+    }
+
+    /// Applies a change of the broker's defaults to all logs.
+    pub fn update_log_configs(&self, image: &MetadataImage) {
+        let mut config_changes = self.config_changes.lock();
+        *config_changes += 1;
+        self.log_manager()
+            .update_configs(&|topic| (self.topic_log_config)(&image.configs.topic_overrides(topic)));
+        drop(config_changes);
+        self.reconcile(
+            self.online_partitions()
+                .iter()
+                .map(|partition| partition.topic_partition().clone())
+                .collect(),
+        );
+    }
+
+    /// Returns the partitions that got the new config.
+    fn update_topic_config(&self, topic: &str) -> Vec<TopicPartition> {
+        let mut config_changes = self.config_changes.lock();
+        *config_changes += 1;
+        let config = self.log_config_of(topic);
+        self.log_manager().update_topic_config(topic, config.clone());
+        let update = |partition: Arc<Partition>| {
+            partition.update_config(config.clone());
+            partition.topic_partition().clone()
+        };
+        self.online_partitions_of(topic).into_iter().map(update).collect()
+    }
+}

@@ -1,0 +1,154 @@
+//! The background work of replication: the fetchers, AlterPartition, and a periodic check of all partitions.
+//!
+//! The tasks only wait and send. Each step is a plain function, so a simulation can call it without them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::{Connector, ControllerChannel};
+use crate::metadata::partition::directory_id;
+use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
+use crate::replica::fetcher::FetcherPool;
+use crate::replica::fetcher::task::run_fetchers;
+use crate::replica::handover::HandoverAction;
+use crate::replica::{Partition, ReplicaManager, alter_partition};
+
+const ALTER_PARTITION_TIMEOUT: Duration = Duration::from_secs(30);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// A full disk requests a check with every append that it refuses.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
+
+/// How this broker reaches the rest of the cluster.
+pub struct ClusterLinks {
+    pub connector: Connector,
+    pub controller: ControllerChannel,
+    /// `inter.broker.listener.name`
+    pub listener_name: String,
+    /// `replica.socket.timeout.ms`
+    pub socket_timeout: Duration,
+    /// The epoch of this process's own registration. The metadata could name that of a successor.
+    pub broker_epoch: Box<dyn Fn() -> i64 + Send + Sync>,
+}
+
+impl ReplicaManager {
+    /// Runs until `shutdown`.
+    pub async fn replicate(self: Arc<Self>, links: ClusterLinks) {
+        let links = Arc::new(links);
+        self.reconcile_queues.use_threads();
+        tokio::select! {
+            () = self.shutdown_requested.notified() => {}
+            () = run_fetchers(&self, &links) => {}
+            () = self.send_proposals(&links) => {}
+            () = self.check_periodically() => {}
+        }
+    }
+
+    pub fn fetchers(&self) -> &FetcherPool {
+        &self.context.fetchers
+    }
+
+    async fn send_proposals(self: &Arc<Self>, links: &ClusterLinks) {
+        loop {
+            let Some(request) = self.next_alter_partition_request((links.broker_epoch)()) else {
+                let due_ms = self.context.proposals.lock().due_ms();
+                match due_ms.map(|due_ms| u64::try_from(due_ms - self.context.now_ms()).unwrap_or(0)) {
+                    Some(pause_ms) => tokio::time::sleep(Duration::from_millis(pause_ms)).await,
+                    None => self.context.proposal_submitted.notified().await,
+                }
+                continue;
+            };
+            let build = |version| alter_partition::for_version(request, version);
+            let response = links.controller.send(ALTER_PARTITION_TIMEOUT, build).await;
+            let response =
+                response.inspect_err(|error| tracing::debug!(%error, "AlterPartition is sent again"));
+            for partition in self.on_alter_partition_response(response.ok().as_ref()) {
+                // Each has its own task, so that a stalled disk does not hold up the other partitions.
+                let (manager, log_dir) = (self.clone(), partition.log().parent_dir());
+                let work = move || partition.update_high_watermark();
+                tokio::spawn(async move { manager.gate.run(&log_dir, false, work).await });
+            }
+        }
+    }
+
+    pub(crate) fn next_alter_partition_request(&self, broker_epoch: i64) -> Option<AlterPartitionRequest> {
+        self.context
+            .proposals
+            .lock()
+            .next_request(self.context.now_ms(), self.config.node_id, broker_epoch)
+    }
+
+    /// `None` stands for a failed request. Returns the partitions that need `update_high_watermark`.
+    pub(crate) fn on_alter_partition_response(
+        &self,
+        response: Option<&AlterPartitionResponse>,
+    ) -> Vec<Arc<Partition>> {
+        let decided = self
+            .context
+            .proposals
+            .lock()
+            .on_response(self.context.now_ms(), response);
+        let mut changed = Vec::new();
+        for (key, proposal, decision) in decided {
+            if let Some(partition) = self.partition_by_key(key) {
+                partition.end_proposal(&proposal, decision);
+                changed.push(partition);
+            }
+        }
+        changed
+    }
+
+    async fn check_periodically(&self) {
+        let half_lag_time = Duration::from_millis(self.config.replica_lag_time_max_ms.unsigned_abs() / 2);
+        let interval = half_lag_time.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
+        loop {
+            let began = tokio::time::Instant::now();
+            if tokio::time::timeout(interval, self.context.check_requested.notified())
+                .await
+                .is_ok()
+            {
+                tokio::time::sleep_until(began + CHECK_INTERVAL_MIN).await;
+            }
+            // After a pause of this process every follower seems to lag, so their fetches get a turn first.
+            if began.elapsed() > 2 * interval {
+                tokio::time::sleep(interval).await;
+            }
+            self.check_partitions();
+        }
+    }
+
+    /// Looks for lagging followers, and for replicas that should withdraw or return. It touches no file.
+    pub(crate) fn check_partitions(&self) {
+        let metadata_version = self.metadata.load().features.metadata_version_or_minimum();
+        for partition in self.online_partitions() {
+            if partition.is_only_replica() {
+                continue;
+            }
+            partition.shrink_isr_if_followers_lag();
+            if metadata_version.is_directory_assignment_supported()
+                && let Some(action) = partition.check_handover()
+            {
+                self.hand_over(&partition, action);
+            }
+        }
+    }
+
+    fn hand_over(&self, partition: &Partition, action: HandoverAction) {
+        let name = partition.topic_partition();
+        let directory = match action {
+            HandoverAction::Withdraw { reason } => {
+                tracing::warn!(partition = %name, "this replica gives up leadership and leaves the ISR because {reason}");
+                Some(directory_id::LOST)
+            }
+            HandoverAction::StartVerification => None,
+            HandoverAction::Return => {
+                tracing::info!(partition = %name, "this replica asks to be eligible for the ISR again");
+                self.directories.id_of(&partition.log().parent_dir())
+            }
+        };
+        if let Some(directory) = directory {
+            self.directories
+                .assign(partition.id().topic_id, name.partition, directory, None);
+        }
+        self.fetchers().restart(partition.id().key());
+    }
+}
