@@ -110,3 +110,7 @@ impl Peer {
         .await
     }
 }
+
+#[cfg(test)]
+#[path = "peer_test.rs"]
+mod peer_test;
