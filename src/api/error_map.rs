@@ -1,7 +1,7 @@
-//! Errors of the layers below as error codes: one exhaustive match a layer, without a wildcard (`ReplicaError`'s is beside it).
+//! Maps the errors of the lower layers to error codes. `ReplicaError` has its own mapping.
 //!
-//! A new variant below does not compile until someone picks its code here. An error that a client would take for fatal never stands in
-//! for one that passes: UNKNOWN_SERVER_ERROR is left for what Kafka too throws as no protocol error.
+//! The matches have no wildcard, so a new variant does not compile until someone picks its code. A temporary
+//! fault must get a code that clients retry.
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use crate::log::LogError;
@@ -26,12 +26,11 @@ pub fn log_error(error: &LogError) -> ErrorCode {
         LogError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
         LogError::InvalidTxnState { .. } => ErrorCode::InvalidTxnState,
         LogError::TransactionCoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
-        // A follower's own: no client asked for it.
+        // Only a replica fetcher meets this error.
         LogError::UnexpectedAppendOffset { .. } => ErrorCode::UnknownServerError,
         LogError::InconsistentTopicId { .. } => ErrorCode::InconsistentTopicId,
-        // For a full disk too: Kafka has no code of its own for it, and this is what its producers do with it. The Java client
-        // takes it for out-of-date metadata: it asks for them and sends again until `delivery.timeout.ms`. librdkafka does
-        // the same, and neither counts it as a reason to give up an idempotent producer.
+        // Kafka has no code for a full disk. The Java client and librdkafka retry this one until
+        // `delivery.timeout.ms`, and an idempotent producer survives it.
         LogError::Storage { .. }
         | LogError::NoSpace { .. }
         | LogError::DirectoryOffline { .. }
@@ -39,7 +38,7 @@ pub fn log_error(error: &LogError) -> ErrorCode {
         | LogError::LockHeld { .. }
         | LogError::ShuttingDown
         | LogError::InvalidLogDirectory { .. } => ErrorCode::KafkaStorageError,
-        // Deleted or closed under a request that held it: the client looks for the partition anew.
+        // The log was deleted or closed during the request, so the client must look for the leader again.
         LogError::Closed { .. } => ErrorCode::NotLeaderOrFollower,
     }
 }

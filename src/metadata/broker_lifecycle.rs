@@ -1,6 +1,4 @@
-//! A broker's life as its controller sees it (KIP-631): when to register, what to say in a heartbeat, what the answer means.
-//!
-//! Pure: monotonic times and answers come in, [`Action`]s go out. At most one request is in flight.
+//! Decides when a broker registers, what its heartbeats say and what their responses mean (KIP-631). Pure.
 //!
 //! ```text
 //! NOT_RUNNING --start--> STARTING --isCaughtUp--> RECOVERY --!isFenced--> RUNNING
@@ -8,7 +6,7 @@
 //! any other --begin_controlled_shutdown--> SHUTTING_DOWN
 //! ```
 //!
-//! The broker wants to be fenced until it says that it is ready ([`BrokerLifecycle::set_ready_to_unfence`]).
+//! All times are monotonic. At most one request is in flight.
 
 use uuid::Uuid;
 
@@ -20,7 +18,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::{ApiError, StrBytes};
 
-/// `BrokerState`; the numbers are those of the metric and of the protocol's words.
+/// The numbers are those of Kafka's `BrokerState` metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum BrokerState {
@@ -38,12 +36,11 @@ const STARTING_INTERVAL_MS: i64 = 10;
 const SHUTDOWN_INTERVAL_MS: i64 = 50;
 const FAILURE_BACKOFF_MIN_MS: i64 = 100;
 
-/// Who the broker is.
 #[derive(Debug, Clone)]
 pub struct BrokerLifecycleConfig {
     pub broker_id: i32,
     pub cluster_id: String,
-    /// Random, new with each start of the process.
+    /// Each start of the process draws a new id.
     pub incarnation_id: Uuid,
     /// Advertised listeners without those of the controller.
     pub listeners: Vec<Listener>,
@@ -51,32 +48,25 @@ pub struct BrokerLifecycleConfig {
     pub rack: Option<String>,
     /// `directory.id` of all online log dirs.
     pub log_dirs: Vec<Uuid>,
-    /// Of the last clean shutdown; -1 if there was none.
+    /// The epoch of the last clean shutdown, or -1 if there was none.
     pub previous_broker_epoch: i64,
-    /// `broker.heartbeat.interval.ms`
     pub heartbeat_interval_ms: i64,
-    /// `broker.session.timeout.ms`: failures back off up to it.
     pub session_timeout_ms: i64,
-    /// `initial.broker.registration.timeout.ms`
     pub initial_registration_timeout_ms: i64,
 }
 
-/// What to do now.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
     Register(Box<BrokerRegistrationRequest>),
     Heartbeat(Box<BrokerHeartbeatRequest>),
-    /// Nothing before this monotonic time, or before something happens.
+    /// Nothing is due before this time, unless an event comes first.
     WaitUntil(i64),
-    /// An answer is awaited.
     WaitForAnswer,
     /// The first registration took too long: the node ends.
     GiveUp,
-    /// Nothing any more.
     Stop,
 }
 
-/// See the module's words.
 #[derive(Debug)]
 pub struct BrokerLifecycle {
     config: BrokerLifecycleConfig,
@@ -88,21 +78,20 @@ pub struct BrokerLifecycle {
     cordoned_log_dirs: Vec<Uuid>,
     in_flight: bool,
     next_ms: i64,
-    /// Something changed while a request was in flight: say it right after.
+    /// Something changed while a request was in flight, so a heartbeat follows its response at once.
     next_is_immediate: bool,
     failures: u32,
     give_up_ms: i64,
     last_response_ms: i64,
     /// The controller waits to hear how far this broker has read the metadata.
     is_offset_awaited: bool,
-    /// The number of offline directories in the last heartbeat that was sent, and in the last that was answered.
+    /// These count the offline directories in the last heartbeat sent and in the last one answered.
     sent_offline_dirs: usize,
     reported_offline_dirs: usize,
     must_register_again: bool,
 }
 
 impl BrokerLifecycle {
-    /// Begins in STARTING.
     pub fn new(config: BrokerLifecycleConfig, now_ms: i64) -> Self {
         Self {
             give_up_ms: now_ms + config.initial_registration_timeout_ms,
@@ -129,12 +118,12 @@ impl BrokerLifecycle {
         self.state
     }
 
-    /// -1 until registered.
+    /// Returns -1 until the broker is registered.
     pub fn broker_epoch(&self) -> i64 {
         self.broker_epoch
     }
 
-    /// Whether the broker waits for its metadata: then a newly published offset is worth a heartbeat at once.
+    /// True if each newly published metadata offset should be reported at once.
     pub fn is_waiting_for_metadata(&self) -> bool {
         self.is_registered && (self.state == BrokerState::Starting || self.is_offset_awaited)
     }
@@ -144,7 +133,7 @@ impl BrokerLifecycle {
         self.reported_offline_dirs
     }
 
-    /// What to do at `now_ms`; a request counts as sent.
+    /// Returns what to do now. A request that is returned counts as sent.
     pub fn next_action(&mut self, now_ms: i64, published_offset: i64) -> Action {
         // When a whole cluster is stopped, the last nodes have no quorum to hand their partitions to. Apache
         // Kafka then waits five minutes and is usually killed, which costs it the clean shutdown.
@@ -248,13 +237,12 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Logs are loaded, managers started: the broker may lead.
+    /// The broker asks to stay fenced until it has loaded its logs and calls this.
     pub fn set_ready_to_unfence(&mut self, now_ms: i64) {
         self.ready_to_unfence = true;
         self.send_heartbeat_now(now_ms);
     }
 
-    /// Newly published metadata, while somebody waits for it.
     pub fn on_published(&mut self, now_ms: i64) {
         if self.is_waiting_for_metadata() {
             self.send_heartbeat_now(now_ms);
@@ -270,7 +258,7 @@ impl BrokerLifecycle {
         else {
             return;
         };
-        // A controlled shutdown ends only when all other brokers have reported that they know the new leaders.
+        // A controlled shutdown ends only when all other brokers have reported the new leaders.
         let is_any_leaving = image
             .cluster
             .brokers
@@ -288,13 +276,12 @@ impl BrokerLifecycle {
         }
     }
 
-    /// The broker shows at once that it is alive, because a controller may take a closed connection for a crash.
+    /// The broker shows at once that it lives, because a closed connection looks like a crash.
     pub fn on_channel_interrupted(&mut self, now_ms: i64) {
         self.failures = 0;
         self.next_ms = now_ms;
     }
 
-    /// A log directory failed.
     pub fn add_offline_log_dir(&mut self, now_ms: i64, directory: Uuid) {
         if !self.offline_log_dirs.contains(&directory) {
             self.offline_log_dirs.push(directory);
@@ -302,7 +289,6 @@ impl BrokerLifecycle {
         }
     }
 
-    /// SIGTERM: leaderships are to go elsewhere first.
     pub fn begin_controlled_shutdown(&mut self, now_ms: i64) {
         match self.state {
             BrokerState::Running => {
@@ -317,12 +303,10 @@ impl BrokerLifecycle {
         }
     }
 
-    /// No waiting for anybody any more.
     pub fn begin_shutdown(&mut self) {
         self.state = BrokerState::ShuttingDown;
     }
 
-    /// A registered broker says it with a heartbeat; before that the registration is on its way anyway.
     fn send_heartbeat_now(&mut self, now_ms: i64) {
         if self.in_flight {
             self.next_is_immediate = true;
@@ -340,7 +324,6 @@ impl BrokerLifecycle {
         self.next_ms = now_ms + wait_ms;
     }
 
-    /// Never at once, whatever happened meanwhile.
     fn schedule_after_failure(&mut self, now_ms: i64) {
         let doubled = FAILURE_BACKOFF_MIN_MS.saturating_mul(1_i64 << self.failures.min(20));
         self.failures += 1;

@@ -1,6 +1,4 @@
-//! Runs a broker's life cycle: asks [`BrokerLifecycle`] what to do, does it over a [`ControllerChannel`].
-//!
-//! One task; it ends when the broker may go.
+//! The task that sends the requests which [`BrokerLifecycle`] decides on. It ends when the broker may stop.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -18,7 +16,6 @@ use crate::protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
 
-/// Orders that may wait for the task.
 const ORDERS_MAX: usize = 64;
 
 pub type ChannelFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -49,11 +46,10 @@ enum Order {
     Shutdown,
 }
 
-/// What is known of the broker's life from outside.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BrokerLifecycleStatus {
     pub state: BrokerState,
-    /// -1 until registered.
+    /// The epoch is -1 until the broker is registered.
     pub broker_epoch: i64,
     /// The first registration took too long: the node has to end.
     pub has_given_up: bool,
@@ -61,7 +57,7 @@ pub struct BrokerLifecycleStatus {
     pub reported_offline_dirs: usize,
 }
 
-/// The handle; clones are handles to the same broker.
+/// A handle to the task.
 #[derive(Clone)]
 pub struct BrokerLifecycleManager {
     orders: mpsc::Sender<Order>,
@@ -69,7 +65,7 @@ pub struct BrokerLifecycleManager {
 }
 
 impl BrokerLifecycleManager {
-    /// Starts registering. `published_offset` is the metadata loader's.
+    /// Starts to register. `published_offset` comes from the metadata loader.
     pub fn start(
         config: BrokerLifecycleConfig,
         channel: Arc<dyn ControllerChannel>,
@@ -100,12 +96,11 @@ impl BrokerLifecycleManager {
         self.status.borrow().state
     }
 
-    /// -1 until registered.
     pub fn broker_epoch(&self) -> i64 {
         self.status.borrow().broker_epoch
     }
 
-    /// Until the broker is in `state` or beyond; `false` if it gave up or went down instead.
+    /// Waits for `state` or a later one. Returns false if the broker gave up or shut down instead.
     async fn wait_for(&self, state: BrokerState) -> bool {
         let mut status = self.status.clone();
         let reached = status
@@ -117,17 +112,16 @@ impl BrokerLifecycleManager {
         })
     }
 
-    /// Until the metadata of the moment of registration is published.
+    /// Waits until this broker has read the metadata up to its own registration.
     pub async fn caught_up(&self) -> bool {
         self.wait_for(BrokerState::Recovery).await
     }
 
-    /// Until the controller lets the broker serve.
+    /// Waits until the controller lets the broker serve.
     pub async fn unfenced(&self) -> bool {
         self.wait_for(BrokerState::Running).await
     }
 
-    /// Logs are loaded, managers started.
     pub async fn set_ready_to_unfence(&self) {
         let _ = self.orders.send(Order::ReadyToUnfence).await;
     }
@@ -136,14 +130,14 @@ impl BrokerLifecycleManager {
         let _ = self.orders.send(Order::OfflineLogDir(directory)).await;
     }
 
-    /// Asks the controller to move the leaderships away, and waits until it lets the broker go. The caller bounds the wait.
+    /// Asks the controller to move the leaderships away, and waits until it lets the broker stop.
     pub async fn controlled_shutdown(&self) {
         if self.orders.send(Order::ControlledShutdown).await.is_ok() {
             self.wait_for(BrokerState::ShuttingDown).await;
         }
     }
 
-    /// Goes without asking.
+    /// Stops the heartbeats without telling the controller.
     pub async fn shutdown(&self) {
         let _ = self.orders.send(Order::Shutdown).await;
     }
@@ -178,7 +172,6 @@ struct Task {
     has_given_up: bool,
 }
 
-/// An answer to the request in flight.
 enum ControllerResponse {
     Registration(Result<i64, ApiError>),
     Heartbeat(Result<BrokerHeartbeatResponse, ApiError>),
@@ -201,7 +194,7 @@ impl Task {
                     continue;
                 }
                 Action::WaitUntil(at_ms) => Some(at_ms - now_ms),
-                // Not for ever: the first registration has a deadline.
+                // The registration and the controlled shutdown have deadlines that must be checked.
                 Action::WaitForAnswer => Some(250),
                 Action::GiveUp => {
                     self.has_given_up = true;
@@ -289,7 +282,7 @@ async fn register(channel: &dyn ControllerChannel, request: BrokerRegistrationRe
     channel.ready().await;
     let answer = channel.register(request).await;
     ControllerResponse::Registration(answer.and_then(|response| {
-        no_error(response.error_code)?;
+        ApiError::check(response.error_code)?;
         Ok(response.broker_epoch)
     }))
 }
@@ -298,15 +291,7 @@ async fn heartbeat(channel: &dyn ControllerChannel, request: BrokerHeartbeatRequ
     channel.ready().await;
     let answer = channel.heartbeat(request).await;
     ControllerResponse::Heartbeat(answer.and_then(|response| {
-        no_error(response.error_code)?;
+        ApiError::check(response.error_code)?;
         Ok(response)
     }))
-}
-
-/// A remote controller's error comes inside of the response.
-fn no_error(error_code: i16) -> Result<(), ApiError> {
-    match crate::protocol::ErrorCode::from_code(error_code) {
-        crate::protocol::ErrorCode::None => Ok(()),
-        code => Err(code.into()),
-    }
 }

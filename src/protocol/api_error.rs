@@ -13,6 +13,14 @@ pub struct ApiError {
 }
 
 impl ApiError {
+    /// Turns the error code of a response into a result.
+    pub fn check(error_code: i16) -> Result<(), Self> {
+        match ErrorCode::from_code(error_code) {
+            ErrorCode::None => Ok(()),
+            code => Err(code.into()),
+        }
+    }
+
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,

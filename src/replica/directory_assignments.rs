@@ -1,22 +1,21 @@
-//! Tells the controller in which log directory each replica lies (KIP-858, Kafka's AssignmentsManager).
+//! Tells the controller which log directory holds each replica (KIP-858, Kafka's `AssignmentsManager`).
 //!
-//! A partition is told of when it was put elsewhere than the metadata says, and before a copy in another directory takes the place of a log.
-//! Without it the failure of one directory could not be told from that of another.
-//!
-//! Invariants: one request at a time; the newest word on a partition counts; what failed is sent again until it is accepted, or the partition
-//! is none of this node's any more.
+//! The controller needs this to elect new leaders for the right partitions when one directory fails. One
+//! request is in flight at a time. An assignment is sent until it is accepted, a newer one replaces it, or
+//! the replica leaves this broker.
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-use crate::client::ControllerChannel;
+use crate::client::{Backoff, ControllerChannel};
 use crate::metadata::{MetadataCache, MetadataImage};
 use crate::protocol::ApiError;
 use crate::protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
@@ -25,10 +24,8 @@ use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDir
 /// `AssignReplicasToDirsRequest.MAX_ASSIGNMENTS_PER_REQUEST`.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2250;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// Called once when the controller has accepted it.
+/// This is called once, when the controller has accepted the assignment.
 pub type OnAccepted = Box<dyn FnOnce() + Send>;
 
 /// Topic id and partition.
@@ -39,7 +36,6 @@ struct Assignment {
     on_accepted: Option<OnAccepted>,
 }
 
-/// The way to the controller.
 pub trait DirectoryAssigner: Send + Sync + 'static {
     fn assign(
         &self,
@@ -57,7 +53,7 @@ impl DirectoryAssigner for ControllerChannel {
     }
 }
 
-/// The directories' ids, and what the controller does not know yet.
+/// Holds the ids of the log directories and the assignments that are still to be sent.
 pub struct DirectoryAssignments {
     node_id: i32,
     ids: BTreeMap<PathBuf, Uuid>,
@@ -86,28 +82,23 @@ impl DirectoryAssignments {
             .map(|(dir, _)| dir)
     }
 
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<Replica, Assignment>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// To be told soon; takes the place of what waits for the same partition.
+    /// Queues an assignment. It replaces one that waits for the same partition.
     pub fn assign(&self, topic_id: Uuid, partition: i32, directory: Uuid, on_accepted: Option<OnAccepted>) {
         let assignment = Assignment {
             directory,
             on_accepted,
         };
-        self.waiting().insert((topic_id, partition), assignment);
+        self.waiting.lock().insert((topic_id, partition), assignment);
         self.changed.notify_one();
     }
 
-    /// Partitions that the controller has not been told of.
+    /// Returns the number of assignments that wait to be sent.
     pub fn pending(&self) -> usize {
-        self.waiting().len()
+        self.waiting.lock().len()
     }
 
-    /// Runs for ever.
     pub async fn run(self: Arc<Self>, assigner: Arc<dyn DirectoryAssigner>, metadata: MetadataCache) {
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = Backoff::new(100, 10_000);
         loop {
             let sent = self.take_batch(&metadata.load());
             if sent.is_empty() {
@@ -118,17 +109,16 @@ impl DirectoryAssignments {
             let request = self.request(&sent, broker_epoch);
             let answer = assigner.assign(request).await;
             if self.take_answer(sent, answer) {
-                backoff = BACKOFF_MIN;
+                backoff.reset();
             } else {
-                tokio::time::sleep(backoff).await;
-                backoff = (backoff * 2).min(BACKOFF_MAX);
+                tokio::time::sleep(backoff.next_delay()).await;
             }
         }
     }
 
-    /// Without those that are none of this node's any more.
+    /// Takes the assignments for one request, and drops those of replicas that have left this broker.
     fn take_batch(&self, image: &MetadataImage) -> BTreeMap<Replica, Assignment> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let mut batch = BTreeMap::new();
         while batch.len() < ASSIGNMENTS_PER_REQUEST_MAX
             && let Some((replica, assignment)) = waiting.pop_first()
@@ -146,36 +136,24 @@ impl DirectoryAssignments {
         sent: &BTreeMap<Replica, Assignment>,
         broker_epoch: i64,
     ) -> AssignReplicasToDirsRequest {
-        let mut by_directory: BTreeMap<Uuid, BTreeMap<Uuid, Vec<i32>>> = BTreeMap::new();
+        let mut by_directory: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
         for ((topic_id, partition), assignment) in sent {
             let topics = by_directory.entry(assignment.directory).or_default();
-            topics.entry(*topic_id).or_default().push(*partition);
+            let partition = PartitionData::default().with_partition_index(*partition);
+            topics.entry(*topic_id).or_default().push(partition);
         }
-        let partition_of = |index: i32| {
-            let mut partition = PartitionData::default();
-            partition.partition_index = index;
-            partition
-        };
-        let topic_of = |(topic_id, partitions): (Uuid, Vec<i32>)| {
-            let mut topic = TopicData::default();
-            topic.topic_id = topic_id;
-            topic.partitions = partitions.into_iter().map(partition_of).collect();
-            topic
-        };
-        let directory_of = |(id, topics): (Uuid, BTreeMap<Uuid, Vec<i32>>)| {
-            let mut directory = DirectoryData::default();
-            directory.id = id;
-            directory.topics = topics.into_iter().map(topic_of).collect();
-            directory
-        };
-        let mut request = AssignReplicasToDirsRequest::default();
-        request.broker_id = BrokerId(self.node_id);
-        request.broker_epoch = broker_epoch;
-        request.directories = by_directory.into_iter().map(directory_of).collect();
-        request
+        let topic_of = |(id, partitions)| TopicData::default().with_topic_id(id).with_partitions(partitions);
+        let directories = by_directory.into_iter().map(|(id, topics)| {
+            let topics = topics.into_iter().map(topic_of).collect();
+            DirectoryData::default().with_id(id).with_topics(topics)
+        });
+        AssignReplicasToDirsRequest::default()
+            .with_broker_id(BrokerId(self.node_id))
+            .with_broker_epoch(broker_epoch)
+            .with_directories(directories.collect())
     }
 
-    /// False: something has to be sent again, later.
+    /// Queues again what the controller did not accept. Returns true if it accepted everything.
     fn take_answer(
         &self,
         mut sent: BTreeMap<Replica, Assignment>,
@@ -206,7 +184,7 @@ impl DirectoryAssignments {
             }
         }
         let is_done = sent.is_empty();
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         for (replica, assignment) in sent {
             waiting.entry(replica).or_insert(assignment);
         }

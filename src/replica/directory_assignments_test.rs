@@ -19,7 +19,7 @@ impl DirectoryAssigner for Controller {
         &self,
         request: AssignReplicasToDirsRequest,
     ) -> Pin<Box<dyn Future<Output = Result<AssignReplicasToDirsResponse, ApiError>> + Send>> {
-        let error = self.errors.lock().unwrap().pop();
+        let error = self.errors.lock().pop();
         let mut answer = AssignReplicasToDirsResponse::default();
         for asked in &request.directories {
             let mut directory = response::DirectoryData::default();
@@ -37,7 +37,7 @@ impl DirectoryAssigner for Controller {
             }
             answer.directories.push(directory);
         }
-        self.asked.lock().unwrap().push(request);
+        self.asked.lock().push(request);
         Box::pin(async move { Ok(answer) })
     }
 }
@@ -79,7 +79,7 @@ async fn newest_word_on_a_partition_is_told_until_it_is_accepted() {
     until(|| accepted.load(Ordering::SeqCst) > 0).await;
     assert_eq!(accepted.load(Ordering::SeqCst), 10);
     assert_eq!(assignments.pending(), 0);
-    let asked = controller.asked.lock().unwrap();
+    let asked = controller.asked.lock();
     assert_eq!(asked.len(), 2);
     for request in asked.iter() {
         assert_eq!(request.broker_id.0, NODE);
@@ -99,8 +99,8 @@ async fn partition_that_is_gone_is_not_told_of() {
             .clone()
             .run(controller.clone(), fixture.metadata.clone()),
     );
-    until(|| assignments.pending() == 0 && !controller.asked.lock().unwrap().is_empty()).await;
-    let asked = controller.asked.lock().unwrap();
+    until(|| assignments.pending() == 0 && !controller.asked.lock().is_empty()).await;
+    let asked = controller.asked.lock();
     assert_eq!(asked[0].directories[0].topics.len(), 1);
     assert_eq!(asked[0].directories[0].topics[0].topic_id, id(1));
 }

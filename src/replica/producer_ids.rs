@@ -1,30 +1,25 @@
-//! Producer ids in blocks that the controller hands out (`RPCProducerIdManager`).
+//! Hands out producer ids from blocks that the controller assigns (Kafka's `RPCProducerIdManager`).
 //!
-//! A block is this node's alone for ever: the controller commits it to the metadata log before it answers, so no id is given twice over
-//! restarts; what is left of a block at shutdown is never used. The next block is asked for when 90 % of the current one are gone.
-//! While there is none, Kafka answers COORDINATOR_LOAD_IN_PROGRESS and the client comes again after its backoff; we wait for the block as
-//! long as that backoff would take, so that the first producer of a new node starts sooner.
-//!
-//! Invariants: one request to the controller at a time; a block starts above the end of the one before.
+//! The controller commits a block before it answers, so no id is given out twice, even after a restart. The
+//! next block is requested when 90 % of the current one is used, with one request at a time.
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::client::ControllerChannel;
 use crate::io::clock::Clock;
 use crate::metadata::MetadataCache;
-use crate::protocol::ErrorCode;
+use crate::protocol::ApiError;
 use crate::protocol::messages::AllocateProducerIdsRequest;
 
-/// `RPCProducerIdManager.PID_PREFETCH_THRESHOLD`.
 const PREFETCH_PERCENT: i64 = 90;
-/// `RPCProducerIdManager.RETRY_BACKOFF_MS`.
 const RETRY_BACKOFF_MS: i64 = 50;
-/// The clients' default `retry.backoff.ms`: what waiting here saves them.
+/// Without a block, Kafka makes the client retry after this time. Waiting here answers it sooner.
 const FIRST_BLOCK_WAIT: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -41,22 +36,22 @@ impl ProducerIdBlock {
     }
 }
 
-/// The way to the controller's AllocateProducerIds; `None` where it failed, after which the manager backs off.
+/// Requests a block and returns `None` if the request failed.
 pub trait ProducerIdAllocator: Send + Sync + 'static {
     fn allocate(&self) -> Pin<Box<dyn Future<Output = Option<ProducerIdBlock>> + Send>>;
 }
 
 #[derive(Default)]
-struct State {
+struct Blocks {
     /// The block in use and its next id.
     current: Option<(ProducerIdBlock, i64)>,
     next: Option<ProducerIdBlock>,
     is_in_flight: bool,
-    /// No request before this (monotonic).
+    /// No request is sent before this monotonic time.
     backoff_until_ms: i64,
 }
 
-impl State {
+impl Blocks {
     fn take(&mut self) -> Option<i64> {
         if self.current.is_none_or(|(block, next_id)| next_id >= block.end()) {
             let block = self.next.take()?;
@@ -75,7 +70,7 @@ impl State {
             })
     }
 
-    /// False: it is not above what was given before, so someone may have its ids.
+    /// Refuses a block that does not lie above the current one, because its ids may be in use.
     fn add(&mut self, block: ProducerIdBlock) -> bool {
         let is_usable = block.first >= 0
             && block.length > 0
@@ -84,6 +79,11 @@ impl State {
                 .is_none_or(|(current, _)| block.first >= current.end());
         if is_usable {
             self.next = Some(block);
+        } else {
+            tracing::error!(
+                ?block,
+                "the block of producer ids does not follow the current one"
+            );
         }
         is_usable
     }
@@ -92,16 +92,16 @@ impl State {
 pub struct ProducerIdManager {
     allocator: Arc<dyn ProducerIdAllocator>,
     clock: Arc<dyn Clock>,
-    state: Mutex<State>,
+    state: Mutex<Blocks>,
     answered: Notify,
 }
 
 impl ProducerIdManager {
     pub fn new(allocator: Arc<dyn ProducerIdAllocator>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let backoff_until_ms = i64::MIN;
-        let state = Mutex::new(State {
+        let state = Mutex::new(Blocks {
             backoff_until_ms,
-            ..State::default()
+            ..Blocks::default()
         });
         Arc::new(Self {
             allocator,
@@ -111,29 +111,25 @@ impl ProducerIdManager {
         })
     }
 
-    /// The next id, or `None` while there is no block (COORDINATOR_LOAD_IN_PROGRESS to the client).
+    /// Returns the next id, or `None` if no block came in time. The client then has to retry.
     pub async fn generate(self: &Arc<Self>) -> Option<i64> {
         let deadline = tokio::time::Instant::now() + FIRST_BLOCK_WAIT;
         loop {
-            // Registered before the look, so that an answer in between is not missed.
+            // The waiter is registered first, so that it cannot miss a response.
             let answered = self.answered.notified();
             let (id, is_waiting) = self.take_or_request();
             if id.is_some() || !is_waiting {
                 return id;
             }
             if tokio::time::timeout_at(deadline, answered).await.is_err() {
-                return self.lock().take();
+                return self.state.lock().take();
             }
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// An id if there is one, and whether a block is on its way.
+    /// Returns an id if there is one, and whether a request for a block is in flight.
     fn take_or_request(self: &Arc<Self>) -> (Option<i64>, bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let id = state.take();
         if state.needs_block() && !state.is_in_flight && self.clock.monotonic_ms() >= state.backoff_until_ms {
             state.is_in_flight = true;
@@ -144,31 +140,21 @@ impl ProducerIdManager {
 
     async fn request_block(self: Arc<Self>) {
         // An allocator that panics must not leave the manager waiting for ever.
-        let _answered = Answered(&self);
+        let _answered = RequestGuard(&self);
         let block = self.allocator.allocate().await;
-        let mut state = self.lock();
-        let is_usable = match block {
-            Some(block) => {
-                let is_usable = state.add(block);
-                if !is_usable {
-                    tracing::error!(?block, "producer id block does not follow the current one");
-                }
-                is_usable
-            }
-            None => false,
-        };
-        if !is_usable {
+        let mut state = self.state.lock();
+        if !block.is_some_and(|block| state.add(block)) {
             state.backoff_until_ms = self.clock.monotonic_ms() + RETRY_BACKOFF_MS;
         }
     }
 }
 
-/// Ends the request that is in flight, whatever became of it.
-struct Answered<'a>(&'a ProducerIdManager);
+/// Marks the request as finished when it is dropped.
+struct RequestGuard<'a>(&'a ProducerIdManager);
 
-impl Drop for Answered<'_> {
+impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
-        self.0.lock().is_in_flight = false;
+        self.0.state.lock().is_in_flight = false;
         self.0.answered.notify_waiters();
     }
 }
@@ -193,18 +179,13 @@ impl ProducerIdAllocator for ControllerProducerIdAllocator {
             .with_broker_id(self.node_id.into())
             .with_broker_epoch(broker_epoch);
         Box::pin(async move {
-            let response = match controller.send(REQUEST_TIMEOUT, |_| request).await {
-                Ok(response) => response,
-                Err(error) => {
-                    tracing::info!(%error, "no producer ids from the controller");
-                    return None;
-                }
-            };
-            let error = ErrorCode::from_code(response.error_code);
-            if error.is_error() {
-                tracing::info!(%error, "no producer ids from the controller");
-                return None;
-            }
+            let response = controller
+                .send(REQUEST_TIMEOUT, |_| request)
+                .await
+                .map_err(ApiError::from)
+                .and_then(|response| ApiError::check(response.error_code).map(|()| response))
+                .inspect_err(|error| tracing::info!(%error, "the controller gave no producer ids"))
+                .ok()?;
             Some(ProducerIdBlock {
                 first: response.producer_id_start.0,
                 length: response.producer_id_len,
