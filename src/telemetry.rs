@@ -4,8 +4,9 @@
 //! in Kafka.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
+use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 
 /// The logger that stands for all others.
@@ -144,11 +145,7 @@ pub fn install(directives: &str, reload: impl Fn(EnvFilter) + Send + Sync + 'sta
 /// The levels in force.
 pub fn levels() -> LogLevels {
     match LOGGERS.get() {
-        Some(loggers) => loggers
-            .levels
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone(),
+        Some(loggers) => loggers.levels.lock().clone(),
         None => LogLevels::parse(""),
     }
 }
@@ -156,7 +153,7 @@ pub fn levels() -> LogLevels {
 /// Changes levels, all at once.
 pub fn change(changes: &[(&str, Option<&str>)]) {
     let Some(loggers) = LOGGERS.get() else { return };
-    let mut levels = loggers.levels.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut levels = loggers.levels.lock();
     for (logger, level) in changes {
         levels.set(logger, *level);
     }

@@ -78,7 +78,7 @@ pub(super) fn health_address(variables: impl Iterator<Item = (String, String)>) 
     if !node.contains_key("listeners") {
         return Ok(Health::Broker(("localhost".to_owned(), 9092)));
     }
-    let config = KafkaConfig::from_properties(node).map_err(CliError::new)?;
+    let config = KafkaConfig::from_properties(node)?;
     let own_address = |endpoint: &Endpoint| {
         let host = match endpoint.host.as_str() {
             "" | "0.0.0.0" | "::" => "localhost",
@@ -205,28 +205,11 @@ fn image_default() -> BTreeMap<String, String> {
     node
 }
 
-/// The key that a variable names, if it names one.
+/// The configuration key that a variable stands for, if any.
 fn key_of_variable(name: &str) -> Option<String> {
-    let name = name
-        .strip_prefix("KAFKA_")
-        .filter(|_| !NOT_KEYS.contains(&name))?;
-    if name.is_empty() {
-        return None;
-    }
-    let mut key = String::with_capacity(name.len());
-    let mut rest = name;
-    while let Some(first) = rest.chars().next() {
-        let underscores = rest.len() - rest.trim_start_matches('_').len();
-        let (mark, used) = match underscores {
-            0 => (first.to_ascii_lowercase(), first.len_utf8()),
-            1 => ('.', 1),
-            2 => ('_', 2),
-            _ => ('-', 3),
-        };
-        key.push(mark);
-        rest = &rest[used..];
-    }
-    Some(key)
+    let key = name.strip_prefix("KAFKA_")?.to_ascii_lowercase();
+    let key = key.replace('_', ".").replace("...", "-").replace("..", "_");
+    (!key.is_empty() && !NOT_KEYS.contains(&name)).then_some(key)
 }
 
 #[cfg(test)]

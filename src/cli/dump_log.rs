@@ -1,6 +1,6 @@
 //! `kavka dump-log`: prints what is in log segments, snapshots and their indexes, as `kafka-dump-log.sh` does, byte for byte.
 //!
-//! Reads files only; never through `log`, so that it also shows what `log` would refuse. Doubts (an index that disagrees with
+//! Reads files only; never through `log`, so that it also shows what `log` would refuse. Mismatches (an index that disagrees with
 //! its log, offsets that do not follow each other) go to stderr at the end.
 
 use std::ffi::OsString;
@@ -16,9 +16,9 @@ use crate::record::{
     BatchHeader, LOG_OVERHEAD, Record, RecordError, crc_is_valid, increment_sequence, records_of,
 };
 
-use super::CliError;
 use super::dump_log_decoders::{RecordDecoder, quorum_control};
 use super::dump_log_indexes as indexes;
+use super::{CliError, flag_value};
 
 /// The flags of `kafka-dump-log.sh`; bare names are files too.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl Default for DumpOptions {
 
 /// What is said on stderr when all files are through.
 #[derive(Debug, Default)]
-pub(super) struct Doubts {
+pub(super) struct Mismatches {
     pub index_mismatches: Vec<(PathBuf, i64, i64)>,
     pub timestamp_mismatches: Vec<(PathBuf, i64, i64)>,
     pub out_of_order_timestamps: Vec<(PathBuf, i64, i64)>,
@@ -62,13 +62,13 @@ pub(super) struct Doubts {
 
 pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let options = parse_arguments(arguments)?;
-    let mut doubts = Doubts::default();
+    let mut mismatches = Mismatches::default();
     let mut out = BufWriter::new(io::stdout().lock());
-    let result = dump(&options, &mut out, &mut doubts);
-    out.flush().map_err(CliError::new)?;
+    let result = dump(&options, &mut out, &mut mismatches);
+    out.flush()?;
     result?;
     io::stderr()
-        .write_all(doubts.text().as_bytes())
+        .write_all(mismatches.text().as_bytes())
         .map_err(CliError::new)
 }
 
@@ -76,14 +76,10 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<DumpOptions, CliError> {
     use lexopt::Arg::{Long, Value};
     let mut options = DumpOptions::default();
     let mut parser = lexopt::Parser::from_args(arguments);
-    while let Some(argument) = parser.next().map_err(CliError::new)? {
+    while let Some(argument) = parser.next()? {
         match argument {
             Long("files") => {
-                let list = parser
-                    .value()
-                    .map_err(CliError::new)?
-                    .to_string_lossy()
-                    .into_owned();
+                let list = flag_value(&mut parser)?;
                 options
                     .files
                     .extend(list.split(',').map(|name| PathBuf::from(name.trim())));
@@ -101,15 +97,13 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<DumpOptions, CliError> {
             Long("max-bytes") => options.max_bytes = number(&mut parser)?,
             Long("max-message-size") => options.max_message_size = number(&mut parser)? as usize,
             Long(name @ ("value-decoder-class" | "key-decoder-class" | "remote-log-metadata-decoder")) => {
-                return Err(CliError::new(format!(
-                    "kavka dump-log: --{name} needs a JVM or tiered storage"
-                )));
+                refuse!("kavka dump-log: --{name} needs a JVM or tiered storage");
             }
-            other => return Err(CliError::new(format!("kavka dump-log: {}", other.unexpected()))),
+            other => refuse!("kavka dump-log: {}", other.unexpected()),
         }
     }
     if options.files.is_empty() {
-        return Err(CliError::new("Missing required argument \"[files]\""));
+        refuse!("Missing required argument \"[files]\"");
     }
     options.print_data_log |= options.decoder != RecordDecoder::Text;
     options.deep_iteration |= options.print_data_log;
@@ -117,31 +111,31 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<DumpOptions, CliError> {
 }
 
 fn number(parser: &mut lexopt::Parser) -> Result<u64, CliError> {
-    let text = parser
-        .value()
-        .map_err(CliError::new)?
-        .to_string_lossy()
-        .into_owned();
+    let text = flag_value(parser)?;
     text.parse()
         .map_err(|_| CliError::new(format!("Cannot parse argument '{text}' as a number")))
 }
 
 /// Prints every file.
-pub(super) fn dump(options: &DumpOptions, out: &mut dyn Write, doubts: &mut Doubts) -> Result<(), CliError> {
+pub(super) fn dump(
+    options: &DumpOptions,
+    out: &mut dyn Write,
+    mismatches: &mut Mismatches,
+) -> Result<(), CliError> {
     for path in &options.files {
-        let say_path = |error: io::Error| CliError::new(format!("{}: {error}", path.display()));
-        writeln!(out, "Dumping {}", path.display()).map_err(CliError::new)?;
+        let io_error = |error: io::Error| CliError::in_file(path, error);
+        writeln!(out, "Dumping {}", path.display())?;
         let extension = path
             .extension()
             .and_then(|extension| extension.to_str())
             .unwrap_or_default();
         match extension {
-            "log" | "checkpoint" => dump_log(path, options, out, doubts)?,
-            "index" => indexes::dump_offset_index(path, options, out, doubts)?,
-            "timeindex" => indexes::dump_time_index(path, options, out, doubts)?,
-            "snapshot" => indexes::dump_producer_snapshot(&std::fs::read(path).map_err(say_path)?, out)?,
-            "txnindex" => indexes::dump_transaction_index(&std::fs::read(path).map_err(say_path)?, out)?,
-            _ => super::say(&format_args!("Ignoring unknown file {}", path.display())),
+            "log" | "checkpoint" => dump_log(path, options, out, mismatches)?,
+            "index" => indexes::dump_offset_index(path, options, out, mismatches)?,
+            "timeindex" => indexes::dump_time_index(path, options, out, mismatches)?,
+            "snapshot" => indexes::dump_producer_snapshot(&std::fs::read(path).map_err(io_error)?, out)?,
+            "txnindex" => indexes::dump_transaction_index(&std::fs::read(path).map_err(io_error)?, out)?,
+            _ => super::print_error(&format!("Ignoring unknown file {}", path.display())),
         }
     }
     Ok(())
@@ -151,36 +145,36 @@ fn dump_log(
     path: &Path,
     options: &DumpOptions,
     out: &mut dyn Write,
-    doubts: &mut Doubts,
+    mismatches: &mut Mismatches,
 ) -> Result<(), CliError> {
-    let io_error = |error: io::Error| CliError::new(format!("{}: {error}", path.display()));
+    let io_error = |error: io::Error| CliError::in_file(path, error);
     print_log_title(path, out)?;
     let mut batches = LogFile::open(path).map_err(io_error)?;
     batches.size = batches.size.min(options.max_bytes);
     let mut last_offset = -1;
     while let Some((header, batch)) = batches.next_batch()? {
         let position = batches.position - header.size_in_bytes() as u64;
-        print_batch(&header, &batch, position, out).map_err(CliError::new)?;
+        print_batch(&header, &batch, position, out)?;
         if !options.deep_iteration {
             continue;
         }
-        let mut legacy_crcs = LegacyCrcs::of(&header, &batch);
-        for record in records_of(&batch).map_err(CliError::new)? {
-            let record = record.map_err(CliError::new)?;
+        let mut legacy_crcs = legacy_crcs(&header, &batch).into_iter();
+        for record in records_of(&batch)? {
+            let record = record?;
             if record.offset != last_offset + 1 {
-                doubts
+                mismatches
                     .non_consecutive
                     .push((absolute(path), last_offset, record.offset));
             }
             last_offset = record.offset;
             let line = record_line(&header, &record, legacy_crcs.next(), options)?;
-            writeln!(out, "{line}").map_err(CliError::new)?;
+            writeln!(out, "{line}")?;
         }
     }
     let trailing = batches.size.saturating_sub(batches.position);
     if trailing > 0 && options.max_bytes == i32::MAX as u64 {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        writeln!(out, "Found {trailing} invalid bytes at the end of {name}").map_err(CliError::new)?;
+        writeln!(out, "Found {trailing} invalid bytes at the end of {name}")?;
     }
     Ok(())
 }
@@ -214,7 +208,7 @@ pub(super) fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-fn optional(value: Option<i64>) -> String {
+pub(super) fn optional_long(value: Option<i64>) -> String {
     value.map_or_else(
         || "OptionalLong.empty".to_owned(),
         |value| format!("OptionalLong[{value}]"),
@@ -237,7 +231,7 @@ fn print_batch(header: &BatchHeader, batch: &[u8], position: u64, out: &mut dyn 
             header.partition_leader_epoch,
             header.is_transactional(),
             header.is_control(),
-            optional(header.delete_horizon_ms()),
+            optional_long(header.delete_horizon_ms()),
         )?;
     } else {
         write!(out, "offset: {}", header.base_offset)?;
@@ -310,10 +304,9 @@ fn record_line(
 
 fn control_text(record: &Record) -> Result<String, CliError> {
     let key = record.key.as_deref().unwrap_or_default();
-    let kind = ControlRecordType::parse_key(key).map_err(CliError::new)?;
+    let kind = ControlRecordType::parse_key(key)?;
     if matches!(kind, ControlRecordType::Abort | ControlRecordType::Commit) {
-        let marker = EndTransactionMarker::parse(key, record.value.as_deref().unwrap_or_default())
-            .map_err(CliError::new)?;
+        let marker = EndTransactionMarker::parse(key, record.value.as_deref().unwrap_or_default())?;
         return Ok(format!(
             "endTxnMarker: {} coordinatorEpoch: {}",
             marker.control_type.name(),
@@ -346,7 +339,7 @@ impl LogFile {
 
     /// The batch at `position`; `None` at the end and where the rest is not a whole batch. Fails on what can be no batch.
     pub fn next_batch(&mut self) -> Result<Option<(BatchHeader, Bytes)>, CliError> {
-        let io_error = |error: io::Error| CliError::new(format!("{}: {error}", self.path.display()));
+        let io_error = |error: io::Error| CliError::in_file(&self.path, error);
         let left = self.size.saturating_sub(self.position);
         if left < LOG_OVERHEAD as u64 + 5 {
             return Ok(None);
@@ -357,10 +350,10 @@ impl LogFile {
             .map_err(io_error)?;
         let length = i32::from_be_bytes([overhead[8], overhead[9], overhead[10], overhead[11]]);
         if length < 14 {
-            return Err(CliError::new(format!(
+            refuse!(
                 "Found record size {length} smaller than minimum record overhead (14) in file {}.",
                 self.path.display()
-            )));
+            );
         }
         let size = LOG_OVERHEAD as u64 + length as u64;
         if size > left {
@@ -373,56 +366,43 @@ impl LogFile {
         let header = match BatchHeader::parse(&batch) {
             Ok(header) => header,
             Err(RecordError::Torn { .. }) => return Ok(None),
-            Err(error) => return Err(CliError::new(format!("{}: {error}", self.path.display()))),
+            Err(error) => return Err(CliError::in_file(&self.path, error)),
         };
         self.position += size;
         Ok(Some((header, Bytes::from(batch))))
     }
 }
 
-/// Each message of before magic 2 has a checksum of its own: those of a wrapper's inner messages, else the message's.
-struct LegacyCrcs {
-    crcs: std::vec::IntoIter<(bool, u32)>,
-}
-
-impl LegacyCrcs {
-    fn of(header: &BatchHeader, batch: &[u8]) -> Self {
-        let crcs = match header.magic {
-            2.. => Vec::new(),
-            _ if header.is_compressed() => Self::of_wrapper(header, batch).unwrap_or_default(),
-            _ => vec![(crc_is_valid(batch), header.crc)],
-        };
-        Self {
-            crcs: crcs.into_iter(),
-        }
-    }
-
-    fn of_wrapper(header: &BatchHeader, batch: &[u8]) -> Option<Vec<(bool, u32)>> {
-        // offset, size, crc, magic, attributes, the time stamp of magic 1; then key and value, each behind its size.
-        let key_at = LOG_OVERHEAD + if header.magic == 0 { 6 } else { 14 };
-        let size_at = |at: usize| Some(i32::from_be_bytes(batch.get(at..at + 4)?.try_into().ok()?));
-        let value_at = key_at + 4 + usize::try_from(size_at(key_at)?).unwrap_or(0);
-        let value = batch.get(value_at + 4..)?;
-        let mut inflater =
-            crate::record::inflate::Inflater::new(header.compression().ok()?, value, header.magic).ok()?;
-        let mut inner = Vec::new();
-        while inflater.next_chunk().ok()? {
-            inner.extend_from_slice(inflater.chunk());
-        }
-        let messages = crate::record::Batches::new(&inner).map_while(Result::ok);
-        Some(
-            messages
-                .map(|(header, message)| (crc_is_valid(message), header.crc))
-                .collect(),
-        )
-    }
-
-    fn next(&mut self) -> Option<(bool, u32)> {
-        self.crcs.next()
+/// Before magic 2, each message has its own checksum. Returns whether it is valid, and its value.
+fn legacy_crcs(header: &BatchHeader, batch: &[u8]) -> Vec<(bool, u32)> {
+    match header.magic {
+        2.. => Vec::new(),
+        _ if header.is_compressed() => inner_crcs(header, batch).unwrap_or_default(),
+        _ => vec![(crc_is_valid(batch), header.crc)],
     }
 }
 
-impl Doubts {
+fn inner_crcs(header: &BatchHeader, batch: &[u8]) -> Option<Vec<(bool, u32)>> {
+    // offset, size, crc, magic, attributes, the time stamp of magic 1; then key and value, each behind its size.
+    let key_at = LOG_OVERHEAD + if header.magic == 0 { 6 } else { 14 };
+    let size_at = |at: usize| Some(i32::from_be_bytes(batch.get(at..at + 4)?.try_into().ok()?));
+    let value_at = key_at + 4 + usize::try_from(size_at(key_at)?).unwrap_or(0);
+    let value = batch.get(value_at + 4..)?;
+    let mut inflater =
+        crate::record::inflate::Inflater::new(header.compression().ok()?, value, header.magic).ok()?;
+    let mut inner = Vec::new();
+    while inflater.next_chunk().ok()? {
+        inner.extend_from_slice(inflater.chunk());
+    }
+    let messages = crate::record::Batches::new(&inner).map_while(Result::ok);
+    Some(
+        messages
+            .map(|(header, message)| (crc_is_valid(message), header.crc))
+            .collect(),
+    )
+}
+
+impl Mismatches {
     /// As Kafka says them.
     pub fn text(&self) -> String {
         let mut text = String::new();

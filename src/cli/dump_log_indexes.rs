@@ -3,10 +3,12 @@
 use std::io::Write;
 use std::path::Path;
 
+use bytes::Buf;
+
 use crate::record::{decrement_sequence, records_of};
 
 use super::CliError;
-use super::dump_log::{Doubts, DumpOptions, LogFile, absolute, base_offset};
+use super::dump_log::{DumpOptions, LogFile, Mismatches, absolute, base_offset, optional_long};
 
 const OFFSET_ENTRY_SIZE: usize = 8;
 const TIME_ENTRY_SIZE: usize = 12;
@@ -15,38 +17,13 @@ const PRODUCER_ENTRY_SIZE: usize = 46;
 /// Version, CRC, count.
 const PRODUCER_SNAPSHOT_HEADER_SIZE: usize = 10;
 
-fn i16_at(bytes: &[u8], at: usize) -> i16 {
-    bytes
-        .get(at..at + 2)
-        .and_then(|bytes| bytes.try_into().ok())
-        .map_or(0, i16::from_be_bytes)
-}
-
-fn i32_at(bytes: &[u8], at: usize) -> i32 {
-    bytes
-        .get(at..at + 4)
-        .and_then(|bytes| bytes.try_into().ok())
-        .map_or(0, i32::from_be_bytes)
-}
-
-fn i64_at(bytes: &[u8], at: usize) -> i64 {
-    bytes
-        .get(at..at + 8)
-        .and_then(|bytes| bytes.try_into().ok())
-        .map_or(0, i64::from_be_bytes)
-}
-
-fn say(out: &mut dyn Write, line: &str) -> Result<(), CliError> {
-    writeln!(out, "{line}").map_err(CliError::new)
-}
-
 fn read(path: &Path) -> Result<Vec<u8>, CliError> {
-    std::fs::read(path).map_err(|error| CliError::new(format!("{}: {error}", path.display())))
+    std::fs::read(path).map_err(|error| CliError::in_file(path, error))
 }
 
 fn open_log(index: &Path) -> Result<LogFile, CliError> {
     let path = index.with_extension("log");
-    LogFile::open(&path).map_err(|error| CliError::new(format!("{}: {error}", path.display())))
+    LogFile::open(&path).map_err(|error| CliError::in_file(&path, error))
 }
 
 fn base_offset_of(path: &Path) -> Result<i64, CliError> {
@@ -55,29 +32,32 @@ fn base_offset_of(path: &Path) -> Result<i64, CliError> {
 
 /// `(offset, position)` of every entry, those of preallocated zeros too.
 fn offset_entries(bytes: &[u8], base_offset: i64) -> impl Iterator<Item = (i64, u64)> + '_ {
-    bytes
-        .chunks_exact(OFFSET_ENTRY_SIZE)
-        .map(move |entry| (base_offset + i64::from(i32_at(entry, 0)), i32_at(entry, 4) as u64))
+    bytes.chunks_exact(OFFSET_ENTRY_SIZE).map(move |entry| {
+        (
+            base_offset + i64::from((&entry[0..]).get_i32()),
+            (&entry[4..]).get_i32() as u64,
+        )
+    })
 }
 
 pub(super) fn dump_offset_index(
     path: &Path,
     options: &DumpOptions,
     out: &mut dyn Write,
-    doubts: &mut Doubts,
+    mismatches: &mut Mismatches,
 ) -> Result<(), CliError> {
     let base_offset = base_offset_of(path)?;
     let mut log = open_log(path)?;
     let bytes = read(path)?;
     if bytes.len() < OFFSET_ENTRY_SIZE {
-        return say(out, &format!("{} is empty.", path.display()));
+        return Ok(writeln!(out, "{} is empty.", path.display())?);
     }
     if options.index_sanity_check {
         let last = offset_entries(&bytes, base_offset)
             .last()
             .map_or(base_offset, |(offset, _)| offset);
         check_sanity(path, bytes.len(), OFFSET_ENTRY_SIZE, base_offset, last)?;
-        return say(out, &format!("{} passed sanity check.", path.display()));
+        return Ok(writeln!(out, "{} passed sanity check.", path.display())?);
     }
     for (index, (offset, position)) in offset_entries(&bytes, base_offset).enumerate() {
         // After a crash the rest of a preallocated index is zeros.
@@ -88,19 +68,16 @@ pub(super) fn dump_offset_index(
         let last_offset = match log.next_batch()? {
             Some((header, _)) if header.size_in_bytes() <= options.max_message_size => header.last_offset(),
             _ => {
-                return Err(CliError::new(format!(
-                    "{}: no batch at position {position}",
-                    path.display()
-                )));
+                refuse!("{}: no batch at position {position}", path.display());
             }
         };
         if last_offset != offset {
-            doubts
+            mismatches
                 .index_mismatches
                 .push((absolute(path), offset, last_offset));
         }
         if !options.verify_index_only {
-            say(out, &format!("offset: {offset} position: {position}"))?;
+            writeln!(out, "offset: {offset} position: {position}")?;
         }
     }
     Ok(())
@@ -115,17 +92,17 @@ fn check_sanity(
 ) -> Result<(), CliError> {
     let file = absolute(path);
     if last_offset < base_offset {
-        return Err(CliError::new(format!(
+        refuse!(
             "Corrupt index found, index file ({}) has non-zero size but the last offset is {last_offset} which is \
              less than the base offset {base_offset}",
             file.display()
-        )));
+        );
     }
     if !length.is_multiple_of(entry_size) {
-        return Err(CliError::new(format!(
+        refuse!(
             "Index file {} is corrupt, found {length} bytes which is neither positive nor a multiple of {entry_size}",
             file.display()
-        )));
+        );
     }
     Ok(())
 }
@@ -134,19 +111,22 @@ pub(super) fn dump_time_index(
     path: &Path,
     options: &DumpOptions,
     out: &mut dyn Write,
-    doubts: &mut Doubts,
+    mismatches: &mut Mismatches,
 ) -> Result<(), CliError> {
     let base_offset = base_offset_of(path)?;
     let mut log = open_log(path)?;
     let offset_index = read(&path.with_extension("index"))?;
     let bytes = read(path)?;
-    let mut entries = bytes
-        .chunks_exact(TIME_ENTRY_SIZE)
-        .map(|entry| (i64_at(entry, 0), base_offset + i64::from(i32_at(entry, 8))));
+    let mut entries = bytes.chunks_exact(TIME_ENTRY_SIZE).map(|entry| {
+        (
+            (&entry[0..]).get_i64(),
+            base_offset + i64::from((&entry[8..]).get_i32()),
+        )
+    });
     if options.index_sanity_check {
         let last = entries.next_back().map_or(base_offset, |(_, offset)| offset);
         check_sanity(path, bytes.len(), TIME_ENTRY_SIZE, base_offset, last)?;
-        return say(out, &format!("{} passed sanity check.", path.display()));
+        return Ok(writeln!(out, "{} passed sanity check.", path.display())?);
     }
     let mut previous = -1;
     for (index, (timestamp, offset)) in entries.enumerate() {
@@ -162,9 +142,9 @@ pub(super) fn dump_time_index(
             .last()
             .map_or(0, |(_, (_, position))| position);
         log.position = position;
-        check_time_entry(path, &mut log, timestamp, offset, previous, doubts)?;
+        check_time_entry(path, &mut log, timestamp, offset, previous, mismatches)?;
         if !options.verify_index_only {
-            say(out, &format!("timestamp: {timestamp} offset: {offset}"))?;
+            writeln!(out, "timestamp: {timestamp} offset: {offset}")?;
         }
         previous = timestamp;
     }
@@ -177,7 +157,7 @@ fn check_time_entry(
     timestamp: i64,
     offset: i64,
     previous: i64,
-    doubts: &mut Doubts,
+    mismatches: &mut Mismatches,
 ) -> Result<(), CliError> {
     let found = loop {
         match log.next_batch()? {
@@ -189,74 +169,65 @@ fn check_time_entry(
     match found {
         Some((header, batch)) if header.last_offset() == offset => {
             let mut max_timestamp = -1;
-            for record in records_of(&batch).map_err(CliError::new)? {
-                max_timestamp = max_timestamp.max(record.map_err(CliError::new)?.timestamp);
+            for record in records_of(&batch)? {
+                max_timestamp = max_timestamp.max(record?.timestamp);
             }
             if max_timestamp != timestamp {
-                doubts
+                mismatches
                     .timestamp_mismatches
                     .push((absolute(path), timestamp, max_timestamp));
             }
             if previous >= timestamp {
-                doubts
+                mismatches
                     .out_of_order_timestamps
                     .push((absolute(path), timestamp, previous));
             }
         }
         other => {
             let last_offset = other.map_or(-1, |(header, _)| header.last_offset());
-            doubts.offsets_not_found.push((offset, last_offset));
+            mismatches.offsets_not_found.push((offset, last_offset));
         }
     }
     Ok(())
 }
 
 pub(super) fn dump_transaction_index(bytes: &[u8], out: &mut dyn Write) -> Result<(), CliError> {
-    for entry in bytes.chunks_exact(TRANSACTION_ENTRY_SIZE) {
-        say(
-            out,
-            &format!(
-                "version: {} producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}",
-                i16_at(entry, 0),
-                i64_at(entry, 2),
-                i64_at(entry, 10),
-                i64_at(entry, 18),
-                i64_at(entry, 26)
-            ),
-        )?;
+    for mut entry in bytes.chunks_exact(TRANSACTION_ENTRY_SIZE) {
+        write!(out, "version: {}", entry.get_i16())?;
+        for name in ["producerId", "firstOffset", "lastOffset", "lastStableOffset"] {
+            write!(out, " {name}: {}", entry.get_i64())?;
+        }
+        writeln!(out)?;
     }
     Ok(())
 }
 
 pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Result<(), CliError> {
     if bytes.len() < PRODUCER_SNAPSHOT_HEADER_SIZE {
-        super::say(&format_args!(
+        super::print_error(&format!(
             "Snapshot is corrupt: {} bytes are less than its header",
             bytes.len()
         ));
         return Ok(());
     }
-    let stored = i32_at(bytes, 2) as u32;
+    let stored = (&bytes[2..]).get_i32() as u32;
     let computed = crc32c::crc32c(&bytes[6..]);
     if stored != computed {
-        super::say(&format_args!(
+        super::print_error(&format!(
             "Snapshot is corrupt (CRC is no longer valid). Stored crc: {stored}. Computed crc: {computed}"
         ));
         return Ok(());
     }
     for entry in bytes[PRODUCER_SNAPSHOT_HEADER_SIZE..].chunks_exact(PRODUCER_ENTRY_SIZE) {
-        let (last_sequence, last_offset) = (i32_at(entry, 10), i64_at(entry, 14));
-        let (offset_delta, timestamp) = (i32_at(entry, 22), i64_at(entry, 26));
-        let first_offset = match i64_at(entry, 38) {
-            offset if offset >= 0 => format!("OptionalLong[{offset}]"),
-            _ => "OptionalLong.empty".to_owned(),
-        };
+        let (last_sequence, last_offset) = ((&entry[10..]).get_i32(), (&entry[14..]).get_i64());
+        let (offset_delta, timestamp) = ((&entry[22..]).get_i32(), (&entry[26..]).get_i64());
+        let first_offset = optional_long(Some((&entry[38..]).get_i64()).filter(|offset| *offset >= 0));
         let mut line = format!(
             "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {first_offset} \
              lastTimestamp: {timestamp}",
-            i64_at(entry, 0),
-            i16_at(entry, 8),
-            i32_at(entry, 34)
+            (&entry[0..]).get_i64(),
+            (&entry[8..]).get_i16(),
+            (&entry[34..]).get_i32()
         );
         // Without a batch there was only a transaction marker.
         if last_offset >= 0 {
@@ -266,7 +237,7 @@ pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Resul
                 decrement_sequence(last_sequence, offset_delta)
             ));
         }
-        say(out, &line)?;
+        writeln!(out, "{line}")?;
     }
     Ok(())
 }

@@ -13,14 +13,14 @@ fn options(arguments: &[&str]) -> DumpOptions {
 /// Dumps `files` of one folder; "Dumping" lines have the bare name, and other lines the path that the golden text was made with.
 fn dumped(folder: &Path, files: &[String], mut options: DumpOptions, prefix: &str) -> (String, String) {
     options.files = files.iter().map(|file| folder.join(file)).collect();
-    let (mut out, mut doubts) = (Vec::new(), Doubts::default());
-    dump(&options, &mut out, &mut doubts).unwrap();
+    let (mut out, mut mismatches) = (Vec::new(), Mismatches::default());
+    dump(&options, &mut out, &mut mismatches).unwrap();
     let text = String::from_utf8(out).unwrap();
     let dumping = format!("Dumping {}/", folder.display());
     (
         text.replace(&dumping, "Dumping ")
             .replace(&folder.display().to_string(), prefix),
-        doubts.text(),
+        mismatches.text(),
     )
 }
 
@@ -82,11 +82,11 @@ fn crashed_and_older_nodes_printed_as_kafka_prints_them() {
 fn torn_tail_counted() {
     let folder = golden("crash-torn/data/crash-0");
     let files = ["00000000000000000040.log".to_owned()];
-    let (text, doubts) = dumped(&folder, &files, options(&["x", "--print-data-log"]), "");
+    let (text, mismatches) = dumped(&folder, &files, options(&["x", "--print-data-log"]), "");
     assert!(text.ends_with("\nFound 146 invalid bytes at the end of 00000000000000000040.log\n"));
     assert!(
-        doubts.ends_with("00000000000000000040.log\n  -1 is followed by 40\n"),
-        "{doubts}"
+        mismatches.ends_with("00000000000000000040.log\n  -1 is followed by 40\n"),
+        "{mismatches}"
     );
 }
 
@@ -123,12 +123,12 @@ fn indexes_checked_without_printing_their_entries() {
         "00000000000000000000.index".to_owned(),
         "00000000000000000000.timeindex".to_owned(),
     ];
-    let (text, doubts) = dumped(&folder, &files, options(&["x", "--verify-index-only"]), "f");
+    let (text, mismatches) = dumped(&folder, &files, options(&["x", "--verify-index-only"]), "f");
     assert_eq!(
         text,
         "Dumping 00000000000000000000.index\nDumping 00000000000000000000.timeindex\n"
     );
-    assert_eq!(doubts, "");
+    assert_eq!(mismatches, "");
     let (text, _) = dumped(&folder, &files, options(&["x", "--index-sanity-check"]), "f");
     assert!(
         text.contains("f/00000000000000000000.index passed sanity check.\n"),

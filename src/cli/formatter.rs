@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -14,11 +14,12 @@ use crate::config::KafkaConfig;
 use crate::io::disk::Disk;
 use crate::log::meta_properties::{self, MetaProperties, MetaPropertiesEnsemble};
 use crate::metadata::MetadataVersion;
+use crate::metadata::feature_table::{FEATURES, Feature};
+use crate::metadata::metadata_version::KRAFT_VERSION;
 use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
 use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 
-use super::features::{self, FEATURES, Feature, KRAFT_VERSION, LATEST_METADATA_VERSION, METADATA_VERSION};
 use super::{CliError, scram};
 
 /// Who the first voters are, when `controller.quorum.voters` does not say it.
@@ -49,7 +50,7 @@ pub(super) struct FormatOptions {
     pub cluster_id: String,
     pub ignore_formatted: bool,
     /// `--release-version`, parsed.
-    pub release_version: Option<i16>,
+    pub release_version: Option<MetadataVersion>,
     pub features: BTreeMap<String, i16>,
     pub initial_controllers: InitialControllers,
     /// `--add-scram`.
@@ -90,10 +91,10 @@ impl DynamicVoter {
 /// All that formatting will write.
 #[derive(Debug)]
 struct Plan {
-    metadata_version: i16,
+    release_name: &'static str,
     kraft_version: i16,
-    /// Without kraft.version.
-    feature_levels: BTreeMap<String, i16>,
+    /// The levels above 0: `metadata.version` first, then by name. `kraft.version` is not among them.
+    feature_levels: Vec<(&'static str, i16)>,
     voters: Option<Vec<DynamicVoter>>,
     scram_users: Vec<UserScramCredentialRecord>,
 }
@@ -109,113 +110,72 @@ pub(super) fn format(
 ) -> Result<(), CliError> {
     let plan = plan(config, options, &mut random)?;
     let ensemble = MetaPropertiesEnsemble::load(&**disk, &config.log_dirs, &config.metadata_log_dir);
-    ensemble
-        .verify(Some(&options.cluster_id), config.node_id)
-        .map_err(CliError::new)?;
+    ensemble.verify(Some(&options.cluster_id), config.node_id)?;
     if let Some(formatted) = ensemble.formatted.keys().next()
         && !options.ignore_formatted
     {
-        return Err(CliError::new(format!(
+        refuse!(
             "Log directory {} is already formatted. Use --ignore-formatted to ignore this directory and format the \
              others.",
             formatted.display()
-        )));
+        );
     }
-    for dir in ensemble.failed.keys() {
-        say(
-            out,
-            &format!(
-                "I/O error trying to read log directory {}. Ignoring...",
-                dir.display()
-            ),
-        )?;
+    for dir in ensemble.failed.keys().map(|dir| dir.display()) {
+        writeln!(out, "I/O error trying to read log directory {dir}. Ignoring...")?;
     }
     if ensemble.unformatted.is_empty() {
         if ensemble.formatted.is_empty() {
-            return Err(CliError::new("No available log directories to format."));
+            refuse!("No available log directories to format.");
         }
-        return say(out, "All of the log directories are already formatted.");
+        writeln!(out, "All of the log directories are already formatted.")?;
+        return Ok(());
     }
-    let records = bootstrap_records(&plan);
-    say(out, &format!("Bootstrap metadata: {}", describe_bootstrap(&plan)))?;
+    writeln!(out, "Bootstrap metadata: {}", describe_bootstrap(&plan))?;
+    let mut voters = plan.voters.iter().flatten();
+    let own_voter = voters.find(|voter| voter.id == config.node_id);
     for dir in &ensemble.unformatted {
-        let directory_id = write_directory(
-            disk,
-            config,
-            options,
-            &plan,
-            &records,
-            dir,
-            now_ms,
-            &mut random,
-            out,
-        )?;
-        tracing::debug!(
-            "Formatted {} as {}",
-            dir.display(),
-            meta_properties::directory_id_text(directory_id)
-        );
+        let is_metadata_log_dir = *dir == config.metadata_log_dir;
+        let kind = match (is_metadata_log_dir, &plan.voters, own_voter) {
+            (false, ..) => "data directory",
+            (true, None, _) => "metadata directory",
+            (true, Some(_), None) => "dynamic metadata directory",
+            (true, Some(_), Some(_)) => "dynamic metadata voter directory",
+        };
+        let (path, release) = (dir.display(), plan.release_name);
+        writeln!(out, "Formatting {kind} {path} with metadata.version {release}.")?;
+        if is_metadata_log_dir && config.is_controller() {
+            write_checkpoint(disk, config, &plan, now_ms)?;
+        }
+        let properties = MetaProperties {
+            cluster_id: options.cluster_id.clone(),
+            node_id: config.node_id,
+            directory_id: Some(match own_voter {
+                Some(voter) if is_metadata_log_dir => voter.directory_id,
+                _ => meta_properties::generate_directory_id(&mut random),
+            }),
+        };
+        meta_properties::write(&**disk, dir, &properties)?;
     }
     Ok(())
 }
 
-#[allow(clippy::too_many_arguments)] // One directory of `format`, which holds all of these.
-fn write_directory(
+fn write_checkpoint(
     disk: &Arc<dyn Disk>,
     config: &KafkaConfig,
-    options: &FormatOptions,
     plan: &Plan,
-    records: &[(MetadataRecord, i16)],
-    dir: &Path,
     now_ms: i64,
-    random: &mut dyn FnMut() -> u128,
-    out: &mut dyn Write,
-) -> Result<Uuid, CliError> {
-    let is_metadata_log_dir = dir == config.metadata_log_dir;
-    let own_voter = plan
-        .voters
-        .iter()
-        .flatten()
-        .find(|voter| voter.id == config.node_id);
-    let description = match (is_metadata_log_dir, &plan.voters, own_voter) {
-        (false, ..) => "data directory",
-        (true, None, _) => "metadata directory",
-        (true, Some(_), None) => "dynamic metadata directory",
-        (true, Some(_), Some(_)) => "dynamic metadata voter directory",
-    };
-    say(
-        out,
-        &format!(
-            "Formatting {description} {} with metadata.version {}.",
-            dir.display(),
-            features::metadata_version_name(plan.metadata_version)
-        ),
-    )?;
-    let directory_id = match own_voter {
-        Some(voter) if is_metadata_log_dir => voter.directory_id,
-        _ => meta_properties::generate_directory_id(random),
-    };
-    if is_metadata_log_dir && config.is_controller() {
-        let checkpoint = BootstrapCheckpoint {
-            kraft_version: plan.kraft_version,
-            voters: plan
-                .voters
-                .as_ref()
-                .map(|voters| bootstrap_voters(voters, config)),
-            records: records.to_vec(),
-        };
-        disk.create_dir_all(dir).map_err(|error| {
-            CliError::new(format!("Cannot create log directory {}: {error}", dir.display()))
-        })?;
-        write_bootstrap_checkpoint(disk, dir, &checkpoint, now_ms).map_err(CliError::new)?;
+) -> Result<(), CliError> {
+    let dir: &Path = &config.metadata_log_dir;
+    if let Err(error) = disk.create_dir_all(dir) {
+        refuse!("Cannot create log directory {}: {error}", dir.display());
     }
-    let properties = MetaProperties {
-        cluster_id: options.cluster_id.clone(),
-        node_id: config.node_id,
-        directory_id: Some(directory_id),
+    let voters = plan.voters.as_ref();
+    let checkpoint = BootstrapCheckpoint {
+        kraft_version: plan.kraft_version,
+        voters: voters.map(|voters| bootstrap_voters(voters, config)),
+        records: bootstrap_records(plan),
     };
-    meta_properties::write(&**disk, dir, &properties).map_err(CliError::new)?;
-    Ok(directory_id)
+    Ok(write_bootstrap_checkpoint(disk, dir, &checkpoint, now_ms)?)
 }
 
 /// Checks the options against each other and the configuration, and fills in what was not said.
@@ -224,78 +184,70 @@ fn plan(
     options: &FormatOptions,
     random: &mut dyn FnMut() -> u128,
 ) -> Result<Plan, CliError> {
-    let metadata_version = metadata_version(options)?;
-    if !options.scram_users.is_empty() && !MetadataVersion(metadata_version).is_scram_supported() {
-        return Err(CliError::new(
-            "SCRAM is only supported in metadata.version 3.5-IV2 or later.",
-        ));
+    let level = options.features.get(MetadataVersion::FEATURE_NAME);
+    let version = match (level, options.release_version) {
+        (Some(_), Some(_)) => {
+            refuse!("Use --release-version instead of --feature metadata.version=X to avoid ambiguity.")
+        }
+        (Some(level), None) => MetadataVersion(*level),
+        (None, release) => release.unwrap_or(MetadataVersion::LATEST_PRODUCTION),
+    };
+    let Some(release_name) = version.release_name() else {
+        refuse!("No MetadataVersion with feature level {}", version.0);
+    };
+    if !options.scram_users.is_empty() && !version.is_scram_supported() {
+        refuse!("SCRAM is only supported in metadata.version 3.5-IV2 or later.");
     }
     let voters = voters(config, options, random)?;
     let has_static_voters = !config.controller_quorum_voters.is_empty();
     let is_dynamic = options.initial_controllers != InitialControllers::NotGiven;
-    let mut feature_levels = BTreeMap::from([(METADATA_VERSION.to_owned(), metadata_version)]);
-    let mut kraft_version = i16::from(!has_static_voters && is_dynamic);
-    for (name, level) in &options.features {
-        if name == METADATA_VERSION {
-            continue;
-        }
-        let Some(feature) = Feature::find(name) else {
-            let mut names: Vec<&str> = FEATURES.iter().map(|feature| feature.name).collect();
-            names.sort_unstable();
-            return Err(CliError::new(format!(
-                "Unsupported feature: {name}. Supported features are: {}",
-                names.join(", ")
-            )));
-        };
-        if !feature.has_level(*level) {
-            return Err(CliError::new(format!(
-                "No feature:{name} with feature level {level}"
-            )));
-        }
-        if let Some(needed) = feature.needs(*level).filter(|needed| metadata_version < *needed) {
-            return Err(CliError::new(format!(
-                "{name} could not be set to {level} because it depends on metadata.version level {needed}"
-            )));
-        }
-        if name == KRAFT_VERSION {
-            check_kraft_version(*level, has_static_voters, is_dynamic)?;
-            kraft_version = *level;
-        } else {
-            feature_levels.insert(name.clone(), *level);
-        }
-    }
-    for feature in FEATURES.iter().filter(|feature| feature.name != KRAFT_VERSION) {
-        feature_levels
-            .entry(feature.name.to_owned())
-            .or_insert_with(|| feature.default_level(metadata_version));
+    let kraft_version = i16::from(!has_static_voters && is_dynamic);
+    if let Some(level) = options.features.get(KRAFT_VERSION) {
+        check_kraft_version(*level, has_static_voters, is_dynamic)?;
     }
     Ok(Plan {
-        metadata_version,
+        release_name,
         kraft_version,
-        feature_levels,
+        feature_levels: feature_levels(options, version)?,
         voters,
         scram_users: options.scram_users.clone(),
     })
 }
 
-fn metadata_version(options: &FormatOptions) -> Result<i16, CliError> {
-    match (options.features.get(METADATA_VERSION), options.release_version) {
-        (Some(_), Some(_)) => Err(CliError::new(
-            "Use --release-version instead of --feature metadata.version=X to avoid ambiguity.",
-        )),
-        (Some(level), None)
-            if features::METADATA_VERSIONS
-                .iter()
-                .any(|(known, _)| known == level) =>
-        {
-            Ok(*level)
-        }
-        (Some(level), None) => Err(CliError::new(format!(
-            "No MetadataVersion with feature level {level}"
-        ))),
-        (None, Some(level)) => Ok(level),
-        (None, None) => Ok(LATEST_METADATA_VERSION),
+/// A feature that kavka does not serve stays off unless the options ask for it.
+fn feature_levels(
+    options: &FormatOptions,
+    version: MetadataVersion,
+) -> Result<Vec<(&'static str, i16)>, CliError> {
+    let mut levels = BTreeMap::new();
+    for feature in FEATURES.iter().filter(|feature| feature.is_served) {
+        levels.insert(feature.name, feature.default_level(version));
     }
+    for (name, level) in &options.features {
+        if name == MetadataVersion::FEATURE_NAME {
+            continue;
+        }
+        let Some(feature) = Feature::find(name) else {
+            let mut names: Vec<&str> = FEATURES.iter().map(|feature| feature.name).collect();
+            names.sort_unstable();
+            refuse!(
+                "Unsupported feature: {name}. Supported features are: {}",
+                names.join(", ")
+            );
+        };
+        if !feature.has_level(*level) {
+            refuse!("No feature:{name} with feature level {level}");
+        }
+        if let Some(MetadataVersion(needed)) = feature.dependency(*level).filter(|needed| version < *needed) {
+            refuse!(
+                "{name} could not be set to {level} because it depends on metadata.version level {needed}"
+            );
+        }
+        levels.insert(feature.name, *level);
+    }
+    levels.retain(|name, level| *name != KRAFT_VERSION && *level > 0);
+    let first = std::iter::once((MetadataVersion::FEATURE_NAME, version.0));
+    Ok(first.chain(levels).collect())
 }
 
 fn voters(
@@ -347,36 +299,25 @@ fn voters(
 
 fn check_kraft_version(level: i16, has_static_voters: bool, is_dynamic: bool) -> Result<(), CliError> {
     if level == 0 && !has_static_voters && is_dynamic {
-        return Err(CliError::new(
+        refuse!(
             "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags --standalone, \
              --initial-controllers, or --no-initial-controllers is used. For dynamic controllers support, try \
-             removing the --feature flag for kraft.version.",
-        ));
+             removing the --feature flag for kraft.version."
+        );
     }
     if level > 0 && (has_static_voters || !is_dynamic) {
-        return Err(CliError::new(format!(
+        refuse!(
             "Cannot set kraft.version to {level} unless controller.quorum.voters is empty and one of the flags \
              --standalone, --initial-controllers, or --no-initial-controllers is used. For dynamic controllers \
              support, try using one of --standalone, --initial-controllers, or --no-initial-controllers and removing \
              controller.quorum.voters."
-        )));
+        );
     }
     Ok(())
 }
 
-/// `metadata.version` first, then by name; a level of 0 is no record.
-fn ordered_levels(plan: &Plan) -> Vec<(&str, i16)> {
-    let others = plan
-        .feature_levels
-        .iter()
-        .filter(|(name, level)| *name != METADATA_VERSION && **level > 0);
-    std::iter::once((METADATA_VERSION, plan.metadata_version))
-        .chain(others.map(|(name, level)| (name.as_str(), *level)))
-        .collect()
-}
-
 fn bootstrap_records(plan: &Plan) -> Vec<(MetadataRecord, i16)> {
-    let levels = ordered_levels(plan).into_iter().map(|(name, feature_level)| {
+    let levels = plan.feature_levels.iter().map(|&(name, feature_level)| {
         let name = StrBytes::from_string(name.to_owned());
         let record = FeatureLevelRecord {
             name,
@@ -395,8 +336,9 @@ fn bootstrap_records(plan: &Plan) -> Vec<(MetadataRecord, i16)> {
 
 /// As Java prints it.
 fn describe_bootstrap(plan: &Plan) -> String {
-    let levels = ordered_levels(plan)
-        .into_iter()
+    let levels = plan
+        .feature_levels
+        .iter()
         .map(|(name, level)| format!("FeatureLevelRecord(name='{name}', featureLevel={level})"));
     let records: Vec<String> = levels
         .chain(plan.scram_users.iter().map(scram::describe))
@@ -405,7 +347,7 @@ fn describe_bootstrap(plan: &Plan) -> String {
     format!(
         "BootstrapMetadata(records=[{}], metadataVersionLevel={}, source=format command)",
         records.join(", "),
-        plan.metadata_version
+        plan.feature_levels[0].1
     )
 }
 
@@ -422,17 +364,4 @@ fn bootstrap_voters(voters: &[DynamicVoter], config: &KafkaConfig) -> Vec<Bootst
             }],
         })
         .collect()
-}
-
-fn say(out: &mut dyn Write, line: &str) -> Result<(), CliError> {
-    writeln!(out, "{line}").map_err(CliError::new)
-}
-
-/// Every directory that formatting looks at, sorted, each once.
-pub(super) fn directories(config: &KafkaConfig) -> Vec<PathBuf> {
-    let mut directories = config.log_dirs.clone();
-    directories.push(config.metadata_log_dir.clone());
-    directories.sort();
-    directories.dedup();
-    directories
 }

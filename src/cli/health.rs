@@ -24,13 +24,13 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     use lexopt::Arg::Long;
     let mut server = None;
     let mut parser = lexopt::Parser::from_args(arguments);
-    while let Some(argument) = parser.next().map_err(CliError::new)? {
+    while let Some(argument) = parser.next()? {
         match argument {
             Long("bootstrap-server") => {
-                let value = parser.value().map_err(CliError::new)?;
+                let value = parser.value()?;
                 server = Some(value.to_string_lossy().into_owned());
             }
-            other => return Err(CliError::new(format!("kavka health: {}", other.unexpected()))),
+            other => refuse!("kavka health: {}", other.unexpected()),
         }
     }
     let node = match server {
@@ -43,7 +43,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         Health::Broker(address) => (check_broker(address), address),
         Health::Controller(address) => (check_controller(address), address),
     };
-    checked.map_err(|error| CliError::new(format!("{host}:{port}: {error}")))
+    checked.map_err(|error| CliError::new(format!("{host}:{port}: {}", error.0)))
 }
 
 /// A controller serves no Metadata: it is healthy when it answers.
@@ -67,18 +67,18 @@ fn check_broker((host, port): &(String, u16)) -> Result<(), CliError> {
     let request = MetadataRequest::default().with_topics(Some(Vec::new()));
     let metadata: MetadataResponse = call(&mut stream, ApiKey::Metadata, 1, &request)?;
     if metadata.brokers.is_empty() {
-        return Err(CliError::new("no broker is registered and unfenced"));
+        refuse!("no broker is registered and unfenced");
     }
     Ok(())
 }
 
 fn connect(host: &str, port: u16) -> Result<TcpStream, CliError> {
     let mut last = CliError::new("the name has no address");
-    for address in (host, port).to_socket_addrs().map_err(CliError::new)? {
+    for address in (host, port).to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, TIMEOUT) {
             Ok(stream) => {
-                stream.set_read_timeout(Some(TIMEOUT)).map_err(CliError::new)?;
-                stream.set_write_timeout(Some(TIMEOUT)).map_err(CliError::new)?;
+                stream.set_read_timeout(Some(TIMEOUT))?;
+                stream.set_write_timeout(Some(TIMEOUT))?;
                 return Ok(stream);
             }
             Err(error) => last = CliError::new(error),
@@ -106,23 +106,19 @@ fn call<Request: Encodable, Response: Decodable>(
     request.encode(&mut frame, version).map_err(CliError::new)?;
     let size = (frame.len() - 4) as u32;
     frame[..4].copy_from_slice(&size.to_be_bytes());
-    stream.write_all(&frame).map_err(CliError::new)?;
+    stream.write_all(&frame)?;
 
     let mut size = [0; 4];
-    stream.read_exact(&mut size).map_err(CliError::new)?;
+    stream.read_exact(&mut size)?;
     let size = u32::from_be_bytes(size) as usize;
     if !(4..=RESPONSE_SIZE_MAX).contains(&size) {
-        return Err(CliError::new(format!(
-            "a response of {size} bytes: that is no Kafka node"
-        )));
+        refuse!("a response of {size} bytes: that is no Kafka node");
     }
     let mut body = vec![0; size];
-    stream.read_exact(&mut body).map_err(CliError::new)?;
+    stream.read_exact(&mut body)?;
     let mut body = Bytes::from(body);
     if body.get_i32() != CORRELATION_ID {
-        return Err(CliError::new(
-            "the answer to another request: that is no Kafka node",
-        ));
+        refuse!("the answer to another request: that is no Kafka node");
     }
     Response::decode(&mut body, version).map_err(CliError::new)
 }
@@ -173,7 +169,7 @@ mod health_test {
     #[test]
     fn node_without_brokers_or_with_nonsense_is_not() {
         let versions = encoded(&ApiVersionsResponse::default(), 0);
-        let message = |bodies| check_broker(&server(bodies)).unwrap_err().to_string();
+        let message = |bodies| check_broker(&server(bodies)).unwrap_err().0;
         let metadata = encoded(&MetadataResponse::default(), 1);
         assert_eq!(
             message(vec![versions, metadata]),

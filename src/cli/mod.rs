@@ -7,11 +7,17 @@
 //!
 //! A command prints its result to stdout; what went wrong is one line on stderr, and exit code 1.
 
+/// Ends the command with a message for the user.
+macro_rules! refuse {
+    ($($message:tt)*) => {
+        return Err($crate::cli::CliError(format!($($message)*)))
+    };
+}
+
 mod docker;
 mod dump_log;
 mod dump_log_decoders;
 mod dump_log_indexes;
-mod features;
 mod first_start;
 mod formatter;
 mod health;
@@ -23,6 +29,8 @@ mod storage;
 
 use std::ffi::OsString;
 use std::fmt::Display;
+use std::io::Write;
+use std::path::Path;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
@@ -46,53 +54,50 @@ kavka: an Apache Kafka cluster without the JVM
     kavka --help
 ";
 
-/// What ends a command early: the line for the user.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct CliError(String);
+/// The line that tells the user why a command failed. Every error converts into it.
+#[derive(Debug)]
+struct CliError(String);
+
+impl<E: std::error::Error> From<E> for CliError {
+    fn from(error: E) -> Self {
+        Self::new(error)
+    }
+}
 
 impl CliError {
     fn new(message: impl Display) -> Self {
         Self(message.to_string())
     }
+
+    fn in_file(path: &Path, error: impl Display) -> Self {
+        Self(format!("{}: {error}", path.display()))
+    }
 }
 
 /// Runs the command named by `arguments` (without the program's name).
 pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let mut arguments: Vec<OsString> = arguments.collect();
-    let command = arguments
-        .first()
-        .and_then(|first| first.to_str())
-        .unwrap_or_default()
-        .to_owned();
-    let result = match command.as_str() {
+    let arguments: Vec<OsString> = arguments.collect();
+    let command = arguments.first().and_then(|first| first.to_str());
+    let command = command.unwrap_or_default();
+    let rest: Vec<OsString> = arguments.iter().skip(1).cloned().collect();
+    let result = match command {
         "--help" | "-h" | "help" => print(USAGE),
         "--version" | "-V" => print(&format!(
             "kavka {} (Apache Kafka 4.4)\n",
             env!("CARGO_PKG_VERSION")
         )),
         "format" | "info" | "random-uuid" | "version-mapping" | "feature-dependencies" => {
-            arguments.remove(0);
-            storage::run(&command, arguments, &mut std::io::stdout().lock())
+            storage::run(command, rest, &mut std::io::stdout().lock())
         }
-        "health" => {
-            arguments.remove(0);
-            health::run(arguments)
-        }
-        "dump-log" => {
-            arguments.remove(0);
-            dump_log::run(arguments)
-        }
-        "docker-run" => {
-            arguments.remove(0);
-            docker::run(environment(), arguments)
-        }
+        "health" => health::run(rest),
+        "dump-log" => dump_log::run(rest),
+        "docker-run" => docker::run(environment(), rest),
         _ => start::run(arguments),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&error);
+            print_error(&error.0);
             ExitCode::FAILURE
         }
     }
@@ -105,8 +110,7 @@ fn environment() -> impl Iterator<Item = (String, String)> {
 }
 
 /// A line on stderr, if anybody reads it: `eprintln!` would panic where nobody does.
-fn say(line: &dyn Display) {
-    use std::io::Write;
+fn print_error(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
@@ -121,8 +125,10 @@ fn random() -> u128 {
 }
 
 fn print(text: &str) -> Result<(), CliError> {
-    use std::io::Write;
-    std::io::stdout()
-        .write_all(text.as_bytes())
-        .map_err(CliError::new)
+    Ok(std::io::stdout().write_all(text.as_bytes())?)
+}
+
+/// The value of the flag that `parser` has just returned.
+fn flag_value(parser: &mut lexopt::Parser) -> Result<String, CliError> {
+    Ok(parser.value()?.to_string_lossy().into_owned())
 }

@@ -19,10 +19,11 @@ use super::CliError;
 const MIN_ITERATIONS: i32 = 4096;
 const MAX_ITERATIONS: i32 = 16384;
 
+/// The numbers are those of the metadata record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mechanism {
-    Sha256,
-    Sha512,
+    Sha256 = 1,
+    Sha512 = 2,
 }
 
 impl Mechanism {
@@ -38,14 +39,6 @@ impl Mechanism {
         match self {
             Self::Sha256 => "SCRAM_SHA_256",
             Self::Sha512 => "SCRAM_SHA_512",
-        }
-    }
-
-    /// The number in the record.
-    fn id(self) -> i8 {
-        match self {
-            Self::Sha256 => 1,
-            Self::Sha512 => 2,
         }
     }
 
@@ -157,10 +150,10 @@ fn record(
         (iterations > MAX_ITERATIONS, format!("<= {MAX_ITERATIONS}")),
     ] {
         if is_outside {
-            return Err(CliError::new(format!(
+            refuse!(
                 "The 'iterations' value must be {bound} for add-scram using {}",
                 mechanism.java_name()
-            )));
+            );
         }
     }
     let (password, salted_password) = (components.remove("password"), components.remove("saltedpassword"));
@@ -171,9 +164,7 @@ fn record(
             (salt, salted_password)
         }
         (None, Some(_), None) => {
-            return Err(CliError::new(
-                "You must supply 'salt' with 'saltedpassword' to add-scram",
-            ));
+            refuse!("You must supply 'salt' with 'saltedpassword' to add-scram");
         }
         (None, Some(text), Some(salt)) => {
             // The text is a secret: the message does not repeat it.
@@ -183,15 +174,13 @@ fn record(
             (salt, salted_password)
         }
         (None, None, _) => {
-            return Err(CliError::new(
-                "You must supply one of 'password' or 'saltedpassword' to add-scram",
-            ));
+            refuse!("You must supply one of 'password' or 'saltedpassword' to add-scram");
         }
     };
     let client_key = mechanism.hmac(&salted_password, &[b"Client Key"]);
     Ok(UserScramCredentialRecord {
         name: StrBytes::from_string(name),
-        mechanism: mechanism.id(),
+        mechanism: mechanism as i8,
         salt: Bytes::from(salt),
         stored_key: Bytes::from(mechanism.hash(&client_key)),
         server_key: Bytes::from(mechanism.hmac(&salted_password, &[b"Server Key"])),
@@ -234,7 +223,7 @@ mod scram_test {
     use super::*;
 
     fn parsed(argument: &str) -> Result<UserScramCredentialRecord, String> {
-        parse(argument, || 1 << 100).map_err(|error| error.to_string())
+        parse(argument, || 1 << 100).map_err(|error| error.0)
     }
 
     /// The user `svc-bootstrap` of tests/golden/single, made by Kafka.

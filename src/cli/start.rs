@@ -2,7 +2,7 @@
 //! safe, and runs the node until it is told to stop.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::config::KafkaConfig;
@@ -18,13 +18,8 @@ struct StartArguments {
 
 pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let arguments = parse_arguments(arguments)?;
-    run_node(arguments.file.as_deref(), &arguments.overrides)
-}
-
-/// Runs a node by its configuration; returns when it has shut down.
-pub(super) fn run_node(file: Option<&Path>, overrides: &[(String, String)]) -> Result<(), CliError> {
-    let config = KafkaConfig::load(file, overrides).map_err(CliError::new)?;
-    run_config(config)
+    let file = arguments.file.as_deref();
+    run_config(KafkaConfig::load(file, &arguments.overrides)?)
 }
 
 pub(super) fn run_config(config: KafkaConfig) -> Result<(), CliError> {
@@ -41,21 +36,17 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<StartArguments, CliError>
     use lexopt::Arg::{Long, Value};
     let mut parsed = StartArguments::default();
     let mut parser = lexopt::Parser::from_args(arguments);
-    while let Some(argument) = parser.next().map_err(CliError::new)? {
+    while let Some(argument) = parser.next()? {
         match argument {
             Long("override") => {
-                let text = parser
-                    .value()
-                    .map_err(CliError::new)?
-                    .to_string_lossy()
-                    .into_owned();
+                let text = super::flag_value(&mut parser)?;
                 let (key, value) = text
                     .split_once('=')
                     .ok_or_else(|| CliError::new(format!("--override {text}: expected key=value")))?;
                 parsed.overrides.push((key.trim().to_owned(), value.to_owned()));
             }
             Value(file) if parsed.file.is_none() => parsed.file = Some(PathBuf::from(file)),
-            other => return Err(CliError::new(format!("{}\n{USAGE}", other.unexpected()))),
+            other => refuse!("{}\n{USAGE}", other.unexpected()),
         }
     }
     Ok(parsed)

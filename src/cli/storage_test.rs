@@ -3,8 +3,7 @@ use crate::io::sim_disk::SimDisk;
 
 fn lines(command: &str, arguments: &[&str]) -> Result<String, String> {
     let mut out = Vec::new();
-    run(command, arguments.iter().map(OsString::from).collect(), &mut out)
-        .map_err(|error| error.to_string())?;
+    run(command, arguments.iter().map(OsString::from).collect(), &mut out).map_err(|error| error.0)?;
     Ok(String::from_utf8(out).unwrap())
 }
 
@@ -82,7 +81,7 @@ fn formatted(disk: &Arc<dyn Disk>, config: &KafkaConfig, options: &FormatOptions
         next += 1 << 64;
         next
     };
-    formatter::format(disk, config, options, 0, random, &mut out).map_err(|error| error.to_string())?;
+    formatter::format(disk, config, options, 0, random, &mut out).map_err(|error| error.0)?;
     Ok(String::from_utf8(out).unwrap())
 }
 

@@ -30,6 +30,13 @@ pub struct ConfigSynonym {
     pub source: ConfigSource,
 }
 
+impl ConfigSynonym {
+    fn new(name: &str, value: Option<String>, source: ConfigSource) -> Self {
+        let name = name.to_owned();
+        Self { name, value, source }
+    }
+}
+
 /// One config as DescribeConfigs shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedConfig {
@@ -45,7 +52,7 @@ pub struct DescribedConfig {
     pub config_type: Option<ConfigType>,
 }
 
-/// Every config of a node: the table's keys but the internal ones, then what the file sets beyond the table (hidden, since
+/// Every config of a node: the table's keys but the internal ones, then what the file sets unlisted the table (hidden, since
 /// nobody knows what it is).
 pub fn broker_configs(config: &KafkaConfig) -> Result<Vec<DescribedConfig>, ConfigError> {
     let mut described = Vec::with_capacity(ConfigDefinition::broker().keys().len());
@@ -66,7 +73,7 @@ pub fn broker_configs(config: &KafkaConfig) -> Result<Vec<DescribedConfig>, Conf
             |_| true,
         ));
     }
-    let is_beyond = |name: &str| {
+    let is_unlisted = |name: &str| {
         ConfigDefinition::broker()
             .get(name)
             .is_none_or(|definition| definition.is_internal)
@@ -76,11 +83,15 @@ pub fn broker_configs(config: &KafkaConfig) -> Result<Vec<DescribedConfig>, Conf
         config.dynamic_default(),
         config.file_properties(),
     ];
-    let mut beyond: BTreeMap<&String, &String> = BTreeMap::new();
-    for (name, text) in sources.into_iter().flatten().filter(|(name, _)| is_beyond(name)) {
-        beyond.entry(name).or_insert(text);
+    let mut unlisted: BTreeMap<&String, &String> = BTreeMap::new();
+    for (name, text) in sources
+        .into_iter()
+        .flatten()
+        .filter(|(name, _)| is_unlisted(name))
+    {
+        unlisted.entry(name).or_insert(text);
     }
-    for (name, text) in beyond {
+    for (name, text) in unlisted {
         let key = described_key(name);
         described.push(broker_config(config, name, key, Some(text.clone()), |_| true));
     }
@@ -115,14 +126,7 @@ pub fn topic_configs(
             if overrides.contains_key(key.name) {
                 let value = in_force.clone();
                 let source = ConfigSource::TopicConfig;
-                synonyms.insert(
-                    0,
-                    ConfigSynonym {
-                        name: key.name.to_owned(),
-                        value,
-                        source,
-                    },
-                );
+                synonyms.insert(0, ConfigSynonym::new(key.name, value, source));
             }
             Ok(DescribedConfig {
                 name: key.name.to_owned(),
@@ -148,11 +152,7 @@ pub fn group_configs(config: &KafkaConfig, overrides: &BTreeMap<String, String>)
     let described = shown.map(|key| {
         let mut synonyms = group_synonyms(config, key);
         if let Some(value) = overrides.get(key.name) {
-            let own = ConfigSynonym {
-                name: key.name.to_owned(),
-                value: Some(value.clone()),
-                source: ConfigSource::GroupConfig,
-            };
+            let own = ConfigSynonym::new(key.name, Some(value.clone()), ConfigSource::GroupConfig);
             synonyms.insert(0, own);
         }
         let first = synonyms.first();
@@ -178,11 +178,8 @@ fn group_synonyms(config: &KafkaConfig, key: &ConfigKey) -> Vec<ConfigSynonym> {
     if ConfigDefinition::broker().get(&broker_key).is_some() {
         return synonyms_of(config, &broker_key, false);
     }
-    vec![ConfigSynonym {
-        name: key.name.to_owned(),
-        value: key.default.map(str::to_owned),
-        source: ConfigSource::DefaultConfig,
-    }]
+    let value = key.default.map(str::to_owned);
+    vec![ConfigSynonym::new(key.name, value, ConfigSource::DefaultConfig)]
 }
 
 /// A value as Kafka writes it: lists joined by commas without spaces; `None` is null.
@@ -241,11 +238,7 @@ fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<Conf
         for name in &names {
             if let Some(text) = values.get(*name) {
                 let value = Some(text.clone()).filter(|_| !is_sensitive);
-                synonyms.push(ConfigSynonym {
-                    name: (*name).to_owned(),
-                    value,
-                    source,
-                });
+                synonyms.push(ConfigSynonym::new(name, value, source));
             }
         }
     }
@@ -256,11 +249,7 @@ fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<Conf
         if let Some(text) = default.as_ref().and_then(to_text) {
             let source = ConfigSource::DefaultConfig;
             let value = Some(text).filter(|_| !is_sensitive);
-            synonyms.push(ConfigSynonym {
-                name: (*name).to_owned(),
-                value,
-                source,
-            });
+            synonyms.push(ConfigSynonym::new(name, value, source));
         }
     }
     let first = synonyms

@@ -150,7 +150,7 @@ fn check_reconfiguration(current: &KafkaConfig, changed: &KafkaConfig) -> Result
         });
     }
     for key in THREAD_POOLS {
-        let (before, after) = (number(current, key), number(changed, key));
+        let (before, after): (i32, i32) = (current.get(key)?, changed.get(key)?);
         let failed = format!("Dynamic thread count update validation failed for {key}={after}");
         if after < before / 2 {
             return invalid(format!(
@@ -175,16 +175,6 @@ fn check_reconfiguration(current: &KafkaConfig, changed: &KafkaConfig) -> Result
         ));
     }
     Ok(())
-}
-
-fn number(config: &KafkaConfig, key: &str) -> i32 {
-    match key {
-        "num.io.threads" => config.num_io_threads,
-        "num.network.threads" => config.num_network_threads,
-        "num.replica.fetchers" => config.num_replica_fetchers,
-        "num.recovery.threads.per.data.dir" => config.num_recovery_threads_per_data_dir,
-        _ => config.background_threads,
-    }
 }
 
 /// A stored dynamic config that does not count, and why. Its value is not told: it may be a secret.
@@ -226,10 +216,10 @@ impl fmt::Display for LeftOut {
 
 /// What of stored dynamic configs counts: a broker leaves out what it cannot take (`fromPersistentProps`).
 pub fn usable(stored: &BTreeMap<String, String>, for_one_broker: bool) -> BTreeMap<String, String> {
-    sorted_out(stored, for_one_broker, &mut Vec::new())
+    filter_usable(stored, for_one_broker, &mut Vec::new())
 }
 
-fn sorted_out(
+fn filter_usable(
     stored: &BTreeMap<String, String>,
     for_one_broker: bool,
     left_out: &mut Vec<LeftOut>,
@@ -276,8 +266,8 @@ pub fn effective(
     own: &BTreeMap<String, String>,
 ) -> Effective {
     let mut left_out = Vec::new();
-    let default = sorted_out(cluster_default, false, &mut left_out);
-    let own = sorted_out(own, true, &mut left_out);
+    let default = filter_usable(cluster_default, false, &mut left_out);
+    let own = filter_usable(own, true, &mut left_out);
     let config = match file.with_dynamic(&default, &own) {
         Ok(config) => config,
         Err(_) => key_by_key(file, default, own, &mut left_out),

@@ -5,112 +5,72 @@ use std::collections::BTreeMap;
 use super::value::{self, ConfigValue};
 use super::{ConfigDefinition, ConfigError, KafkaConfig};
 
-/// A bound of a group's key by the node's keys.
-enum Bound {
-    Range(&'static str, &'static str),
-    Max(&'static str),
-    Min(&'static str),
+/// The group keys that the node bounds, in the order in which Kafka checks them.
+const BOUNDED_KEYS: &[&str] = &[
+    "consumer.heartbeat.interval.ms",
+    "consumer.session.timeout.ms",
+    "consumer.assignment.interval.ms",
+    "share.heartbeat.interval.ms",
+    "share.session.timeout.ms",
+    "share.record.lock.duration.ms",
+    "share.delivery.count.limit",
+    "share.partition.max.record.locks",
+    "share.assignment.interval.ms",
+    "streams.heartbeat.interval.ms",
+    "streams.session.timeout.ms",
+    "streams.num.standby.replicas",
+    "streams.assignment.interval.ms",
+    "streams.task.offset.interval.ms",
+    "streams.num.warmup.replicas",
+];
+
+/// The bounded keys whose node-wide default, `group.` and the key, is checked at start.
+const BOUNDED_DEFAULTS: &[&str] = &[
+    "consumer.heartbeat.interval.ms",
+    "consumer.session.timeout.ms",
+    "consumer.assignment.interval.ms",
+    "share.heartbeat.interval.ms",
+    "share.session.timeout.ms",
+    "streams.heartbeat.interval.ms",
+    "streams.session.timeout.ms",
+    "streams.num.standby.replicas",
+];
+
+/// The built-in assignors. A name with a dot is a Java class, which kavka cannot load and does without.
+const ASSIGNORS: &[(&str, &[&str])] = &[
+    ("group.consumer.assignors", &["range", "uniform"]),
+    ("group.share.assignors", &["simple"]),
+    ("group.streams.assignors", &["sticky"]),
+];
+
+/// The node's keys that bound a group key: `group.share.min.x` and `group.share.max.x` for `share.x`.
+/// One of the two may not exist.
+fn bound_keys(name: &str) -> [String; 2] {
+    let (kind, rest) = name.split_once('.').unwrap_or_default();
+    ["min", "max"].map(|side| format!("group.{kind}.{side}.{}", rest.trim_start_matches("num.")))
 }
 
-/// In Kafka's order: the first that is broken is told.
-const BOUNDS: &[(&str, Bound)] = &[
-    (
-        "consumer.heartbeat.interval.ms",
-        Bound::Range(
-            "group.consumer.min.heartbeat.interval.ms",
-            "group.consumer.max.heartbeat.interval.ms",
-        ),
-    ),
-    (
-        "consumer.session.timeout.ms",
-        Bound::Range(
-            "group.consumer.min.session.timeout.ms",
-            "group.consumer.max.session.timeout.ms",
-        ),
-    ),
-    (
-        "consumer.assignment.interval.ms",
-        Bound::Range(
-            "group.consumer.min.assignment.interval.ms",
-            "group.consumer.max.assignment.interval.ms",
-        ),
-    ),
-    (
-        "share.heartbeat.interval.ms",
-        Bound::Range(
-            "group.share.min.heartbeat.interval.ms",
-            "group.share.max.heartbeat.interval.ms",
-        ),
-    ),
-    (
-        "share.session.timeout.ms",
-        Bound::Range(
-            "group.share.min.session.timeout.ms",
-            "group.share.max.session.timeout.ms",
-        ),
-    ),
-    (
-        "share.record.lock.duration.ms",
-        Bound::Range(
-            "group.share.min.record.lock.duration.ms",
-            "group.share.max.record.lock.duration.ms",
-        ),
-    ),
-    (
-        "share.delivery.count.limit",
-        Bound::Range(
-            "group.share.min.delivery.count.limit",
-            "group.share.max.delivery.count.limit",
-        ),
-    ),
-    (
-        "share.partition.max.record.locks",
-        Bound::Range(
-            "group.share.min.partition.max.record.locks",
-            "group.share.max.partition.max.record.locks",
-        ),
-    ),
-    (
-        "share.assignment.interval.ms",
-        Bound::Range(
-            "group.share.min.assignment.interval.ms",
-            "group.share.max.assignment.interval.ms",
-        ),
-    ),
-    (
-        "streams.heartbeat.interval.ms",
-        Bound::Range(
-            "group.streams.min.heartbeat.interval.ms",
-            "group.streams.max.heartbeat.interval.ms",
-        ),
-    ),
-    (
-        "streams.session.timeout.ms",
-        Bound::Range(
-            "group.streams.min.session.timeout.ms",
-            "group.streams.max.session.timeout.ms",
-        ),
-    ),
-    (
-        "streams.num.standby.replicas",
-        Bound::Max("group.streams.max.standby.replicas"),
-    ),
-    (
-        "streams.assignment.interval.ms",
-        Bound::Range(
-            "group.streams.min.assignment.interval.ms",
-            "group.streams.max.assignment.interval.ms",
-        ),
-    ),
-    (
-        "streams.task.offset.interval.ms",
-        Bound::Min("group.streams.min.task.offset.interval.ms"),
-    ),
-    (
-        "streams.num.warmup.replicas",
-        Bound::Max("group.streams.max.warmup.replicas"),
-    ),
-];
+/// Checks the node's `group.*` keys against each other (`GroupCoordinatorConfig`).
+pub(super) fn check_node_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
+    for name in BOUNDED_DEFAULTS {
+        let (key, [min_key, max_key]) = (format!("group.{name}"), bound_keys(name));
+        let (value, max): (i32, i32) = (config.get(&key)?, config.get(&max_key)?);
+        let message = match config.get::<i32>(&min_key) {
+            Ok(min) if max < min => format!("{max_key} must be greater than or equal to {min_key}"),
+            Ok(min) if value < min => format!("{key} must be greater than or equal to {min_key}"),
+            _ if value > max => format!("{key} must be less than or equal to {max_key}"),
+            _ => continue,
+        };
+        return Err(ConfigError::rule(message));
+    }
+    for (key, known) in ASSIGNORS {
+        let is_unknown = |entry: &&String| !entry.contains('.') && !known.contains(&entry.as_str());
+        if let Some(unknown) = config.get::<Vec<String>>(key)?.iter().find(is_unknown) {
+            return Err(ConfigError::invalid(key, unknown, "Class cannot be found"));
+        }
+    }
+    Ok(())
+}
 
 /// Checks a group's complete configs; the message is what the request is answered (INVALID_CONFIG).
 pub fn validate_group_config(
@@ -129,9 +89,9 @@ pub fn validate_group_config(
             parsed.insert(key.name, value::parse(key, text)?);
         }
     }
-    for (name, bound) in BOUNDS {
+    for name in BOUNDED_KEYS {
         if let Some(ConfigValue::Int(value)) = parsed.get(name) {
-            check_bound(config, name, *value, bound)?;
+            check_bounds(config, name, *value)?;
         }
     }
     check_assignor(config, &parsed)?;
@@ -163,38 +123,16 @@ fn check_rack_aware_tags(settings: &BTreeMap<String, String>) -> Result<(), Conf
     }
 }
 
-fn node_number(config: &KafkaConfig, key: &str) -> i32 {
-    let definition = ConfigDefinition::broker().get(key);
-    let value = definition.and_then(|definition| match config.original(key) {
-        Some(text) => value::parse(definition, text).ok(),
-        None => value::default_of(definition).ok(),
-    });
-    match value {
-        Some(ConfigValue::Int(value)) => value,
-        // No such key: the table's test would fail.
-        _ => 0,
-    }
-}
-
-fn check_bound(config: &KafkaConfig, name: &str, value: i32, bound: &Bound) -> Result<(), ConfigError> {
-    let broken = match bound {
-        Bound::Range(min, max) => {
-            let (min, max) = (node_number(config, min), node_number(config, max));
-            (!(min..=max).contains(&value)).then(|| format!("in the range {min} to {max} inclusive."))
+fn check_bounds(config: &KafkaConfig, name: &str, value: i32) -> Result<(), ConfigError> {
+    let expected = match bound_keys(name).map(|key| config.get::<i32>(&key).ok()) {
+        [Some(min), Some(max)] if value < min || value > max => {
+            format!("in the range {min} to {max} inclusive.")
         }
-        Bound::Max(max) => {
-            let max = node_number(config, max);
-            (value > max).then(|| format!("less than or equal to {max}"))
-        }
-        Bound::Min(min) => {
-            let min = node_number(config, min);
-            (value < min).then(|| format!("greater than or equal to {min}"))
-        }
+        [None, Some(max)] if value > max => format!("less than or equal to {max}"),
+        [Some(min), None] if value < min => format!("greater than or equal to {min}"),
+        _ => return Ok(()),
     };
-    match broken {
-        Some(expected) => Err(ConfigError::rule(format!("{name} must be {expected}"))),
-        None => Ok(()),
-    }
+    Err(ConfigError::rule(format!("{name} must be {expected}")))
 }
 
 fn check_assignor(config: &KafkaConfig, parsed: &BTreeMap<&str, ConfigValue>) -> Result<(), ConfigError> {
@@ -225,7 +163,7 @@ fn check_session_exceeds_heartbeat(
         Some(ConfigValue::Int(value)) => Some(*value),
         _ => None,
     };
-    let in_force = |name: &str| own(name).unwrap_or_else(|| node_number(config, &format!("group.{name}")));
+    let in_force = |name: &str| own(name).or_else(|| config.get(&format!("group.{name}")).ok());
     let is_set = own(&session).is_some() || own(&heartbeat).is_some();
     match is_set && in_force(&session) <= in_force(&heartbeat) {
         true => Err(ConfigError::rule(format!(

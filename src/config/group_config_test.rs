@@ -13,15 +13,15 @@ fn validate(entries: &[(&str, &str)]) -> Result<(), String> {
 
 #[test]
 fn every_bound_is_a_key_of_the_node_and_of_groups() {
-    for (name, bound) in BOUNDS {
+    for name in BOUNDED_KEYS {
         assert!(ConfigDefinition::group().get(name).is_some(), "{name}");
-        let keys = match bound {
-            Bound::Range(min, max) => vec![min, max],
-            Bound::Max(key) | Bound::Min(key) => vec![key],
+        let expected = match *name {
+            "streams.num.standby.replicas" | "streams.num.warmup.replicas" => [false, true],
+            "streams.task.offset.interval.ms" => [true, false],
+            _ => [true, true],
         };
-        for key in keys {
-            assert!(ConfigDefinition::broker().get(key).is_some(), "{key}");
-        }
+        let exist = bound_keys(name).map(|key| ConfigDefinition::broker().get(&key).is_some());
+        assert_eq!(exist, expected, "{name}");
     }
 }
 

@@ -20,7 +20,7 @@ pub enum ProcessRole {
 macro_rules! typed_fields {
     ($($field:ident: $type:ty,)*) => {
         /// The node's configuration. A plain field is named by its key, with `_` for `.`.
-        #[derive(Clone, PartialEq)]
+        #[derive(Clone, PartialEq, Default)]
         pub struct KafkaConfig {
             $(pub $field: $type,)*
             /// Sorted, each once.
@@ -51,32 +51,14 @@ macro_rules! typed_fields {
         #[cfg(test)]
         pub(super) const FIELD_NAMES: &[&str] = &[$(stringify!($field),)*];
 
-        struct Plain {
-            $($field: $type,)*
-        }
-
-        impl Plain {
-            fn from_sources(sources: &Sources) -> Result<Self, ConfigError> {
-                Ok(Self { $($field: sources.typed(&key_of_field(stringify!($field)))?,)* })
-            }
-
-            fn into_config(self, derived: Derived, log_config: LogConfig, sources: Sources) -> KafkaConfig {
-                KafkaConfig {
-                    $($field: self.$field,)*
-                    process_roles: derived.process_roles,
-                    listeners: derived.listeners,
-                    advertised_broker_listeners: derived.advertised_broker_listeners,
-                    advertised_controller_listeners: derived.advertised_controller_listeners,
-                    controller_listener_names: derived.controller_listener_names,
-                    inter_broker_listener_name: derived.inter_broker_listener_name,
-                    listener_security_protocol_map: derived.listener_security_protocol_map,
-                    controller_quorum_voters: derived.controller_quorum_voters,
-                    controller_quorum_bootstrap_servers: derived.controller_quorum_bootstrap_servers,
-                    log_dirs: derived.log_dirs,
-                    metadata_log_dir: derived.metadata_log_dir,
-                    log_config,
+        impl KafkaConfig {
+            /// Reads the plain fields and leaves the derived ones empty.
+            fn with_plain_fields(sources: Sources) -> Result<Self, ConfigError> {
+                Ok(Self {
+                    $($field: sources.typed(&key_of_field(stringify!($field)))?,)*
                     sources,
-                }
+                    ..Self::default()
+                })
             }
         }
     };
@@ -330,15 +312,8 @@ impl KafkaConfig {
                 value::parse(key, text)?;
             }
         }
-        let plain = Plain::from_sources(&sources)?;
-        let derived = Derived::from_sources(&sources, plain.node_id)?;
-        // Topics' defaults need a config to ask; only `original` is used of it.
-        let partial = plain.into_config(derived, LogConfig::kafka_defaults()?, sources);
-        let log_config = LogConfig::from_overrides(&partial, &BTreeMap::new())?;
-        let config = Self {
-            log_config,
-            ..partial
-        };
+        let mut config = Self::with_plain_fields(sources)?;
+        config.derive_fields()?;
         config.check()?;
         support::refuse_unsupported(&config)?;
         Ok(config)
@@ -347,6 +322,11 @@ impl KafkaConfig {
     /// The text set for `key`, the dynamic ones first; `None` when it has its default.
     pub fn original(&self, key: &str) -> Option<&str> {
         self.sources.get(key)
+    }
+
+    /// The value in force of any key, including those that have no field.
+    pub(super) fn get<T: FromConfigValue>(&self, key: &str) -> Result<T, ConfigError> {
+        self.sources.typed(key)
     }
 
     /// Everything the file and the command line set.
@@ -436,135 +416,70 @@ fn adopt_broker_id(sources: &mut Sources) -> Result<(), ConfigError> {
     }
 }
 
-/// The fields that are made of several keys.
-struct Derived {
-    process_roles: Vec<ProcessRole>,
-    listeners: Vec<Endpoint>,
-    advertised_broker_listeners: Vec<Endpoint>,
-    advertised_controller_listeners: Vec<Endpoint>,
-    controller_listener_names: Vec<String>,
-    inter_broker_listener_name: String,
-    listener_security_protocol_map: SecurityProtocolMap,
-    controller_quorum_voters: Vec<QuorumVoter>,
-    controller_quorum_bootstrap_servers: Vec<(String, u16)>,
-    log_dirs: Vec<PathBuf>,
-    metadata_log_dir: PathBuf,
-}
+impl KafkaConfig {
+    /// Fills the fields that depend on several keys. A later one may use an earlier one.
+    fn derive_fields(&mut self) -> Result<(), ConfigError> {
+        let sources = &self.sources;
+        let list = |key: &str| sources.typed::<Vec<String>>(key);
+        for (name, role) in [
+            ("broker", ProcessRole::Broker),
+            ("controller", ProcessRole::Controller),
+        ] {
+            if list("process.roles")?.iter().any(|given| given == name) {
+                self.process_roles.push(role);
+            }
+        }
+        let names = list("controller.listener.names")?;
+        self.controller_listener_names = value::distinct(names.iter().map(|name| name.to_uppercase()));
+        let map = security_protocol_map(sources, &self.controller_listener_names)?;
+        self.listeners = listeners::parse_endpoints("listeners", &list("listeners")?, &map)?;
+        listeners::require_different_ports("listeners", &self.listeners)?;
+        self.controller_quorum_voters = listeners::parse_quorum_voters(&list("controller.quorum.voters")?)?;
+        self.controller_quorum_bootstrap_servers =
+            listeners::parse_bootstrap_servers(&list("controller.quorum.bootstrap.servers")?)?;
 
-impl Derived {
-    fn from_sources(sources: &Sources, node_id: i32) -> Result<Self, ConfigError> {
-        let process_roles = process_roles(sources)?;
-        let mut controller_listener_names: Vec<String> =
-            upper_case(&sources.typed::<Vec<String>>("controller.listener.names")?);
-        let mut seen = Vec::new();
-        controller_listener_names.retain(|name| {
-            let is_new = !seen.contains(name);
-            seen.push(name.clone());
-            is_new
-        });
-        let map = security_protocol_map(sources, &controller_listener_names)?;
-        let listeners =
-            listeners::parse_endpoints("listeners", &sources.typed::<Vec<String>>("listeners")?, &map)?;
-        listeners::require_different_ports("listeners", &listeners)?;
-        let voters =
-            listeners::parse_quorum_voters(&sources.typed::<Vec<String>>("controller.quorum.voters")?)?;
-        let bootstrap_servers = listeners::parse_bootstrap_servers(
-            &sources.typed::<Vec<String>>("controller.quorum.bootstrap.servers")?,
-        )?;
-
-        let explicit = match sources.typed::<Option<Vec<String>>>("advertised.listeners")? {
-            Some(entries) => Some(listeners::parse_endpoints(
-                "advertised.listeners",
-                &entries,
-                &map,
-            )?),
-            None => None,
+        let advertised: Option<Vec<String>> = sources.typed("advertised.listeners")?;
+        let advertised =
+            listeners::parse_endpoints("advertised.listeners", &advertised.unwrap_or_default(), &map)?;
+        if self.is_controller() {
+            let names = self.controller_listener_names.iter();
+            let endpoints = names.filter_map(|name| self.advertised_controller(name, &advertised));
+            self.advertised_controller_listeners = endpoints.collect();
+        }
+        self.advertised_broker_listeners = match advertised.is_empty() {
+            true => self.listeners.clone(),
+            false => advertised,
         };
-        let is_controllers =
-            |endpoint: &Endpoint| controller_listener_names.contains(&endpoint.listener_name);
-        let advertised_broker_listeners = explicit
-            .as_ref()
-            .unwrap_or(&listeners)
-            .iter()
-            .filter(|endpoint| !is_controllers(endpoint))
-            .cloned()
-            .collect();
-        let own_voter = voters.iter().find(|voter| voter.id == node_id);
-        let advertised_controller_listeners = if process_roles.contains(&ProcessRole::Controller) {
-            advertised_controllers(
-                &listeners,
-                explicit.as_deref(),
-                &controller_listener_names,
-                own_voter,
-            )
-        } else {
-            Vec::new()
-        };
+        self.advertised_broker_listeners
+            .retain(|endpoint| !self.controller_listener_names.contains(&endpoint.listener_name));
 
-        let log_dirs = log_dirs(sources)?;
-        let metadata_log_dir = sources
-            .typed::<Option<String>>("metadata.log.dir")?
-            .map_or_else(|| log_dirs.first().cloned().unwrap_or_default(), PathBuf::from);
-        Ok(Self {
-            process_roles,
-            listeners,
-            advertised_broker_listeners,
-            advertised_controller_listeners,
-            inter_broker_listener_name: inter_broker_listener_name(sources, &map)?,
-            controller_listener_names,
-            listener_security_protocol_map: map,
-            controller_quorum_voters: voters,
-            controller_quorum_bootstrap_servers: bootstrap_servers,
-            log_dirs,
-            metadata_log_dir,
-        })
+        self.log_dirs = log_dirs(sources)?;
+        self.metadata_log_dir = match sources.typed::<Option<String>>("metadata.log.dir")? {
+            Some(dir) => dir.into(),
+            None => self.log_dirs.first().cloned().unwrap_or_default(),
+        };
+        self.inter_broker_listener_name = inter_broker_listener_name(sources, &map)?;
+        self.listener_security_protocol_map = map;
+        self.log_config = LogConfig::from_overrides(self, &BTreeMap::new())?;
+        Ok(())
     }
-}
 
-fn process_roles(sources: &Sources) -> Result<Vec<ProcessRole>, ConfigError> {
-    let mut roles: Vec<ProcessRole> = sources
-        .typed::<Vec<String>>("process.roles")?
-        .iter()
-        .map(|role| {
-            if role == "broker" {
-                ProcessRole::Broker
-            } else {
-                ProcessRole::Controller
-            }
-        })
-        .collect();
-    roles.sort_unstable();
-    roles.dedup();
-    Ok(roles)
-}
-
-/// In order of preference: what `advertised.listeners` says of it, the address that the static voters name (for the first
-/// controller listener), the listener itself.
-fn advertised_controllers(
-    listeners: &[Endpoint],
-    explicit: Option<&[Endpoint]>,
-    controller_listener_names: &[String],
-    own_voter: Option<&QuorumVoter>,
-) -> Vec<Endpoint> {
-    let bound = |name: &String| listeners.iter().find(|endpoint| endpoint.listener_name == *name);
-    let advertised = |name: &String| {
-        explicit.and_then(|explicit| explicit.iter().find(|endpoint| endpoint.listener_name == *name))
-    };
-    controller_listener_names
-        .iter()
-        .enumerate()
-        .filter_map(|(index, name)| {
-            if let Some(endpoint) = advertised(name) {
-                return Some(endpoint.clone());
-            }
-            let mut endpoint = bound(name)?.clone();
-            if let (0, Some(voter)) = (index, own_voter) {
-                endpoint.host.clone_from(&voter.host);
-                endpoint.port = voter.port;
-            }
-            Some(endpoint)
-        })
-        .collect()
+    /// The address of a controller listener. It comes from `advertised.listeners`, else from the static
+    /// voters (for the first controller listener only), else from `listeners`.
+    fn advertised_controller(&self, name: &str, advertised: &[Endpoint]) -> Option<Endpoint> {
+        let has_name = |endpoint: &&Endpoint| endpoint.listener_name == name;
+        if let Some(endpoint) = advertised.iter().find(has_name) {
+            return Some(endpoint.clone());
+        }
+        let mut endpoint = self.listeners.iter().find(has_name)?.clone();
+        let mut voters = self.controller_quorum_voters.iter();
+        if name == self.controller_listener_name()
+            && let Some(voter) = voters.find(|voter| voter.id == self.node_id)
+        {
+            (endpoint.host, endpoint.port) = (voter.host.clone(), voter.port);
+        }
+        Some(endpoint)
+    }
 }
 
 /// The map in force: unless one is set, each controller listener that is no protocol's name is PLAINTEXT when nothing
@@ -615,13 +530,6 @@ fn log_dirs(sources: &Sources) -> Result<Vec<PathBuf>, ConfigError> {
     };
     Ok(dirs.into_iter().map(PathBuf::from).collect())
 }
-
-fn upper_case(names: &[String]) -> Vec<String> {
-    names.iter().map(|name| name.to_uppercase()).collect()
-}
-
-#[path = "kafka_config_checks.rs"]
-mod kafka_config_checks;
 
 #[cfg(test)]
 #[path = "kafka_config_test.rs"]

@@ -134,7 +134,8 @@ pub fn parse_endpoints(
             port,
         });
     }
-    if has_duplicate(endpoints.iter().map(|endpoint| &endpoint.listener_name)) {
+    let names = endpoints.iter().map(|endpoint| endpoint.listener_name.clone());
+    if super::value::distinct(names).len() < endpoints.len() {
         return refuse("Each listener must have a different name".to_owned());
     }
     Ok(endpoints)
@@ -260,12 +261,4 @@ fn split_host_port(text: &str) -> Option<(String, i64)> {
     };
     let is_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:%".contains(&byte);
     host.bytes().all(is_host).then(|| (host.to_owned(), port))
-}
-
-fn has_duplicate<T: PartialEq>(items: impl Iterator<Item = T>) -> bool {
-    let items: Vec<T> = items.collect();
-    items
-        .iter()
-        .enumerate()
-        .any(|(index, item)| items[index + 1..].contains(item))
 }

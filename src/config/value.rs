@@ -45,15 +45,11 @@ pub fn split_list(text: &str) -> Vec<String> {
     }
 }
 
-/// Kafka keeps the first of equal entries.
-fn drop_duplicates(entries: &mut Vec<String>) {
-    let mut kept: Vec<String> = Vec::with_capacity(entries.len());
-    for entry in entries.drain(..) {
-        if !kept.contains(&entry) {
-            kept.push(entry);
-        }
-    }
-    *entries = kept;
+/// Drops repeated entries and keeps the first of each, as Kafka does.
+pub(super) fn distinct(entries: impl IntoIterator<Item = String>) -> Vec<String> {
+    indexmap::IndexSet::<String>::from_iter(entries)
+        .into_iter()
+        .collect()
 }
 
 fn parse_type(key: &ConfigKey, text: &str) -> Result<ConfigValue, ConfigError> {
@@ -86,13 +82,10 @@ fn parse_type(key: &ConfigKey, text: &str) -> Result<ConfigValue, ConfigError> {
         ConfigType::String | ConfigType::Class | ConfigType::Password => {
             Ok(ConfigValue::String(text.to_owned()))
         }
-        ConfigType::List => {
-            let mut entries = split_list(text);
-            if key.valid_values != ValidValues::ThrottledReplicas {
-                drop_duplicates(&mut entries);
-            }
-            Ok(ConfigValue::List(entries))
+        ConfigType::List if key.valid_values == ValidValues::ThrottledReplicas => {
+            Ok(ConfigValue::List(split_list(text)))
         }
+        ConfigType::List => Ok(ConfigValue::List(distinct(split_list(text)))),
     }
 }
 
@@ -138,21 +131,12 @@ fn check_range(key: &ConfigKey, value: &ConfigValue, min: f64, max: Option<f64>)
             return Ok(());
         }
     };
-    if number < min {
-        return Err(ConfigError::invalid(
-            key.name,
-            text,
-            format!("Value must be at least {min}"),
-        ));
-    }
-    match max {
-        Some(max) if number > max => Err(ConfigError::invalid(
-            key.name,
-            text,
-            format!("Value must be no more than {max}"),
-        )),
-        _ => Ok(()),
-    }
+    let expected = match max {
+        _ if number < min => format!("Value must be at least {min}"),
+        Some(max) if number > max => format!("Value must be no more than {max}"),
+        _ => return Ok(()),
+    };
+    Err(ConfigError::invalid(key.name, text, expected))
 }
 
 /// Lists of which Kafka wants at least one entry, if they are set (its table of valid values does not show it).
@@ -224,7 +208,7 @@ fn check_throttled_replicas(key: &ConfigKey, entries: &[String]) -> Result<(), C
 }
 
 fn check_auto_offset_reset(key: &ConfigKey, text: &str) -> Result<(), ConfigError> {
-    let is_duration = |text: &str| is_positive_iso_duration(text).unwrap_or(false);
+    let is_duration = |text: &str| duration_seconds(text).is_some_and(|seconds| seconds >= 0.0);
     if text == "latest" || text == "earliest" || text.strip_prefix("by_duration:").is_some_and(is_duration) {
         return Ok(());
     }
@@ -236,57 +220,17 @@ fn check_auto_offset_reset(key: &ConfigKey, text: &str) -> Result<(), ConfigErro
     Err(ConfigError::invalid(key.name, text, expected))
 }
 
-/// Whether `PnDTnHnMn.nS` (`java.time.Duration`) is not negative; `None`: it is no duration.
-fn is_positive_iso_duration(text: &str) -> Option<bool> {
-    let text = text.to_ascii_uppercase();
-    let (is_negated, text) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest.to_owned()),
-        None => (false, text.strip_prefix('+').unwrap_or(&text).to_owned()),
-    };
-    let text = text.strip_prefix('P')?;
-    let (days, time) = match text.split_once('T') {
-        Some((days, time)) if !time.is_empty() => (days, time),
-        Some(_) => return None,
-        None => (text, ""),
-    };
-    let mut total = 0.0;
-    let mut parts = 0;
-    for (part, units) in [(days, "D"), (time, "HMS")] {
-        let mut rest = part;
-        for unit in units.chars() {
-            let Some((number, after)) = rest.split_once(unit) else {
-                continue;
-            };
-            let seconds = match unit {
-                'D' => 86_400.0,
-                'H' => 3600.0,
-                'M' => 60.0,
-                _ => 1.0,
-            };
-            total += duration_number(number, unit == 'S')? * seconds;
-            parts += 1;
-            rest = after;
-        }
-        if !rest.is_empty() {
-            return None;
-        }
+/// The seconds of a `java.time.Duration` in the form `PnDTnHnMn.nS`.
+fn duration_seconds(text: &str) -> Option<f64> {
+    let pattern = "^([-+]?)P(?:(N)D)?(?:T(?:(N)H)?(?:(N)M)?(?:(N(?:[.][0-9]{0,9})?)S)?)?$";
+    let pattern = regex::Regex::new(&pattern.replace('N', "[-+]?[0-9]+")).ok()?;
+    let text = text.to_ascii_uppercase().replace(',', ".");
+    let parts = pattern.captures(&text).filter(|_| !text.ends_with(['P', 'T']))?;
+    let mut seconds = 0.0;
+    for (part, unit) in parts.iter().skip(2).zip([86_400.0, 3600.0, 60.0, 1.0]) {
+        seconds += unit * part.map_or("0", |part| part.as_str()).parse::<f64>().ok()?;
     }
-    (parts > 0).then_some(if is_negated { total <= 0.0 } else { total >= 0.0 })
-}
-
-fn duration_number(text: &str, may_have_fraction: bool) -> Option<f64> {
-    let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
-    let is_number = |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    let is_legal = match digits.split_once(['.', ',']) {
-        Some((whole, fraction)) => {
-            may_have_fraction
-                && is_number(whole)
-                && fraction.len() <= 9
-                && (fraction.is_empty() || is_number(fraction))
-        }
-        None => is_number(digits),
-    };
-    is_legal.then(|| text.replace(',', ".").parse().ok())?
+    Some(if &parts[1] == "-" { -seconds } else { seconds })
 }
 
 /// A double as Java prints it: at least one digit after the point, the exponent form from 10^7 on and below 10^-3.

@@ -4,26 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use super::cluster::VersionRange;
-use super::metadata_version::{
-    ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, KRAFT_VERSION, MetadataVersion, TRANSACTION_VERSION,
-};
+pub use super::feature_table::SUPPORTED_FEATURES;
+use super::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
 use crate::protocol::records::metadata::FeatureLevelRecord;
-
-/// What this build serves of each feature, by name; a feature that it serves at level 0 only is absent, as in Kafka.
-pub const SUPPORTED_FEATURES: &[(&str, VersionRange)] = &[
-    (ELIGIBLE_LEADER_REPLICAS_VERSION, VersionRange { min: 0, max: 1 }),
-    (GROUP_VERSION, VersionRange { min: 0, max: 1 }),
-    (KRAFT_VERSION, VersionRange { min: 0, max: 1 }),
-    (
-        MetadataVersion::FEATURE_NAME,
-        VersionRange {
-            min: MetadataVersion::MINIMUM.level(),
-            max: MetadataVersion::LATEST_PRODUCTION.level(),
-        },
-    ),
-    (TRANSACTION_VERSION, VersionRange { min: 0, max: 2 }),
-];
 
 /// All finalized features.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod configs;
 pub mod delegation_tokens;
 pub mod delta;
+pub mod feature_table;
 pub mod features;
 pub mod heartbeat_channel;
 pub mod image;

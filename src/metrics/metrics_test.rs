@@ -1,4 +1,4 @@
-use super::server::{Asked, judge};
+use super::server::{HttpMethod, parse_request};
 use super::*;
 
 #[test]
@@ -22,10 +22,10 @@ fn gauges_have_the_names_that_the_jmx_exporter_gives_them() {
 
 #[test]
 fn request_for_anything_but_the_page_is_refused() {
-    let cases: &[(&[u8], Result<Asked, &str>)] = &[
-        (b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n", Ok(Asked::Page)),
-        (b"GET /metrics?name[]=x HTTP/1.0\r\n\r\n", Ok(Asked::Page)),
-        (b"HEAD /metrics HTTP/1.1\r\n\r\n", Ok(Asked::HeadAlone)),
+    let cases: &[(&[u8], Result<HttpMethod, &str>)] = &[
+        (b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n", Ok(HttpMethod::Get)),
+        (b"GET /metrics?name[]=x HTTP/1.0\r\n\r\n", Ok(HttpMethod::Get)),
+        (b"HEAD /metrics HTTP/1.1\r\n\r\n", Ok(HttpMethod::Head)),
         (b"HEAD / HTTP/1.1\r\n\r\n", Err("404 Not Found")),
         (b"POST /metrics HTTP/1.1\r\n\r\n", Err("405 Method Not Allowed")),
         (b"GET / HTTP/1.1\r\n\r\n", Err("404 Not Found")),
@@ -37,7 +37,12 @@ fn request_for_anything_but_the_page_is_refused() {
         (b"\0\0\0\x12\xff\xfe\r\n\r\n", Err("400 Bad Request")),
     ];
     for (request, expected) in cases {
-        assert_eq!(judge(request), *expected, "{}", String::from_utf8_lossy(request));
+        assert_eq!(
+            parse_request(request),
+            *expected,
+            "{}",
+            String::from_utf8_lossy(request)
+        );
     }
 }
 

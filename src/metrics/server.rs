@@ -24,7 +24,7 @@ const CONNECTIONS_MAX: usize = 64;
 /// In the making at a time.
 const PAGES_MAX: usize = 4;
 /// For one request from its first byte to the last of its answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// After an `accept` that failed: mostly for want of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -58,7 +58,7 @@ impl MetricsServer {
 
 async fn accept(listener: tokio::net::TcpListener, registry: Arc<Registry>) {
     let pages = Arc::new(Semaphore::new(PAGES_MAX));
-    let mut connections = Connections::default();
+    let mut connections = HttpConnections::default();
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -67,12 +67,12 @@ async fn accept(listener: tokio::net::TcpListener, registry: Arc<Registry>) {
         connections.make_room();
         let has_asked = Arc::new(AtomicBool::new(false));
         let serving = serve(stream, registry.clone(), pages.clone(), has_asked.clone());
-        let task = tokio::spawn(tokio::time::timeout(PATIENCE, serving)).abort_handle();
-        connections.open.push_back(Open { task, has_asked });
+        let task = tokio::spawn(tokio::time::timeout(REQUEST_TIMEOUT, serving)).abort_handle();
+        connections.open.push_back(HttpConnection { task, has_asked });
     }
 }
 
-struct Open {
+struct HttpConnection {
     task: AbortHandle,
     /// The whole request is here.
     has_asked: Arc<AtomicBool>,
@@ -80,11 +80,11 @@ struct Open {
 
 /// Oldest first; some may have ended.
 #[derive(Default)]
-struct Connections {
-    open: VecDeque<Open>,
+struct HttpConnections {
+    open: VecDeque<HttpConnection>,
 }
 
-impl Connections {
+impl HttpConnections {
     fn make_room(&mut self) {
         if self.open.len() < CONNECTIONS_MAX {
             return;
@@ -111,7 +111,7 @@ async fn serve(
 ) -> io::Result<()> {
     let request = read_head(&mut stream).await?;
     has_asked.store(true, Ordering::Relaxed);
-    let asked = judge(&request);
+    let asked = parse_request(&request);
     let (status, body) = match asked {
         Ok(_) => {
             let permit = pages.acquire_owned().await.map_err(io::Error::other)?;
@@ -130,7 +130,7 @@ async fn serve(
         body.len()
     );
     stream.write_all(head.as_bytes()).await?;
-    if asked != Ok(Asked::HeadAlone) {
+    if asked != Ok(HttpMethod::Head) {
         stream.write_all(body.as_bytes()).await?;
     }
     stream.shutdown().await
@@ -148,14 +148,13 @@ async fn read_head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Asked {
-    Page,
-    /// What would be in front of the page.
-    HeadAlone,
+pub(super) enum HttpMethod {
+    Get,
+    Head,
 }
 
 /// What is asked for, or the status of what is no request for the page.
-pub(super) fn judge(request: &[u8]) -> Result<Asked, &'static str> {
+pub(super) fn parse_request(request: &[u8]) -> Result<HttpMethod, &'static str> {
     const BAD: &str = "400 Bad Request";
     if request.len() > REQUEST_BYTES_MAX || !request.windows(4).any(|four| four == b"\r\n\r\n") {
         return Err(BAD);
@@ -169,8 +168,8 @@ pub(super) fn judge(request: &[u8]) -> Result<Asked, &'static str> {
     let path = target.split('?').next().unwrap_or_default();
     match (method, path) {
         _ if !version.starts_with("HTTP/1.") || words.next().is_some() => Err(BAD),
-        ("GET", "/metrics") => Ok(Asked::Page),
-        ("HEAD", "/metrics") => Ok(Asked::HeadAlone),
+        ("GET", "/metrics") => Ok(HttpMethod::Get),
+        ("HEAD", "/metrics") => Ok(HttpMethod::Head),
         (_, "/metrics") => Err("405 Method Not Allowed"),
         _ => Err("404 Not Found"),
     }

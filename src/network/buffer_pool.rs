@@ -7,9 +7,10 @@
 //! Invariants: a buffer is here only while nobody has a part of it, and it is empty; no more than [`POOLED_BYTES_MAX`] wait here, and none
 //! while there is no connection that has sent large requests ([`BufferPool::join`]).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 
 /// Smaller ones are the allocator's: it keeps their pages.
 pub const POOLED_FROM: usize = 64 * 1024;
@@ -18,7 +19,7 @@ const POOLED_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const SLACK: usize = 4096;
 
 #[derive(Debug, Default)]
-struct Free {
+struct FreeBuffers {
     /// In the order in which they came.
     buffers: Vec<Vec<u8>>,
     bytes: usize,
@@ -26,7 +27,7 @@ struct Free {
     users: usize,
 }
 
-impl Free {
+impl FreeBuffers {
     fn remove(&mut self, index: usize) -> Vec<u8> {
         let buffer = self.buffers.remove(index);
         self.bytes -= buffer.capacity();
@@ -37,14 +38,10 @@ impl Free {
 /// Shared by the connections of a role.
 #[derive(Debug, Clone, Default)]
 pub struct BufferPool {
-    free: Arc<Mutex<Free>>,
+    free: Arc<Mutex<FreeBuffers>>,
 }
 
 impl BufferPool {
-    fn lock(&self) -> MutexGuard<'_, Free> {
-        self.free.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// An empty buffer of at least this capacity.
     pub fn take(&self, capacity: usize) -> BytesMut {
         if capacity < POOLED_FROM {
@@ -52,7 +49,7 @@ impl BufferPool {
         }
         // Not one that is much larger: whoever keeps a part of it keeps it all.
         let fitting = |buffer: &Vec<u8>| (capacity..=capacity / 2 * 3 + SLACK).contains(&buffer.capacity());
-        let mut free = self.lock();
+        let mut free = self.free.lock();
         // The last one's bytes are the likeliest to be in a processor's cache.
         let pooled = free.buffers.iter().rposition(fitting);
         let pooled = pooled.map(|index| free.remove(index));
@@ -68,7 +65,7 @@ impl BufferPool {
         if request.capacity() < POOLED_FROM {
             return request.freeze();
         }
-        Bytes::from_owner(Lent {
+        Bytes::from_owner(LentBuffer {
             request,
             pool: self.clone(),
         })
@@ -83,7 +80,7 @@ impl BufferPool {
             return;
         }
         let mut freed = Vec::new();
-        let mut free = self.lock();
+        let mut free = self.free.lock();
         if free.users == 0 {
             return;
         }
@@ -98,17 +95,17 @@ impl BufferPool {
 
     #[cfg(test)]
     pub fn waiting_bytes(&self) -> usize {
-        self.lock().bytes
+        self.free.lock().bytes
     }
 
     /// A connection sends large requests.
     pub fn join(&self) {
-        self.lock().users += 1;
+        self.free.lock().users += 1;
     }
 
     /// One that did has ended. After the last of them what waits here is freed, and what comes back later, too.
     pub fn leave(&self) {
-        let mut free = self.lock();
+        let mut free = self.free.lock();
         free.users = free.users.saturating_sub(1);
         if free.users > 0 {
             return;
@@ -119,18 +116,18 @@ impl BufferPool {
     }
 }
 
-struct Lent {
+struct LentBuffer {
     request: BytesMut,
     pool: BufferPool,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for LentBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.request
     }
 }
 
-impl Drop for Lent {
+impl Drop for LentBuffer {
     fn drop(&mut self) {
         self.pool.give_back(std::mem::take(&mut self.request));
     }

@@ -15,7 +15,7 @@ fn request(pool: &BufferPool, size: usize) -> Bytes {
 }
 
 fn waiting(pool: &BufferPool) -> (usize, usize) {
-    let free = pool.lock();
+    let free = pool.free.lock();
     let bytes = free.buffers.iter().map(Vec::capacity).sum();
     assert_eq!(free.bytes, bytes);
     (free.buffers.len(), bytes)
@@ -117,6 +117,7 @@ fn buffers_of_sizes_that_are_asked_for_no_more_are_freed_for_others() {
     let requests: Vec<Bytes> = (0..8).map(|_| request(&pool, 1_000_000)).collect();
     drop(requests);
     let large = pool
+        .free
         .lock()
         .buffers
         .iter()

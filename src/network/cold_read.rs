@@ -8,8 +8,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::io::disk::FileSlice;
@@ -23,13 +24,13 @@ const READ_BYTES: usize = 64 * 1024;
 static READERS: Mutex<BTreeMap<u64, Arc<Semaphore>>> = Mutex::new(BTreeMap::new());
 
 fn readers_of(device: u64) -> Arc<Semaphore> {
-    let mut readers = READERS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut readers = READERS.lock();
     let semaphore = readers.entry(device);
     Arc::clone(semaphore.or_insert_with(|| Arc::new(Semaphore::new(READERS_MAX))))
 }
 
 /// The bytes from `position` to the end of a slice, `left` of them: gives up to where they can be sent without a wait.
-pub(super) async fn bring_piece(slice: &FileSlice, position: u64, left: usize) -> io::Result<u64> {
+pub(super) async fn load_into_page_cache(slice: &FileSlice, position: u64, left: usize) -> io::Result<u64> {
     let length = left.min(PIECE_BYTES);
     let end = position + length as u64;
     if length == 0 || slice.file.is_cached_at(end - 1) {

@@ -24,7 +24,6 @@ use tokio::time::{Instant, sleep};
 
 use super::connection_quota::{RequestBytes, Usage};
 use super::frame::{Frame, FrameError, FrameReader};
-use super::pipelining::Pipeline;
 use super::sendfile::write_frame;
 use super::{Handling, RequestHandler};
 use crate::api::reply::{BoxFuture, EncodeError};
@@ -33,6 +32,9 @@ use crate::api::{Answer, ConnectionContext, RequestError, ResponseFrame};
 /// Answers of one connection that wait for their turn; at that many no further request is read.
 pub const PENDING_ANSWERS_MAX: usize = 128;
 
+/// How many small answers are held back to be sent by one call. Producers keep five requests in flight; if
+/// all five were answered at once, client and broker would take turns at being idle.
+const ANSWERS_TOGETHER_MAX: usize = 3;
 /// Bytes of requests that are handled while small answers wait for each other.
 const REQUEST_BYTES_TOGETHER_MAX: usize = 512 * 1024;
 /// A larger answer leaves at once.
@@ -74,7 +76,7 @@ impl ConnectionEnd {
     }
 
     /// Whether only what comes last on the connection is wrong: the requests before it have their answers.
-    fn leaves_earlier_answers(&self) -> bool {
+    fn allows_earlier_answers(&self) -> bool {
         match self {
             Self::Frame(FrameError::NegativeSize(_) | FrameError::TooLarge { .. }) => true,
             Self::Request(_) | Self::Panicked | Self::PeerClosed | Self::Shutdown => true,
@@ -85,12 +87,12 @@ impl ConnectionEnd {
     }
 }
 
-enum Pending {
+enum PendingAnswer {
     Ready(ResponseFrame),
     Later(BoxFuture<Result<ResponseFrame, EncodeError>>),
 }
 
-impl Pending {
+impl PendingAnswer {
     fn is_ready(&self) -> bool {
         matches!(self, Self::Ready(_))
     }
@@ -109,7 +111,6 @@ pub struct Connection {
     /// What the request at hand takes of the memory for large ones.
     pub request_bytes: RequestBytes,
     pub handler: Arc<dyn RequestHandler>,
-    pub pipeline: Pipeline,
     /// `None`: for ever.
     pub max_idle: Option<Duration>,
     /// `None`: it is never closed for another connection.
@@ -143,13 +144,13 @@ impl Connection {
     async fn serve_and_finish(
         &mut self,
         activity: &Activity,
-        pending: &mut VecDeque<Pending>,
+        pending: &mut VecDeque<PendingAnswer>,
     ) -> ConnectionEnd {
         let end = match self.serve(activity, pending).await {
             Ok(()) => ConnectionEnd::PeerClosed,
             Err(end) => end,
         };
-        if end.leaves_earlier_answers()
+        if end.allows_earlier_answers()
             && let Err(failed) = self.finish(pending).await
         {
             tracing::debug!("the last answers of a connection were not sent: {failed}");
@@ -161,15 +162,14 @@ impl Connection {
     async fn serve(
         &mut self,
         activity: &Activity,
-        pending: &mut VecDeque<Pending>,
+        pending: &mut VecDeque<PendingAnswer>,
     ) -> Result<(), ConnectionEnd> {
         // It waits over all requests: no watch is touched per request.
         let mut shutdown = self.shutdown.clone();
-        let mut stopped = pin!(super::turned_true(&mut shutdown));
+        let mut stopped = pin!(super::wait_for_signal(&mut shutdown));
         loop {
-            let now = activity.last();
-            self.handle_what_is_here(pending, now).await?;
-            self.write_ready(pending, now).await?;
+            self.handle_arrived_requests(pending).await?;
+            self.write_ready(pending).await?;
             let may_read = pending.len() < PENDING_ANSWERS_MAX;
             tokio::select! {
                 biased;
@@ -192,12 +192,16 @@ impl Connection {
     }
 
     /// Runs one request to the end of its first stage; answers before it go on being written meanwhile.
-    async fn handle(&mut self, frame: Frame, pending: &mut VecDeque<Pending>) -> Result<(), ConnectionEnd> {
+    async fn handle(
+        &mut self,
+        frame: Frame,
+        pending: &mut VecDeque<PendingAnswer>,
+    ) -> Result<(), ConnectionEnd> {
         let Frame { bytes, memory } = frame;
-        self.request_bytes.is_whole(bytes.len());
+        self.request_bytes.set_complete(bytes.len());
         let handler = self.handler.clone();
         let context = self.context.clone();
-        let mut handling = pin!(without_panic(handler.handle(&context, bytes)));
+        let mut handling = pin!(catch_panic(handler.handle(&context, bytes)));
         let answer = loop {
             tokio::select! {
                 biased;
@@ -209,29 +213,27 @@ impl Connection {
             }
         };
         drop(memory);
-        self.request_bytes.is_done();
+        self.request_bytes.release();
         match answer {
-            Answer::Ready(frame) => pending.push_back(Pending::Ready(frame)),
-            Answer::Later(later) => pending.push_back(Pending::Later(later)),
+            Answer::Ready(frame) => pending.push_back(PendingAnswer::Ready(frame)),
+            Answer::Later(later) => pending.push_back(PendingAnswer::Later(later)),
             Answer::Nothing => {}
         }
         Ok(())
     }
 
     /// While there are small answers to be sent, and requests that need not be waited for.
-    async fn handle_what_is_here(
+    async fn handle_arrived_requests(
         &mut self,
-        pending: &mut VecDeque<Pending>,
-        now: Instant,
+        pending: &mut VecDeque<PendingAnswer>,
     ) -> Result<(), ConnectionEnd> {
-        let together_max = self.pipeline.together_max(now);
         let mut bytes = 0;
         while bytes < REQUEST_BYTES_TOGETHER_MAX
-            && pending.len() < together_max
-            && pending.front().is_some_and(Pending::is_ready)
+            && pending.len() < ANSWERS_TOGETHER_MAX
+            && pending.front().is_some_and(PendingAnswer::is_ready)
             && pending.back().is_some_and(|answer| !answer.is_large())
         {
-            let Some(frame) = self.reader.next_if_here(&self.stream, &mut self.request_bytes) else {
+            let Some(frame) = self.reader.next_if_arrived(&self.stream, &mut self.request_bytes) else {
                 break;
             };
             bytes += frame.bytes.len();
@@ -241,14 +243,10 @@ impl Connection {
     }
 
     /// Writes the answers at the front that wait for nothing any more, with one call where they are small.
-    async fn write_ready(
-        &mut self,
-        pending: &mut VecDeque<Pending>,
-        now: Instant,
-    ) -> Result<(), ConnectionEnd> {
+    async fn write_ready(&mut self, pending: &mut VecDeque<PendingAnswer>) -> Result<(), ConnectionEnd> {
         let mut together = ResponseFrame::default();
         let mut count = 0;
-        while let Some(Pending::Ready(frame)) = pending.front_mut() {
+        while let Some(PendingAnswer::Ready(frame)) = pending.front_mut() {
             together.parts.append(&mut frame.parts);
             pending.pop_front();
             count += 1;
@@ -256,12 +254,11 @@ impl Connection {
         if count == 0 {
             return Ok(());
         }
-        self.pipeline.answered(count, now);
         self.write(together).await
     }
 
     /// Waits for all that is pending and writes it.
-    async fn finish(&mut self, pending: &mut VecDeque<Pending>) -> Result<(), ConnectionEnd> {
+    async fn finish(&mut self, pending: &mut VecDeque<PendingAnswer>) -> Result<(), ConnectionEnd> {
         while !pending.is_empty() {
             let answer = front(pending).await?;
             pending.pop_front();
@@ -342,7 +339,7 @@ impl Activity {
 }
 
 /// What the handler says; a panic ends this connection alone, and not before its earlier answers are sent.
-async fn without_panic(mut handling: Handling<'_>) -> Result<Answer, ConnectionEnd> {
+async fn catch_panic(mut handling: Handling<'_>) -> Result<Answer, ConnectionEnd> {
     poll_fn(|context| {
         let polled = catch_unwind(AssertUnwindSafe(|| handling.as_mut().poll(context)));
         match polled {
@@ -354,10 +351,10 @@ async fn without_panic(mut handling: Handling<'_>) -> Result<Answer, ConnectionE
 }
 
 /// The answer at the front, when it is there; it stays at the front. Cancel-safe.
-async fn front(pending: &mut VecDeque<Pending>) -> Result<ResponseFrame, EncodeError> {
+async fn front(pending: &mut VecDeque<PendingAnswer>) -> Result<ResponseFrame, EncodeError> {
     match pending.front_mut() {
-        Some(Pending::Later(later)) => later.await,
-        Some(Pending::Ready(frame)) => Ok(std::mem::take(frame)),
+        Some(PendingAnswer::Later(later)) => later.await,
+        Some(PendingAnswer::Ready(frame)) => Ok(std::mem::take(frame)),
         None => std::future::pending().await,
     }
 }

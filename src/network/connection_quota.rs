@@ -12,9 +12,10 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -27,19 +28,19 @@ pub struct ConnectionQuota {
     /// Of large requests that have come in part or are handled, over all connections.
     request_bytes: AtomicUsize,
     request_bytes_max: usize,
-    state: Mutex<State>,
+    state: Mutex<OpenConnections>,
     slot_freed: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Limits {
+struct QuotaLimits {
     per_ip_max: usize,
     per_ip_overrides: HashMap<IpAddr, usize>,
     /// `None`: no limit that a machine could reach.
     total_max: Option<usize>,
 }
 
-impl Limits {
+impl QuotaLimits {
     fn new(max_connections: i32, per_ip_max: i32, overrides: &str) -> Result<Self, NetworkError> {
         let max_connections = usize::try_from(max_connections).unwrap_or(0);
         Ok(Self {
@@ -58,8 +59,8 @@ impl Limits {
 }
 
 #[derive(Debug, Default)]
-struct State {
-    limits: Limits,
+struct OpenConnections {
+    limits: QuotaLimits,
     per_ip: HashMap<IpAddr, usize>,
     total: usize,
     next_id: u64,
@@ -142,17 +143,17 @@ impl RequestBytes {
     const LARGE_AND_WHOLE: usize = 256 * 1024;
 
     /// So much of a request has come, and more is to come.
-    pub fn came(&mut self, bytes: usize) {
+    pub fn set_partial(&mut self, bytes: usize) {
         self.set(bytes, false);
     }
 
     /// A request of this size has come and is handled.
-    pub fn is_whole(&mut self, bytes: usize) {
+    pub fn set_complete(&mut self, bytes: usize) {
         let counted = if bytes >= Self::LARGE_AND_WHOLE { bytes } else { 0 };
         self.set(counted, true);
     }
 
-    pub fn is_done(&mut self) {
+    pub fn release(&mut self) {
         self.set(0, false);
     }
 
@@ -185,7 +186,8 @@ impl RequestBytes {
         self.bytes = bytes;
         if after > self.quota.request_bytes_max {
             self.quota
-                .state()
+                .state
+                .lock()
                 .make_room_for_requests(after, self.quota.request_bytes_max);
         }
     }
@@ -193,7 +195,7 @@ impl RequestBytes {
 
 impl Drop for RequestBytes {
     fn drop(&mut self) {
-        self.is_done();
+        self.release();
     }
 }
 
@@ -230,9 +232,9 @@ impl ConnectionQuota {
         open_max: usize,
         request_bytes_max: usize,
     ) -> Result<Arc<Self>, NetworkError> {
-        let state = State {
-            limits: Limits::new(max_connections, per_ip_max, overrides)?,
-            ..State::default()
+        let state = OpenConnections {
+            limits: QuotaLimits::new(max_connections, per_ip_max, overrides)?,
+            ..OpenConnections::default()
         };
         Ok(Arc::new(Self {
             open_max: open_max.max(1),
@@ -250,15 +252,10 @@ impl ConnectionQuota {
 
     /// Other limits from now on. Connections that are over them stay until another needs their place.
     pub fn update(&self, max_connections: i32, per_ip_max: i32, overrides: &str) -> Result<(), NetworkError> {
-        let limits = Limits::new(max_connections, per_ip_max, overrides)?;
-        self.state().limits = limits;
+        let limits = QuotaLimits::new(max_connections, per_ip_max, overrides)?;
+        self.state.lock().limits = limits;
         self.slot_freed.notify_waiters();
         Ok(())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        // Plain counting is done under it: nothing there can panic halfway.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A place for a connection from `address`, waiting for the total unless `is_protected`; the error is the address's limit.
@@ -284,7 +281,7 @@ impl ConnectionQuota {
         address: IpAddr,
         is_protected: bool,
     ) -> Option<Result<ConnectionSlot, usize>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !is_protected && state.limits.total_max.is_some_and(|max| state.total >= max) {
             return None;
         }
@@ -317,7 +314,7 @@ impl ConnectionQuota {
     }
 }
 
-impl State {
+impl OpenConnections {
     /// Tells those that were used least recently to end, until the rest are no more than `max`.
     fn make_room(&mut self, max: usize) {
         while self.total - self.leaving.len() > max {
@@ -353,7 +350,7 @@ impl State {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut state = self.quota.state();
+        let mut state = self.quota.state.lock();
         state.total -= 1;
         if let Some((id, _)) = &self.evictable
             && state.evictable.remove(id).is_none()

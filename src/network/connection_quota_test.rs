@@ -93,7 +93,7 @@ async fn connection_that_makes_room_is_not_told_twice() {
     ];
     let _protected = quota.admit(ip("127.0.0.1"), true).await.unwrap();
     let counts = || {
-        let state = quota.state();
+        let state = quota.state.lock();
         (state.total, state.leaving.len(), state.evictable.len())
     };
     assert_eq!(counts(), (3, 1, 1));
@@ -132,7 +132,7 @@ async fn connection_over_what_may_be_open_takes_the_place_of_the_least_recently_
         drop(least_used);
         assert!(coming.await.is_ok());
         let other_id = other.evictable.as_ref().unwrap().0;
-        assert!(quota.state().evictable.contains_key(&other_id));
+        assert!(quota.state.lock().evictable.contains_key(&other_id));
     }
 }
 
@@ -150,15 +150,15 @@ async fn requests_that_come_make_room_before_those_that_wait_for_their_answer() 
     ] {
         let slot = quota.admit(ip("127.0.0.1"), false).await.unwrap();
         let mut held = slot.request_bytes();
-        held.came(bytes);
+        held.set_partial(bytes);
         if is_whole {
-            held.is_whole(bytes);
+            held.set_complete(bytes);
         }
         slots.push((slot, held));
         tokio::time::advance(std::time::Duration::from_millis(1)).await;
     }
     let leaving = || {
-        let state = quota.state();
+        let state = quota.state.lock();
         let is_leaving = |(slot, _): &(ConnectionSlot, RequestBytes)| {
             state.leaving.contains_key(&slot.evictable.as_ref().unwrap().0)
         };
@@ -171,12 +171,12 @@ async fn requests_that_come_make_room_before_those_that_wait_for_their_answer() 
     );
     let protected = quota.admit(ip("127.0.0.1"), true).await.unwrap();
     let mut held = protected.request_bytes();
-    held.came(100_000);
+    held.set_partial(100_000);
     assert_eq!(leaving(), [false, false, false, true, false], "what came first");
-    held.came(250_000);
+    held.set_partial(250_000);
     assert_eq!(leaving(), [false, false, false, true, true]);
-    held.came(400_000);
+    held.set_partial(400_000);
     assert_eq!(leaving(), [false, false, true, true, true], "the largest");
-    held.came(2_000_000);
+    held.set_partial(2_000_000);
     assert_eq!(leaving(), [false, true, true, true, true]);
 }

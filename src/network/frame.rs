@@ -153,12 +153,12 @@ impl FrameBuffer {
             buffer
         };
         if self.ahead.is_empty() {
-            self.give_up_ahead();
+            self.release_read_ahead();
         }
         self.partial = Some(Partial { size, buffer, memory });
     }
 
-    fn give_up_ahead(&mut self) {
+    fn release_read_ahead(&mut self) {
         self.buffers.give_back(std::mem::take(&mut self.ahead));
     }
 
@@ -197,7 +197,7 @@ impl FrameBuffer {
                 let mut limited = BufMut::limit(&mut self.ahead, expected);
                 let result = stream.try_read_buf(&mut limited);
                 if self.ahead.is_empty() {
-                    self.give_up_ahead();
+                    self.release_read_ahead();
                 }
                 return result;
             }
@@ -265,21 +265,21 @@ impl FrameReader {
     fn count_partial(&self, held: &mut RequestBytes) {
         let partial_bytes = self.buffer.partial_bytes();
         if partial_bytes >= RequestBytes::LARGE {
-            held.came(partial_bytes);
+            held.set_partial(partial_bytes);
         }
     }
 
     /// The next frame if all of it is here, and nothing has to be waited for to take it; else `held` is told what is. An end or an
     /// error is left for [`Self::next`] to meet.
-    pub fn next_if_here(&mut self, stream: &TcpStream, held: &mut RequestBytes) -> Option<Frame> {
-        let frame = self.take_if_here(stream);
+    pub fn next_if_arrived(&mut self, stream: &TcpStream, held: &mut RequestBytes) -> Option<Frame> {
+        let frame = self.take_if_arrived(stream);
         if frame.is_none() {
             self.count_partial(held);
         }
         frame
     }
 
-    fn take_if_here(&mut self, stream: &TcpStream) -> Option<Frame> {
+    fn take_if_arrived(&mut self, stream: &TcpStream) -> Option<Frame> {
         if self.memory.free.is_some() {
             return None;
         }

@@ -137,7 +137,7 @@ async fn large_frames_come_out_whole_while_parts_of_earlier_ones_are_kept() {
         let mut kept = Vec::new();
         for (number, sent) in sent.iter().enumerate() {
             let here = if random.bool() {
-                reader.next_if_here(&stream, &mut held)
+                reader.next_if_arrived(&stream, &mut held)
             } else {
                 None
             };

@@ -1,17 +1,17 @@
 //! Keeps a hostile client from filling the disk by way of the log: a few lines a second, then a count of what was left out.
 
-use std::sync::Mutex;
+use parking_lot::Mutex;
 
 const LINES_PER_SECOND: u32 = 10;
 
 /// Shared by all connections of a server.
 #[derive(Debug, Default)]
 pub struct LogLimiter {
-    state: Mutex<State>,
+    state: Mutex<LineCounts>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct LineCounts {
     second: i64,
     lines: u32,
     left_out: u64,
@@ -20,10 +20,7 @@ struct State {
 impl LogLimiter {
     /// Whether to log now; the number says how many lines were left out since the last one. Time in milliseconds, monotonic.
     pub fn admit(&self, now_ms: i64) -> Option<u64> {
-        let mut state = self
-            .state
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut state = self.state.lock();
         let second = now_ms / 1000;
         if state.second != second {
             state.second = second;

@@ -27,7 +27,6 @@ pub mod descriptors;
 pub mod frame;
 pub mod log_limiter;
 pub mod memory;
-mod pipelining;
 pub mod sendfile;
 pub mod socket_server;
 
@@ -71,6 +70,6 @@ impl RequestHandler for Router {
 }
 
 /// Waits for a signal (or its sender's end).
-async fn turned_true(signal: &mut tokio::sync::watch::Receiver<bool>) {
+async fn wait_for_signal(signal: &mut tokio::sync::watch::Receiver<bool>) {
     let _ = signal.wait_for(|is_true| *is_true).await;
 }

@@ -13,7 +13,7 @@ use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use super::cold_read::bring_piece;
+use super::cold_read::load_into_page_cache;
 use crate::api::{ResponseFrame, ResponsePart};
 use crate::io::disk::FileSlice;
 
@@ -140,7 +140,7 @@ async fn send_slice(sink: Sink<'_>, slice: &FileSlice, has_more: bool) -> io::Re
     while left > 0 {
         let Some(file) = slice.file.as_file() else { break };
         if position >= ready_to {
-            ready_to = bring_piece(slice, position, left).await?;
+            ready_to = load_into_page_cache(slice, position, left).await?;
         }
         let piece = left.min((ready_to - position) as usize);
         let sent = sink
@@ -188,7 +188,7 @@ async fn copy_slice(
     let mut ready_to = position;
     while left > 0 {
         if position >= ready_to {
-            ready_to = bring_piece(slice, position, left).await?;
+            ready_to = load_into_page_cache(slice, position, left).await?;
         }
         let mut buffer = vec![0; left.min(COPY_BUFFER)];
         let count = slice.file.read_at(&mut buffer, position)?;

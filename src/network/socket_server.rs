@@ -1,6 +1,6 @@
 //! Listeners: bound first (so that the port is known and a conflict stops the start), then served, one accept loop each.
 //!
-//! Limits of connections and of request memory are counted apart for brokers' and controllers' listeners, as in Kafka, where
+//! RoleLimits of connections and of request memory are counted apart for brokers' and controllers' listeners, as in Kafka, where
 //! each role has a server of its own: clients that exhaust theirs keep no one from the quorum.
 
 use std::io;
@@ -14,13 +14,11 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use super::connection::{Connection, ConnectionEnd};
 use super::connection_quota::{ConnectionQuota, ConnectionSlot};
 use super::frame::{FrameReader, RequestMemory};
 use super::log_limiter::LogLimiter;
-use super::pipelining::{Pipeline, Pipelining};
 use super::{NetworkError, RequestHandler};
 use crate::api::{ConnectionContext, ListenerScope, Principal};
 use crate::config::{Endpoint, KafkaConfig};
@@ -56,12 +54,12 @@ impl From<&KafkaConfig> for NetworkConfig {
     fn from(config: &KafkaConfig) -> Self {
         Self {
             socket_listen_backlog_size: config.socket_listen_backlog_size,
-            socket_receive_buffer_bytes: asked_for(
+            socket_receive_buffer_bytes: explicit_size(
                 config,
                 RECEIVE_BUFFER,
                 config.socket_receive_buffer_bytes,
             ),
-            socket_send_buffer_bytes: asked_for(config, SEND_BUFFER, config.socket_send_buffer_bytes),
+            socket_send_buffer_bytes: explicit_size(config, SEND_BUFFER, config.socket_send_buffer_bytes),
             socket_request_max_bytes: config.socket_request_max_bytes,
             queued_max_request_bytes: config.queued_max_request_bytes,
             connections_max_idle_ms: config.connections_max_idle_ms,
@@ -83,7 +81,7 @@ const SEND_BUFFER: &str = "socket.send.buffer.bytes";
 /// The size of a buffer if one was asked for. Kafka's default (100 KiB) was not: an answer of a megabyte leaves it in pieces, each with a
 /// wake-up here and at the client, and so comes a large request, where the system's own buffers grow with what the connection
 /// carries, up to the system's limit.
-fn asked_for(config: &KafkaConfig, key: &str, bytes: i32) -> i32 {
+fn explicit_size(config: &KafkaConfig, key: &str, bytes: i32) -> i32 {
     match config.original(key) {
         Some(_) => bytes,
         None => -1,
@@ -176,24 +174,23 @@ fn bind_one(address: SocketAddr, config: &NetworkConfig) -> io::Result<TcpListen
 }
 
 /// What the accept loops share.
-struct Shared {
+struct AcceptorContext {
     handler: Arc<dyn RequestHandler>,
     config: NetworkConfig,
     clock: Arc<dyn Clock>,
-    broker_limits: Limits,
-    controller_limits: Limits,
+    broker_limits: RoleLimits,
+    controller_limits: RoleLimits,
     limiter: LogLimiter,
-    pipelining: Arc<Pipelining>,
     next_connection_id: AtomicU64,
 }
 
 /// What the listeners of one role share.
-struct Limits {
+struct RoleLimits {
     quota: Arc<ConnectionQuota>,
     memory: RequestMemory,
 }
 
-impl Limits {
+impl RoleLimits {
     fn new(config: &NetworkConfig, open_connections_max: usize) -> Result<Self, NetworkError> {
         let quota = ConnectionQuota::new(
             config.max_connections,
@@ -209,8 +206,8 @@ impl Limits {
     }
 }
 
-impl Shared {
-    fn limits(&self, scope: ListenerScope) -> &Limits {
+impl AcceptorContext {
+    fn limits(&self, scope: ListenerScope) -> &RoleLimits {
         match scope {
             ListenerScope::Broker => &self.broker_limits,
             ListenerScope::Controller => &self.controller_limits,
@@ -236,7 +233,7 @@ impl ConnectionLimits {
 
 /// The node's listeners and their connections.
 pub struct SocketServer {
-    shared: Arc<Shared>,
+    shared: Arc<AcceptorContext>,
     stop_accepting: watch::Sender<bool>,
     shutdown: watch::Sender<bool>,
     accept_loops: JoinSet<()>,
@@ -248,18 +245,16 @@ impl SocketServer {
         handler: Arc<dyn RequestHandler>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, NetworkError> {
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let of_controllers = config.open_connections_max / CONTROLLERS_SHARE;
         let of_brokers = config.open_connections_max - of_controllers;
         Ok(Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(AcceptorContext {
                 handler,
-                broker_limits: Limits::new(&config, of_brokers)?,
-                controller_limits: Limits::new(&config, of_controllers)?,
+                broker_limits: RoleLimits::new(&config, of_brokers)?,
+                controller_limits: RoleLimits::new(&config, of_controllers)?,
                 config,
                 clock,
                 limiter: LogLimiter::default(),
-                pipelining: Pipelining::new(processors, Instant::now()),
                 next_connection_id: AtomicU64::new(0),
             }),
             stop_accepting: watch::Sender::new(false),
@@ -325,7 +320,7 @@ impl SocketServer {
 
 /// One accept loop; owns the tasks of its connections.
 struct Acceptor {
-    shared: Arc<Shared>,
+    shared: Arc<AcceptorContext>,
     listener: tokio::net::TcpListener,
     listener_name: Arc<str>,
     scope: ListenerScope,
@@ -337,13 +332,13 @@ struct Acceptor {
 impl Acceptor {
     async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut connections = JoinSet::new();
-        let mut stopped = pin!(super::turned_true(&mut stop));
+        let mut stopped = pin!(super::wait_for_signal(&mut stop));
         loop {
             let (stream, peer) = tokio::select! {
                 biased;
                 _ = &mut stopped => break,
                 Some(ended) = connections.join_next() => {
-                    Self::ended(ended);
+                    Self::report_panic(ended);
                     continue;
                 }
                 accepted = self.listener.accept() => match accepted {
@@ -367,12 +362,12 @@ impl Acceptor {
         }
         drop(self);
         while let Some(ended) = connections.join_next().await {
-            Self::ended(ended);
+            Self::report_panic(ended);
         }
     }
 
     /// A panic is ours, never the client's right: it ends that connection only, and the hook has printed it.
-    fn ended(result: Result<(), tokio::task::JoinError>) {
+    fn report_panic(result: Result<(), tokio::task::JoinError>) {
         if let Err(error) = result
             && error.is_panic()
         {
@@ -431,7 +426,6 @@ impl Acceptor {
             reader,
             request_bytes: slot.request_bytes(),
             handler: shared.handler.clone(),
-            pipeline: Pipeline::new(shared.pipelining.clone()),
             max_idle: u64::try_from(shared.config.connections_max_idle_ms)
                 .ok()
                 .map(Duration::from_millis),
@@ -465,7 +459,7 @@ fn is_out_of_descriptors(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-fn report(shared: &Shared, peer: SocketAddr, end: &ConnectionEnd) {
+fn report(shared: &AcceptorContext, peer: SocketAddr, end: &ConnectionEnd) {
     if !end.is_misbehaviour() {
         tracing::debug!("connection from {peer}: {end}");
         return;
