@@ -12,7 +12,9 @@ use uuid::Uuid;
 
 use crate::config::KafkaConfig;
 use crate::io::disk::Disk;
-use crate::log::meta_properties::{self, MetaProperties, MetaPropertiesEnsemble};
+use crate::log::meta_properties::{
+    self, CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME, MetaProperties, MetaPropertiesEnsemble,
+};
 use crate::metadata::MetadataVersion;
 use crate::metadata::feature_table::{FEATURES, Feature};
 use crate::metadata::metadata_version::KRAFT_VERSION;
@@ -20,7 +22,7 @@ use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
 use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 
-use super::{CliError, scram};
+use super::{CliError, misplaced_data, scram};
 
 /// Who the first voters are, when `controller.quorum.voters` does not say it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -64,9 +66,12 @@ impl DynamicVoter {
             .trim()
             .split_once('@')
             .ok_or_else(|| refuse("No @ found in dynamic voter string."))?;
-        let id = id
+        let id: i32 = id
             .parse()
             .map_err(|_| refuse("Failed to parse node id in dynamic voter string."))?;
+        if id < 0 {
+            refuse!("Invalid negative node id {id} in dynamic voter string.");
+        }
         let (address, directory_id) = rest
             .rsplit_once(':')
             .ok_or_else(|| refuse("No colon following port could be found."))?;
@@ -74,6 +79,11 @@ impl DynamicVoter {
             .ok_or_else(|| refuse("Failed to parse host and port in dynamic voter string."))?;
         let directory_id = meta_properties::parse_directory_id(directory_id)
             .ok_or_else(|| refuse("Failed to parse directory ID in dynamic voter string."))?;
+        // Java writes an IPv6 address with all its zeros.
+        let host = match host.parse::<std::net::Ipv6Addr>() {
+            Ok(address) => address.segments().map(|part| format!("{part:x}")).join(":"),
+            Err(_) => host,
+        };
         Ok(Self {
             id,
             host,
@@ -84,7 +94,17 @@ impl DynamicVoter {
 
     /// `--initial-controllers`.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, CliError> {
-        text.split(',').map(Self::parse).collect()
+        let mut voters = BTreeMap::new();
+        for entry in text.trim().split(',').filter(|entry| !entry.is_empty()) {
+            let voter = Self::parse(entry)?;
+            if let Some(repeated) = voters.insert(voter.id, voter) {
+                refuse!("Node id {} was specified more than once.", repeated.id);
+            }
+        }
+        if voters.is_empty() {
+            refuse!("No voters given.");
+        }
+        Ok(voters.into_values().collect())
     }
 }
 
@@ -108,8 +128,16 @@ pub(super) fn format(
     mut random: impl FnMut() -> u128,
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
-    let plan = plan(config, options, &mut random)?;
     let ensemble = MetaPropertiesEnsemble::load(&**disk, &config.log_dirs, &config.metadata_log_dir);
+    let mut options = options.clone();
+    // The voters are on disk already, so adding a data directory needs no flag about them.
+    if ensemble.formatted.contains_key(&config.metadata_log_dir)
+        && options.initial_controllers == InitialControllers::NotGiven
+    {
+        options.initial_controllers = InitialControllers::None;
+    }
+    let plan = plan(config, &options, &mut random)?;
+    misplaced_data::check(&ensemble.unformatted)?;
     ensemble.verify(Some(&options.cluster_id), config.node_id)?;
     if let Some(formatted) = ensemble.formatted.keys().next()
         && !options.ignore_formatted
@@ -169,6 +197,12 @@ fn write_checkpoint(
     if let Err(error) = disk.create_dir_all(dir) {
         refuse!("Cannot create log directory {}: {error}", dir.display());
     }
+    let partition = dir.join(CLUSTER_METADATA_DIR_NAME);
+    if disk.exists(&partition) && is_unused(&**disk, dir) {
+        // An interrupted format may have left a checkpoint that is cut short or read-only.
+        disk.remove_dir_all(&partition)
+            .map_err(|error| CliError::in_file(&partition, error))?;
+    }
     let voters = plan.voters.as_ref();
     let checkpoint = BootstrapCheckpoint {
         kraft_version: plan.kraft_version,
@@ -176,6 +210,22 @@ fn write_checkpoint(
         records: bootstrap_records(plan),
     };
     Ok(write_bootstrap_checkpoint(disk, dir, &checkpoint, now_ms)?)
+}
+
+/// True if `dir` is missing or holds only what formatting writes, so that no node has ever run on it.
+pub(super) fn is_unused(disk: &dyn Disk, dir: &Path) -> bool {
+    let holds_only = |dir: &Path, prefixes: &[&str]| match disk.list(dir) {
+        Ok(entries) => entries.iter().all(|(name, _)| {
+            let name = name.to_string_lossy();
+            prefixes.iter().any(|prefix| name.starts_with(prefix))
+        }),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    };
+    let checkpoint = "00000000000000000000-0000000000";
+    holds_only(
+        dir,
+        &["lost+found", META_PROPERTIES_NAME, CLUSTER_METADATA_DIR_NAME],
+    ) && holds_only(&dir.join(CLUSTER_METADATA_DIR_NAME), &[checkpoint])
 }
 
 /// Checks the options against each other and the configuration, and fills in what was not said.
@@ -193,7 +243,11 @@ fn plan(
         (None, release) => release.unwrap_or(MetadataVersion::LATEST_PRODUCTION),
     };
     let Some(release_name) = version.release_name() else {
-        refuse!("No MetadataVersion with feature level {}", version.0);
+        let (min, max) = (MetadataVersion::MINIMUM.0, MetadataVersion::LATEST_PRODUCTION.0);
+        refuse!(
+            "No MetadataVersion with feature level {}. Valid feature levels are from {min} to {max}.",
+            version.0
+        );
     };
     if !options.scram_users.is_empty() && !version.is_scram_supported() {
         refuse!("SCRAM is only supported in metadata.version 3.5-IV2 or later.");
@@ -201,7 +255,7 @@ fn plan(
     let voters = voters(config, options, random)?;
     let has_static_voters = !config.controller_quorum_voters.is_empty();
     let is_dynamic = options.initial_controllers != InitialControllers::NotGiven;
-    let kraft_version = i16::from(!has_static_voters && is_dynamic);
+    let kraft_version = i16::from(!has_static_voters);
     if let Some(level) = options.features.get(KRAFT_VERSION) {
         check_kraft_version(*level, has_static_voters, is_dynamic)?;
     }
@@ -262,14 +316,6 @@ fn voters(
              --standalone, --initial-controllers, or --no-initial-controllers.",
         )),
         InitialControllers::NotGiven => Ok(None),
-        InitialControllers::None if has_static_voters => Err(CliError::new(
-            "You cannot specify controller.quorum.voters and format the node with --no-initial-controllers. If you \
-             want to use dynamic quorum, please remove controller.quorum.voters and specify \
-             controller.quorum.bootstrap.servers instead.",
-        )),
-        InitialControllers::Standalone if !config.is_controller() => {
-            Err(CliError::new("You can only use --standalone on a controller."))
-        }
         InitialControllers::Standalone | InitialControllers::Voters(_) if has_static_voters => {
             Err(CliError::new(
                 "You cannot specify controller.quorum.voters and format the node with --initial-controllers or \
@@ -278,6 +324,9 @@ fn voters(
             ))
         }
         InitialControllers::None => Ok(None),
+        InitialControllers::Standalone if !config.is_controller() => {
+            refuse!("You can only use --standalone on a controller.")
+        }
         InitialControllers::Standalone => {
             let listener = config.advertised_controller_listeners.first();
             let listener = listener.ok_or_else(|| CliError::new("No controller listeners found."))?;
@@ -305,7 +354,7 @@ fn check_kraft_version(level: i16, has_static_voters: bool, is_dynamic: bool) ->
              removing the --feature flag for kraft.version."
         );
     }
-    if level > 0 && (has_static_voters || !is_dynamic) {
+    if level > 0 && has_static_voters {
         refuse!(
             "Cannot set kraft.version to {level} unless controller.quorum.voters is empty and one of the flags \
              --standalone, --initial-controllers, or --no-initial-controllers is used. For dynamic controllers \

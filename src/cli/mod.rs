@@ -22,6 +22,7 @@ mod first_start;
 mod formatter;
 mod health;
 mod logging;
+mod misplaced_data;
 mod record_json;
 mod scram;
 mod start;

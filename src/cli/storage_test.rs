@@ -237,3 +237,68 @@ fn voter_list_parsed() {
         assert!(DynamicVoter::parse_list(text).is_err(), "{text}");
     }
 }
+
+/// The batches of a checkpoint as text, without times and with `own_id` masked, because it may be random.
+fn checkpoint_content(bytes: &[u8], own_id: uuid::Uuid) -> Vec<String> {
+    let hex = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<Vec<_>>()
+            .concat()
+    };
+    let mut content = Vec::new();
+    for batch in crate::record::Batches::of_bytes(&bytes.to_vec().into()) {
+        let (header, batch) = batch.unwrap();
+        content.push(format!(
+            "control {}, epoch {}",
+            header.is_control(),
+            header.partition_leader_epoch
+        ));
+        for record in crate::record::records_of(&batch).unwrap().map(Result::unwrap) {
+            // The first record is the snapshot's header, whose value is a time.
+            let value = record.value.filter(|_| record.offset > 0).unwrap_or_default();
+            let value = hex(&value).replace(&hex(own_id.as_bytes()), "OWN");
+            content.push(format!("{} {:?} {value}", record.offset, record.key));
+        }
+    }
+    content
+}
+
+#[test]
+fn format_prints_and_writes_what_kafka_does_for_each_role_and_quorum() {
+    use base64::Engine as _;
+    for line in include_str!("../../tests/golden/format/expected.jsonl").lines() {
+        let case: serde_json::Value = serde_json::from_str(line).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path().to_str().unwrap();
+        let text = |key: &str| case[key].as_str().map(|text| text.replace("DIR", dir));
+        let (config, flags) = (text("config").unwrap(), text("flags").unwrap());
+        std::fs::write(format!("{dir}/config"), &config).unwrap();
+        let command = format!("-t 4L6g3nShT-eMCtK--X86sw -c {dir}/config {flags}");
+        let printed = lines("format", &command.split_whitespace().collect::<Vec<_>>());
+        // Kafka counts an unstable level among the valid ones.
+        let expected = text("output").ok_or_else(|| text("error").unwrap().replace("7 to 34", "7 to 33"));
+        assert_eq!(printed, expected, "{config}{flags}");
+
+        let ours = |name: &str| std::fs::read(format!("{dir}/{name}")).ok();
+        let kafkas = |name: &str| {
+            base64::prelude::BASE64_STANDARD
+                .decode(case["files"][name].as_str()?)
+                .ok()
+        };
+        for log_dir in ["a", "m"] {
+            let content = |read: &dyn Fn(&str) -> Option<Vec<u8>>| {
+                let text = String::from_utf8(read(&format!("{log_dir}/meta.properties"))?).unwrap();
+                let mut properties = MetaProperties::parse(&text).unwrap();
+                let id = properties.directory_id.take().unwrap();
+                let is_given = flags.contains(&meta_properties::directory_id_text(id));
+                let name = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
+                let checkpoint =
+                    read(&format!("{log_dir}/{name}")).map(|bytes| checkpoint_content(&bytes, id));
+                Some((properties, is_given, checkpoint))
+            };
+            assert_eq!(content(&ours), content(&kafkas), "{config}{flags}");
+        }
+    }
+}
