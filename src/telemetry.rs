@@ -16,6 +16,7 @@ pub const ROOT: &str = "root";
 const MODULES: &[&str] = &[
     "api",
     "cli",
+    "client",
     "config",
     "controller",
     "coordinator",
@@ -39,6 +40,8 @@ pub struct LogLevels {
     by_logger: BTreeMap<String, String>,
     /// Directives of the start that are no level of a logger.
     others: Vec<String>,
+    /// The directives that were not understood.
+    pub unknown: Vec<String>,
 }
 
 impl LogLevels {
@@ -48,18 +51,30 @@ impl LogLevels {
             root: "INFO".to_owned(),
             by_logger: BTreeMap::new(),
             others: Vec::new(),
+            unknown: Vec::new(),
         };
-        let directives = directives.split(',').map(str::trim);
+        // Files of environment variables often leave quotes and spaces around a value.
+        let directives = directives
+            .trim()
+            .trim_matches(['"', '\''])
+            .split(',')
+            .map(str::trim);
         for directive in directives.filter(|directive| !directive.is_empty()) {
-            match directive.split_once('=') {
-                None if level_of(directive).is_some() => levels.root = directive.to_uppercase(),
-                Some((target, level)) if is_logger(&dotted(target)) && level_of(level).is_some() => {
-                    levels.by_logger.insert(dotted(target), level.to_uppercase());
-                }
-                _ => levels.others.push(directive.to_owned()),
+            let (target, level) = directive.rsplit_once('=').unwrap_or((ROOT, directive));
+            let (target, logger) = (target.trim(), target.trim().replace("::", "."));
+            match level_of(level.trim()) {
+                Some(level) if is_logger(&logger) => levels.set(&logger, Some(&level.to_uppercase())),
+                Some(level) => levels.others.push(format!("{target}={level}")),
+                // A bare module name asks for all lines of that module.
+                None if level.starts_with("kavka") => levels.others.push(directive.to_owned()),
+                None => levels.unknown.push(directive.to_owned()),
             }
         }
         levels
+    }
+
+    pub fn filter(&self) -> EnvFilter {
+        EnvFilter::new(self.directives())
     }
 
     /// Every logger with the level in force, `root` last.
@@ -99,10 +114,6 @@ impl LogLevels {
     }
 }
 
-fn dotted(target: &str) -> String {
-    target.replace("::", ".")
-}
-
 pub fn is_logger(name: &str) -> bool {
     name == ROOT
         || name
@@ -113,12 +124,12 @@ pub fn is_logger(name: &str) -> bool {
 /// As tracing names it, which knows no level above errors.
 fn level_of(text: &str) -> Option<&'static str> {
     Some(match text.to_uppercase().as_str() {
-        "OFF" => "off",
-        "FATAL" | "ERROR" => "error",
-        "WARN" => "warn",
-        "INFO" => "info",
-        "DEBUG" => "debug",
-        "TRACE" => "trace",
+        "OFF" | "0" => "off",
+        "FATAL" | "ERROR" | "1" => "error",
+        "WARN" | "WARNING" | "2" => "warn",
+        "INFO" | "3" => "info",
+        "DEBUG" | "4" => "debug",
+        "TRACE" | "ALL" | "5" => "trace",
         _ => return None,
     })
 }
@@ -133,9 +144,9 @@ struct Loggers {
 static LOGGERS: OnceLock<Loggers> = OnceLock::new();
 
 /// Called once by whoever sets up logging: what it began with, and how the filter is replaced.
-pub fn install(directives: &str, reload: impl Fn(EnvFilter) + Send + Sync + 'static) {
+pub fn install(levels: LogLevels, reload: impl Fn(EnvFilter) + Send + Sync + 'static) {
     let loggers = Loggers {
-        levels: Mutex::new(LogLevels::parse(directives)),
+        levels: Mutex::new(levels),
         reload: Box::new(reload),
     };
     // A second one would speak of the same subscriber.
@@ -157,10 +168,7 @@ pub fn change(changes: &[(&str, Option<&str>)]) {
     for (logger, level) in changes {
         levels.set(logger, *level);
     }
-    match EnvFilter::try_new(levels.directives()) {
-        Ok(filter) => (loggers.reload)(filter),
-        Err(error) => tracing::error!(%error, "the log levels could not be changed"),
-    }
+    (loggers.reload)(levels.filter());
 }
 
 #[cfg(test)]
@@ -186,6 +194,26 @@ mod telemetry_test {
             "error,hyper=off,[span]=info,kavka::log=trace"
         );
         assert!(EnvFilter::try_new(levels.directives()).is_ok());
+    }
+
+    #[test]
+    fn other_spellings_are_understood_and_an_unknown_level_silences_nothing() {
+        for (text, directives, unknown) in [
+            ("warning", "warn", 0),
+            ("\"DEBUG \"", "debug", 0),
+            ("ALL", "trace", 0),
+            ("FATAL\r", "error", 0),
+            ("verbose", "info", 1),
+            ("kavka.raft = debug,kavka::log=loud", "info,kavka::raft=debug", 1),
+            ("kavka::log", "info,kavka::log", 0),
+        ] {
+            let levels = LogLevels::parse(text);
+            assert_eq!(
+                (&*levels.directives(), levels.unknown.len()),
+                (directives, unknown),
+                "{text}"
+            );
+        }
     }
 
     #[test]

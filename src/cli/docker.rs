@@ -7,16 +7,13 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
-use std::sync::Arc;
 
 use crate::config::kafka_config::development_properties;
 use crate::config::{Endpoint, KafkaConfig, properties};
-use crate::io::clock::{Clock, SystemClock};
-use crate::io::disk::{Disk, SystemDisk};
-use crate::log::meta_properties::MetaPropertiesEnsemble;
 
-use super::formatter::{self, FormatOptions, InitialControllers};
-use super::{CliError, start};
+use super::first_start::{Launch, bootstraps_from_itself, is_loopback};
+use super::formatter::InitialControllers;
+use super::{CliError, logging, node_config, start, storage};
 
 /// The image's own cluster id, when CLUSTER_ID is not set.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
@@ -46,37 +43,40 @@ pub(super) fn run(
     arguments: Vec<OsString>,
 ) -> Result<(), CliError> {
     let mut variables: BTreeMap<String, String> = variables.collect();
-    for argument in arguments {
+    let arguments = storage::parse_arguments("docker-run", arguments)?;
+    for argument in arguments.variables {
         let argument = argument.to_string_lossy().into_owned();
         let (name, value) = argument
             .split_once('=')
             .ok_or_else(|| CliError::new(format!("kavka docker-run: {argument}: expected NAME=VALUE")))?;
         variables.insert(name.to_owned(), value.to_owned());
     }
-    let config = load(&variables)?;
-    let cluster_id = variables
-        .get("CLUSTER_ID")
-        .filter(|id| !id.is_empty())
-        .map_or(DEFAULT_CLUSTER_ID, String::as_str);
-    format_empty(
-        &(Arc::new(SystemDisk::new()) as Arc<dyn Disk>),
-        &config,
-        cluster_id,
-    )?;
-    start::run_config(config)
+    logging::init();
+    let config = KafkaConfig::from_properties(node_properties(mounted_properties()?, &variables))?;
+    let mut options = arguments.format;
+    if options.cluster_id.is_empty() {
+        let given = variables.remove("CLUSTER_ID").filter(|id| !id.is_empty());
+        options.cluster_id = given.unwrap_or_else(|| DEFAULT_CLUSTER_ID.to_owned());
+    }
+    if options.initial_controllers == InitialControllers::NotGiven {
+        options.initial_controllers = initial_controllers(&config);
+    }
+    start::run_node(config, Launch::Image(options))
 }
 
 /// Where a health check finds the node that the process's variables, or the mounted file, describe.
-pub(super) enum Health {
+pub(super) enum HealthTarget {
     Broker((String, u16)),
     Controller((String, u16)),
 }
 
 /// Without a word about listeners it is Kafka's default port: stray KAFKA_* variables outside of a container are no node.
-pub(super) fn health_address(variables: impl Iterator<Item = (String, String)>) -> Result<Health, CliError> {
+pub(super) fn health_address(
+    variables: impl Iterator<Item = (String, String)>,
+) -> Result<HealthTarget, CliError> {
     let node = node_properties(mounted_properties()?, &variables.collect());
     if !node.contains_key("listeners") {
-        return Ok(Health::Broker(("localhost".to_owned(), 9092)));
+        return Ok(HealthTarget::Broker(("localhost".to_owned(), 9092)));
     }
     let config = KafkaConfig::from_properties(node)?;
     let own_address = |endpoint: &Endpoint| {
@@ -90,14 +90,10 @@ pub(super) fn health_address(variables: impl Iterator<Item = (String, String)>) 
         config.broker_listeners().next(),
         config.controller_listeners().next(),
     ) {
-        (Some(broker), _) => Ok(Health::Broker(own_address(broker))),
-        (None, Some(controller)) => Ok(Health::Controller(own_address(controller))),
+        (Some(broker), _) => Ok(HealthTarget::Broker(own_address(broker))),
+        (None, Some(controller)) => Ok(HealthTarget::Controller(own_address(controller))),
         (None, None) => Err(CliError::new("the node has no listener")),
     }
-}
-
-fn load(variables: &BTreeMap<String, String>) -> Result<KafkaConfig, CliError> {
-    KafkaConfig::from_properties(node_properties(mounted_properties()?, variables)).map_err(CliError::new)
 }
 
 fn mounted_properties() -> Result<Option<BTreeMap<String, String>>, CliError> {
@@ -108,33 +104,24 @@ fn mounted_properties() -> Result<Option<BTreeMap<String, String>>, CliError> {
     properties::read(mounted).map(Some).map_err(CliError::new)
 }
 
-/// The image formats empty directories at every start: whoever sets CLUSTER_ID has said which cluster it is.
-fn format_empty(disk: &Arc<dyn Disk>, config: &KafkaConfig, cluster_id: &str) -> Result<(), CliError> {
-    let ensemble = MetaPropertiesEnsemble::load(&**disk, &config.log_dirs, &config.metadata_log_dir);
-    if !ensemble.formatted.is_empty() {
-        return Ok(());
+/// Decides whether a new controller of a dynamic quorum founds the cluster or waits to be added to it.
+fn initial_controllers(config: &KafkaConfig) -> InitialControllers {
+    if !config.controller_quorum_voters.is_empty() || !config.is_controller() {
+        return InitialControllers::NotGiven;
     }
-    let is_static_or_broker = !config.controller_quorum_voters.is_empty() || !config.is_controller();
-    let initial_controllers = match config.controller_quorum_bootstrap_servers.as_slice() {
-        _ if is_static_or_broker => InitialControllers::NotGiven,
-        [_one] => InitialControllers::Standalone,
-        _ => InitialControllers::None,
+    let servers = config.controller_quorum_bootstrap_servers.as_slice();
+    let ([(host, port)], [own, ..]) = (servers, config.advertised_controller_listeners.as_slice()) else {
+        return InitialControllers::None;
     };
-    let cluster_id = cluster_id.to_owned();
-    let options = FormatOptions {
-        cluster_id,
-        initial_controllers,
-        ..FormatOptions::default()
-    };
-    let mut out = std::io::stdout().lock();
-    formatter::format(
-        disk,
-        config,
-        &options,
-        SystemClock::new().now_ms(),
-        super::random,
-        &mut out,
-    )
+    // A single node often bootstraps from the name of its service, and advertises no address to other voters.
+    let looks_single = config.is_broker()
+        && !config.controller_quorum_auto_join_enable
+        && own.port == *port
+        && (own.host.is_empty() || is_loopback(&own.host) || is_loopback(host));
+    match looks_single || bootstraps_from_itself(config) {
+        true => InitialControllers::Standalone,
+        false => InitialControllers::None,
+    }
 }
 
 /// The node's properties: a mounted file or the image's default, with the variables over it.
@@ -154,8 +141,7 @@ fn node_properties(
     };
     node.extend(from_variables);
     listen_where_advertised(&mut node);
-    node.entry("log.dirs".to_owned())
-        .or_insert_with(|| DATA_DIR.to_owned());
+    node_config::set_default_log_dir(&mut node, DATA_DIR);
     node
 }
 
@@ -209,7 +195,9 @@ fn image_default() -> BTreeMap<String, String> {
 fn key_of_variable(name: &str) -> Option<String> {
     let key = name.strip_prefix("KAFKA_")?.to_ascii_lowercase();
     let key = key.replace('_', ".").replace("...", "-").replace("..", "_");
-    (!key.is_empty() && !NOT_KEYS.contains(&name)).then_some(key)
+    // Kubernetes sets these in every pod beside a Service named `kafka`.
+    let is_service_link = matches!(key.split('.').next(), Some("port" | "service"));
+    (!key.is_empty() && !is_service_link && !NOT_KEYS.contains(&name)).then_some(key)
 }
 
 #[cfg(test)]
@@ -237,10 +225,42 @@ mod docker_test {
             ("KAFKA_A____B", Some("a-.b")),
             ("KAFKA_HEAP_OPTS", None),
             ("KAFKA_", None),
+            ("KAFKA_PORT", None),
+            ("KAFKA_PORT_9092_TCP", None),
+            ("KAFKA_SERVICE_HOST", None),
             ("PATH", None),
             ("CLUSTER_ID", None),
         ] {
             assert_eq!(key_of_variable(name).as_deref(), key, "{name}");
+        }
+    }
+
+    #[test]
+    fn log_dir_of_a_variable_or_the_mounted_file_is_used() {
+        let mounted = variables(&[("log.dir", "/x")]);
+        assert_eq!(
+            node_properties(None, &variables(&[("KAFKA_LOG_DIR", "/x")])),
+            mounted
+        );
+        assert_eq!(node_properties(Some(mounted.clone()), &variables(&[])), mounted);
+    }
+
+    #[test]
+    fn controller_that_bootstraps_from_another_node_founds_no_cluster() {
+        for (own, servers, auto_join, expected) in [
+            ("a", "a:9093", "true", InitialControllers::Standalone),
+            ("", "service:9093", "false", InitialControllers::Standalone),
+            ("a", "localhost:9093", "false", InitialControllers::Standalone),
+            ("", "a:9093", "true", InitialControllers::None),
+            ("b", "a:9093", "false", InitialControllers::None),
+            ("a", "a:9093,b:9093", "false", InitialControllers::None),
+        ] {
+            let config = KafkaConfig::development_with(&[
+                ("listeners", &format!("PLAINTEXT://:9092,CONTROLLER://{own}:9093")),
+                ("controller.quorum.bootstrap.servers", servers),
+                ("controller.quorum.auto.join.enable", auto_join),
+            ]);
+            assert_eq!(initial_controllers(&config.unwrap()), expected, "{own} {servers}");
         }
     }
 
@@ -289,8 +309,8 @@ mod docker_test {
     #[test]
     fn health_check_asks_where_the_variables_say() {
         let address = |pairs: &[(&str, &str)]| match health_address(variables(pairs).into_iter()).unwrap() {
-            Health::Broker((host, port)) => format!("broker {host}:{port}"),
-            Health::Controller((host, port)) => format!("controller {host}:{port}"),
+            HealthTarget::Broker((host, port)) => format!("broker {host}:{port}"),
+            HealthTarget::Controller((host, port)) => format!("controller {host}:{port}"),
         };
         assert_eq!(address(&[("PATH", "/bin")]), "broker localhost:9092");
         assert_eq!(address(&[("KAFKA_HOME", "/opt/kafka")]), "broker localhost:9092");

@@ -1,122 +1,137 @@
-//! A node that starts on empty log directories formats them itself, but only when it can be nothing but the whole quorum.
+//! Decides whether a node that finds unformatted log directories formats them or refuses to start.
 //!
-//! Kafka never does so: a controller that lost its disk and forms a quorum of its own would lose the cluster's state. Here
-//! that cannot happen, since there is no other controller that could know it.
+//! A disk that is not mounted looks like a new one, and formatting it would hide all data. So a node formats
+//! by itself only if that was asked for: by running without a configuration file, by `docker-run`, or by
+//! `kavka.auto.format.enable`. Even then it never formats a directory beside one that a node has run on.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::config::KafkaConfig;
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::Disk;
-use crate::log::meta_properties::{self, MetaPropertiesEnsemble};
+use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, MetaPropertiesEnsemble};
 
-use super::CliError;
 use super::formatter::{self, FormatOptions, InitialControllers};
+use super::{CliError, misplaced_data, storage};
 
-/// What to do with the log directories at start.
-#[derive(Debug, PartialEq, Eq)]
-enum FirstStart {
-    /// They are formatted (all, or those that count): go on.
-    Formatted,
-    Format(InitialControllers),
-    /// `kavka format` is needed; why.
-    Refuse(String),
+/// How the node was started.
+pub(super) enum Launch {
+    WithFile,
+    WithoutFile,
+    /// By `docker-run`, which knows the cluster id and so can format any node of a cluster.
+    Image(FormatOptions),
 }
 
-/// Formats the log directories if that is safe; refuses to go on if they are not formatted and it is not.
-pub(super) fn format_if_safe(disk: &Arc<dyn Disk>, config: &KafkaConfig) -> Result<(), CliError> {
+/// Formats the log directories if that is allowed. What else is wrong with them is found when they are opened.
+pub(super) fn prepare_log_dirs(
+    disk: &Arc<dyn Disk>,
+    config: &KafkaConfig,
+    launch: Launch,
+) -> Result<(), CliError> {
     let ensemble = MetaPropertiesEnsemble::load(&**disk, &config.log_dirs, &config.metadata_log_dir);
-    let used = ensemble.unformatted.iter().find(|dir| is_used(&**disk, dir));
-    match decide(config, &ensemble, used) {
-        FirstStart::Formatted => Ok(()),
-        FirstStart::Refuse(reason) => Err(CliError::new(reason)),
-        FirstStart::Format(initial_controllers) => {
-            let cluster_id =
-                meta_properties::directory_id_text(meta_properties::generate_directory_id(super::random));
-            let options = FormatOptions {
-                cluster_id,
-                initial_controllers,
-                ..FormatOptions::default()
-            };
-            let now_ms = SystemClock::new().now_ms();
-            let mut lines = Vec::new();
-            formatter::format(disk, config, &options, now_ms, super::random, &mut lines)?;
-            for line in String::from_utf8_lossy(&lines)
-                .lines()
-                .filter(|line| line.starts_with("Formatting"))
-            {
-                tracing::info!("{line}");
+    if ensemble.unformatted.is_empty() {
+        return check_metadata_log_exists(&**disk, config);
+    }
+    misplaced_data::check(&ensemble.unformatted)?;
+    let is_new = ensemble.failed.is_empty()
+        && ensemble
+            .formatted
+            .keys()
+            .all(|dir| formatter::is_unused(&**disk, dir));
+    let is_enabled = config
+        .kavka_auto_format_enable
+        .unwrap_or(!matches!(launch, Launch::WithFile));
+    let refusal = |reason: &str| not_formatted(config, &ensemble.unformatted, reason);
+    let mut options = match launch {
+        Launch::Image(options) if options.ignore_formatted || (is_new && is_enabled) => options,
+        _ if !is_new || (!is_enabled && !ensemble.formatted.is_empty()) => return Ok(()),
+        _ if !is_enabled => return Err(refusal("kavka.auto.format.enable is off")),
+        _ => {
+            let mut unformatted = ensemble.unformatted.iter();
+            if let Some(dir) = unformatted.find(|dir| !formatter::is_unused(&**disk, dir)) {
+                return Err(refusal(&format!("{} is not empty", dir.display())));
             }
-            Ok(())
+            FormatOptions {
+                cluster_id: storage::random_uuid(),
+                initial_controllers: sole_voter(config).map_err(refusal)?,
+                ..FormatOptions::default()
+            }
+        }
+    };
+    // An earlier attempt may have been interrupted between two directories.
+    if let Some(cluster_id) = ensemble.cluster_id() {
+        options.cluster_id = cluster_id.to_owned();
+        options.ignore_formatted = true;
+    }
+    let (now_ms, mut output) = (SystemClock::new().now_ms(), Vec::new());
+    formatter::format(disk, config, &options, now_ms, super::random, &mut output)?;
+    // The line about the bootstrap metadata is left out, because it may hold SCRAM keys.
+    let output = String::from_utf8_lossy(&output);
+    for line in output.lines().filter(|line| line.starts_with("Formatting")) {
+        tracing::info!("{line}");
+    }
+    Ok(())
+}
+
+fn not_formatted(config: &KafkaConfig, dirs: &[PathBuf], reason: &str) -> CliError {
+    let flags = match sole_voter(config) {
+        Ok(InitialControllers::Standalone) => "-t $(kavka random-uuid) --standalone",
+        Ok(_) => "-t $(kavka random-uuid)",
+        Err(_) => "-t <the id that all nodes of the cluster share>",
+    };
+    let dirs: Vec<_> = dirs.iter().map(|dir| dir.to_string_lossy()).collect();
+    CliError(format!(
+        "No readable meta.properties files found in {}. If this node had data, check the path and the \
+         mounts. If it is new, run `kavka format -c <file> {flags}`. It does not format by itself, because \
+         {reason}.",
+        dirs.join(", ")
+    ))
+}
+
+/// The only voter cannot fetch a lost metadata log from anywhere, and would take all partitions for strays.
+fn check_metadata_log_exists(disk: &dyn Disk, config: &KafkaConfig) -> Result<(), CliError> {
+    let metadata_log = config.metadata_log_dir.join(CLUSTER_METADATA_DIR_NAME);
+    if sole_voter(config).is_err() || disk.exists(&metadata_log) {
+        return Ok(());
+    }
+    for dir in &config.log_dirs {
+        for (name, _) in disk.list(dir).unwrap_or_default() {
+            if disk.exists(&dir.join(name).join("partition.metadata")) {
+                let (metadata_log, dir) = (metadata_log.display(), dir.display());
+                refuse!("The metadata log {metadata_log} is missing, but {dir} holds partitions.");
+            }
         }
     }
+    Ok(())
 }
 
-fn is_used(disk: &dyn Disk, dir: &Path) -> bool {
-    // `lost+found` is a fresh file system's own.
-    disk.list(dir)
-        .is_ok_and(|entries| entries.iter().any(|(name, _)| name != Path::new("lost+found")))
-}
-
-/// The rule. `used` is an unformatted directory with something in it.
-fn decide(config: &KafkaConfig, ensemble: &MetaPropertiesEnsemble, used: Option<&PathBuf>) -> FirstStart {
-    if !ensemble.formatted.is_empty() || !ensemble.failed.is_empty() {
-        // What is there decides; opening it says what is wrong with it.
-        return FirstStart::Formatted;
-    }
-    let needs_format = |reason: String| {
-        FirstStart::Refuse(format!(
-            "No readable meta.properties files found: {reason}. Format the log directories with `kavka format`."
-        ))
-    };
-    if let Some(dir) = used {
-        return needs_format(format!(
-            "{} is not empty, so it is not formatted by itself",
-            dir.display()
-        ));
-    }
-    if !(config.is_broker() && config.is_controller()) {
-        return needs_format("only a node of both roles is formatted by itself".to_owned());
-    }
-    if let [voter] = config.controller_quorum_voters.as_slice()
-        && voter.id == config.node_id
-    {
-        return FirstStart::Format(InitialControllers::NotGiven);
-    }
-    if !config.controller_quorum_voters.is_empty() {
-        return needs_format("controller.quorum.voters names other nodes".to_owned());
-    }
-    if config.controller_quorum_auto_join_enable {
-        return needs_format("controller.quorum.auto.join.enable is set".to_owned());
-    }
-    if names_only_itself(config) {
-        FirstStart::Format(InitialControllers::Standalone)
-    } else {
-        needs_format(
-            "controller.quorum.bootstrap.servers names more than this node's own controller listener"
-                .to_owned(),
-        )
+/// How to format a node that is a whole cluster, or the reason why it may be one of several nodes. A
+/// controller that lost its disk must not found a second cluster beside the others.
+fn sole_voter(config: &KafkaConfig) -> Result<InitialControllers, &'static str> {
+    match config.controller_quorum_voters.as_slice() {
+        _ if !(config.is_broker() && config.is_controller()) => Err("it does not have both roles"),
+        [_] => Ok(InitialControllers::NotGiven),
+        [_, ..] => Err("controller.quorum.voters names other nodes"),
+        [] if config.controller_quorum_auto_join_enable => Err("controller.quorum.auto.join.enable is set"),
+        [] if bootstraps_from_itself(config) => Ok(InitialControllers::Standalone),
+        [] => Err("controller.quorum.bootstrap.servers names more than its own controller listener"),
     }
 }
 
-/// `controller.quorum.bootstrap.servers` holds one address, and it is what this node's controller listener advertises.
-fn names_only_itself(config: &KafkaConfig) -> bool {
+/// True if the only entry of `controller.quorum.bootstrap.servers` is this node's controller listener.
+pub(super) fn bootstraps_from_itself(config: &KafkaConfig) -> bool {
     let [(host, port)] = config.controller_quorum_bootstrap_servers.as_slice() else {
         return false;
     };
     config.advertised_controller_listeners.iter().any(|endpoint| {
-        // A listener without a host is every interface, so also the loopback one.
         let is_host = endpoint.host == *host || (endpoint.host.is_empty() && is_loopback(host));
         is_host && endpoint.port == *port
     })
 }
 
-fn is_loopback(host: &str) -> bool {
-    host == "localhost"
-        || host
-            .parse::<std::net::IpAddr>()
-            .is_ok_and(|address| address.is_loopback())
+pub(super) fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
 }
 
 #[cfg(test)]

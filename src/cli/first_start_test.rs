@@ -1,20 +1,35 @@
-use super::*;
+use std::path::Path;
 
-fn decision(overrides: &[(&str, &str)], used: Option<&str>) -> FirstStart {
-    let config = KafkaConfig::development_with(overrides).unwrap();
-    let ensemble = MetaPropertiesEnsemble {
-        unformatted: config.log_dirs.clone(),
-        metadata_log_dir: config.metadata_log_dir.clone(),
-        ..MetaPropertiesEnsemble::default()
-    };
-    decide(&config, &ensemble, used.map(PathBuf::from).as_ref())
+use super::*;
+use crate::io::sim_disk::{SimDisk, SimOperation};
+use crate::log::meta_properties;
+
+fn config(overrides: &[(&str, &str)]) -> KafkaConfig {
+    KafkaConfig::development_with(&[&[("log.dirs", "/a,/b")], overrides].concat()).unwrap()
 }
 
-fn refused(overrides: &[(&str, &str)], used: Option<&str>) -> String {
-    match decision(overrides, used) {
-        FirstStart::Refuse(reason) => reason,
-        other => panic!("{overrides:?}: {other:?}"),
-    }
+fn new_disk() -> Arc<dyn Disk> {
+    Arc::new(SimDisk::new())
+}
+
+fn decision(overrides: &[(&str, &str)]) -> Result<InitialControllers, &'static str> {
+    sole_voter(&config(overrides))
+}
+
+fn start(disk: &Arc<dyn Disk>, overrides: &[(&str, &str)], launch: Launch) -> Result<(), String> {
+    let config = config(overrides);
+    prepare_log_dirs(disk, &config, launch).map_err(|error| error.0)?;
+    let opened = meta_properties::open(&**disk, &config.log_dirs, &config.metadata_log_dir, 1, || 0);
+    opened.map(drop).map_err(|error| error.to_string())
+}
+
+fn image(ignore_formatted: bool) -> Launch {
+    Launch::Image(FormatOptions {
+        cluster_id: "c".to_owned(),
+        initial_controllers: InitialControllers::Standalone,
+        ignore_formatted,
+        ..FormatOptions::default()
+    })
 }
 
 const OWN_VOTER: (&str, &str) = ("controller.quorum.voters", "1@localhost:9093");
@@ -22,24 +37,15 @@ const NO_SERVERS: (&str, &str) = ("controller.quorum.bootstrap.servers", "");
 
 #[test]
 fn node_that_is_the_whole_quorum_is_formatted() {
+    assert_eq!(decision(&[]), Ok(InitialControllers::Standalone));
     assert_eq!(
-        decision(&[], None),
-        FirstStart::Format(InitialControllers::Standalone)
-    );
-    assert_eq!(
-        decision(&[OWN_VOTER, NO_SERVERS], None),
-        FirstStart::Format(InitialControllers::NotGiven)
+        decision(&[OWN_VOTER, NO_SERVERS]),
+        Ok(InitialControllers::NotGiven)
     );
     let every_interface = ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093");
-    assert_eq!(
-        decision(&[every_interface], None),
-        FirstStart::Format(InitialControllers::Standalone)
-    );
+    assert_eq!(decision(&[every_interface]), Ok(InitialControllers::Standalone));
     let two_dirs = ("log.dirs", "/a,/b");
-    assert_eq!(
-        decision(&[two_dirs], None),
-        FirstStart::Format(InitialControllers::Standalone)
-    );
+    assert_eq!(decision(&[two_dirs]), Ok(InitialControllers::Standalone));
 }
 
 #[test]
@@ -81,7 +87,7 @@ fn node_that_may_be_one_of_several_is_not_formatted() {
             "both roles",
         ),
     ] {
-        let reason = refused(&overrides, None);
+        let reason = start(&new_disk(), &overrides, Launch::WithoutFile).unwrap_err();
         assert!(
             reason.contains(part) && reason.contains("kavka format"),
             "{overrides:?}: {reason}"
@@ -91,18 +97,73 @@ fn node_that_may_be_one_of_several_is_not_formatted() {
 
 #[test]
 fn directory_with_files_but_no_meta_properties_is_never_formatted() {
-    assert!(refused(&[("log.dirs", "/a,/b")], Some("/b")).contains("/b is not empty"));
+    for found in ["/b/t-0", "/b/__cluster_metadata-0/00000000000000000000.log"] {
+        let disk = new_disk();
+        disk.create_dir_all(Path::new(found)).unwrap();
+        assert!(
+            start(&disk, &[], Launch::WithoutFile)
+                .unwrap_err()
+                .contains("/b is not empty")
+        );
+    }
 }
 
 #[test]
-fn formatted_directory_is_left_alone() {
-    let config = KafkaConfig::development_with(&[("log.dirs", "/a,/b")]).unwrap();
-    let text = "version=1\ncluster.id=c\nnode.id=1\n";
-    let properties = meta_properties::MetaProperties::parse(text).unwrap();
-    let ensemble = MetaPropertiesEnsemble {
-        unformatted: vec![PathBuf::from("/b")],
-        formatted: [(PathBuf::from("/a"), properties)].into(),
-        ..MetaPropertiesEnsemble::default()
-    };
-    assert_eq!(decide(&config, &ensemble, None), FirstStart::Formatted);
+fn directory_beside_a_used_one_is_formatted_only_on_request() {
+    let disk = new_disk();
+    start(&disk, &[], Launch::WithoutFile).unwrap();
+    disk.write_atomically(Path::new("/a/.lock"), b"").unwrap();
+    disk.remove_dir_all(Path::new("/b")).unwrap();
+    for launch in [Launch::WithFile, Launch::WithoutFile, image(false)] {
+        let message = start(&disk, &[], launch).unwrap_err();
+        assert!(
+            message.starts_with("No `meta.properties` found in /b"),
+            "{message}"
+        );
+    }
+    start(&disk, &[], image(true)).unwrap();
+}
+
+#[test]
+fn setting_decides_over_the_way_of_starting() {
+    let key = "kavka.auto.format.enable";
+    assert!(
+        start(&new_disk(), &[], Launch::WithFile)
+            .unwrap_err()
+            .contains("/a, /b")
+    );
+    start(&new_disk(), &[(key, "true")], Launch::WithFile).unwrap();
+    for launch in [Launch::WithoutFile, image(false)] {
+        assert!(
+            start(&new_disk(), &[(key, "false")], launch)
+                .unwrap_err()
+                .contains(key)
+        );
+    }
+}
+
+#[test]
+fn first_start_that_is_interrupted_at_any_step_is_finished_by_the_next() {
+    let launches: [fn() -> Launch; 2] = [|| Launch::WithoutFile, || image(false)];
+    for (launch, loses_power) in launches
+        .into_iter()
+        .flat_map(|launch| [(launch, false), (launch, true)])
+    {
+        for step in 1.. {
+            let simulated = Arc::new(SimDisk::new());
+            let disk: Arc<dyn Disk> = simulated.clone();
+            simulated.fail_from(SimOperation::AnyChange, step, std::io::ErrorKind::StorageFull);
+            if start(&disk, &[], launch()).is_ok() {
+                assert!(step > 4, "formatting has only {step} steps");
+                break;
+            }
+            if loses_power {
+                simulated.lose_power(step);
+            }
+            simulated.heal();
+            assert_eq!(start(&disk, &[], launch()), Ok(()), "step {step}");
+            let records = crate::raft::storage::read_bootstrap_records(&*disk, Path::new("/a"));
+            assert!(records.unwrap().is_some(), "step {step}");
+        }
+    }
 }

@@ -1,135 +1,147 @@
-//! `kavka health [--bootstrap-server HOST:PORT]`: connects as a client, asks for ApiVersions and Metadata, and says by the exit
-//! code whether the node there serves clients. For health checks of containers; it never hangs. Without an address it asks the
-//! node that `docker` runs in this environment: by the KAFKA_* variables, and with none of them localhost:9092.
+//! `kavka health`: asks a node as a client would, and tells by the exit code whether it serves.
 
 use std::ffi::OsString;
-use std::io::{Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-
+use crate::client::{decode_response, encode_request};
 use crate::config::listeners::parse_host_port;
-use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest, MetadataResponse};
-use crate::protocol::{ApiKey, Decodable, Encodable};
+use crate::protocol::messages::{ApiVersionsRequest, DescribeClusterRequest, MetadataRequest};
+use crate::protocol::{ApiKey, ErrorCode, Request};
 
-use super::docker::Health;
-use super::{CliError, docker};
+use super::docker::HealthTarget;
+use super::{CliError, docker, flag_value};
 
-/// Until a health check's own limit (Docker's is 30 s) there must be an answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_SIZE_MAX: usize = 16 * 1024 * 1024;
+const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
 pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
-    use lexopt::Arg::Long;
-    let mut server = None;
+    let mut nodes = Vec::new();
     let mut parser = lexopt::Parser::from_args(arguments);
     while let Some(argument) = parser.next()? {
-        match argument {
-            Long("bootstrap-server") => {
-                let value = parser.value()?;
-                server = Some(value.to_string_lossy().into_owned());
-            }
+        let role = match argument {
+            lexopt::Arg::Long("bootstrap-server") => HealthTarget::Broker,
+            lexopt::Arg::Long("bootstrap-controller") => HealthTarget::Controller,
             other => refuse!("kavka health: {}", other.unexpected()),
+        };
+        for text in flag_value(&mut parser)?.split(',') {
+            let Some(address) = parse_host_port(text) else {
+                refuse!("{text}: expected HOST:PORT");
+            };
+            nodes.push(role(address));
         }
     }
-    let node = match server {
-        Some(server) => Health::Broker(
-            parse_host_port(&server).ok_or_else(|| CliError::new(format!("{server}: expected HOST:PORT")))?,
-        ),
-        None => docker::health_address(super::environment())?,
-    };
-    let (checked, (host, port)) = match &node {
-        Health::Broker(address) => (check_broker(address), address),
-        Health::Controller(address) => (check_controller(address), address),
-    };
-    checked.map_err(|error| CliError::new(format!("{host}:{port}: {}", error.0)))
-}
-
-/// A controller serves no Metadata: it is healthy when it answers.
-fn check_controller((host, port): &(String, u16)) -> Result<(), CliError> {
-    check_api_versions(&mut connect(host, *port)?)
-}
-
-fn check_api_versions(stream: &mut TcpStream) -> Result<(), CliError> {
-    // Version 0, which every node answers.
-    let versions: ApiVersionsResponse = call(stream, ApiKey::ApiVersions, 0, &ApiVersionsRequest::default())?;
-    match versions.error_code {
-        0 => Ok(()),
-        code => Err(CliError::new(format!("ApiVersions answered error {code}"))),
+    if nodes.is_empty() {
+        nodes.push(docker::health_address(super::environment())?);
     }
+    let mut failures = Vec::new();
+    for node in &nodes {
+        let (checked, (host, port)) = match node {
+            HealthTarget::Broker(address) => (check_broker(address), address),
+            HealthTarget::Controller(address) => (check_controller(address), address),
+        };
+        let Err(error) = checked else { return Ok(()) };
+        failures.push(format!("{host}:{port}: {}", error.0));
+    }
+    Err(CliError(failures.join("; ")))
 }
 
-fn check_broker((host, port): &(String, u16)) -> Result<(), CliError> {
-    let mut stream = connect(host, *port)?;
-    check_api_versions(&mut stream)?;
+fn check_broker(address: &(String, u16)) -> Result<(), CliError> {
+    let mut stream = connect(address)?;
+    if is_controller_listener(&mut stream)? {
+        refuse!("this is a controller's port; give a broker's port, or use --bootstrap-controller");
+    }
     // An empty list of topics asks for the brokers only.
     let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-    let metadata: MetadataResponse = call(&mut stream, ApiKey::Metadata, 1, &request)?;
-    if metadata.brokers.is_empty() {
+    if call(&mut stream, 1, &request)?.brokers.is_empty() {
         refuse!("no broker is registered and unfenced");
     }
     Ok(())
 }
 
-fn connect(host: &str, port: u16) -> Result<TcpStream, CliError> {
-    let mut last = CliError::new("the name has no address");
-    for address in (host, port).to_socket_addrs()? {
+fn check_controller(address: &(String, u16)) -> Result<(), CliError> {
+    let mut stream = connect(address)?;
+    if !is_controller_listener(&mut stream)? {
+        refuse!("this is a broker's port; give a controller's port, or use --bootstrap-server");
+    }
+    let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLER_ENDPOINT_TYPE);
+    let cluster = call(&mut stream, 1, &request)?;
+    // Controllers describe the cluster only from metadata.version 3.7 on. Before that, finalized features
+    // show that a quorum has formed.
+    let has_quorum = match cluster.error_code == ErrorCode::UnsupportedVersion.code() {
+        true => {
+            let mut request = ApiVersionsRequest::default();
+            request.client_software_name = "kavka".into();
+            request.client_software_version = env!("CARGO_PKG_VERSION").into();
+            call(&mut stream, 3, &request)?.finalized_features_epoch > 0
+        }
+        false => cluster.controller_id.0 >= 0,
+    };
+    if !has_quorum {
+        refuse!("the controller answers, but knows no active controller");
+    }
+    Ok(())
+}
+
+fn is_controller_listener(stream: &mut TcpStream) -> Result<bool, CliError> {
+    let versions = call(stream, 0, &ApiVersionsRequest::default())?;
+    if versions.error_code != 0 {
+        refuse!("ApiVersions answered error {}", versions.error_code);
+    }
+    let mut apis = versions.api_keys.iter();
+    Ok(apis.any(|api| api.api_key == ApiKey::Vote.code()))
+}
+
+fn connect(address: &(String, u16)) -> Result<TcpStream, CliError> {
+    let mut failure = CliError::new("the name has no address");
+    for address in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, TIMEOUT) {
             Ok(stream) => {
                 stream.set_read_timeout(Some(TIMEOUT))?;
-                stream.set_write_timeout(Some(TIMEOUT))?;
                 return Ok(stream);
             }
-            Err(error) => last = CliError::new(error),
+            Err(error) => failure = explain(error),
         }
     }
-    Err(last)
+    Err(failure)
 }
 
-/// One request with a version-1 header, one response with a version-0 header: both versions used here are not flexible.
-fn call<Request: Encodable, Response: Decodable>(
-    stream: &mut TcpStream,
-    api_key: ApiKey,
-    version: i16,
-    request: &Request,
-) -> Result<Response, CliError> {
-    const CORRELATION_ID: i32 = 1;
-    const CLIENT_ID: &str = "kavka-health";
-    let mut frame = BytesMut::new();
-    frame.put_i32(0);
-    frame.put_i16(api_key as i16);
-    frame.put_i16(version);
-    frame.put_i32(CORRELATION_ID);
-    frame.put_i16(CLIENT_ID.len() as i16);
-    frame.put_slice(CLIENT_ID.as_bytes());
-    request.encode(&mut frame, version).map_err(CliError::new)?;
-    let size = (frame.len() - 4) as u32;
-    frame[..4].copy_from_slice(&size.to_be_bytes());
-    stream.write_all(&frame)?;
-
+fn call<R: Request>(stream: &mut TcpStream, version: i16, request: &R) -> Result<R::Response, CliError> {
+    let request = encode_request(request, version, 1, Some("kavka-health".into()))?;
+    stream.write_all(&[&(request.len() as u32).to_be_bytes(), &request[..]].concat())?;
     let mut size = [0; 4];
-    stream.read_exact(&mut size)?;
+    stream.read_exact(&mut size).map_err(explain)?;
     let size = u32::from_be_bytes(size) as usize;
-    if !(4..=RESPONSE_SIZE_MAX).contains(&size) {
-        refuse!("a response of {size} bytes: that is no Kafka node");
+    if size > RESPONSE_SIZE_MAX {
+        refuse!("the answer is not in Kafka's protocol; is this a port for TLS or HTTP?");
     }
-    let mut body = vec![0; size];
-    stream.read_exact(&mut body)?;
-    let mut body = Bytes::from(body);
-    if body.get_i32() != CORRELATION_ID {
-        refuse!("the answer to another request: that is no Kafka node");
+    let mut response = vec![0; size];
+    stream.read_exact(&mut response).map_err(explain)?;
+    Ok(decode_response::<R>(response.into(), version, 1)?)
+}
+
+fn explain(error: io::Error) -> CliError {
+    match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => CliError(format!("no answer within {TIMEOUT:?}")),
+        ErrorKind::UnexpectedEof => CliError::new("the connection was closed without an answer"),
+        _ => error.into(),
     }
-    Response::decode(&mut body, version).map_err(CliError::new)
 }
 
 #[cfg(test)]
 mod health_test {
     use std::net::TcpListener;
 
+    use bytes::BytesMut;
+
     use super::*;
-    use crate::protocol::messages::BrokerId;
+    use crate::protocol::Encodable;
     use crate::protocol::messages::metadata_response::MetadataResponseBroker;
+    use crate::protocol::messages::{
+        ApiVersionsResponse, BrokerId, DescribeClusterResponse, MetadataResponse,
+    };
 
     /// A listener that answers each connection's requests with the given bodies.
     fn server(bodies: Vec<Vec<u8>>) -> (String, u16) {
@@ -162,8 +174,20 @@ mod health_test {
         let broker = MetadataResponseBroker::default().with_node_id(BrokerId(1));
         let metadata = MetadataResponse::default().with_brokers(vec![broker]);
         let versions = encoded(&ApiVersionsResponse::default(), 0);
-        check_broker(&server(vec![versions.clone(), encoded(&metadata, 1)])).unwrap();
-        check_controller(&server(vec![versions])).unwrap();
+        check_broker(&server(vec![versions, encoded(&metadata, 1)])).unwrap();
+    }
+
+    #[test]
+    fn controller_is_healthy_if_it_knows_the_active_one() {
+        let mut versions = ApiVersionsResponse::default();
+        versions.api_keys.push(Default::default());
+        versions.api_keys[0].api_key = ApiKey::Vote.code();
+        for (active, is_healthy) in [(2, true), (-1, false)] {
+            let cluster = DescribeClusterResponse::default().with_controller_id(BrokerId(active));
+            // The header of a flexible response ends with a count of tagged fields.
+            let bodies = vec![encoded(&versions, 0), [vec![0], encoded(&cluster, 1)].concat()];
+            assert_eq!(check_controller(&server(bodies)).is_ok(), is_healthy);
+        }
     }
 
     #[test]

@@ -1,36 +1,29 @@
-//! Where log lines go: stdout, as Kafka's console appender; the level by KAVKA_LOG, RUST_LOG or (in the image) KAFKA_LOG4J_ROOT_LOGLEVEL, else info.
+//! Sets up a node's log. Lines go to stdout, like those of Kafka's console appender.
 
 use std::io::IsTerminal;
 
-use tracing_subscriber::EnvFilter;
+use super::log_output::LogOutput;
+use crate::telemetry::{self, LogLevels};
 
-use crate::telemetry;
+/// The first of these variables that is set gives the log levels.
+const LEVEL_VARIABLES: [&str; 3] = ["KAVKA_LOG", "RUST_LOG", "KAFKA_LOG4J_ROOT_LOGLEVEL"];
 
-/// Sets up logging for a node. A second call does nothing.
 pub(super) fn init() {
-    let directives = ["KAVKA_LOG", "RUST_LOG", "KAFKA_LOG4J_ROOT_LOGLEVEL"]
-        .into_iter()
-        .find_map(|name| std::env::var(name).ok().filter(|text| !text.is_empty()))
-        .unwrap_or_else(|| "info".to_owned());
-    let filter = EnvFilter::try_new(&directives).unwrap_or_else(|_| EnvFilter::new("info"));
+    let mut values = LEVEL_VARIABLES.iter().flat_map(std::env::var);
+    let levels = LogLevels::parse(&values.find(|text| !text.is_empty()).unwrap_or_default());
     let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_filter_reloading()
+        .with_writer(|| LogOutput)
         .with_ansi(std::io::stdout().is_terminal())
-        // A line that nobody reads any more (`kavka | head`) is none to write on stderr, whose reader may be gone too: that
-        // would be a panic of the thread that logs.
-        .log_internal_errors(false)
-        .with_target(false);
+        .with_target(false)
+        .with_env_filter(levels.filter())
+        .with_filter_reloading();
     let reload = builder.reload_handle();
-    let is_first = builder.try_init().is_ok();
-    if !is_first {
+    if builder.try_init().is_err() {
         return;
     }
-    telemetry::install(&directives, move |filter| {
-        // The subscriber is there as long as the process is.
-        let _ = reload.reload(filter);
-    });
-    if EnvFilter::try_new(&directives).is_err() {
-        tracing::warn!("Log level {directives} is not understood; using info.");
+    for text in &levels.unknown {
+        tracing::warn!("Unknown log level `{text}` is ignored. Use error, warn, info, debug, trace or off.");
     }
+    // Reloading fails only when the subscriber is gone, and it lives as long as the process.
+    telemetry::install(levels, move |filter| drop(reload.reload(filter)));
 }

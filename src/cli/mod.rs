@@ -21,8 +21,11 @@ mod dump_log_indexes;
 mod first_start;
 mod formatter;
 mod health;
+mod help;
+mod log_output;
 mod logging;
 mod misplaced_data;
+mod node_config;
 mod record_json;
 mod scram;
 mod start;
@@ -33,27 +36,6 @@ use std::fmt::Display;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
-
-const USAGE: &str = "\
-kavka: an Apache Kafka cluster without the JVM
-
-    kavka [server.properties] [--override key=value]...
-                             run a node; without a file one node of both roles on localhost:9092, data in ./kavka-data
-    kavka format             format log directories (flags of kafka-storage.sh format)
-    kavka info -c FILE       say what log directories hold
-    kavka random-uuid        print a random uuid: a cluster id
-    kavka version-mapping [-r VERSION]
-                             print the feature levels of a release
-    kavka feature-dependencies -f FEATURE=LEVEL...
-                             print what a feature level depends on
-    kavka dump-log FILE...   print log segments, indexes and snapshots (flags of kafka-dump-log.sh)
-    kavka health [--bootstrap-server HOST:PORT]
-                             exit code 0 if the node there serves clients, else 1; without an address the node
-                             that the KAFKA_* variables describe, else localhost:9092
-    kavka docker-run         run a node by the KAFKA_* environment variables of the apache/kafka image
-    kavka --version
-    kavka --help
-";
 
 /// The line that tells the user why a command failed. Every error converts into it.
 #[derive(Debug)]
@@ -81,12 +63,13 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let command = arguments.first().and_then(|first| first.to_str());
     let command = command.unwrap_or_default();
     let rest: Vec<OsString> = arguments.iter().skip(1).cloned().collect();
+    let wants_help = arguments.iter().any(|flag| flag == "--help" || flag == "-h");
     let result = match command {
-        "--help" | "-h" | "help" => print(USAGE),
-        "--version" | "-V" => print(&format!(
-            "kavka {} (Apache Kafka 4.4)\n",
-            env!("CARGO_PKG_VERSION")
+        "help" => print(&help::text(
+            rest.first().and_then(|name| name.to_str()).unwrap_or_default(),
         )),
+        _ if wants_help => print(&help::text(command)),
+        "--version" | "-V" => print(&format!("{}\n", help::VERSION)),
         "format" | "info" | "random-uuid" | "version-mapping" | "feature-dependencies" => {
             storage::run(command, rest, &mut std::io::stdout().lock())
         }
@@ -95,13 +78,9 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         "docker-run" => docker::run(environment(), rest),
         _ => start::run(arguments),
     };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_error(&error.0);
-            ExitCode::FAILURE
-        }
-    }
+    let exit_code = ExitCode::from(u8::from(result.is_err()));
+    log_output::finish(result.err().map(|error| error.0));
+    exit_code
 }
 
 /// The process's variables; what is not UTF-8 in them is replaced, as in Java.

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use crate::config::KafkaConfig;
 use crate::io::disk::{Disk, SystemDisk};
 
-use super::{CliError, USAGE, first_start, logging};
+use super::first_start::{self, Launch};
+use super::{CliError, help, logging, node_config};
 
 #[derive(Debug, PartialEq, Eq, Default)]
 struct StartArguments {
@@ -19,16 +20,19 @@ struct StartArguments {
 pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let arguments = parse_arguments(arguments)?;
     let file = arguments.file.as_deref();
-    run_config(KafkaConfig::load(file, &arguments.overrides)?)
+    logging::init();
+    let launch = file.map_or(Launch::WithoutFile, |_| Launch::WithFile);
+    run_node(node_config::load(file, &arguments.overrides)?, launch)
 }
 
-pub(super) fn run_config(config: KafkaConfig) -> Result<(), CliError> {
-    logging::init();
+/// Returns when the node has shut down.
+pub(super) fn run_node(config: KafkaConfig, launch: Launch) -> Result<(), CliError> {
+    tracing::info!("{} is starting", help::VERSION);
     for warning in config.warnings() {
         tracing::warn!("{warning}");
     }
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
-    first_start::format_if_safe(&disk, &config)?;
+    first_start::prepare_log_dirs(&disk, &config, launch)?;
     crate::server::run(config).map_err(CliError::new)
 }
 
@@ -38,15 +42,9 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<StartArguments, CliError>
     let mut parser = lexopt::Parser::from_args(arguments);
     while let Some(argument) = parser.next()? {
         match argument {
-            Long("override") => {
-                let text = super::flag_value(&mut parser)?;
-                let (key, value) = text
-                    .split_once('=')
-                    .ok_or_else(|| CliError::new(format!("--override {text}: expected key=value")))?;
-                parsed.overrides.push((key.trim().to_owned(), value.to_owned()));
-            }
+            Long("override") => parsed.overrides.push(node_config::parse_override(&mut parser)?),
             Value(file) if parsed.file.is_none() => parsed.file = Some(PathBuf::from(file)),
-            other => refuse!("{}\n{USAGE}", other.unexpected()),
+            other => refuse!("{}\n{}", other.unexpected(), help::OVERVIEW),
         }
     }
     Ok(parsed)

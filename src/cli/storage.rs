@@ -14,15 +14,18 @@ use crate::metadata::MetadataVersion;
 use crate::metadata::feature_table::{FEATURES, Feature, METADATA_VERSION_NAMES};
 
 use super::formatter::{self, DynamicVoter, FormatOptions, InitialControllers};
-use super::{CliError, flag_value, scram};
+use super::{CliError, flag_value, node_config, scram};
 
 /// Every flag of every command; each takes those of its own.
 #[derive(Debug, Default)]
-struct StorageArguments {
+pub(super) struct StorageArguments {
     config: Option<PathBuf>,
+    overrides: Vec<(String, String)>,
     release_version: Option<String>,
     features: Vec<(String, i16)>,
-    format: FormatOptions,
+    pub format: FormatOptions,
+    /// The `NAME=VALUE` arguments of `docker-run`.
+    pub variables: Vec<OsString>,
 }
 
 pub(super) fn run(command: &str, arguments: Vec<OsString>, out: &mut dyn Write) -> Result<(), CliError> {
@@ -37,16 +40,17 @@ pub(super) fn run(command: &str, arguments: Vec<OsString>, out: &mut dyn Write) 
     }
 }
 
-fn parse_arguments(command: &str, arguments: Vec<OsString>) -> Result<StorageArguments, CliError> {
-    use lexopt::Arg::{Long, Short};
+pub(super) fn parse_arguments(command: &str, arguments: Vec<OsString>) -> Result<StorageArguments, CliError> {
+    use lexopt::Arg::{Long, Short, Value};
     let mut parsed = StorageArguments::default();
     let options = &mut parsed.format;
     let parser = &mut lexopt::Parser::from_args(arguments);
-    let is_format = command == "format";
-    let takes_config = is_format || command == "info";
+    let is_format = matches!(command, "format" | "docker-run");
+    let takes_config = matches!(command, "format" | "info");
     while let Some(argument) = parser.next()? {
         match argument {
             Long("config") | Short('c') if takes_config => parsed.config = Some(parser.value()?.into()),
+            Long("override") if takes_config => parsed.overrides.push(node_config::parse_override(parser)?),
             Long("release-version") | Short('r') if is_format || command == "version-mapping" => {
                 let release = parsed.release_version.insert(flag_value(parser)?);
                 options.release_version = Some(parse_release(release)?);
@@ -54,6 +58,7 @@ fn parse_arguments(command: &str, arguments: Vec<OsString>) -> Result<StorageArg
             Long("feature") | Short('f') if is_format || command == "feature-dependencies" => {
                 parsed.features.push(parse_feature(&flag_value(parser)?)?);
             }
+            Value(variable) if command == "docker-run" => parsed.variables.push(variable),
             other if !is_format => refuse!("kavka {command}: {}", other.unexpected()),
             Long("cluster-id") | Short('t') => options.cluster_id = flag_value(parser)?,
             Long("add-scram") | Short('S') => {
@@ -83,14 +88,13 @@ fn set_initial(options: &mut FormatOptions, initial: InitialControllers) -> Resu
 }
 
 fn load_config(arguments: &StorageArguments) -> Result<KafkaConfig, CliError> {
-    let path = arguments
-        .config
-        .as_deref()
-        .ok_or_else(|| CliError::new("argument --config/-c is required"))?;
-    KafkaConfig::load(Some(path), &[]).map_err(CliError::new)
+    if arguments.config.is_none() && arguments.overrides.is_empty() {
+        refuse!("argument --config/-c is required");
+    }
+    node_config::load(arguments.config.as_deref(), &arguments.overrides)
 }
 
-fn random_uuid() -> String {
+pub(super) fn random_uuid() -> String {
     meta_properties::directory_id_text(meta_properties::generate_directory_id(super::random))
 }
 

@@ -134,6 +134,7 @@ pub const ACTED_ON: &[&str] = &[
     "replication.quota.window.num",
     "replication.quota.window.size.seconds",
     // Of our own
+    "kavka.auto.format.enable",
     "kavka.log.min.free.bytes",
     "kavka.log.scrub.interval.ms",
     "kavka.log.scrub.io.max.bytes.per.second",

@@ -44,6 +44,11 @@ pub enum MetaPropertiesError {
     Malformed { path: PathBuf, reason: String },
     #[error("No readable meta.properties files found.")]
     NothingFormatted,
+    #[error(
+        "No `meta.properties` found in {}. If it had data, check that its disk is mounted. If it is a new \
+         disk, add it with `kavka format --ignore-formatted -t {cluster_id} -c <file>`.", path.display()
+    )]
+    NotFormatted { path: PathBuf, cluster_id: String },
     #[error("Invalid cluster.id in: {}. Expected {expected}, but read {found}", path.display())]
     OtherCluster {
         path: PathBuf,
@@ -276,8 +281,7 @@ pub struct LogDirIdentities {
     pub failed: Vec<(PathBuf, String)>,
 }
 
-/// Opens the log directories of a formatted node: verifies them, and gives an id to those that have none (a new directory of
-/// a formatted node is formatted here, as Kafka does).
+/// Verifies the log directories of a node, and gives an id to those that were formatted before Kafka 3.7.
 pub fn open(
     disk: &dyn Disk,
     log_dirs: &[PathBuf],
@@ -297,6 +301,10 @@ pub fn open(
     };
     ensemble.verify(None, node_id)?;
     check_metadata_log_dir(disk, &ensemble)?;
+    // It may be a disk that is not mounted. Its partitions would be created again, empty.
+    if let Some(path) = ensemble.unformatted.first().cloned() {
+        return Err(MetaPropertiesError::NotFormatted { path, cluster_id });
+    }
 
     let mut identities = LogDirIdentities {
         cluster_id: cluster_id.clone(),

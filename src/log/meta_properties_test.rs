@@ -128,16 +128,18 @@ fn open_node(disk: &dyn Disk) -> Result<LogDirIdentities, String> {
 }
 
 #[test]
-fn directory_without_id_or_file_gets_one_that_stays() {
+fn directory_without_file_is_refused_and_one_without_id_gets_one_that_stays() {
     let disk = SimDisk::new();
     formatted(&disk, "/a", "c", None);
+    assert!(
+        open_node(&disk)
+            .unwrap_err()
+            .starts_with("No `meta.properties` found in /b.")
+    );
+    formatted(&disk, "/b", "c", None);
     let identities = open_node(&disk).unwrap();
     assert_eq!(identities.cluster_id, "c");
-    assert_eq!(
-        identities.directory_ids.len(),
-        2,
-        "the new directory was formatted"
-    );
+    assert_eq!(identities.directory_ids.len(), 2);
     assert_eq!(identities.metadata_directory_id, identities.directory_ids[0].1);
     assert_eq!(open_node(&disk).unwrap(), identities);
 }

@@ -25,6 +25,7 @@ impl Refused {
             properties: vec![
                 ("process.roles".into(), "broker,controller".into()),
                 ("node.id".into(), "1".into()),
+                ("kavka.auto.format.enable".into(), "true".into()),
                 ("listeners".into(), listeners),
                 ("controller.listener.names".into(), "CONTROLLER".into()),
                 (

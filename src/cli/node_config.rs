@@ -1,0 +1,111 @@
+//! Builds a node's configuration from the command line. Without a file, the built-in defaults adapt to the
+//! overrides, so that a start never fails over a key that the user did not set.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::{CliError, flag_value};
+use crate::config::KafkaConfig;
+use crate::config::kafka_config::development_properties;
+use crate::config::value::split_list;
+use crate::log::meta_properties::META_PROPERTIES_NAME;
+
+/// Parses the value of `--override`.
+pub(super) fn parse_override(parser: &mut lexopt::Parser) -> Result<(String, String), CliError> {
+    let text = flag_value(parser)?;
+    let Some((key, value)) = text.split_once('=') else {
+        refuse!("--override {text}: expected key=value");
+    };
+    Ok((key.trim().to_owned(), value.to_owned()))
+}
+
+pub(super) fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Result<KafkaConfig, CliError> {
+    if file.is_some() {
+        return Ok(KafkaConfig::load(file, overrides)?);
+    }
+    let mut node: BTreeMap<String, String> = overrides.iter().cloned().collect();
+    let mut defaults = development_properties();
+    set_default_log_dir(&mut node, &defaults.remove("log.dirs").unwrap_or_default());
+    let is_controller = node
+        .get("process.roles")
+        .is_none_or(|roles| roles.contains("controller"));
+    let has_default_controller = is_controller && !node.contains_key("controller.listener.names");
+    if let Some(listeners) = node.get_mut("listeners") {
+        // Both mean every interface, but only the empty host can be advertised (as the machine's name).
+        let entries = split_list(&listeners.replace("://0.0.0.0:", "://:"));
+        if listeners.contains("://0.0.0.0:") {
+            defaults.insert("advertised.listeners".to_owned(), entries.join(","));
+        }
+        let mut endpoints = entries.iter().filter_map(|entry| entry.split_once("://"));
+        match endpoints.find(|(name, _)| name.eq_ignore_ascii_case("CONTROLLER")) {
+            Some((_, address)) => {
+                let host = if address.starts_with(':') { "localhost" } else { "" };
+                defaults.insert(
+                    "controller.quorum.bootstrap.servers".to_owned(),
+                    format!("{host}{address}"),
+                );
+            }
+            None if has_default_controller => listeners.push_str(",CONTROLLER://localhost:9093"),
+            None => {}
+        }
+    }
+    defaults.extend(node);
+    Ok(KafkaConfig::from_properties(defaults)?)
+}
+
+/// Sets `log.dirs` to `default` unless `log.dirs` or `log.dir` names a directory.
+///
+/// Earlier releases ignored `log.dir` here. If they left data in `default`, it must not vanish in silence.
+pub(super) fn set_default_log_dir(node: &mut BTreeMap<String, String>, default: &str) {
+    let is_formatted = |dir: &str| Path::new(dir).join(META_PROPERTIES_NAME).exists();
+    match node.get("log.dir") {
+        _ if node.contains_key("log.dirs") => return,
+        Some(dirs) if !is_formatted(default) || Path::new(dirs) == Path::new(default) => return,
+        Some(dirs) if split_list(dirs).iter().any(|dir| is_formatted(dir)) => {
+            tracing::warn!("Both {default} and log.dir={dirs} hold a node's data. log.dir is used.");
+            return;
+        }
+        Some(dirs) => {
+            tracing::warn!("The node's data is in {default}, so the empty log.dir={dirs} is not used.")
+        }
+        None => {}
+    }
+    node.insert("log.dirs".to_owned(), default.to_owned());
+}
+
+#[cfg(test)]
+mod node_config_test {
+    use super::*;
+
+    #[test]
+    fn defaults_follow_overridden_listeners() {
+        for listeners in [
+            "PLAINTEXT://:9092",
+            "PLAINTEXT://0.0.0.0:9092",
+            "PLAINTEXT://:1, controller://:2",
+            "PLAINTEXT://:1,CONTROLLER://127.0.0.1:2",
+        ] {
+            let config = load(None, &[("listeners".to_owned(), listeners.to_owned())]).unwrap();
+            assert!(
+                crate::cli::first_start::bootstraps_from_itself(&config),
+                "{listeners}"
+            );
+            assert_eq!(config.advertised_broker_listeners[0].host, "");
+        }
+    }
+
+    #[test]
+    fn log_dir_wins_over_the_default_unless_only_the_default_has_data() {
+        let [named, default] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let uses_default = || {
+            let mut node = [("log.dir".to_owned(), named.path().display().to_string())].into();
+            set_default_log_dir(&mut node, default.path().to_str().unwrap());
+            node.contains_key("log.dirs")
+        };
+        assert!(!uses_default());
+        std::fs::write(default.path().join(META_PROPERTIES_NAME), "").unwrap();
+        assert!(uses_default());
+        std::fs::write(named.path().join(META_PROPERTIES_NAME), "").unwrap();
+        assert!(!uses_default());
+    }
+}
