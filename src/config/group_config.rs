@@ -63,6 +63,15 @@ pub(super) fn check_node_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
         };
         return Err(ConfigError::rule(message));
     }
+    for kind in ["consumer", "share", "streams"] {
+        let heartbeat = format!("group.{kind}.heartbeat.interval.ms");
+        let session = format!("group.{kind}.session.timeout.ms");
+        if config.get::<i32>(&heartbeat)? >= config.get::<i32>(&session)? {
+            return Err(ConfigError::rule(format!(
+                "{heartbeat} must be less than {session}"
+            )));
+        }
+    }
     for (key, known) in ASSIGNORS {
         let is_unknown = |entry: &&String| !entry.contains('.') && !known.contains(&entry.as_str());
         if let Some(unknown) = config.get::<Vec<String>>(key)?.iter().find(is_unknown) {

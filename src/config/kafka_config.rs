@@ -286,8 +286,24 @@ impl KafkaConfig {
 
     /// Checks `properties` as Kafka does at start.
     pub fn from_properties(properties: BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        Self::from_file_properties(&properties).map_err(|error| {
+            let message = error.to_string();
+            let mut named = properties.iter().filter(|(key, _)| message.contains(*key));
+            match named.find_map(|(key, value)| properties::syntax_hint(key, value)) {
+                Some(hint) => ConfigError::rule(format!("{message} ({hint})")),
+                None => error,
+            }
+        })
+    }
+
+    fn from_file_properties(properties: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        for (name, text) in properties {
+            if let Some(key) = ConfigDefinition::broker().get(name) {
+                value::parse(key, text)?;
+            }
+        }
         let mut sources = Sources {
-            file: properties,
+            file: properties.clone(),
             ..Sources::default()
         };
         adopt_broker_id(&mut sources)?;
@@ -308,11 +324,6 @@ impl KafkaConfig {
     }
 
     fn from_sources(sources: Sources) -> Result<Self, ConfigError> {
-        for (name, text) in &sources.file {
-            if let Some(key) = ConfigDefinition::broker().get(name) {
-                value::parse(key, text)?;
-            }
-        }
         let mut config = Self::with_plain_fields(sources)?;
         config.derive_fields()?;
         config.check()?;

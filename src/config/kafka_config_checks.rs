@@ -30,9 +30,13 @@ impl KafkaConfig {
         );
         group_config::check_node_keys(self)?;
         let cleaner_threads: i32 = self.get("log.cleaner.threads")?;
+        require!(
+            cleaner_threads >= 1,
+            "log.cleaner.threads must be at least 1, not 0"
+        );
         let dedupe_buffer_size: i64 = self.get("log.cleaner.dedupe.buffer.size")?;
         require!(
-            dedupe_buffer_size / i64::from(cleaner_threads.max(1)) > 1024 * 1024,
+            dedupe_buffer_size / i64::from(cleaner_threads) > 1024 * 1024,
             "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread."
         );
         require!(
@@ -219,6 +223,13 @@ impl KafkaConfig {
     }
 
     fn check_log_dirs(&self) -> Result<(), ConfigError> {
+        for (index, dir) in self.log_dirs.iter().enumerate() {
+            require!(
+                !self.log_dirs[..index].contains(dir),
+                "log.dirs names the directory {} twice",
+                dir.display()
+            );
+        }
         let cordoned: Vec<String> = self.get("cordoned.log.dirs")?;
         let missing: Vec<&str> = cordoned
             .iter()

@@ -14,7 +14,16 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
         path: path.to_owned(),
         reason,
     };
-    let bytes = std::fs::read(path).map_err(|error| refuse(error.to_string()))?;
+    let mut bytes = std::fs::read(path).map_err(|error| refuse(error.to_string()))?;
+    // In UTF-16, with or without a byte-order mark, every ASCII character has a zero byte.
+    if bytes.iter().take(4).any(|byte| *byte == 0) {
+        return Err(refuse(
+            "the file is binary or saved as UTF-16; save it as UTF-8".to_owned(),
+        ));
+    }
+    if bytes.starts_with("\u{feff}".as_bytes()) {
+        bytes.drain(..3);
+    }
     // Java reads Latin-1 there; a file that is valid UTF-8 surely means that, and the two agree on ASCII.
     let text = match String::from_utf8(bytes) {
         Ok(text) => text,
@@ -25,6 +34,16 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
         line,
         message,
     })
+}
+
+/// Explains a value that was probably written with the syntax of a shell in mind.
+pub(super) fn syntax_hint(key: &str, value: &str) -> Option<String> {
+    let part = match value.trim() {
+        value if value.starts_with(['"', '\'']) && value.ends_with(['"', '\'']) => "the quotes are",
+        value if value.contains(" #") => "the comment is",
+        _ => return None,
+    };
+    Some(format!("{part} part of the value of {key}"))
 }
 
 /// Parses `text`; the error names the line, from 1.

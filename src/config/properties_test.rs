@@ -70,3 +70,16 @@ fn formatted_line_parses_back() {
         assert_eq!(pairs(&format_line(key, value)), one(key, value));
     }
 }
+
+#[test]
+fn byte_order_mark_is_skipped_and_utf16_is_named() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for text in ["\u{feff}a=1\r\n", "\u{feff}# comment\na=1", "a=1"] {
+        std::fs::write(&file, text).unwrap();
+        assert_eq!(read(file.path()).unwrap(), parse("a=1").unwrap());
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            std::fs::write(&file, text.encode_utf16().flat_map(order).collect::<Vec<u8>>()).unwrap();
+            assert!(read(file.path()).unwrap_err().to_string().contains("UTF-16"));
+        }
+    }
+}

@@ -8,8 +8,8 @@
 
 use std::collections::BTreeMap;
 
-use super::definition::{ConfigDefinition, ConfigKey};
-use super::{ConfigError, KafkaConfig, SecurityProtocol, value};
+use super::definition::{ConfigDefinition, ConfigKey, topic_synonym};
+use super::{ConfigError, KafkaConfig, SecurityProtocol, properties, value};
 
 /// Keys whose values change what kavka does.
 pub const ACTED_ON: &[&str] = &[
@@ -379,7 +379,15 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut neglected = Vec::new();
     for (name, text) in config.file_properties() {
+        if let Some(hint) = properties::syntax_hint(name, text).filter(|_| ACTED_ON.contains(&name.as_str()))
+        {
+            warnings.push(format!("In a properties file, {hint}."));
+        }
         match base_key(name) {
+            None if topic_synonym(name).is_some() => warnings.push(format!(
+                "Configuration {name} is ignored: it is a topic's key, and the node's is {}.",
+                topic_synonym(name).unwrap_or_default()
+            )),
             None if name.starts_with("kavka.") => {
                 warnings.push(format!("Unknown configuration {name} is ignored."))
             }

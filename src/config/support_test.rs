@@ -157,3 +157,46 @@ fn keys_that_the_code_reads_are_listed_as_acted_on() {
     }
     assert!(read > 20, "only {read} fields are read at all");
 }
+
+#[test]
+fn common_mistakes_are_named() {
+    for (key, value, part) in [
+        (
+            "node.id",
+            "\"1\"",
+            "node.id: Not a number of type INT (the quotes are part of",
+        ),
+        (
+            "listeners",
+            "'PLAINTEXT://:1'",
+            "the quotes are part of the value of listeners",
+        ),
+        ("num.partitions", "3 # three", "the comment is part of the value"),
+        (
+            "log.cleaner.threads",
+            "0",
+            "log.cleaner.threads must be at least 1",
+        ),
+        ("log.dirs", "/d,/d/", "the directory /d/ twice"),
+    ] {
+        let message = load(&[(key, value)]).unwrap_err();
+        assert!(message.contains(part), "{message}");
+    }
+    let warnings = load(&[("log.dirs", "\"/d\""), ("retention.ms", "1")])
+        .unwrap()
+        .warnings();
+    assert!(warnings[0].contains("the quotes are part of the value of log.dirs"));
+    assert!(warnings[1].contains("the node's is log.retention.ms"));
+}
+
+#[test]
+fn heartbeat_interval_must_be_below_the_session_timeout() {
+    for kind in ["consumer", "share", "streams"] {
+        let [min, session] = ["min.", ""].map(|min| format!("group.{kind}.{min}session.timeout.ms"));
+        assert!(load(&[(&min, "1"), (&session, "5001")]).is_ok());
+        assert_eq!(
+            load(&[(&min, "1"), (&session, "5000")]).unwrap_err(),
+            format!("group.{kind}.heartbeat.interval.ms must be less than {session}")
+        );
+    }
+}
