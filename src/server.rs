@@ -15,13 +15,13 @@ mod dynamic_config;
 mod fatal;
 mod log_tasks;
 mod registration;
+mod signals;
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::{Builder, Runtime};
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::config::{ConfigError, KafkaConfig};
 use crate::io::clock::SystemClock;
@@ -66,7 +66,7 @@ const BULK_THREADS: usize = 1;
 /// them for a directory whose disk stalls.
 const BLOCKING_THREADS_MAX: usize = 128;
 
-/// Runs a formatted node until SIGTERM or SIGINT; returns when it has shut down cleanly.
+/// Runs a formatted node until a signal stops it; returns when it has shut down cleanly.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
     let descriptors = DescriptorBudget::of(descriptors::raise_soft_limit());
     let control = runtime("control", CONTROL_THREADS)?;
@@ -91,8 +91,7 @@ async fn run_until_stopped(
 ) -> Result<(), ServerError> {
     // Before anything else: a signal that comes during the start must not be lost.
     let system = |action| move |source| ServerError::System { action, source };
-    let mut terminate = signal(SignalKind::terminate()).map_err(system("listen for SIGTERM"))?;
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(system("listen for SIGINT"))?;
+    let mut stop = signals::StopSignals::listen().map_err(system("listen for signals"))?;
     let fatal = Fatal::new();
     let disk = Arc::new(SystemDisk::new());
     let clock = Arc::new(SystemClock::new());
@@ -100,8 +99,7 @@ async fn run_until_stopped(
     let started = tokio::select! {
         outcome = components.start() => outcome,
         reason = fatal.reason() => Err(ServerError::Fatal(reason)),
-        _ = terminate.recv() => return components.stop().await,
-        _ = interrupt.recv() => return components.stop().await,
+        () = stop.received() => return components.stop().await,
     };
     if let Err(error) = started {
         components.stop_after_failure().await;
@@ -112,8 +110,7 @@ async fn run_until_stopped(
             components.stop_after_failure().await;
             Err(ServerError::Fatal(reason))
         }
-        _ = terminate.recv() => components.stop().await,
-        _ = interrupt.recv() => components.stop().await,
+        () = stop.received() => components.stop().await,
     }
 }
 

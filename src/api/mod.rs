@@ -87,6 +87,8 @@ pub mod produce;
 mod produce_transaction;
 mod quorum_messages;
 mod remove_raft_voter;
+pub mod sasl_authenticate;
+pub mod sasl_handshake;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;

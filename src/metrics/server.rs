@@ -30,7 +30,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Listens on `host:port`. What is no such thing is `InvalidInput`.
 pub fn bind(address: &str) -> io::Result<TcpListener> {
-    let listener = TcpListener::bind(address)?;
+    let listener = match address.starts_with(':') {
+        true => TcpListener::bind(format!("[::]{address}"))
+            .or_else(|_| TcpListener::bind(format!("0.0.0.0{address}")))?,
+        false => TcpListener::bind(address)?,
+    };
     listener.set_nonblocking(true)?;
     Ok(listener)
 }

@@ -28,11 +28,23 @@ const SIZE_PREFIX: usize = 4;
 pub enum FrameError {
     #[error("the size {0} of a request is negative")]
     NegativeSize(i32),
-    #[error("a request of {size} bytes is larger than socket.request.max.bytes ({max})")]
+    #[error("a request of {size} bytes is larger than socket.request.max.bytes ({max}){}", other_protocol(*size))]
     TooLarge { size: i32, max: usize },
     /// Not worth a line: clients do that.
     #[error("reading failed: {0}")]
     Io(#[from] io::Error),
+}
+
+/// Names the protocol whose first four bytes were read as this size, so that nobody raises the limit for it.
+fn other_protocol(size: i32) -> &'static str {
+    match &size.to_be_bytes() {
+        [0x16, 0x03, ..] => "; the client speaks TLS, but this listener is PLAINTEXT",
+        b"GET " | b"HEAD" | b"POST" | b"PUT " | b"OPTI" | b"DELE" | b"PRI " => {
+            "; the client speaks HTTP, but this is a Kafka listener"
+        }
+        b"PROX" | b"\r\n\r\n" => "; a load balancer sends the PROXY protocol, which Kafka does not accept",
+        _ => "",
+    }
 }
 
 /// Memory for requests over all connections (`queued.max.request.bytes`).

@@ -174,3 +174,20 @@ async fn large_frames_of_one_size_are_read_into_the_same_buffer() {
     assert!(reader.memory.buffers.waiting_bytes() >= 250_000);
     writer.join().unwrap();
 }
+
+#[test]
+fn other_protocols_are_named() {
+    for (start, name) in [
+        ("\x16\x03\x01\x02", "TLS"),
+        ("GET / HTTP/1.1", "HTTP"),
+        ("PRI * HTTP/2.0", "HTTP"),
+        ("PROXY TCP4", "PROXY"),
+    ] {
+        let mut buffer = FrameBuffer::new(100 << 20);
+        buffer.fill(start.as_bytes());
+        assert!(
+            buffer.next_size().unwrap_err().to_string().contains(name),
+            "{start}"
+        );
+    }
+}

@@ -1,21 +1,43 @@
 //! How much memory requests may take that have come in part or are being handled (`queued.max.request.bytes` is without a bound by default).
 
 use std::fs;
+use std::path::Path;
 
 /// A share of what this process may have.
 const SHARE: u64 = 4;
-/// Where a container's limit stands (cgroup v2, v1); "max" is none.
-const CGROUP_LIMITS: [&str; 2] = [
-    "/sys/fs/cgroup/memory.max",
-    "/sys/fs/cgroup/memory/memory.limit_in_bytes",
-];
 
 /// A quarter of the machine's or the container's memory, but room for two of the largest requests.
 pub fn request_bytes_max(largest_request: usize) -> usize {
-    let limits = CGROUP_LIMITS
-        .iter()
-        .filter_map(|path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok());
-    share_of(machine_bytes(), limits, largest_request)
+    let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_else(|_| "0::/".to_owned());
+    let limits = cgroup_limits(Path::new("/sys/fs/cgroup"), &membership);
+    share_of(machine_bytes(), limits.into_iter(), largest_request)
+}
+
+/// The memory limits of the process's control group and of all groups above it, in cgroup v2 and v1.
+fn cgroup_limits(root: &Path, membership: &str) -> Vec<u64> {
+    let mut limits = Vec::new();
+    for (controllers, group) in membership
+        .lines()
+        .filter_map(|line| line.split_once(':')?.1.split_once(":/"))
+    {
+        let files: &[&str] = match controllers {
+            "" => &["memory.max", "memory.high"],
+            _ => &["memory.limit_in_bytes"],
+        };
+        for group in Path::new(group).ancestors() {
+            let dir = root.join(controllers).join(group);
+            // A group without a limit has the word "max" here.
+            let read = |file| {
+                fs::read_to_string(dir.join(file))
+                    .ok()?
+                    .trim()
+                    .parse::<u64>()
+                    .ok()
+            };
+            limits.extend(files.iter().filter_map(read));
+        }
+    }
+    limits
 }
 
 fn machine_bytes() -> u64 {
@@ -39,6 +61,29 @@ mod memory_test {
         assert_eq!(share_of(1000, [].into_iter(), 10), 250);
         assert_eq!(share_of(1000, [400, u64::MAX].into_iter(), 10), 100);
         assert_eq!(share_of(1000, [].into_iter(), 200), 400);
+    }
+
+    #[test]
+    fn limits_of_a_service_its_slice_and_a_container_are_found() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("a.slice/kavka.service/memory.max", "1\n"),
+            ("a.slice/memory.max", "max\n"),
+            ("a.slice/memory.high", "2\n"),
+            ("a.slice/other.service/memory.max", "9\n"),
+            ("memory.max", "3\n"),
+            ("memory/memory.limit_in_bytes", "4\n"),
+        ] {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, limit).unwrap();
+        }
+        assert_eq!(
+            cgroup_limits(root.path(), "0::/a.slice/kavka.service\n"),
+            [1, 2, 3]
+        );
+        assert_eq!(cgroup_limits(root.path(), "0::/\n"), [3]);
+        assert_eq!(cgroup_limits(root.path(), "5:cpu:/x\n4:memory:/docker/1\n"), [4]);
     }
 
     #[test]

@@ -25,6 +25,7 @@ pub mod connection;
 pub mod connection_quota;
 pub mod descriptors;
 pub mod frame;
+pub mod host_name;
 pub mod log_limiter;
 pub mod memory;
 pub mod sendfile;

@@ -48,6 +48,8 @@ pub struct NetworkConfig {
     pub open_connections_max: usize,
     /// The memory for large requests that have come in part or are being handled.
     pub request_bytes_max: usize,
+    /// The ports of listeners at an IPv6 address. `0.0.0.0` on such a port leaves IPv6 to them.
+    pub ipv6_ports: Vec<u16>,
 }
 
 impl From<&KafkaConfig> for NetworkConfig {
@@ -68,6 +70,12 @@ impl From<&KafkaConfig> for NetworkConfig {
             max_connections_per_ip_overrides: config.max_connections_per_ip_overrides.clone(),
             inter_broker_listener_name: config.inter_broker_listener_name.clone(),
             open_connections_max: usize::MAX,
+            ipv6_ports: config
+                .listeners
+                .iter()
+                .filter(|endpoint| endpoint.host.contains(':') && endpoint.port != 0)
+                .map(|endpoint| endpoint.port)
+                .collect(),
             request_bytes_max: super::memory::request_bytes_max(
                 usize::try_from(config.socket_request_max_bytes).unwrap_or(0),
             ),
@@ -129,8 +137,8 @@ impl BoundListener {
 }
 
 /// The addresses to try, in Java's order: IPv4 before IPv6, and every interface of both for an empty host.
-fn addresses(endpoint: &Endpoint) -> io::Result<Vec<SocketAddr>> {
-    if endpoint.host.is_empty() {
+fn addresses(endpoint: &Endpoint, shares_port: bool) -> io::Result<Vec<SocketAddr>> {
+    if matches!(endpoint.host.as_str(), "" | "0.0.0.0") && !shares_port {
         return Ok(vec![
             SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), endpoint.port),
             SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), endpoint.port),
@@ -146,7 +154,7 @@ fn addresses(endpoint: &Endpoint) -> io::Result<Vec<SocketAddr>> {
 
 fn bind_any(endpoint: &Endpoint, config: &NetworkConfig) -> io::Result<TcpListener> {
     let mut failure = io::Error::new(io::ErrorKind::AddrNotAvailable, "the host has no address");
-    for address in addresses(endpoint)? {
+    for address in addresses(endpoint, config.ipv6_ports.contains(&endpoint.port))? {
         match bind_one(address, config) {
             Ok(listener) => return Ok(listener),
             // A machine without IPv6 serves the wildcard by IPv4; a port in use is in use.

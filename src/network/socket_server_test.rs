@@ -100,6 +100,7 @@ fn config() -> NetworkConfig {
         inter_broker_listener_name: "PLAINTEXT".to_owned(),
         open_connections_max: usize::MAX,
         request_bytes_max: usize::MAX,
+        ipv6_ports: Vec::new(),
     }
 }
 
@@ -666,6 +667,21 @@ fn port_in_use_is_named_in_one_line() {
         error.to_string(),
         format!("cannot listen on PLAINTEXT://127.0.0.1:{port}: Address already in use (os error 98)")
     );
+}
+
+#[test]
+fn every_spelling_of_the_wildcard_serves_both_address_families() {
+    let Ok(ipv6) = TcpListener::bind("[::1]:0") else {
+        return eprintln!("skipped: this machine has no IPv6");
+    };
+    for host in ["0.0.0.0", "", "::"] {
+        let bound = BoundListener::bind(&endpoint(host, 0), ListenerScope::Broker, &config()).unwrap();
+        for address in ["127.0.0.1", "::1"] {
+            std::net::TcpStream::connect((address, bound.local_address().port())).unwrap();
+        }
+    }
+    let beside_ipv6 = addresses(&endpoint("0.0.0.0", ipv6.local_addr().unwrap().port()), true);
+    assert!(beside_ipv6.unwrap().iter().all(SocketAddr::is_ipv4));
 }
 
 #[test]

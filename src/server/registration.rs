@@ -1,4 +1,4 @@
-//! What this node says of itself when it registers as a broker and as a controller. Pure.
+//! What this node says of itself when it registers as a broker and as a controller.
 
 use uuid::Uuid;
 
@@ -21,11 +21,9 @@ pub(super) fn resolve(advertised: &[Endpoint], bound: &[BoundListener]) -> Vec<E
             .find(|listener| listener.endpoint().listener_name == name)
             .map(|listener| listener.local_address().port())
     };
-    listeners::resolve_advertised(advertised, port_of, &host_name())
-}
-
-fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
+    let needs_host = advertised.iter().any(|endpoint| endpoint.host.is_empty());
+    let host = needs_host.then(crate::network::host_name::canonical_host_name);
+    listeners::resolve_advertised(advertised, port_of, &host.unwrap_or_default())
 }
 
 /// `PLAINTEXT://localhost:9092, ...`

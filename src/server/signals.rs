@@ -1,0 +1,50 @@
+//! The signals that stop a node in order, and those that it survives.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::Poll;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+pub(super) struct StopSignals(Vec<Signal>);
+
+impl StopSignals {
+    pub(super) fn listen() -> io::Result<Self> {
+        // Scripts send these to get a JVM's thread dump or to rotate logs. Tokio's handler outlives the
+        // listener, so from now on they have no effect.
+        for harmless in [
+            SignalKind::quit(),
+            SignalKind::user_defined1(),
+            SignalKind::user_defined2(),
+        ] {
+            drop(signal(harmless)?);
+        }
+        let mut signals = vec![signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?];
+        if !is_hangup_ignored() {
+            signals.push(signal(SignalKind::hangup())?);
+        }
+        Ok(Self(signals))
+    }
+
+    pub(super) async fn received(&mut self) {
+        poll_fn(|context| {
+            match self
+                .0
+                .iter_mut()
+                .any(|signal| signal.poll_recv(context).is_ready())
+            {
+                true => Poll::Ready(()),
+                false => Poll::Pending,
+            }
+        })
+        .await;
+    }
+}
+
+/// True under `nohup`, whose user wants the node to outlive the terminal.
+fn is_hangup_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    // SIGHUP is signal 1, the lowest bit.
+    mask.is_some_and(|mask| u128::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
+}
