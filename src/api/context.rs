@@ -116,6 +116,8 @@ pub struct ConnectionContext {
     pub client_information: OnceLock<ClientInformation>,
     /// Set by the first BrokerHeartbeat request.
     pub heartbeats: OnceLock<HeartbeatConnection>,
+    /// True if the last Fetch came from a replica. Only the request metrics use it.
+    pub is_follower: std::sync::atomic::AtomicBool,
 }
 
 pub struct RequestContext {

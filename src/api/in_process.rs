@@ -32,6 +32,7 @@ impl InProcessController {
             principal: Principal::anonymous(),
             client_information: OnceLock::new(),
             heartbeats: OnceLock::new(),
+            is_follower: false.into(),
         });
         let api_versions = table::rows(ListenerScope::Controller)
             .map(api_versions::entry)

@@ -3,9 +3,11 @@
 //! Nothing is kept and nothing runs until somebody asks: each layer tells its gauges to a [`Page`] when a page is made.
 //! Without `kavka.metrics.listener` no port is open. A new gauge is a call of [`Page::gauge`] in its layer's collector.
 
+mod histogram;
 mod page;
 mod server;
 
+pub use histogram::Histogram;
 pub use page::Page;
 pub use server::{MetricsServer, bind};
 

@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use super::connection_quota::{RequestBytes, Usage};
 use super::frame::{Frame, FrameError, FrameReader};
+use super::request_metrics::{RequestMetrics, TimedRequest};
 use super::sendfile::write_frame;
 use super::{Handling, RequestHandler};
 use crate::api::reply::{BoxFuture, EncodeError};
@@ -111,6 +112,9 @@ pub struct Connection {
     /// What the request at hand takes of the memory for large ones.
     pub request_bytes: RequestBytes,
     pub handler: Arc<dyn RequestHandler>,
+    pub metrics: Option<Arc<RequestMetrics>>,
+    /// With `metrics`, one entry for each pending answer.
+    pub(super) unanswered: VecDeque<TimedRequest>,
     /// `None`: for ever.
     pub max_idle: Option<Duration>,
     /// `None`: it is never closed for another connection.
@@ -168,23 +172,23 @@ impl Connection {
         let mut shutdown = self.shutdown.clone();
         let mut stopped = pin!(super::wait_for_signal(&mut shutdown));
         loop {
-            self.handle_arrived_requests(pending).await?;
+            self.handle_arrived_requests(pending, activity.last()).await?;
             self.write_ready(pending).await?;
             let may_read = pending.len() < PENDING_ANSWERS_MAX;
             tokio::select! {
                 biased;
                 _ = &mut stopped => return Err(ConnectionEnd::Shutdown),
-                answer = front(pending), if !pending.is_empty() => {
+                ready = front_ready(pending) => {
+                    ready?;
                     activity.touch();
-                    pending.pop_front();
-                    self.write(answer?).await?;
+                    self.write_ready(pending).await?;
                 }
                 frame = self.reader.next(&self.stream, &mut self.request_bytes), if may_read => {
                     let Some(frame) = frame.map_err(ConnectionEnd::Frame)? else {
                         return Ok(());
                     };
                     activity.touch();
-                    self.handle(frame, pending).await?;
+                    self.handle(frame, pending, activity.last()).await?;
                     activity.touch();
                 }
             }
@@ -196,9 +200,11 @@ impl Connection {
         &mut self,
         frame: Frame,
         pending: &mut VecDeque<PendingAnswer>,
+        arrived: Instant,
     ) -> Result<(), ConnectionEnd> {
         let Frame { bytes, memory } = frame;
         self.request_bytes.set_complete(bytes.len());
+        let timed = TimedRequest::new(&bytes, arrived);
         let handler = self.handler.clone();
         let context = self.context.clone();
         let mut handling = pin!(catch_panic(handler.handle(&context, bytes)));
@@ -206,14 +212,19 @@ impl Connection {
             tokio::select! {
                 biased;
                 answer = &mut handling => break answer?,
-                earlier = front(pending), if !pending.is_empty() => {
-                    pending.pop_front();
-                    self.write(earlier?).await?;
+                ready = front_ready(pending) => {
+                    ready?;
+                    self.write_ready(pending).await?;
                 }
             }
         };
         drop(memory);
         self.request_bytes.release();
+        match (&self.metrics, &answer) {
+            (Some(metrics), Answer::Nothing) => metrics.record(timed, false, Instant::now()),
+            (Some(_), _) => self.unanswered.push_back(timed),
+            (None, _) => {}
+        }
         match answer {
             Answer::Ready(frame) => pending.push_back(PendingAnswer::Ready(frame)),
             Answer::Later(later) => pending.push_back(PendingAnswer::Later(later)),
@@ -226,6 +237,7 @@ impl Connection {
     async fn handle_arrived_requests(
         &mut self,
         pending: &mut VecDeque<PendingAnswer>,
+        now: Instant,
     ) -> Result<(), ConnectionEnd> {
         let mut bytes = 0;
         while bytes < REQUEST_BYTES_TOGETHER_MAX
@@ -237,7 +249,7 @@ impl Connection {
                 break;
             };
             bytes += frame.bytes.len();
-            self.handle(frame, pending).await?;
+            self.handle(frame, pending, now).await?;
         }
         Ok(())
     }
@@ -254,23 +266,23 @@ impl Connection {
         if count == 0 {
             return Ok(());
         }
-        self.write(together).await
+        let written = write_frame(&self.stream, together, &self.bytes_moved).await;
+        if let Some(metrics) = &self.metrics {
+            let (is_follower, now) = (self.context.is_follower.load(Ordering::Relaxed), Instant::now());
+            for request in self.unanswered.drain(..count) {
+                metrics.record(request, is_follower, now);
+            }
+        }
+        written.map_err(ConnectionEnd::Write)
     }
 
     /// Waits for all that is pending and writes it.
     async fn finish(&mut self, pending: &mut VecDeque<PendingAnswer>) -> Result<(), ConnectionEnd> {
         while !pending.is_empty() {
-            let answer = front(pending).await?;
-            pending.pop_front();
-            self.write(answer).await?;
+            front_ready(pending).await?;
+            self.write_ready(pending).await?;
         }
         Ok(())
-    }
-
-    async fn write(&mut self, frame: ResponseFrame) -> Result<(), ConnectionEnd> {
-        write_frame(&self.stream, frame, &self.bytes_moved)
-            .await
-            .map_err(ConnectionEnd::Write)
     }
 }
 
@@ -350,11 +362,22 @@ async fn catch_panic(mut handling: Handling<'_>) -> Result<Answer, ConnectionEnd
     .await
 }
 
-/// The answer at the front, when it is there; it stays at the front. Cancel-safe.
-async fn front(pending: &mut VecDeque<PendingAnswer>) -> Result<ResponseFrame, EncodeError> {
-    match pending.front_mut() {
-        Some(PendingAnswer::Later(later)) => later.await,
-        Some(PendingAnswer::Ready(frame)) => Ok(std::mem::take(frame)),
-        None => std::future::pending().await,
-    }
+/// Waits until the first pending answer is ready. The answers that follow it are polled too, because one rise
+/// of the high watermark often completes several produces, which can then leave by one call. Cancel-safe.
+async fn front_ready(pending: &mut VecDeque<PendingAnswer>) -> Result<(), EncodeError> {
+    poll_fn(|context| {
+        for answer in pending.iter_mut() {
+            if let PendingAnswer::Later(later) = answer {
+                let Poll::Ready(frame) = later.as_mut().poll(context)? else {
+                    break;
+                };
+                *answer = PendingAnswer::Ready(frame);
+            }
+        }
+        match pending.front().is_some_and(PendingAnswer::is_ready) {
+            true => Poll::Ready(Ok(())),
+            false => Poll::Pending,
+        }
+    })
+    .await
 }

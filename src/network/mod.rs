@@ -28,6 +28,7 @@ pub mod frame;
 pub mod host_name;
 pub mod log_limiter;
 pub mod memory;
+pub mod request_metrics;
 pub mod sendfile;
 pub mod socket_server;
 

@@ -6,8 +6,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
@@ -19,6 +19,7 @@ use super::connection::{Connection, ConnectionEnd};
 use super::connection_quota::{ConnectionQuota, ConnectionSlot};
 use super::frame::{FrameReader, RequestMemory};
 use super::log_limiter::LogLimiter;
+use super::request_metrics::RequestMetrics;
 use super::{NetworkError, RequestHandler};
 use crate::api::{ConnectionContext, ListenerScope, Principal};
 use crate::config::{Endpoint, KafkaConfig};
@@ -189,6 +190,7 @@ struct AcceptorContext {
     broker_limits: RoleLimits,
     controller_limits: RoleLimits,
     limiter: LogLimiter,
+    metrics: OnceLock<Arc<RequestMetrics>>,
     next_connection_id: AtomicU64,
 }
 
@@ -263,12 +265,21 @@ impl SocketServer {
                 config,
                 clock,
                 limiter: LogLimiter::default(),
+                metrics: OnceLock::new(),
                 next_connection_id: AtomicU64::new(0),
             }),
             stop_accepting: watch::Sender::new(false),
             shutdown: watch::Sender::new(false),
             accept_loops: JoinSet::new(),
         })
+    }
+
+    /// Turns on the measuring of requests, for the connections that are accepted from now on.
+    pub fn request_metrics(&self) -> Arc<RequestMetrics> {
+        self.shared
+            .metrics
+            .get_or_init(|| Arc::new(RequestMetrics::new()))
+            .clone()
     }
 
     pub fn connection_limits(&self) -> ConnectionLimits {
@@ -428,12 +439,15 @@ impl Acceptor {
                 principal: Principal::anonymous(),
                 client_information: Default::default(),
                 heartbeats: Default::default(),
+                is_follower: Default::default(),
             }),
             stream,
             bytes_moved: reader.bytes_moved(),
             reader,
             request_bytes: slot.request_bytes(),
             handler: shared.handler.clone(),
+            metrics: shared.metrics.get().cloned(),
+            unanswered: Default::default(),
             max_idle: u64::try_from(shared.config.connections_max_idle_ms)
                 .ok()
                 .map(Duration::from_millis),

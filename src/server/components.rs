@@ -278,6 +278,7 @@ impl Components {
             Some(listener) => Some(start_metrics(
                 listener,
                 &replica_manager,
+                &server,
                 controller.clone(),
                 &config,
                 control.handle(),
@@ -604,6 +605,7 @@ fn bind_metrics(config: &KafkaConfig) -> Result<Option<std::net::TcpListener>, S
 fn start_metrics(
     listener: std::net::TcpListener,
     replica_manager: &Arc<ReplicaManager>,
+    server: &SocketServer,
     controller: Option<ControllerService>,
     config: &KafkaConfig,
     runtime: &Handle,
@@ -613,6 +615,8 @@ fn start_metrics(
         registry.add(move |page| controller.collect_metrics(page));
     }
     let replicas = Arc::downgrade(replica_manager);
+    let requests = server.request_metrics();
+    registry.add(move |page| requests.collect_metrics(page));
     registry.add(move |page| {
         if let Some(replicas) = replicas.upgrade() {
             replicas.log_manager().collect_metrics(page);

@@ -152,3 +152,26 @@ fn connections_that_ask_nothing_hold_up_nobody_who_does() {
     newest.read_to_string(&mut answer).unwrap();
     assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
 }
+
+#[test]
+fn requests_are_counted_and_timed() {
+    let port = Port::free();
+    let node = Node::start(&[("kavka.metrics.listener", &format!(":{port}"))]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "t", 1, &[]);
+    client.call(topic::FETCH, &topic::fetch_request("t", 0, 0, 200));
+    client.send(topic::PRODUCE, &topic::produce_request("t", 0, 0, keyed("a", 1)));
+    produce(&mut client, "t", 0, keyed("a", 1)).unwrap();
+    let metric = |name: &str| {
+        value(
+            &page(port.number()),
+            &format!("kafka_network_requestmetrics_{name}"),
+        )
+    };
+    wait_until("both produces are counted", || {
+        metric(r#"requests_total{request="Produce",version="9"}"#) == Some(2.0)
+    });
+    assert_eq!(metric(r#"totaltimems_count{request="Fetch"}"#), Some(1.0));
+    assert!(metric(r#"totaltimems{quantile="0.99",request="FetchConsumer"}"#).unwrap() > 190.0);
+    assert_eq!(metric(r#"totaltimems_count{request="FetchFollower"}"#), None);
+}
