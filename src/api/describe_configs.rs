@@ -2,14 +2,14 @@
 //!
 //! - 1: sources and synonyms (KIP-226). 3: types and documentation (KIP-569). 4: flexible.
 //!
-//! Documentation is answered null: kavka carries no texts. Loggers: kavka's modules by name, and `root`.
+//! The documentation is in kavka's own words. Loggers: kavka's modules by name, and `root`.
 
 use std::collections::{BTreeMap, HashSet};
 
 use super::repeats::Repeats;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::config::describe::{self, ConfigSource, ConfigSynonym, DescribedConfig};
-use crate::config::{ConfigError, KafkaConfig, client_metrics_config};
+use crate::config::{ConfigError, KafkaConfig, client_metrics_config, documentation};
 use crate::controller::topic_name;
 use crate::metadata::{ConfigResource, ConfigResourceType, MetadataImage};
 use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -47,7 +47,17 @@ pub async fn handle(
         }
         let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
         let described = describe(&image, &config, &resource);
-        let described = result(resource, described, request.include_synonyms);
+        let mut described = result(resource, described, request.include_synonyms);
+        if request.include_documentation {
+            // Loggers and unknown keys have no type.
+            for entry in described
+                .configs
+                .iter_mut()
+                .filter(|entry| entry.config_type != 0)
+            {
+                entry.documentation = documentation::of(&entry.name).map(StrBytes::from_static_str);
+            }
+        }
         if !is_first {
             repeats.add(described.configs.len().max(1))?;
         }

@@ -15,6 +15,7 @@ pub mod client_metrics_config;
 pub mod current_config;
 pub mod definition;
 pub mod describe;
+pub mod documentation;
 pub mod dynamic_config;
 pub mod error;
 pub mod group_config;
