@@ -15,6 +15,7 @@ mod metrics;
 mod odd_requests;
 mod odd_surroundings;
 mod offsets;
+mod operators;
 mod refused_starts;
 mod restart;
 mod restart_topics;

@@ -4,8 +4,10 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use crate::support::client::Client;
 use crate::support::node::{Node, PATIENCE, kavka_command};
 use crate::support::ports::Port;
+use crate::support::topic;
 
 /// A node that is never started as a `Node`, since it must not start.
 struct Refused {
@@ -221,6 +223,90 @@ fn file_and_values_that_make_no_sense_are_named() {
         assert!(
             line.contains(key) && line.contains(value),
             "{key}={value}: {line}"
+        );
+    }
+}
+
+#[test]
+fn disk_that_is_not_mounted_is_refused_until_it_is_formatted_as_a_new_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let [first, second] = ["first", "second"].map(|name| folder.path().join(name).display().to_string());
+    let mut node = Node::start(&[("log.dirs", &format!("{first},{second}"))]);
+    node.terminate();
+    let file = node.properties_path();
+    std::fs::remove_dir_all(&second).unwrap();
+    let line = line_of(&[&file]);
+    assert!(
+        line.starts_with(&format!("No `meta.properties` found in {second}.")),
+        "{line}"
+    );
+    std::fs::create_dir(&second).unwrap();
+    assert_eq!(line_of(&[&file]), line, "an empty mount point");
+
+    let advice = line
+        .split_once("`kavka ")
+        .unwrap()
+        .1
+        .split_once(" <file>")
+        .unwrap()
+        .0;
+    let formatted = kavka_command(&[])
+        .args(advice.split(' '))
+        .arg(&file)
+        .output()
+        .unwrap();
+    assert!(formatted.status.success(), "{formatted:?}");
+    node.start_again();
+    topic::create(&mut Client::connect(node.address()), "t", 2, &[]);
+}
+
+#[test]
+fn node_with_a_file_does_not_format_by_itself() {
+    let mut refused = Refused::new(&[]);
+    refused
+        .properties
+        .retain(|(key, _)| key != "kavka.auto.format.enable");
+    let line = refused.line();
+    assert!(
+        line.contains(refused.data().to_str().unwrap()) && line.contains("kavka format"),
+        "{line}"
+    );
+    assert!(!refused.data().exists());
+}
+
+#[test]
+fn only_voter_without_its_metadata_log_is_refused() {
+    let mut node = Node::start(&[]);
+    topic::create(&mut Client::connect(node.address()), "t", 1, &[]);
+    node.terminate();
+    std::fs::remove_dir_all(node.data().join("__cluster_metadata-0")).unwrap();
+    assert!(line_of(&[&node.properties_path()]).contains("__cluster_metadata-0 is missing"));
+}
+
+#[test]
+fn data_under_the_latin1_reading_of_a_name_is_pointed_out() {
+    for (key, apaches) in [("log.dirs", "donnÃ©es"), ("metadata.log.dir", "donn??es")] {
+        let mut refused = Refused::new(&[]);
+        let found = refused.data().with_file_name(apaches);
+        std::fs::create_dir(&found).unwrap();
+        std::fs::write(found.join("meta.properties"), "").unwrap();
+        refused.set(key, found.with_file_name("données").display());
+        let line = refused.line();
+        assert!(line.contains(apaches) && line.contains("données"), "{line}");
+    }
+}
+
+#[test]
+fn link_to_a_missing_disk_is_named() {
+    let mut refused = Refused::new(&[]);
+    let link = refused.data();
+    std::os::unix::fs::symlink("no-disk", &link).unwrap();
+    for rest in ["", "/", "/kafka"] {
+        refused.set("log.dirs", format!("{}{rest}", link.display()));
+        assert!(
+            refused
+                .line()
+                .contains("is a link to no-disk, which does not exist")
         );
     }
 }
