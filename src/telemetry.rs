@@ -1,7 +1,6 @@
-//! The levels of log lines, and changing them while the node runs (Kafka's `LoggingController`).
+//! Log levels, and their changes while the node runs (Kafka's `LoggingController`).
 //!
-//! A logger is `root` or one of kavka's modules, named with dots: `kavka.raft`. What is changed lasts until the process ends, as
-//! in Kafka.
+//! A logger is `root` or a module, such as `kavka.raft`. As in Kafka, a change lasts until the process ends.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -9,7 +8,7 @@ use std::sync::OnceLock;
 use parking_lot::Mutex;
 use tracing_subscriber::EnvFilter;
 
-/// The logger that stands for all others.
+/// Its level applies to every logger that has none of its own.
 pub const ROOT: &str = "root";
 
 /// Modules that write log lines.
@@ -33,19 +32,18 @@ const MODULES: &[&str] = &[
 /// What a level may be set to (`LogLevelConfig.VALID_LOG_LEVELS`), sorted.
 pub const LEVELS: [&str; 6] = ["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 
-/// Levels by logger over what the node was started with. Pure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLevels {
     root: String,
     by_logger: BTreeMap<String, String>,
-    /// Directives of the start that are no level of a logger.
+    /// Directives for other targets than loggers, such as one file. They are passed on to tracing.
     others: Vec<String>,
     /// The directives that were not understood.
     pub unknown: Vec<String>,
 }
 
 impl LogLevels {
-    /// From directives as `info,kavka::raft=debug`.
+    /// Parses directives such as `info,kavka::raft=debug`.
     pub fn parse(directives: &str) -> Self {
         let mut levels = Self {
             root: "INFO".to_owned(),
@@ -87,7 +85,7 @@ impl LogLevels {
         modules.chain([(ROOT.to_owned(), self.root.clone())]).collect()
     }
 
-    /// `None`: as the root's. Logger and level are known ones.
+    /// With `None`, the logger follows the root again. The caller has validated both arguments.
     pub fn set(&mut self, logger: &str, level: Option<&str>) {
         match level {
             Some(level) if logger == ROOT => self.root = level.to_owned(),
@@ -121,7 +119,7 @@ pub fn is_logger(name: &str) -> bool {
             .is_some_and(|module| MODULES.contains(&module))
 }
 
-/// As tracing names it, which knows no level above errors.
+/// Translates a level to tracing's name for it.
 fn level_of(text: &str) -> Option<&'static str> {
     Some(match text.to_uppercase().as_str() {
         "OFF" | "0" => "off",
@@ -143,17 +141,15 @@ struct Loggers {
 
 static LOGGERS: OnceLock<Loggers> = OnceLock::new();
 
-/// Called once by whoever sets up logging: what it began with, and how the filter is replaced.
+/// Records the initial levels, and the function that replaces the filter. Only the first call counts.
 pub fn install(levels: LogLevels, reload: impl Fn(EnvFilter) + Send + Sync + 'static) {
     let loggers = Loggers {
         levels: Mutex::new(levels),
         reload: Box::new(reload),
     };
-    // A second one would speak of the same subscriber.
     let _ = LOGGERS.set(loggers);
 }
 
-/// The levels in force.
 pub fn levels() -> LogLevels {
     match LOGGERS.get() {
         Some(loggers) => loggers.levels.lock().clone(),
@@ -161,7 +157,6 @@ pub fn levels() -> LogLevels {
     }
 }
 
-/// Changes levels, all at once.
 pub fn change(changes: &[(&str, Option<&str>)]) {
     let Some(loggers) = LOGGERS.get() else { return };
     let mut levels = loggers.levels.lock();

@@ -1,8 +1,7 @@
-//! `kavka docker-run`: runs a node by environment variables, as the official apache/kafka image does, without a shell.
+//! `kavka docker-run` configures a node as the scripts of the official apache/kafka image do.
 //!
-//! A variable KAFKA_X_Y is the key `x.y`: `___` stands for `-`, `__` for `_`, `_` for `.`, and letters become small. With none of
-//! them the image's default file is run (a node of both roles); a file mounted at /mnt/shared/config/server.properties is
-//! read, and the variables go over it. CLUSTER_ID names the cluster of an empty log directory.
+//! The variable KAFKA_X_Y sets the key `x.y`; `__` stands for `_`, and `___` for `-`. Variables override the
+//! mounted file. With neither, the node has both roles. A new node is formatted with CLUSTER_ID.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -15,13 +14,13 @@ use super::first_start::{Launch, bootstraps_from_itself, is_loopback};
 use super::formatter::InitialControllers;
 use super::{CliError, logging, node_config, start, storage};
 
-/// The image's own cluster id, when CLUSTER_ID is not set.
+/// The official image uses this id when CLUSTER_ID is not set.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 const MOUNTED_PROPERTIES: &str = "/mnt/shared/config/server.properties";
-/// Where the image keeps data: a volume.
+/// The image declares a volume here.
 const DATA_DIR: &str = "/var/lib/kafka/data";
 
-/// Variables of the image's scripts and of the JVM: no keys.
+/// These variables are meant for the official image's scripts or its JVM.
 const NOT_KEYS: &[&str] = &[
     "KAFKA_VERSION",
     "KAFKA_HEAP_OPTS",
@@ -37,7 +36,7 @@ const NOT_KEYS: &[&str] = &[
     "KAFKA_JMX_PORT",
 ];
 
-/// `kavka docker-run [NAME=VALUE]...`: arguments are variables too, as in the image.
+/// Arguments of the form `NAME=VALUE` count as variables, as in the official image.
 pub(super) fn run(
     variables: impl Iterator<Item = (String, String)>,
     arguments: Vec<OsString>,
@@ -64,13 +63,14 @@ pub(super) fn run(
     start::run_node(config, Launch::Image(options))
 }
 
-/// Where a health check finds the node that the process's variables, or the mounted file, describe.
+/// The listener that a health check asks.
 pub(super) enum HealthTarget {
     Broker((String, u16)),
     Controller((String, u16)),
 }
 
-/// Without a word about listeners it is Kafka's default port: stray KAFKA_* variables outside of a container are no node.
+/// Finds the node that the variables or the mounted file describe. If they name no listener, the default port
+/// is used, because a variable such as KAFKA_HOME does not describe a node.
 pub(super) fn health_address(
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<HealthTarget, CliError> {
@@ -124,7 +124,6 @@ fn initial_controllers(config: &KafkaConfig) -> InitialControllers {
     }
 }
 
-/// The node's properties: a mounted file or the image's default, with the variables over it.
 fn node_properties(
     mounted: Option<BTreeMap<String, String>>,
     variables: &BTreeMap<String, String>,
@@ -133,7 +132,7 @@ fn node_properties(
         .iter()
         .filter_map(|(name, value)| Some((key_of_variable(name)?, value.clone())))
         .collect();
-    // As the image: once a variable is set, its default file is not used.
+    // Like the official image, kavka drops the defaults as soon as one variable is set.
     let mut node = match mounted {
         Some(mounted) => mounted,
         None if from_variables.is_empty() => image_default(),
@@ -145,7 +144,7 @@ fn node_properties(
     node
 }
 
-/// As the image: a broker without listeners binds the ports that it advertises, on every interface.
+/// As in the official image, a broker without `listeners` binds its advertised ports on every interface.
 fn listen_where_advertised(node: &mut BTreeMap<String, String>) {
     let is_controller_only = node
         .get("process.roles")
@@ -175,7 +174,7 @@ fn listen_where_advertised(node: &mut BTreeMap<String, String>) {
     node.insert("listeners".to_owned(), listeners.join(","));
 }
 
-/// The development node, reached from outside the container by a published port.
+/// The development defaults, changed so that clients can connect through a published port.
 fn image_default() -> BTreeMap<String, String> {
     let mut node = development_properties();
     for (key, value) in [

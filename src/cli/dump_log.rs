@@ -1,7 +1,6 @@
-//! `kavka dump-log`: prints what is in log segments, snapshots and their indexes, as `kafka-dump-log.sh` does, byte for byte.
+//! `kavka dump-log` prints segments, snapshots and indexes exactly as `kafka-dump-log.sh` does.
 //!
-//! Reads files only; never through `log`, so that it also shows what `log` would refuse. Mismatches (an index that disagrees with
-//! its log, offsets that do not follow each other) go to stderr at the end.
+//! It does not use the `log` module, so that it can show files which that module would refuse.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -20,7 +19,6 @@ use super::dump_log_decoders::{RecordDecoder, quorum_control};
 use super::dump_log_indexes as indexes;
 use super::{CliError, flag_value};
 
-/// The flags of `kafka-dump-log.sh`; bare names are files too.
 #[derive(Debug)]
 pub(super) struct DumpOptions {
     pub files: Vec<PathBuf>,
@@ -50,7 +48,7 @@ impl Default for DumpOptions {
     }
 }
 
-/// What is said on stderr when all files are through.
+/// Wrong index entries and gaps between offsets. They are printed to stderr after the last file.
 #[derive(Debug, Default)]
 pub(super) struct Mismatches {
     pub index_mismatches: Vec<(PathBuf, i64, i64)>,
@@ -116,7 +114,6 @@ fn number(parser: &mut lexopt::Parser) -> Result<u64, CliError> {
         .map_err(|_| CliError::new(format!("Cannot parse argument '{text}' as a number")))
 }
 
-/// Prints every file.
 pub(super) fn dump(
     options: &DumpOptions,
     out: &mut dyn Write,
@@ -317,7 +314,7 @@ fn control_text(record: &Record) -> Result<String, CliError> {
         .unwrap_or_else(|| format!("controlType: {}({})", kind.name(), kind.id())))
 }
 
-/// A segment file, batch by batch: never all of it in memory.
+/// Reads a segment file one batch at a time.
 pub(super) struct LogFile {
     file: File,
     path: PathBuf,
@@ -337,7 +334,8 @@ impl LogFile {
         })
     }
 
-    /// The batch at `position`; `None` at the end and where the rest is not a whole batch. Fails on what can be no batch.
+    /// Reads the batch at `position`. Returns `None` if no whole batch is left, and fails on an invalid
+    /// header.
     pub fn next_batch(&mut self) -> Result<Option<(BatchHeader, Bytes)>, CliError> {
         let io_error = |error: io::Error| CliError::in_file(&self.path, error);
         let left = self.size.saturating_sub(self.position);
@@ -383,7 +381,8 @@ fn legacy_crcs(header: &BatchHeader, batch: &[u8]) -> Vec<(bool, u32)> {
 }
 
 fn inner_crcs(header: &BatchHeader, batch: &[u8]) -> Option<Vec<(bool, u32)>> {
-    // offset, size, crc, magic, attributes, the time stamp of magic 1; then key and value, each behind its size.
+    // The key follows the crc, magic, attributes and (in magic 1) timestamp. Key and value each have a size
+    // prefix.
     let key_at = LOG_OVERHEAD + if header.magic == 0 { 6 } else { 14 };
     let size_at = |at: usize| Some(i32::from_be_bytes(batch.get(at..at + 4)?.try_into().ok()?));
     let value_at = key_at + 4 + usize::try_from(size_at(key_at)?).unwrap_or(0);
@@ -403,7 +402,7 @@ fn inner_crcs(header: &BatchHeader, batch: &[u8]) -> Option<Vec<(bool, u32)>> {
 }
 
 impl Mismatches {
-    /// As Kafka says them.
+    /// The report in the words of Kafka's tool.
     pub fn text(&self) -> String {
         let mut text = String::new();
         let mut section =

@@ -1,13 +1,11 @@
-//! What `kafka-dump-log.sh` prints of a record's key and value, by the decoder that was asked for.
+//! Decodes a record's key and value as the decoders of `kafka-dump-log.sh` do.
 
 use crate::record::Record;
 
-use super::record_json::{self, DecodeError, Json, Reader};
+use super::record_json::{self, DecodeError, FieldReader, Json};
 
-/// How keys and values are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum RecordDecoder {
-    /// As text.
     #[default]
     Text,
     Offsets,
@@ -17,22 +15,22 @@ pub(super) enum RecordDecoder {
 }
 
 /// What is printed after `key: ` and ` payload: `.
-pub(super) struct Printed {
+pub(super) struct DecodedRecord {
     pub key: Option<String>,
     pub payload: Option<String>,
 }
 
 impl RecordDecoder {
-    pub fn print(self, record: &Record) -> Printed {
+    pub fn print(self, record: &Record) -> DecodedRecord {
         match self {
             RecordDecoder::Text => {
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                Printed {
+                DecodedRecord {
                     key: record.key.as_deref().map(text),
                     payload: record.value.as_deref().map(text),
                 }
             }
-            RecordDecoder::ClusterMetadata => Printed {
+            RecordDecoder::ClusterMetadata => DecodedRecord {
                 key: None,
                 payload: Some(cluster_metadata(record)),
             },
@@ -47,7 +45,7 @@ impl RecordDecoder {
     }
 }
 
-/// A control record of the quorum: its name and its JSON; `None` for kinds without one.
+/// The name and JSON of a raft control record, or `None` if this kind has no JSON form.
 pub(super) fn quorum_control(name: &'static str, record: &Record) -> Option<String> {
     let schema = match name {
         "LEADER_CHANGE" => "LeaderChangeMessage",
@@ -66,7 +64,7 @@ pub(super) fn quorum_control(name: &'static str, record: &Record) -> Option<Stri
     };
     // The version is the message's own first field.
     let value = record.value.as_deref()?;
-    let version = Reader { rest: value }.i16().ok()?;
+    let version = FieldReader { rest: value }.i16().ok()?;
     let json = record_json::decode(record_json::by_name(schema)?, version, value);
     Some(match json {
         Ok(json) => format!("{printed} {}", json.text()),
@@ -76,7 +74,7 @@ pub(super) fn quorum_control(name: &'static str, record: &Record) -> Option<Stri
 
 fn cluster_metadata(record: &Record) -> String {
     let decoded = || -> Result<String, DecodeError> {
-        let mut reader = Reader {
+        let mut reader = FieldReader {
             rest: record.value.as_deref().unwrap_or_default(),
         };
         let _frame_version = reader.unsigned_varint()?;
@@ -99,26 +97,26 @@ fn cluster_metadata(record: &Record) -> String {
     decoded().unwrap_or_else(|error| format!("Error at {}, skipping. {error}", record.offset))
 }
 
-fn coordinator(record: &Record, module: &str, topic: &str) -> Printed {
+fn coordinator(record: &Record, module: &str, topic: &str) -> DecodedRecord {
     let Some(key) = record.key.as_deref() else {
         let key = format!(
             "Failed to decode message at offset {} using {topic} decoder (message had a missing key)",
             record.offset
         );
-        return Printed {
+        return DecodedRecord {
             key: Some(key),
             payload: None,
         };
     };
-    let decoded = || -> Result<Printed, DecodeError> {
-        let mut reader = Reader { rest: key };
+    let decoded = || -> Result<DecodedRecord, DecodeError> {
+        let mut reader = FieldReader { rest: key };
         let record_type = reader.i16()?;
         let Some(schema) = record_json::by_key("coordinator-key", module, record_type) else {
             let key = format!(
                 "Unknown record type {record_type} at offset {}, skipping.",
                 record.offset
             );
-            return Ok(Printed {
+            return Ok(DecodedRecord {
                 key: Some(key),
                 payload: None,
             });
@@ -128,19 +126,19 @@ fn coordinator(record: &Record, module: &str, topic: &str) -> Printed {
             Some(value) => coordinator_value(module, record_type, value)?,
             None => "<DELETE>".to_owned(),
         };
-        Ok(Printed {
+        Ok(DecodedRecord {
             key: Some(key),
             payload: Some(payload),
         })
     };
-    decoded().unwrap_or_else(|error| Printed {
+    decoded().unwrap_or_else(|error| DecodedRecord {
         key: Some(format!("Error at offset {}, skipping. {error}", record.offset)),
         payload: None,
     })
 }
 
 fn coordinator_value(module: &str, record_type: i16, value: &[u8]) -> Result<String, DecodeError> {
-    let mut reader = Reader { rest: value };
+    let mut reader = FieldReader { rest: value };
     let version = reader.i16()?;
     let schema =
         record_json::by_key("coordinator-value", module, record_type).ok_or(DecodeError::Version {
@@ -149,14 +147,14 @@ fn coordinator_value(module: &str, record_type: i16, value: &[u8]) -> Result<Str
         })?;
     let mut json = record_json::decode(schema, version, reader.rest)?;
     match schema.name.as_str() {
-        "GroupMetadataValue" => open_members(&mut json),
+        "GroupMetadataValue" => decode_members(&mut json),
         "TransactionLogValue" => name_transaction_status(&mut json),
         _ => {}
     }
     Ok(versioned("version", version, json))
 }
 
-/// The number is a text there.
+/// Kafka prints the number as a JSON string.
 fn versioned(name: &str, number: i16, data: Json) -> String {
     Json::Object(vec![
         (name.to_owned(), Json::Text(number.to_string())),
@@ -165,8 +163,8 @@ fn versioned(name: &str, number: i16, data: Json) -> String {
     .text()
 }
 
-/// Members of a consumer group carry what the clients' own protocol says; what does not decode stays as bytes.
-fn open_members(json: &mut Json) {
+/// Decodes the subscriptions and assignments of a group's members. Those that do not decode stay bytes.
+fn decode_members(json: &mut Json) {
     if json.get_mut("protocolType") != Some(&mut Json::Text("consumer".to_owned())) {
         return;
     }
@@ -182,7 +180,7 @@ fn open_members(json: &mut Json) {
                 continue;
             };
             let Json::Bytes(bytes) = &*value else { continue };
-            let mut reader = Reader { rest: bytes };
+            let mut reader = FieldReader { rest: bytes };
             let decoded = reader.i16().ok().and_then(|version| {
                 record_json::decode_prefix(record_json::by_name(schema)?, version, &mut reader).ok()
             });

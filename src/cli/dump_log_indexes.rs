@@ -1,4 +1,4 @@
-//! `kavka dump-log` of the files beside a segment: offset index, time index, transaction index, producer snapshot.
+//! `kavka dump-log` for offset indexes, time indexes, transaction indexes and producer snapshots.
 
 use std::io::Write;
 use std::path::Path;
@@ -14,7 +14,7 @@ const OFFSET_ENTRY_SIZE: usize = 8;
 const TIME_ENTRY_SIZE: usize = 12;
 const TRANSACTION_ENTRY_SIZE: usize = 34;
 const PRODUCER_ENTRY_SIZE: usize = 46;
-/// Version, CRC, count.
+/// The header holds the version, the CRC and the number of entries.
 const PRODUCER_SNAPSHOT_HEADER_SIZE: usize = 10;
 
 fn read(path: &Path) -> Result<Vec<u8>, CliError> {
@@ -30,7 +30,7 @@ fn base_offset_of(path: &Path) -> Result<i64, CliError> {
     base_offset(path).ok_or_else(|| CliError::new(format!("{}: the name says no offset", path.display())))
 }
 
-/// `(offset, position)` of every entry, those of preallocated zeros too.
+/// The offset and position of every entry, including preallocated ones that are all zeros.
 fn offset_entries(bytes: &[u8], base_offset: i64) -> impl Iterator<Item = (i64, u64)> + '_ {
     bytes.chunks_exact(OFFSET_ENTRY_SIZE).map(move |entry| {
         (
@@ -133,7 +133,7 @@ pub(super) fn dump_time_index(
         if offset == base_offset && index > 0 {
             return Ok(());
         }
-        // Offsets rise, but for the zeros behind them.
+        // The offsets rise until the preallocated zeros begin.
         let position = offset_entries(&offset_index, base_offset)
             .enumerate()
             .take_while(|(index, (indexed, _))| {
@@ -229,7 +229,7 @@ pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Resul
             (&entry[8..]).get_i16(),
             (&entry[34..]).get_i32()
         );
-        // Without a batch there was only a transaction marker.
+        // A producer that has only a transaction marker has no last batch.
         if last_offset >= 0 {
             line.push_str(&format!(
                 " firstSequence: {} lastSequence: {last_sequence} lastOffset: {last_offset} offsetDelta: \

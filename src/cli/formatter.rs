@@ -1,7 +1,7 @@
-//! Formats log directories: Kafka's `Formatter`. Decides all of it first, then writes.
+//! Formats log directories, like Kafka's `Formatter`. All options are checked before anything is written.
 //!
-//! Writes `meta.properties` into each directory that has none, and for controllers the bootstrap checkpoint of the metadata
-//! log, that one first: a directory counts as formatted only when all of it is there.
+//! A directory counts as formatted once it has `meta.properties`, so a controller's bootstrap checkpoint is
+//! written before that file.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -24,20 +24,19 @@ use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_
 
 use super::{CliError, misplaced_data, scram};
 
-/// Who the first voters are, when `controller.quorum.voters` does not say it.
+/// The first voters of a dynamic quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) enum InitialControllers {
     #[default]
     NotGiven,
-    /// `--standalone`: this node alone.
+    /// This node is the only voter.
     Standalone,
-    /// `--no-initial-controllers`: they are learned from the others.
+    /// This node learns the voters from the quorum that it joins.
     None,
-    /// `--initial-controllers`.
     Voters(Vec<DynamicVoter>),
 }
 
-/// `id@host:port:directory`.
+/// An entry of `--initial-controllers`, written as `id@host:port:directory`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct DynamicVoter {
     pub id: i32,
@@ -46,16 +45,13 @@ pub(super) struct DynamicVoter {
     pub directory_id: Uuid,
 }
 
-/// What was asked for.
 #[derive(Debug, Clone, Default)]
 pub(super) struct FormatOptions {
     pub cluster_id: String,
     pub ignore_formatted: bool,
-    /// `--release-version`, parsed.
     pub release_version: Option<MetadataVersion>,
     pub features: BTreeMap<String, i16>,
     pub initial_controllers: InitialControllers,
-    /// `--add-scram`.
     pub scram_users: Vec<UserScramCredentialRecord>,
 }
 
@@ -92,7 +88,6 @@ impl DynamicVoter {
         })
     }
 
-    /// `--initial-controllers`.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, CliError> {
         let mut voters = BTreeMap::new();
         for entry in text.trim().split(',').filter(|entry| !entry.is_empty()) {
@@ -108,9 +103,9 @@ impl DynamicVoter {
     }
 }
 
-/// All that formatting will write.
+/// What formatting will write.
 #[derive(Debug)]
-struct Plan {
+struct FormatPlan {
     release_name: &'static str,
     kraft_version: i16,
     /// The levels above 0: `metadata.version` first, then by name. `kraft.version` is not among them.
@@ -190,7 +185,7 @@ pub(super) fn format(
 fn write_checkpoint(
     disk: &Arc<dyn Disk>,
     config: &KafkaConfig,
-    plan: &Plan,
+    plan: &FormatPlan,
     now_ms: i64,
 ) -> Result<(), CliError> {
     let dir: &Path = &config.metadata_log_dir;
@@ -228,12 +223,12 @@ pub(super) fn is_unused(disk: &dyn Disk, dir: &Path) -> bool {
     ) && holds_only(&dir.join(CLUSTER_METADATA_DIR_NAME), &[checkpoint])
 }
 
-/// Checks the options against each other and the configuration, and fills in what was not said.
+/// Checks the options against each other and the configuration, and fills in the defaults.
 fn plan(
     config: &KafkaConfig,
     options: &FormatOptions,
     random: &mut dyn FnMut() -> u128,
-) -> Result<Plan, CliError> {
+) -> Result<FormatPlan, CliError> {
     let level = options.features.get(MetadataVersion::FEATURE_NAME);
     let version = match (level, options.release_version) {
         (Some(_), Some(_)) => {
@@ -259,7 +254,7 @@ fn plan(
     if let Some(level) = options.features.get(KRAFT_VERSION) {
         check_kraft_version(*level, has_static_voters, is_dynamic)?;
     }
-    Ok(Plan {
+    Ok(FormatPlan {
         release_name,
         kraft_version,
         feature_levels: feature_levels(options, version)?,
@@ -365,7 +360,7 @@ fn check_kraft_version(level: i16, has_static_voters: bool, is_dynamic: bool) ->
     Ok(())
 }
 
-fn bootstrap_records(plan: &Plan) -> Vec<(MetadataRecord, i16)> {
+fn bootstrap_records(plan: &FormatPlan) -> Vec<(MetadataRecord, i16)> {
     let levels = plan.feature_levels.iter().map(|&(name, feature_level)| {
         let name = StrBytes::from_string(name.to_owned());
         let record = FeatureLevelRecord {
@@ -383,8 +378,8 @@ fn bootstrap_records(plan: &Plan) -> Vec<(MetadataRecord, i16)> {
     levels.chain(users).map(|record| (record, 0)).collect()
 }
 
-/// As Java prints it.
-fn describe_bootstrap(plan: &Plan) -> String {
+/// The text that Kafka's tool prints for the bootstrap records.
+fn describe_bootstrap(plan: &FormatPlan) -> String {
     let levels = plan
         .feature_levels
         .iter()

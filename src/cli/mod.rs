@@ -1,11 +1,6 @@
-//! The command line: arguments to a command to an exit code. Each command is one file.
+//! The command line. `help.rs` lists the commands, and [`run`] names the file that serves each.
 //!
-//! - `kavka [server.properties] [--override key=value]...` runs a node (`start`)
-//! - `kavka format|info|random-uuid|version-mapping|feature-dependencies` what `kafka-storage.sh` does (`storage`)
-//! - `kavka dump-log` what `kafka-dump-log.sh` does; `kavka health` for health checks
-//! - `kavka docker-run` runs a node by the KAFKA_* variables of the apache/kafka image (`docker`)
-//!
-//! A command prints its result to stdout; what went wrong is one line on stderr, and exit code 1.
+//! A command prints its result to stdout. If it fails, it prints one line to stderr and exits with 1.
 
 /// Ends the command with a message for the user.
 macro_rules! refuse {
@@ -83,18 +78,18 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     exit_code
 }
 
-/// The process's variables; what is not UTF-8 in them is replaced, as in Java.
+/// The environment variables. Invalid UTF-8 in them is replaced, as Java does.
 fn environment() -> impl Iterator<Item = (String, String)> {
     let text = |text: OsString| text.to_string_lossy().into_owned();
     std::env::vars_os().map(move |(name, value)| (text(name), text(value)))
 }
 
-/// A line on stderr, if anybody reads it: `eprintln!` would panic where nobody does.
+/// Unlike `eprintln!`, this does not panic when stderr is closed.
 fn print_error(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Random bits from the system, for ids that must never meet.
+/// Random bits from the operating system, for ids that must be unique.
 fn random() -> u128 {
     let mut bytes = [0; 16];
     match rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty()) {

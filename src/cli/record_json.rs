@@ -1,8 +1,8 @@
-//! Records as JSON, as Kafka's `JsonConverter` classes write them: driven by the schemas, so that every record that Kafka has is
-//! printed without code of its own.
+//! Prints records as JSON, like Kafka's `JsonConverter` classes. It reads the schemas, so no record type
+//! needs code of its own.
 //!
-//! Fields come in the schema's order with a small first letter; those that the version does not have are left out, and so is a
-//! tagged field that is not on the wire. Bytes are base64, uuids Kafka's text.
+//! Fields keep the schema's order. A field that the version lacks, or a tagged field that is absent, is left
+//! out.
 
 use std::sync::OnceLock;
 
@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::config::value::java_double;
 use crate::log::meta_properties::directory_id_text;
 
-/// The build's own parser of the schema files; it stops at a mistake, which the build has then met first.
+/// This is the build script's parser. It panics on a bad schema, which would have failed the build already.
 #[allow(dead_code)]
 #[path = "../protocol/codegen/schema.rs"]
 mod schema;
@@ -34,7 +34,6 @@ pub(super) enum Json {
     Object(Vec<(String, Json)>),
 }
 
-/// Why bytes are not the record they should be.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum DecodeError {
     #[error("unexpected end")]
@@ -126,12 +125,11 @@ fn messages() -> &'static [Message] {
     MESSAGES.get_or_init(|| schema::parse(RECORDS))
 }
 
-/// The record named `name`.
 pub(super) fn by_name(name: &str) -> Option<&'static Message> {
     messages().iter().find(|message| message.name == name)
 }
 
-/// The record of a kind (`metadata`, `coordinator-key`, `coordinator-value`) and a module that has this number.
+/// Finds a schema by its kind (`metadata`, `coordinator-key`, `coordinator-value`), module and key.
 pub(super) fn by_key(kind: &str, module: &str, key: i16) -> Option<&'static Message> {
     messages()
         .iter()
@@ -152,7 +150,7 @@ pub(super) fn screaming_snake(name: &str) -> String {
 
 /// Decodes a whole message body of `version`; all bytes must be used.
 pub(super) fn decode(message: &Message, version: i16, bytes: &[u8]) -> Result<Json, DecodeError> {
-    let mut reader = Reader { rest: bytes };
+    let mut reader = FieldReader { rest: bytes };
     let json = decode_prefix(message, version, &mut reader)?;
     if reader.rest.is_empty() {
         Ok(json)
@@ -165,7 +163,7 @@ pub(super) fn decode(message: &Message, version: i16, bytes: &[u8]) -> Result<Js
 pub(super) fn decode_prefix(
     message: &Message,
     version: i16,
-    reader: &mut Reader<'_>,
+    reader: &mut FieldReader<'_>,
 ) -> Result<Json, DecodeError> {
     if version < message.versions.min || version > message.versions.max {
         return Err(DecodeError::Version {
@@ -177,12 +175,11 @@ pub(super) fn decode_prefix(
     read_struct(message, &message.structs[0], version, is_flexible, reader)
 }
 
-/// A walk over bytes.
-pub(super) struct Reader<'a> {
+pub(super) struct FieldReader<'a> {
     pub rest: &'a [u8],
 }
 
-impl<'a> Reader<'a> {
+impl<'a> FieldReader<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], DecodeError> {
         let (front, rest) = self.rest.split_at_checked(count).ok_or(DecodeError::Short)?;
         self.rest = rest;
@@ -231,7 +228,7 @@ fn read_struct(
     definition: &Struct,
     version: i16,
     is_flexible: bool,
-    reader: &mut Reader<'_>,
+    reader: &mut FieldReader<'_>,
 ) -> Result<Json, DecodeError> {
     let mut values: Vec<Option<Json>> = vec![None; definition.fields.len()];
     let exists = |field: &Field| version >= field.versions.min && version <= field.versions.max;
@@ -244,7 +241,7 @@ fn read_struct(
         for _ in 0..reader.unsigned_varint()? {
             let tag = reader.unsigned_varint()?;
             let size = reader.unsigned_varint()? as usize;
-            let mut tagged = Reader {
+            let mut tagged = FieldReader {
                 rest: reader.take(size)?,
             };
             let known = definition
@@ -267,7 +264,7 @@ fn read_field(
     field: &Field,
     version: i16,
     is_flexible: bool,
-    reader: &mut Reader<'_>,
+    reader: &mut FieldReader<'_>,
 ) -> Result<Json, DecodeError> {
     let is_nullable = version >= field.nullable.min && version <= field.nullable.max;
     if let (Type::Struct(_), true) = (&field.kind, is_nullable) {
@@ -291,7 +288,7 @@ fn read_value(
     kind: &Type,
     version: i16,
     is_flexible: bool,
-    reader: &mut Reader<'_>,
+    reader: &mut FieldReader<'_>,
 ) -> Result<Json, DecodeError> {
     match kind {
         Type::Primitive(name) => read_primitive(name, is_flexible, reader),
@@ -311,7 +308,7 @@ fn read_value(
     }
 }
 
-fn read_primitive(name: &str, is_flexible: bool, reader: &mut Reader<'_>) -> Result<Json, DecodeError> {
+fn read_primitive(name: &str, is_flexible: bool, reader: &mut FieldReader<'_>) -> Result<Json, DecodeError> {
     Ok(match name {
         "bool" => Json::Bool(reader.array::<1>()?[0] != 0),
         "int8" => Json::Number(i64::from(i8::from_be_bytes(reader.array()?))),

@@ -1,7 +1,7 @@
-//! `kavka format --add-scram`: a SCRAM user for a new cluster's first metadata records (KIP-900, RFC 5802).
+//! `kavka format --add-scram` puts a SCRAM user into a new cluster's first records (KIP-900, RFC 5802).
 //!
-//! `SCRAM-SHA-256=[name=alice,password=alice-secret]`, or with `iterations`, `salt` and `saltedpassword`. Only keys derived from
-//! the password are kept.
+//! The argument is like `SCRAM-SHA-256=[name=alice,password=secret]`; it may also have `iterations`, `salt`
+//! and `saltedpassword`. Only keys derived from the password are stored.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ impl Mechanism {
     }
 
     fn hmac(self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
-        // An HMAC takes keys of every length.
+        // The error case cannot happen, because an HMAC takes a key of any length.
         match self {
             Self::Sha256 => {
                 Hmac::<Sha256>::new_from_slice(key).map_or_else(|_| Vec::new(), |mac| digest(mac, parts))
@@ -189,7 +189,7 @@ fn record(
     })
 }
 
-/// Text, as Kafka's own salts are.
+/// The salt is a number in base 36, like the salts that Kafka generates.
 fn random_salt(mut random: impl FnMut() -> u128) -> Vec<u8> {
     const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     let mut number = random();
@@ -201,7 +201,7 @@ fn random_salt(mut random: impl FnMut() -> u128) -> Vec<u8> {
     salt
 }
 
-/// As Java prints the record.
+/// The text of Java's `toString` for this record.
 pub(super) fn describe(record: &UserScramCredentialRecord) -> String {
     let bytes = |bytes: &[u8]| {
         let numbers: Vec<String> = bytes.iter().map(|byte| (*byte as i8).to_string()).collect();

@@ -1,5 +1,4 @@
-//! `kavka [server.properties] [--override key=value]...`: reads the configuration, formats empty log directories where that is
-//! safe, and runs the node until it is told to stop.
+//! `kavka [server.properties] [--override key=value]...` runs a node until a signal stops it.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

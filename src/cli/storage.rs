@@ -1,4 +1,4 @@
-//! What `kafka-storage.sh` does: format, info, random-uuid, version-mapping, feature-dependencies. Same flags, same lines.
+//! The commands of `kafka-storage.sh`, with the same flags and the same output.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -16,7 +16,7 @@ use crate::metadata::feature_table::{FEATURES, Feature, METADATA_VERSION_NAMES};
 use super::formatter::{self, DynamicVoter, FormatOptions, InitialControllers};
 use super::{CliError, flag_value, node_config, scram};
 
-/// Every flag of every command; each takes those of its own.
+/// The flags of all storage commands. Each command accepts only its own.
 #[derive(Debug, Default)]
 pub(super) struct StorageArguments {
     config: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! The configs of a subscription to clients' metrics (`ClientMetricsConfigs`, KIP-714): what they may be. Pure.
+//! Validates the configs of a subscription to client metrics (`ClientMetricsConfigs`, KIP-714). Pure.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const fn key(name: &'static str, config_type: ConfigType, default: &'static str)
     }
 }
 
-/// In the order of DescribeConfigs.
+/// DescribeConfigs lists the keys in this order.
 pub static KEYS: [ConfigKey; 3] = [
     key("interval.ms", ConfigType::Int, "300000"),
     key("match", ConfigType::List, ""),
@@ -27,7 +27,7 @@ pub static KEYS: [ConfigKey; 3] = [
 
 const INTERVAL_MS: std::ops::RangeInclusive<i32> = 100..=3_600_000;
 
-/// What a client can be known by.
+/// The properties of a client that a subscription can match.
 const MATCH_PARAMS: &[&str] = &[
     "client_instance_id",
     "client_id",
@@ -37,13 +37,11 @@ const MATCH_PARAMS: &[&str] = &[
     "client_source_port",
 ];
 
-/// Why a subscription is refused.
+/// Each variant is named after the error code that it becomes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ClientMetricsError {
-    /// INVALID_REQUEST.
     #[error("{0}")]
     InvalidRequest(String),
-    /// INVALID_CONFIG.
     #[error(transparent)]
     InvalidConfig(#[from] ConfigError),
 }
@@ -87,7 +85,7 @@ pub fn validate_client_metrics_config(
 }
 
 fn check_pattern(pattern: &str) -> Result<(), ConfigError> {
-    // As Java's `split`: what is empty at the end does not count.
+    // Java's `split` drops empty parts at the end.
     let mut parts: Vec<&str> = pattern.split('=').collect();
     while parts.last().is_some_and(|part| part.is_empty()) {
         parts.pop();
@@ -102,8 +100,8 @@ fn check_pattern(pattern: &str) -> Result<(), ConfigError> {
     }
 }
 
-/// Whether Java compiles `pattern`, as far as its structure tells: classes and groups are closed, every quantifier has
-/// something to repeat, no escape is left open.
+/// Estimates whether Java would compile `pattern`: classes and groups are closed, every quantifier has
+/// something to repeat, and no escape is left open.
 fn is_java_regex(pattern: &str) -> bool {
     let (mut groups, mut classes) = (0_usize, 0_usize);
     let mut can_repeat = false;
@@ -118,7 +116,7 @@ fn is_java_regex(pattern: &str) -> bool {
             }
             '[' => {
                 classes += 1;
-                // A bracket that comes first is one of the class.
+                // A `]` at the start of a class is a literal character.
                 let _ = characters.next_if_eq(&'^');
                 let _ = characters.next_if_eq(&']');
             }
@@ -143,7 +141,7 @@ fn is_java_regex(pattern: &str) -> bool {
                 if !can_repeat {
                     return false;
                 }
-                // Reluctant or possessive.
+                // A second mark makes the quantifier reluctant or possessive.
                 let _ = characters.next_if(|next| matches!(next, '?' | '+'));
                 can_repeat = false;
             }

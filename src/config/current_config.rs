@@ -1,4 +1,4 @@
-//! The configuration in force: the node's file under what the metadata log sets, replaced as a whole when that changes.
+//! The configuration in force: the node's file, overridden by the dynamic configs of the metadata log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use super::KafkaConfig;
 use super::dynamic_config::{self, LeftOut};
 
-/// Shared by those who act on changes; everyone else keeps what it was started with.
+/// Components that follow dynamic changes share this. The others keep the configuration of the start.
 #[derive(Debug)]
 pub struct CurrentConfig {
     file: Arc<KafkaConfig>,
@@ -32,7 +32,8 @@ impl CurrentConfig {
         self.current.load_full()
     }
 
-    /// Takes what the metadata log sets now, and returns what is in force and what had to be left out.
+    /// Applies the stored dynamic configs. Returns the new configuration and the keys that it had to leave
+    /// out.
     pub fn update(
         &self,
         cluster_default: &BTreeMap<String, String>,

@@ -1,7 +1,5 @@
-//! The table of every configuration key: `configs.tsv`, which holds what Apache Kafka 4.4 defines (scope, key, type, default,
-//! valid values, internal, update mode), parsed once when first asked.
-//!
-//! A key, a default or a range is written nowhere else.
+//! The table of all keys of Apache Kafka 4.4, parsed from `configs.tsv` at first use. Types, defaults and
+//! valid values are written nowhere else.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -29,7 +27,7 @@ pub enum UpdateMode {
     ReadOnly,
     PerBroker,
     ClusterWide,
-    /// Not a broker's key: topics' and groups' can always be changed.
+    /// The keys of topics and groups can always be changed.
     Always,
 }
 
@@ -49,7 +47,7 @@ pub enum ValidValues {
     OneOfIgnoringCase(Vec<&'static str>),
     /// `share.auto.offset.reset`.
     AutoOffsetReset,
-    /// `leader.replication.throttled.replicas` and its sister.
+    /// `leader.replication.throttled.replicas` and `follower.replication.throttled.replicas`.
     ThrottledReplicas,
 }
 
@@ -58,7 +56,7 @@ pub enum ValidValues {
 pub struct ConfigKey {
     pub name: &'static str,
     pub config_type: ConfigType,
-    /// As text; `None` is null. Lists are comma separated.
+    /// `None` stands for null. The entries of a list are separated by commas.
     pub default: Option<&'static str>,
     pub is_required: bool,
     pub valid_values: ValidValues,
@@ -74,22 +72,20 @@ pub struct ConfigDefinition {
 }
 
 impl ConfigDefinition {
-    /// The node's keys: `server.properties`.
+    /// The keys of `server.properties`.
     pub fn broker() -> &'static Self {
         &tables().broker
     }
 
-    /// The node's keys that exist in the metadata log only: the rates of throttles (`QuotaConfig.brokerQuotaConfigs`).
+    /// The throttle rates, which can only be set dynamically (`QuotaConfig.brokerQuotaConfigs`).
     pub fn broker_dynamic_only() -> &'static Self {
         &tables().broker_dynamic_only
     }
 
-    /// A topic's keys.
     pub fn topic() -> &'static Self {
         &tables().topic
     }
 
-    /// A group's keys.
     pub fn group() -> &'static Self {
         &tables().group
     }
@@ -108,12 +104,12 @@ impl ConfigDefinition {
     }
 }
 
-/// The node's keys that stand behind a topic's key, the first set one winning (`LogConfig.ALL_TOPIC_CONFIG_SYNONYMS`).
+/// The node's keys that give a topic's key its default. The first one that is set wins.
 pub fn topic_synonyms(topic_key: &str) -> &'static [&'static str] {
     tables().synonyms.get(topic_key).map_or(&[], Vec::as_slice)
 }
 
-/// The one of [`topic_synonyms`] by whose name DescribeConfigs shows them (`LogConfig.TOPIC_CONFIG_SYNONYMS`).
+/// The synonym that DescribeConfigs shows (`LogConfig.TOPIC_CONFIG_SYNONYMS`).
 pub fn topic_synonym(topic_key: &str) -> Option<&'static str> {
     topic_synonyms(topic_key).first().copied()
 }

@@ -1,4 +1,4 @@
-//! What DescribeConfigs says of a node's and a topic's configs: value, source and synonyms in Kafka's order (`ConfigHelper`).
+//! The values, sources and synonyms that DescribeConfigs reports, in Kafka's order (`ConfigHelper`).
 
 use std::collections::BTreeMap;
 
@@ -52,8 +52,7 @@ pub struct DescribedConfig {
     pub config_type: Option<ConfigType>,
 }
 
-/// Every config of a node: the table's keys but the internal ones, then what the file sets unlisted the table (hidden, since
-/// nobody knows what it is).
+/// Describes all public keys of the table, and then the other keys that are set.
 pub fn broker_configs(config: &KafkaConfig) -> Result<Vec<DescribedConfig>, ConfigError> {
     let mut described = Vec::with_capacity(ConfigDefinition::broker().keys().len());
     for key in ConfigDefinition::broker()
@@ -98,7 +97,7 @@ pub fn broker_configs(config: &KafkaConfig) -> Result<Vec<DescribedConfig>, Conf
     Ok(described)
 }
 
-/// The resource BROKER with an empty name: what is set for every broker of the cluster.
+/// Describes the cluster-wide defaults, which are the BROKER resource with an empty name.
 pub fn default_broker_configs(config: &KafkaConfig) -> Vec<DescribedConfig> {
     let is_default = |synonym: &ConfigSynonym| synonym.source == ConfigSource::DynamicDefaultBrokerConfig;
     config
@@ -143,7 +142,7 @@ pub fn topic_configs(
         .collect()
 }
 
-/// Every config of a group: its own over the nodes' `group.*` keys, with all their sources, over the defaults.
+/// Describes a group's configs. A key that the group does not set falls back to the node's `group.*` key.
 pub fn group_configs(config: &KafkaConfig, overrides: &BTreeMap<String, String>) -> Vec<DescribedConfig> {
     let shown = ConfigDefinition::group()
         .keys()
@@ -169,7 +168,6 @@ pub fn group_configs(config: &KafkaConfig, overrides: &BTreeMap<String, String>)
     described.collect()
 }
 
-/// What the nodes say of a group's key.
 fn group_synonyms(config: &KafkaConfig, key: &ConfigKey) -> Vec<ConfigSynonym> {
     let broker_key = match key.name {
         "streams.assignor.name" => "group.streams.assignors".to_owned(),
@@ -207,14 +205,14 @@ fn broker_config(
     value: Option<String>,
     is_shown: impl Fn(&ConfigSynonym) -> bool,
 ) -> DescribedConfig {
-    // A key that nobody knows may hold a secret.
+    // An unknown key may hold a secret.
     let is_sensitive = key.is_none_or(|key| key.config_type == ConfigType::Password);
     let mut synonyms = synonyms_of(config, name, is_sensitive);
     synonyms.retain(is_shown);
     DescribedConfig {
         name: name.to_owned(),
         value: value.filter(|_| !is_sensitive),
-        // Under a listener's prefix too, although it can be changed there.
+        // Kafka reports a key with a listener's prefix as read-only, although it can be changed.
         read_only: key.is_none_or(|key| key.update_mode == UpdateMode::ReadOnly || key.name != name),
         source: synonyms
             .first()
@@ -225,8 +223,8 @@ fn broker_config(
     }
 }
 
-/// Every place that gives `name` or one of its synonyms a value; those before the first that gives `name` itself are left out,
-/// as Kafka does (so `log.retention.ms` shows nothing of `log.retention.hours`).
+/// Lists each source that sets `name` or a synonym of it. Like Kafka, it drops the entries before the first
+/// one for `name` itself, so an unset `log.retention.ms` does not show `log.retention.hours`.
 fn synonyms_of(config: &KafkaConfig, name: &str, is_sensitive: bool) -> Vec<ConfigSynonym> {
     let names = broker_synonyms(name);
     let mut synonyms = Vec::new();

@@ -1,7 +1,7 @@
-//! Changing a node's configs while it runs (`DynamicBrokerConfig`): which keys can be changed, for one broker or for the whole
-//! cluster, and what a change has to satisfy. Pure.
+//! Validates and applies changes to a running node's configs (`DynamicBrokerConfig`). Pure.
 //!
-//! What a change asks for and kavka would have to neglect at a cost is refused here as it is at start.
+//! The broker that is asked checks a change against the configuration that would result, and the controller
+//! checks it again. A key that `support.rs` refuses at start is refused here too.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,7 +32,7 @@ const CLUSTER_LEVEL_LISTENER_CONFIGS: &[&str] = &[
     "num.network.threads",
 ];
 
-/// Pools whose size may at most double and at least halve in one step.
+/// One change may at most double or halve the size of these pools.
 const THREAD_POOLS: &[&str] = &[
     "num.io.threads",
     "num.network.threads",
@@ -41,7 +41,7 @@ const THREAD_POOLS: &[&str] = &[
     "background.threads",
 ];
 
-/// A node's key, by its whole name or under a listener's prefix; keys that exist as dynamic ones only too.
+/// Finds the definition of a key that can be changed, with or without a listener's prefix.
 fn dynamic_key(name: &str) -> Option<&'static ConfigKey> {
     support::base_key(name)
         .filter(|key| key.update_mode != UpdateMode::ReadOnly)
@@ -61,8 +61,8 @@ fn is_per_broker(name: &str) -> bool {
             .is_some_and(|base| !CLUSTER_LEVEL_LISTENER_CONFIGS.contains(&base))
 }
 
-/// Checks the complete dynamic configs `proposed` of this broker (`for_one_broker`) or of the cluster's default, over what
-/// `current` has of the other. The message is what the request is answered with.
+/// `proposed` holds all dynamic configs of this broker (`for_one_broker`) or of the cluster's default. The
+/// other level is taken from `current`. The error's text is sent to the client.
 pub fn validate_change(
     current: &KafkaConfig,
     proposed: &BTreeMap<String, String>,
@@ -87,7 +87,7 @@ pub fn validate_change(
     support::refuse_unsupported_in(proposed)?;
     check_connection_overrides(proposed)?;
     if proposed.get("log.cleaner.threads").map(String::as_str) == Some("0") {
-        // What Kafka says of a buffer for no thread.
+        // Kafka divides the cleaner's buffer by this number, and answers with the exception's text.
         return Err(ConfigError::rule("/ by zero"));
     }
     let changed = match for_one_broker {
@@ -114,7 +114,7 @@ fn refuse_names(
     Err(ConfigError::rule(format!("{message}: [{}]", refused.join(", "))))
 }
 
-/// Unknown keys are anyone's.
+/// Like Kafka, it accepts any value for an unknown key.
 fn check_value(name: &str, text: &str) -> Result<ConfigValue, ConfigError> {
     match dynamic_key(name) {
         Some(key) => value::parse(key, text),
@@ -133,7 +133,7 @@ fn check_connection_overrides(proposed: &BTreeMap<String, String>) -> Result<(),
     Ok(())
 }
 
-/// What the running parts of a node say of the new configuration.
+/// Checks the rules that compare the new configuration with the running one.
 fn check_reconfiguration(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), ConfigError> {
     let invalid = |message: String| {
         Err(ConfigError::rule(format!(
@@ -177,7 +177,7 @@ fn check_reconfiguration(current: &KafkaConfig, changed: &KafkaConfig) -> Result
     Ok(())
 }
 
-/// A stored dynamic config that does not count, and why. Its value is not told: it may be a secret.
+/// A stored dynamic config that is not in force. The value is omitted, because it may be a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeftOut {
     pub key: String,
@@ -214,7 +214,7 @@ impl fmt::Display for LeftOut {
     }
 }
 
-/// What of stored dynamic configs counts: a broker leaves out what it cannot take (`fromPersistentProps`).
+/// Drops the stored configs that a broker cannot use (`fromPersistentProps`).
 pub fn usable(stored: &BTreeMap<String, String>, for_one_broker: bool) -> BTreeMap<String, String> {
     filter_usable(stored, for_one_broker, &mut Vec::new())
 }
@@ -251,15 +251,14 @@ fn why_unusable(name: &str, text: &str, for_one_broker: bool) -> Option<LeftOut>
     Some(LeftOut::refused(name, for_one_broker, &error))
 }
 
-/// What is in force, and what is stored without being so.
 #[derive(Debug)]
 pub struct Effective {
     pub config: KafkaConfig,
     pub left_out: Vec<LeftOut>,
 }
 
-/// The node's file under the cluster's default and the broker's own configs of the metadata log. Where they do not make sense
-/// together, as few as possible are left out: a limit does not go because of somebody else's bad value.
+/// Overrides the file with the cluster's defaults and then with the broker's own configs. If they conflict,
+/// as few keys as possible are left out, so that one bad value does not lift unrelated limits.
 pub fn effective(
     file: &KafkaConfig,
     cluster_default: &BTreeMap<String, String>,
@@ -275,7 +274,8 @@ pub fn effective(
     Effective { config, left_out }
 }
 
-/// Adds one key after the other, the cluster's first, and again those that did not fit until none fits: a key may need another.
+/// Adds the keys one by one, the cluster's first. It retries refused keys while others get accepted, because
+/// one key may depend on another.
 fn key_by_key(
     file: &KafkaConfig,
     default: BTreeMap<String, String>,
@@ -313,7 +313,7 @@ fn key_by_key(
     }
 }
 
-/// Of what `now` shows, the keys by which the node does not act before it is started with them in its file.
+/// The changed keys that take effect only when they are put in the file and the node is restarted.
 pub fn waiting_for_restart(file: &KafkaConfig, now: &KafkaConfig) -> Vec<&'static str> {
     let mut waiting = Vec::new();
     if now.listeners != file.listeners {
@@ -325,14 +325,13 @@ pub fn waiting_for_restart(file: &KafkaConfig, now: &KafkaConfig) -> Vec<&'stati
     waiting
 }
 
-/// A change of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListChange {
     Append,
     Subtract,
 }
 
-/// The node's list `name` after a change of its value `current`, its default without one.
+/// Appends to or subtracts from the list `name`. Without a `current` value it starts from the default.
 pub fn changed_list(
     current: Option<&String>,
     name: &str,

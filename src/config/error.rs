@@ -1,8 +1,7 @@
-//! Why a configuration was refused. The text of each is what Kafka says, since it is shown to users and sent to clients.
+//! Why a configuration was refused. The texts are Kafka's, because users and clients see them.
 
 use std::path::PathBuf;
 
-/// A refused configuration: of a node (it does not start, exit code 1) or of a topic (the request is answered with it).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// `ConfigException(name, value, message)`.
@@ -12,16 +11,16 @@ pub enum ConfigError {
         value: String,
         expected: String,
     },
-    /// A key without a default that is not set.
     #[error("Missing required configuration \"{key}\" which has no default value.")]
     Missing { key: String },
-    /// A rule that binds several keys.
+    /// A rule about several keys is broken.
     #[error("{message}")]
     Rule { message: String },
-    /// A rule that binds several keys and that Kafka states by `require`: changes at run time are answered with a prefix.
+    /// Like `Rule`, but Kafka checks it with `require`, which adds a prefix to the answer to a dynamic
+    /// change.
     #[error("{message}")]
     Requirement { message: String },
-    /// The key asks for what kavka does not do yet, and neglecting it would make the node less safe than its file says.
+    /// kavka lacks this feature, and ignoring the key would make the node less safe than its file says.
     #[error(
         "Invalid value {value} for configuration {key}: kavka does not act on it yet ({reason}); {expected}"
     )]
@@ -31,10 +30,8 @@ pub enum ConfigError {
         reason: &'static str,
         expected: &'static str,
     },
-    /// The file cannot be read.
     #[error("Cannot read {}: {reason}", path.display())]
     File { path: PathBuf, reason: String },
-    /// The file's text is no properties file.
     #[error("{}:{line}: {message}", path.display())]
     Syntax {
         path: PathBuf,

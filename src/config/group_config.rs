@@ -1,4 +1,4 @@
-//! The configs of one group (`GroupConfig`): their checks, within the bounds that the node's `group.*` keys set. Pure.
+//! Validates the configs of a group (`GroupConfig`), and the node's `group.*` keys that bound them. Pure.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,7 @@ pub(super) fn check_node_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Checks a group's complete configs; the message is what the request is answered (INVALID_CONFIG).
+/// Checks all configs of a group. The error's text is sent to the client with INVALID_CONFIG.
 pub fn validate_group_config(
     config: &KafkaConfig,
     settings: &BTreeMap<String, String>,

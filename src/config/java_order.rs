@@ -1,7 +1,7 @@
-//! The order in which a `java.util.HashMap` or `HashSet` of strings iterates: Kafka's answers show it where they list
-//! several names, or report the first of several that it refuses. Pure.
+//! The order in which a `java.util.HashMap` of strings iterates. It shows in Kafka's answers when they list
+//! several names or report the first of several errors. Pure.
 
-/// Sorts entries of equal bucket in the order given, as insertion does.
+/// Entries of the same bucket keep their order, as they do in Java.
 pub fn sort_as_java_hash_map<T>(entries: &mut [T], name: impl Fn(&T) -> &str) {
     // A table is grown when it is three quarters full.
     let buckets = entries

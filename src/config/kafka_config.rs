@@ -1,7 +1,7 @@
-//! What a node was told, typed and checked as a whole: Kafka's `KafkaConfig`.
+//! A node's typed configuration, like Kafka's `KafkaConfig`.
 //!
-//! A value of this type has passed every check that Kafka makes at start, and asks for nothing that kavka would have to
-//! neglect at the cost of security, durability or visibility. Sources are kept for DescribeConfigs.
+//! Loading makes every check that Kafka makes at start, and refuses the keys that `support.rs` lists. The
+//! original texts are kept for DescribeConfigs.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,6 @@ use super::listeners::{self, Endpoint, QuorumVoter, SecurityProtocol, SecurityPr
 use super::value::{self, ConfigValue, FromConfigValue};
 use super::{ConfigDefinition, ConfigError, LogConfig, properties, support};
 
-/// A role of `process.roles`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProcessRole {
     Broker,
@@ -23,31 +22,28 @@ macro_rules! typed_fields {
         #[derive(Clone, PartialEq, Default)]
         pub struct KafkaConfig {
             $(pub $field: $type,)*
-            /// Sorted, each once.
             pub process_roles: Vec<ProcessRole>,
-            /// What is bound, controller listeners too.
+            /// All listeners that the node binds, including the controller's.
             pub listeners: Vec<Endpoint>,
             /// What a broker registers; see [`listeners::resolve_advertised`].
             pub advertised_broker_listeners: Vec<Endpoint>,
-            /// What a controller registers; with static voters the address they name for this node.
+            /// What a controller registers.
             pub advertised_controller_listeners: Vec<Endpoint>,
-            /// Upper case.
+            /// Listener names are in upper case, here and in all other fields.
             pub controller_listener_names: Vec<String>,
-            /// Upper case.
             pub inter_broker_listener_name: String,
             pub listener_security_protocol_map: SecurityProtocolMap,
             pub controller_quorum_voters: Vec<QuorumVoter>,
             pub controller_quorum_bootstrap_servers: Vec<(String, u16)>,
-            /// `log.dirs`, else `log.dir`; each once.
+            /// `log.dirs`, or else `log.dir`.
             pub log_dirs: Vec<PathBuf>,
             /// `metadata.log.dir`, else the first of `log_dirs`.
             pub metadata_log_dir: PathBuf,
-            /// Defaults of topics.
+            /// The defaults for topics.
             pub log_config: LogConfig,
             sources: Sources,
         }
 
-        /// Names of the plain fields.
         #[cfg(test)]
         pub(super) const FIELD_NAMES: &[&str] = &[$(stringify!($field),)*];
 
@@ -205,7 +201,7 @@ typed_fields! {
 }
 
 impl std::fmt::Debug for KafkaConfig {
-    /// Values may be secrets: only what the node is.
+    /// Prints only a few fields, because others may hold secrets.
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter
             .debug_struct("KafkaConfig")
@@ -217,18 +213,17 @@ impl std::fmt::Debug for KafkaConfig {
     }
 }
 
-/// The key of a plain field.
 pub(super) fn key_of_field(field: &str) -> String {
     field.replace('_', ".")
 }
 
-/// The texts as they were given, by where they were given.
+/// The values as they were written, for each source.
 #[derive(Clone, PartialEq, Default)]
 struct Sources {
     file: BTreeMap<String, String>,
-    /// The cluster's default of brokers, from the metadata log.
+    /// The defaults for all brokers, from the metadata log.
     dynamic_default: BTreeMap<String, String>,
-    /// This broker's own, from the metadata log.
+    /// The configs of this broker, from the metadata log.
     dynamic_broker: BTreeMap<String, String>,
 }
 
@@ -258,7 +253,7 @@ impl Sources {
 }
 
 impl KafkaConfig {
-    /// Reads `path` (none: [`development_properties`]) with `overrides` over it, and checks all of it.
+    /// Reads `path`, or takes [`development_properties`] without one, and applies `overrides`.
     pub fn load(path: Option<&Path>, overrides: &[(String, String)]) -> Result<Self, ConfigError> {
         let mut properties = match path {
             Some(path) => properties::read(path)?,
@@ -268,12 +263,11 @@ impl KafkaConfig {
         Self::from_properties(properties)
     }
 
-    /// `kavka` without a file: one node of both roles on localhost.
     pub fn development_defaults() -> Result<Self, ConfigError> {
         Self::from_properties(development_properties())
     }
 
-    /// The development defaults with `log.dirs` and more set: a node for tests. Ports of 0 are fine.
+    /// The development defaults with overrides, for tests.
     pub fn development_with(overrides: &[(&str, &str)]) -> Result<Self, ConfigError> {
         let mut properties = development_properties();
         properties.extend(
@@ -310,7 +304,7 @@ impl KafkaConfig {
         Self::from_sources(sources)
     }
 
-    /// This configuration under the dynamic ones of the metadata log; a broker takes what it can and leaves bad values.
+    /// Combines this node's file with other dynamic configs, and checks the result.
     pub fn with_dynamic(
         &self,
         dynamic_default: &BTreeMap<String, String>,
@@ -331,7 +325,7 @@ impl KafkaConfig {
         Ok(config)
     }
 
-    /// The text set for `key`, the dynamic ones first; `None` when it has its default.
+    /// The text that is set for `key`, if any. Dynamic configs win over the file.
     pub fn original(&self, key: &str) -> Option<&str> {
         self.sources.get(key)
     }
@@ -381,13 +375,13 @@ impl KafkaConfig {
         self.controller_listener_names.first().map_or("", String::as_str)
     }
 
-    /// What to say once at start: known keys that kavka does not act on, unknown keys, doubtful values.
+    /// The warnings to log at start.
     pub fn warnings(&self) -> Vec<String> {
         support::warnings(self)
     }
 }
 
-/// What `kavka` without a file runs: a node of both roles that only this machine can reach.
+/// The configuration of `kavka` without a file: a node of both roles that only this machine can reach.
 pub fn development_properties() -> BTreeMap<String, String> {
     [
         ("process.roles", "broker,controller"),
@@ -410,7 +404,7 @@ pub fn development_properties() -> BTreeMap<String, String> {
     .collect()
 }
 
-/// `node.id` may be given by its old name; both must then agree, and both are shown.
+/// `broker.id` is the old name of `node.id`. The two must agree, and DescribeConfigs shows both.
 fn adopt_broker_id(sources: &mut Sources) -> Result<(), ConfigError> {
     let (node_id, broker_id) = (sources.file.get("node.id"), sources.file.get("broker.id"));
     match (node_id, broker_id) {
@@ -494,8 +488,7 @@ impl KafkaConfig {
     }
 }
 
-/// The map in force: unless one is set, each controller listener that is no protocol's name is PLAINTEXT when nothing
-/// else than PLAINTEXT is in use.
+/// If no map is set and only PLAINTEXT is in use, controller listeners are PLAINTEXT too.
 fn security_protocol_map(
     sources: &Sources,
     controller_listener_names: &[String],

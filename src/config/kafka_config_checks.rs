@@ -1,4 +1,4 @@
-//! What keys must be to each other (Kafka's `KafkaConfig.validateValues`), once each is valid by itself.
+//! The rules that relate several keys to each other (Kafka's `KafkaConfig.validateValues`).
 
 use std::path::Path;
 

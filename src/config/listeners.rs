@@ -1,6 +1,4 @@
-//! Endpoints of a node: `listeners`, `advertised.listeners`, `listener.security.protocol.map`, and the lists of controllers.
-//!
-//! Names of listeners are upper case, as Kafka normalises them. An empty host means every interface (Kafka's null).
+//! Parses a node's listeners and its lists of controllers. Listener names become upper case, as in Kafka.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,7 +29,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Any case, as `SecurityProtocol.forName`.
+    /// Ignores case, like `SecurityProtocol.forName`.
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl]
             .into_iter()
@@ -44,9 +42,9 @@ impl SecurityProtocol {
 pub struct Endpoint {
     pub listener_name: String,
     pub security_protocol: SecurityProtocol,
-    /// Empty: every interface.
+    /// An empty host means every interface.
     pub host: String,
-    /// 0 only in `listeners`: the system picks one.
+    /// With 0, the system picks a port.
     pub port: u16,
 }
 
@@ -72,10 +70,9 @@ pub struct QuorumVoter {
     pub port: u16,
 }
 
-/// The names of `listener.security.protocol.map`, upper case, each with its protocol.
+/// The protocol of each listener name.
 pub type SecurityProtocolMap = BTreeMap<String, SecurityProtocol>;
 
-/// Parses `listener.security.protocol.map`.
 pub fn parse_security_protocol_map(entries: &[String]) -> Result<SecurityProtocolMap, ConfigError> {
     const KEY: &str = "listener.security.protocol.map";
     let mut map = SecurityProtocolMap::new();
@@ -141,7 +138,7 @@ pub fn parse_endpoints(
     Ok(endpoints)
 }
 
-/// `listeners` binds each of its ports, so they must differ (0 lets the system pick).
+/// Two listeners may share a port only if one has an IPv4 address and the other an IPv6 address.
 pub fn require_different_ports(key: &str, endpoints: &[Endpoint]) -> Result<(), ConfigError> {
     let is_v4 = |endpoint: &Endpoint| endpoint.host.parse::<std::net::Ipv4Addr>().is_ok();
     let is_v6 = |endpoint: &Endpoint| endpoint.host.parse::<std::net::Ipv6Addr>().is_ok();
@@ -168,7 +165,6 @@ pub fn require_different_ports(key: &str, endpoints: &[Endpoint]) -> Result<(), 
     Ok(())
 }
 
-/// Parses `controller.quorum.voters`.
 pub fn parse_quorum_voters(entries: &[String]) -> Result<Vec<QuorumVoter>, ConfigError> {
     const KEY: &str = "controller.quorum.voters";
     const FORM: &str = "Each entry should be in the form `{id}@{host}:{port}`.";
@@ -198,7 +194,6 @@ pub fn parse_quorum_voters(entries: &[String]) -> Result<Vec<QuorumVoter>, Confi
     Ok(voters.into_values().collect())
 }
 
-/// Parses `controller.quorum.bootstrap.servers`.
 pub fn parse_bootstrap_servers(entries: &[String]) -> Result<Vec<(String, u16)>, ConfigError> {
     const KEY: &str = "controller.quorum.bootstrap.servers";
     entries
@@ -214,14 +209,14 @@ pub fn parse_bootstrap_servers(entries: &[String]) -> Result<Vec<(String, u16)>,
         .collect()
 }
 
-/// `host:port` or `[v6]:port`.
+/// Parses `host:port` or `[IPv6 address]:port`.
 pub fn parse_host_port(text: &str) -> Option<(String, u16)> {
     let (host, port) = split_host_port(text.trim())?;
     let port = u16::try_from(port).ok()?;
     if host.is_empty() { None } else { Some((host, port)) }
 }
 
-/// What a node registers: an unset host is the machine's name, port 0 the port that its listener was bound to.
+/// Replaces an empty host with `host_name`, and port 0 with the port that the listener was bound to.
 pub fn resolve_advertised(
     endpoints: &[Endpoint],
     bound_port: impl Fn(&str) -> Option<u16>,

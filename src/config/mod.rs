@@ -1,15 +1,8 @@
-//! CONFIG: one table of keys with type, default and valid range; `server.properties`; topic configs.
+//! CONFIGURATION of nodes, topics and groups. Nothing here opens a socket or knows a request.
 //!
-//! - `definition` the table of `configs.tsv`, parsed once; `value` a key's text to its typed value with Kafka's messages
-//! - `properties` the syntax of Java's `.properties` files
-//! - `kafka_config` what a node was told, checked as a whole; `listeners` its endpoints
-//! - `support` which keys kavka acts on, and which refuse to start because it does not
-//! - `dynamic_config` changes of a running node's configs; `group_config`, `client_metrics_config` those of groups and subscriptions
-//! - `group_bounds` what the node's keys of groups must be to each other
-//! - `current_config` what is in force now, for those who act on changes; `java_order` in which Java lists names
-//! - `topic_config` a topic's own configs over the node's; `describe` what DescribeConfigs says of all of them
-//!
-//! Nothing here opens a socket or knows a request.
+//! A file is read by `properties`, typed by `value` against the table in `definition`, and becomes a
+//! [`KafkaConfig`]. `support` says which keys kavka acts on. `dynamic_config` applies the changes that are
+//! stored in the metadata log, and `describe` reports the result.
 
 pub mod client_metrics_config;
 pub mod current_config;

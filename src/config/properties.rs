@@ -1,14 +1,14 @@
-//! The syntax of Java's `.properties` files, as `java.util.Properties.load` reads it.
+//! The syntax of `.properties` files, as `java.util.Properties.load` reads it.
 //!
-//! A line is `key=value`, `key:value` or `key value`; `#` and `!` start comments; a backslash at the end joins the next
-//! line (without its leading white space); `\t \n \r \f`, `\u` with four hexadecimal digits and a backslash before any other character are escapes.
+//! A line is `key=value`, `key:value` or `key value`. `#` and `!` start a comment line. A backslash continues
+//! the line if it is the last character, and starts an escape elsewhere.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::ConfigError;
 
-/// Reads and parses a file; a later line of a key wins.
+/// If the file sets a key twice, the later line wins.
 pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
     let refuse = |reason: String| ConfigError::File {
         path: path.to_owned(),
@@ -24,7 +24,7 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
     if bytes.starts_with("\u{feff}".as_bytes()) {
         bytes.drain(..3);
     }
-    // Java reads Latin-1 there; a file that is valid UTF-8 surely means that, and the two agree on ASCII.
+    // Java always reads Latin-1. A file that is valid UTF-8 was almost surely meant as UTF-8.
     let text = match String::from_utf8(bytes) {
         Ok(text) => text,
         Err(error) => error.into_bytes().into_iter().map(char::from).collect(),
@@ -46,7 +46,7 @@ pub(super) fn syntax_hint(key: &str, value: &str) -> Option<String> {
     Some(format!("{part} part of the value of {key}"))
 }
 
-/// Parses `text`; the error names the line, from 1.
+/// The error holds the line's number, counted from 1.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, (usize, String)> {
     let mut properties = BTreeMap::new();
     for (number, line) in logical_lines(text) {
@@ -58,7 +58,7 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, (usize, String)> {
     Ok(properties)
 }
 
-/// `properties` in the form that [`parse`] reads, one line each.
+/// Writes one property in the form that [`parse`] reads.
 pub fn format_line(key: &str, value: &str) -> String {
     let escape = |text: &str, is_key: bool| {
         let mut escaped = String::with_capacity(text.len());
@@ -81,7 +81,7 @@ pub fn format_line(key: &str, value: &str) -> String {
     format!("{}={}", escape(key, true), escape(value, false))
 }
 
-/// Lines with continuations joined, comments and blank ones dropped, each with the number of its first line.
+/// Joins continued lines and drops comments and blank lines. Each result has the number of its first line.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
     let mut open: Option<(usize, String)> = None;

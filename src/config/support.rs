@@ -1,10 +1,7 @@
-//! Which keys kavka acts on: the one place that says it.
+//! The one place that says which keys kavka acts on. A commit that makes it act on a key adds the key here.
 //!
-//! A key of the table that is neither in [`ACTED_ON`] nor refused is accepted, without effect, and listed in one warning at
-//! start. A key in [`REFUSED`] keeps the node from starting when it is set to more than its harmless values: neglecting it
-//! would weaken security, durability or visibility, and a node is never less safe than its file says.
-//!
-//! Whoever makes kavka act on a key moves it here, in the same commit.
+//! A key in [`REFUSED`] stops the start, because ignoring it would weaken security, durability or monitoring.
+//! Every other known key outside [`ACTED_ON`] has no effect and is named in a warning.
 
 use std::collections::BTreeMap;
 
@@ -133,7 +130,7 @@ pub const ACTED_ON: &[&str] = &[
     "replica.socket.timeout.ms",
     "replication.quota.window.num",
     "replication.quota.window.size.seconds",
-    // Of our own
+    // kavka's own
     "kavka.auto.format.enable",
     "kavka.log.min.free.bytes",
     "kavka.log.scrub.interval.ms",
@@ -182,24 +179,23 @@ pub const ACTED_ON: &[&str] = &[
     "transaction.state.log.replication.factor",
     "transaction.state.log.segment.bytes",
     "transactional.id.expiration.ms",
-    // Internal topics that are not made yet: nothing is neglected
+    // A topic that kavka never creates, so there is nothing to warn about
     "share.coordinator.state.topic.min.isr",
     "share.coordinator.state.topic.num.partitions",
     "share.coordinator.state.topic.replication.factor",
     "share.coordinator.state.topic.segment.bytes",
 ];
 
-/// A key that refuses to start, its harmless values, and why.
 #[derive(Debug)]
-pub struct Refused {
+pub struct RefusedKey {
     pub key: &'static str,
-    /// Values by which nothing is neglected (any case); the key's default is always harmless.
+    /// These values, in any case, are accepted. So is the key's default.
     pub harmless: &'static [&'static str],
     pub reason: &'static str,
 }
 
-const fn refused(key: &'static str, harmless: &'static [&'static str], reason: &'static str) -> Refused {
-    Refused {
+const fn refused(key: &'static str, harmless: &'static [&'static str], reason: &'static str) -> RefusedKey {
+    RefusedKey {
         key,
         harmless,
         reason,
@@ -208,9 +204,8 @@ const fn refused(key: &'static str, harmless: &'static [&'static str], reason: &
 
 const JMX_REPORTER: &str = "org.apache.kafka.common.metrics.JmxReporter";
 
-/// Keys whose neglect would make the node less safe than its file says.
-pub const REFUSED: &[Refused] = &[
-    // Security: who may do what
+pub const REFUSED: &[RefusedKey] = &[
+    // Security
     refused("authorizer.class.name", &[], "every request would be allowed"),
     refused(
         "principal.builder.class",
@@ -250,7 +245,7 @@ pub const REFUSED: &[Refused] = &[
         &["2147483647"],
         "the limit on new connections would not be enforced",
     ),
-    // Durability: where records are
+    // Durability
     refused(
         "remote.log.storage.system.enable",
         &["false"],
@@ -261,7 +256,7 @@ pub const REFUSED: &[Refused] = &[
         &[],
         "new partitions would be put into a directory that is being emptied",
     ),
-    // Visibility: who watches
+    // Monitoring
     refused(
         "metric.reporters",
         &[JMX_REPORTER],
@@ -273,17 +268,17 @@ pub const REFUSED: &[Refused] = &[
 /// Limits that kavka enforces for the node as a whole, but not for one listener.
 const REFUSED_PER_LISTENER: &[&str] = &["max.connections"];
 
-/// Keys that can be given per listener, by the prefix `listener.name.<listener>.` (and, for SASL, `<mechanism>.`).
+/// `listener.name.<listener>.<key>` sets a key for one listener. A SASL key also names its mechanism.
 const LISTENER_PREFIX: &str = "listener.name.";
 
-/// The key of the table that `name` sets: itself, or what it overrides for one listener.
+/// Finds the definition of a key, with or without a listener's prefix.
 pub(super) fn base_key(name: &str) -> Option<&'static ConfigKey> {
     ConfigDefinition::broker()
         .get(name)
         .or_else(|| without_listener_prefix(name).and_then(|base| ConfigDefinition::broker().get(base)))
 }
 
-/// `ssl.keystore.type` of `listener.name.internal.ssl.keystore.type`; the mechanism of a SASL key goes too.
+/// Turns `listener.name.internal.ssl.protocol` into `ssl.protocol`. It also drops a SASL mechanism.
 pub(super) fn without_listener_prefix(name: &str) -> Option<&str> {
     let (_listener, base) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
     match base.split_once('.') {
@@ -292,13 +287,12 @@ pub(super) fn without_listener_prefix(name: &str) -> Option<&str> {
     }
 }
 
-/// Refuses what would have to be neglected at a cost.
 pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError> {
     refuse_unsupported_in(config.file_properties())?;
     refuse_unsupported_listeners(config)
 }
 
-/// The same of a file, or of a change.
+/// Checks the keys of a file or of a dynamic change.
 pub(super) fn refuse_unsupported_in(properties: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, text) in properties {
         if without_listener_prefix(name).is_some_and(|base| REFUSED_PER_LISTENER.contains(&base)) {
@@ -349,7 +343,7 @@ fn refuse_unsupported_listeners(config: &KafkaConfig) -> Result<(), ConfigError>
     Ok(())
 }
 
-fn is_harmless(refused: &Refused, key: &ConfigKey, text: &str) -> bool {
+fn is_harmless(refused: &RefusedKey, key: &ConfigKey, text: &str) -> bool {
     let entries = value::split_list(text);
     let is_default = key
         .default
@@ -364,7 +358,7 @@ fn is_harmless(refused: &Refused, key: &ConfigKey, text: &str) -> bool {
         })
 }
 
-/// Of changed keys, those that kavka accepts but does not act on.
+/// The keys among `properties` that kavka accepts but does not act on.
 pub fn neglected(properties: &BTreeMap<String, String>) -> Vec<&str> {
     let is_neglected = |name: &str| base_key(name).is_some_and(|key| !ACTED_ON.contains(&key.name));
     properties
@@ -374,7 +368,7 @@ pub fn neglected(properties: &BTreeMap<String, String>) -> Vec<&str> {
         .collect()
 }
 
-/// One line on the known keys without effect, one a unknown key, and Kafka's own doubts.
+/// Warns of unknown keys, of keys without effect, and of the values that Kafka warns of.
 pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut neglected = Vec::new();

@@ -1,4 +1,4 @@
-//! A topic's configs: Kafka's `LogConfig`, its defaults from the node's keys, and the checks of a topic's overrides.
+//! A topic's configs (Kafka's `LogConfig`): their defaults on this node, and their validation.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::{ConfigError, KafkaConfig};
 
 macro_rules! log_config {
     ($($(#[$doc:meta])* $field:ident: $type:ty = $key:literal,)*) => {
-        /// What one log does: the topic's overrides over the node's settings over Kafka's defaults.
+        /// The settings of one log. Each comes from the topic, else from the node, else from the default.
         #[derive(Debug, Clone, PartialEq)]
         pub struct LogConfig {
             $($(#[$doc])* pub $field: $type,)*
@@ -43,7 +43,7 @@ log_config! {
     flush_ms: i64 = "flush.ms",
     follower_replication_throttled_replicas: Vec<String> = "follower.replication.throttled.replicas",
     index_interval_bytes: i32 = "index.interval.bytes",
-    /// Tests of Kafka's own set segments below 1 MiB by it.
+    /// Tests use it for segments below the minimum of 1 MiB.
     internal_segment_bytes: Option<i32> = "internal.segment.bytes",
     leader_replication_throttled_replicas: Vec<String> = "leader.replication.throttled.replicas",
     max_compaction_lag_ms: i64 = "max.compaction.lag.ms",
@@ -67,7 +67,7 @@ log_config! {
 }
 
 impl LogConfig {
-    /// The topic's `overrides` (keys that Kafka does not know are skipped, as 4.4 does) over the node's settings.
+    /// Applies a topic's `overrides` to the node's settings. Unknown keys are skipped, as in Kafka.
     pub fn from_overrides(
         config: &KafkaConfig,
         overrides: &BTreeMap<String, String>,
@@ -75,7 +75,7 @@ impl LogConfig {
         Self::from_values(|name| value_in_force(config, overrides, topic_key(name)?))
     }
 
-    /// Kafka's own defaults: a node that sets nothing.
+    /// The settings on a node that configures nothing.
     pub fn kafka_defaults() -> Result<Self, ConfigError> {
         Self::from_values(|name| value::default_of(topic_key(name)?))
     }
@@ -103,7 +103,6 @@ impl LogConfig {
 }
 
 impl Default for LogConfig {
-    /// [`LogConfig::kafka_defaults`].
     fn default() -> Self {
         Self::kafka_defaults().unwrap_or_else(|error| panic!("configs.tsv: {error}"))
     }
@@ -127,7 +126,7 @@ pub(super) fn value_in_force(
     }
 }
 
-/// What a topic that does not set `key` gets on this node: the first of the node's synonyms that is set, in the topic's unit.
+/// The node's default for a topic's key: the first synonym that is set, converted to the topic's unit.
 fn default_on(config: &KafkaConfig, key: &ConfigKey) -> Result<ConfigValue, ConfigError> {
     for synonym in definition::topic_synonyms(key.name) {
         if let Some(text) = config.original(synonym) {
@@ -137,7 +136,7 @@ fn default_on(config: &KafkaConfig, key: &ConfigKey) -> Result<ConfigValue, Conf
     value::default_of(key)
 }
 
-/// The value of the node's `synonym` as one of the topic's `key`: hours and minutes become milliseconds.
+/// Converts the value of a node's `synonym` from hours or minutes to the milliseconds of the topic's `key`.
 pub(super) fn in_topic_unit(key: &ConfigKey, synonym: &str, text: &str) -> Result<ConfigValue, ConfigError> {
     let broker_key = ConfigDefinition::broker()
         .get(synonym)
@@ -145,7 +144,7 @@ pub(super) fn in_topic_unit(key: &ConfigKey, synonym: &str, text: &str) -> Resul
     let milliseconds_in_unit: i64 = match synonym.rsplit('.').next() {
         Some("hours") => 3_600_000,
         Some("minutes") => 60_000,
-        // A node's negative retention is none, whatever the number.
+        // On a node, every negative retention means unlimited.
         _ if key.name == "retention.ms" => {
             return match value::parse(broker_key, text)? {
                 ConfigValue::Long(number) => Ok(ConfigValue::Long(number.max(-1))),
@@ -165,8 +164,8 @@ pub(super) fn in_topic_unit(key: &ConfigKey, synonym: &str, text: &str) -> Resul
     }
 }
 
-/// Checks a topic's complete overrides as the controller does, over what the node sets and after what the topic had; the
-/// message is what the request is answered (INVALID_CONFIG).
+/// Checks all `overrides` that are to replace a topic's `existing` ones. The error's text is sent to the
+/// client with INVALID_CONFIG.
 pub fn validate_topic_config(
     config: &KafkaConfig,
     existing: &BTreeMap<String, String>,

@@ -1,4 +1,4 @@
-//! A key's text to its typed value, with the checks and the messages of Kafka's `ConfigDef`.
+//! Parses a key's text into a typed value, with the checks and messages of Kafka's `ConfigDef`.
 
 use super::ConfigError;
 use super::definition::{ConfigKey, ConfigType, ValidValues};
@@ -17,14 +17,12 @@ pub enum ConfigValue {
     List(Vec<String>),
 }
 
-/// Parses and validates `text` as the value of `key`.
 pub fn parse(key: &ConfigKey, text: &str) -> Result<ConfigValue, ConfigError> {
     let value = parse_type(key, text.trim())?;
     check_valid(key, &value)?;
     Ok(value)
 }
 
-/// The value of `key` when nobody sets it.
 pub fn default_of(key: &ConfigKey) -> Result<ConfigValue, ConfigError> {
     match key.default {
         _ if key.is_required => Err(ConfigError::Missing {
@@ -121,7 +119,7 @@ fn check_valid(key: &ConfigKey, value: &ConfigValue) -> Result<(), ConfigError> 
 }
 
 fn check_range(key: &ConfigKey, value: &ConfigValue, min: f64, max: Option<f64>) -> Result<(), ConfigError> {
-    // Every bound of the table is exact in a double, and so is the order of an i64 against it.
+    // A double holds every bound of the table exactly, so the comparison is right for an i64 too.
     let (number, text) = match value {
         ConfigValue::Short(number) => (f64::from(*number), number.to_string()),
         ConfigValue::Int(number) => (f64::from(*number), number.to_string()),
@@ -139,7 +137,7 @@ fn check_range(key: &ConfigKey, value: &ConfigValue, min: f64, max: Option<f64>)
     Err(ConfigError::invalid(key.name, text, expected))
 }
 
-/// Lists of which Kafka wants at least one entry, if they are set (its table of valid values does not show it).
+/// Kafka refuses an empty list for these keys, although its table of valid values does not say so.
 const LISTS_THAT_MUST_NOT_BE_EMPTY: &[&str] = &[
     "advertised.listeners",
     "controller.listener.names",
@@ -233,7 +231,7 @@ fn duration_seconds(text: &str) -> Option<f64> {
     Some(if &parts[1] == "-" { -seconds } else { seconds })
 }
 
-/// A double as Java prints it: at least one digit after the point, the exponent form from 10^7 on and below 10^-3.
+/// Prints a double like Java: always with a fraction, and with an exponent outside 10^-3 to 10^7.
 pub fn java_double(number: f64) -> String {
     let magnitude = number.abs();
     if number == 0.0 || (1e-3..1e7).contains(&magnitude) {

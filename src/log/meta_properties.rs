@@ -1,8 +1,7 @@
-//! `meta.properties` of every log directory: which cluster, which node and which directory it is (KIP-858).
+//! The file `meta.properties`, which names a log directory's cluster, node and own id (KIP-858).
 //!
-//! Owns the file's format, and the rule that all directories of a node agree with each other and with its configuration.
-//! A file is only ever written for a directory that has none, or that has no `directory.id` yet; what is written is
-//! replaced atomically. Who may format an empty directory is decided above, in `cli`.
+//! All directories of a node must agree with each other and with its configuration. The file is always
+//! replaced atomically. `cli/first_start.rs` decides whether an empty directory may be formatted.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,18 +15,17 @@ use uuid::Uuid;
 use crate::config::properties;
 use crate::io::disk::Disk;
 
-/// The file's name.
 pub const META_PROPERTIES_NAME: &str = "meta.properties";
 
 /// The folder of the metadata log.
 pub const CLUSTER_METADATA_DIR_NAME: &str = "__cluster_metadata-0";
 
-/// What a log directory says of itself (version 1 of the file).
+/// The content of version 1 of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetaProperties {
     pub cluster_id: String,
     pub node_id: i32,
-    /// Missing in directories of before 3.7.
+    /// Kafka writes it since 3.7.
     pub directory_id: Option<Uuid>,
 }
 
@@ -134,7 +132,7 @@ impl MetaProperties {
 }
 
 impl fmt::Display for MetaProperties {
-    /// As `kafka-storage.sh info` prints it.
+    /// Prints the form that `kafka-storage.sh info` uses.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{{cluster.id={}, ", self.cluster_id)?;
         if let Some(directory_id) = self.directory_id {
@@ -156,12 +154,12 @@ pub fn parse_directory_id(text: &str) -> Option<Uuid> {
     Uuid::from_slice(&bytes).ok()
 }
 
-/// Ids of which the first 100 are kept for special meanings (`DirectoryId.reserved`).
+/// The first 100 ids have special meanings (`DirectoryId.reserved`).
 pub fn is_reserved_directory_id(id: Uuid) -> bool {
     id.as_u128() < 100
 }
 
-/// An id that is not reserved and whose text does not look like an option; `random` is asked until it gives one.
+/// Draws an id that is not reserved and does not look like a command-line flag.
 pub fn generate_directory_id(mut random: impl FnMut() -> u128) -> Uuid {
     loop {
         let id = uuid::Builder::from_random_bytes(random().to_be_bytes()).into_uuid();
@@ -171,12 +169,12 @@ pub fn generate_directory_id(mut random: impl FnMut() -> u128) -> Uuid {
     }
 }
 
-/// Reads the log directories of a node: which are formatted, which have no `meta.properties`, which cannot be read.
+/// A node's log directories, sorted into formatted, unformatted and unreadable ones.
 #[derive(Debug, Default)]
 pub struct MetaPropertiesEnsemble {
     pub metadata_log_dir: PathBuf,
     pub formatted: BTreeMap<PathBuf, MetaProperties>,
-    /// Without `meta.properties`; they may not exist.
+    /// These have no `meta.properties`, or do not exist.
     pub unformatted: Vec<PathBuf>,
     pub failed: BTreeMap<PathBuf, String>,
 }
@@ -208,7 +206,7 @@ impl MetaPropertiesEnsemble {
         self.formatted.contains_key(dir) || self.unformatted.contains(dir) || self.failed.contains_key(dir)
     }
 
-    /// Checks that the formatted directories agree with each other, with the node's id and (if given) a cluster id.
+    /// Checks that the formatted directories agree with each other and with the given ids.
     pub fn verify(&self, cluster_id: Option<&str>, node_id: i32) -> Result<(), MetaPropertiesError> {
         let mut expected_cluster = cluster_id.map(str::to_owned);
         let mut seen: BTreeMap<Uuid, &PathBuf> = BTreeMap::new();
@@ -244,7 +242,6 @@ impl MetaPropertiesEnsemble {
         Ok(())
     }
 
-    /// The cluster that the formatted directories name.
     pub fn cluster_id(&self) -> Option<&str> {
         self.formatted
             .values()
@@ -273,9 +270,8 @@ pub fn write(disk: &dyn Disk, dir: &Path, properties: &MetaProperties) -> Result
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDirIdentities {
     pub cluster_id: String,
-    /// The id of the directory that holds the metadata log.
     pub metadata_directory_id: Uuid,
-    /// Every directory that can be read, in the order of the configuration (the metadata directory last, if it is no log dir).
+    /// The readable directories in the order of `log.dirs`. A separate metadata directory comes last.
     pub directory_ids: Vec<(PathBuf, Uuid)>,
     /// Directories that cannot be read, with the reason; the node starts without them.
     pub failed: Vec<(PathBuf, String)>,
@@ -368,7 +364,7 @@ fn check_metadata_log_dir(
             return Err(MetaPropertiesError::UnexpectedMetadataLocation { found, configured });
         }
     }
-    // Kafka would go on with an empty metadata log; the cluster's state would silently be gone.
+    // Starting with an empty metadata log would lose the cluster's state.
     if let Some(formatted) = ensemble.formatted.keys().next()
         && ensemble.unformatted.contains(metadata_log_dir)
     {

@@ -1,7 +1,6 @@
-//! What an operator's monitoring reads: gauges under the names of Kafka's MBeans, served as Prometheus text.
+//! Metrics under the names of Kafka's MBeans, served as Prometheus text at `kavka.metrics.listener`.
 //!
-//! Nothing is kept and nothing runs until somebody asks: each layer tells its gauges to a [`Page`] when a page is made.
-//! Without `kavka.metrics.listener` no port is open. A new gauge is a call of [`Page::gauge`] in its layer's collector.
+//! Each layer registers a collector, which writes its current values to a [`Page`] when one is requested.
 
 mod histogram;
 mod page;
@@ -13,7 +12,7 @@ pub use server::{MetricsServer, bind};
 
 type Collector = Box<dyn Fn(&mut Page) + Send + Sync>;
 
-/// Who has something to tell. Collectors may wait for a disk: they run where that holds nobody up.
+/// The collectors. They run on a blocking thread, so they may wait for a disk.
 #[derive(Default)]
 pub struct Registry {
     collectors: Vec<Collector>,
@@ -24,7 +23,6 @@ impl Registry {
         self.collectors.push(Box::new(collector));
     }
 
-    /// All gauges as they are now.
     pub fn page(&self) -> String {
         let mut page = Page::default();
         for collector in &self.collectors {

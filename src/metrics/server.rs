@@ -1,8 +1,7 @@
-//! `GET /metrics` and `HEAD /metrics` over HTTP/1.1, and nothing else: one request a connection, bounded in size, time and number.
+//! Serves `GET /metrics` and `HEAD /metrics` over HTTP/1.1, with one request for each connection.
 //!
-//! Must never hold up anything of the node's own: a page is made on a blocking thread, and a disk that hangs holds no more of
-//! those than there may be pages in the making. Nor may those who ask nothing hold up who does: there is always room for another
-//! connection, at the cost of the oldest that has not asked yet.
+//! Pages are made on a bounded number of blocking threads, so a stalled disk cannot hold up the node. At the
+//! limit of connections, the oldest one that has not sent a request is closed for the new one.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,14 +20,14 @@ use super::Registry;
 
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
 const CONNECTIONS_MAX: usize = 64;
-/// In the making at a time.
+/// The most pages that are made at the same time.
 const PAGES_MAX: usize = 4;
-/// For one request from its first byte to the last of its answer.
+/// It covers reading the request and writing the response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// After an `accept` that failed: mostly for want of descriptors.
+/// The pause after a failed `accept`, which mostly means that descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Listens on `host:port`. What is no such thing is `InvalidInput`.
+/// Listens on `host:port`, or with `:port` on every interface. A malformed address is `InvalidInput`.
 pub fn bind(address: &str) -> io::Result<TcpListener> {
     let listener = match address.starts_with(':') {
         true => TcpListener::bind(format!("[::]{address}"))
@@ -39,7 +38,7 @@ pub fn bind(address: &str) -> io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Ends when it is dropped.
+/// The server stops when this is dropped.
 #[derive(Debug)]
 pub struct MetricsServer {
     accepting: JoinHandle<()>,
@@ -78,11 +77,11 @@ async fn accept(listener: tokio::net::TcpListener, registry: Arc<Registry>) {
 
 struct HttpConnection {
     task: AbortHandle,
-    /// The whole request is here.
+    /// True once the whole request has arrived.
     has_asked: Arc<AtomicBool>,
 }
 
-/// Oldest first; some may have ended.
+/// The connections from oldest to newest. Some may have ended already.
 #[derive(Default)]
 struct HttpConnections {
     open: VecDeque<HttpConnection>,
@@ -119,7 +118,7 @@ async fn serve(
     let (status, body) = match asked {
         Ok(_) => {
             let permit = pages.acquire_owned().await.map_err(io::Error::other)?;
-            // The thread keeps the permit, also when nobody waits for it any more.
+            // The thread holds the permit, because it goes on even if this connection is dropped.
             let made = tokio::task::spawn_blocking(move || (registry.page(), permit)).await;
             match made {
                 Ok((page, _permit)) => ("200 OK", page),
@@ -140,7 +139,7 @@ async fn serve(
     stream.shutdown().await
 }
 
-/// As much as there is of a request up to the empty line.
+/// Reads up to the empty line that ends the request, the size limit, or the end of the stream.
 async fn read_head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut request = Vec::with_capacity(512);
     while !request.windows(4).any(|four| four == b"\r\n\r\n") && request.len() < REQUEST_BYTES_MAX {
@@ -157,7 +156,7 @@ pub(super) enum HttpMethod {
     Head,
 }
 
-/// What is asked for, or the status of what is no request for the page.
+/// The error is the HTTP status with which the request is refused.
 pub(super) fn parse_request(request: &[u8]) -> Result<HttpMethod, &'static str> {
     const BAD: &str = "400 Bad Request";
     if request.len() > REQUEST_BYTES_MAX || !request.windows(4).any(|four| four == b"\r\n\r\n") {

@@ -1,29 +1,28 @@
-//! Large buffers of requests, used again.
+//! Reuses the buffers of large requests.
 //!
-//! The allocator gives the pages of a large buffer back to the system and gets others for the next one, which the system clears
-//! first: with requests of 256 KiB that was half of what a produce cost. So the bytes of a large request are lent: when the last
-//! part of them is dropped, their buffer comes here and serves another.
+//! The allocator returns a large buffer's pages to the system, which clears new ones for the next buffer.
+//! That can be half the cost of a produce. So a buffer comes back here when the last slice of it is dropped.
 //!
-//! Invariants: a buffer is here only while nobody has a part of it, and it is empty; no more than [`POOLED_BYTES_MAX`] wait here, and none
-//! while there is no connection that has sent large requests ([`BufferPool::join`]).
+//! The pool holds only empty, unshared buffers, and at most [`POOLED_BYTES_MAX`]. It holds none unless a
+//! connection that has sent a large request is open.
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 
-/// Smaller ones are the allocator's: it keeps their pages.
+/// The allocator reuses the pages of smaller buffers by itself.
 pub const POOLED_FROM: usize = 64 * 1024;
 const POOLED_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// What one is made larger by, so that it serves requests that differ a little.
+/// A new buffer gets this much spare room, so that it fits requests of slightly different sizes.
 pub const SLACK: usize = 4096;
 
 #[derive(Debug, Default)]
 struct FreeBuffers {
-    /// In the order in which they came.
+    /// The oldest is first.
     buffers: Vec<Vec<u8>>,
     bytes: usize,
-    /// Connections that have sent large requests.
+    /// The number of open connections that have sent a large request.
     users: usize,
 }
 
@@ -35,7 +34,7 @@ impl FreeBuffers {
     }
 }
 
-/// Shared by the connections of a role.
+/// All connections of one role share a pool.
 #[derive(Debug, Clone, Default)]
 pub struct BufferPool {
     free: Arc<Mutex<FreeBuffers>>,
@@ -47,20 +46,20 @@ impl BufferPool {
         if capacity < POOLED_FROM {
             return BytesMut::with_capacity(capacity);
         }
-        // Not one that is much larger: whoever keeps a part of it keeps it all.
+        // A much larger buffer would waste memory for as long as any slice of it lives.
         let fitting = |buffer: &Vec<u8>| (capacity..=capacity / 2 * 3 + SLACK).contains(&buffer.capacity());
         let mut free = self.free.lock();
-        // The last one's bytes are the likeliest to be in a processor's cache.
+        // The newest buffer is the most likely to be in a processor's cache.
         let pooled = free.buffers.iter().rposition(fitting);
         let pooled = pooled.map(|index| free.remove(index));
         drop(free);
-        // Nothing is copied on this way round; it cannot fail, for nobody else has these bytes.
+        // This conversion does not copy. It cannot fail, because the buffer is not shared.
         pooled
             .and_then(|buffer| Bytes::from(buffer).try_into_mut().ok())
             .unwrap_or_else(|| BytesMut::with_capacity(capacity + SLACK))
     }
 
-    /// The bytes of a request. A large one's buffer comes back when the last part of it is dropped.
+    /// Freezes a request. If it is large, its buffer returns to the pool when the last slice is dropped.
     pub fn lend(&self, request: BytesMut) -> Bytes {
         if request.capacity() < POOLED_FROM {
             return request.freeze();
@@ -71,10 +70,10 @@ impl BufferPool {
         })
     }
 
-    /// Takes a buffer whose bytes are done with; if somebody else has a part of it, it is his.
+    /// Keeps the buffer, unless a part of it is still in use elsewhere.
     pub fn give_back(&self, mut buffer: BytesMut) {
         buffer.clear();
-        // All of it, the front that was taken off included. Of a shared one this is another, and empty.
+        // This recovers the whole allocation. For a shared buffer it gives a new, empty vector.
         let buffer = Vec::from(buffer);
         if !(POOLED_FROM..=POOLED_BYTES_MAX).contains(&buffer.capacity()) {
             return;
@@ -86,7 +85,7 @@ impl BufferPool {
         }
         free.bytes += buffer.capacity();
         free.buffers.push(buffer);
-        // Those of sizes that are asked for no more are the ones that stay.
+        // The oldest buffers go first, because nobody has asked for their size lately.
         while free.bytes > POOLED_BYTES_MAX {
             freed.push(free.remove(0));
         }
@@ -98,12 +97,12 @@ impl BufferPool {
         self.free.lock().bytes
     }
 
-    /// A connection sends large requests.
+    /// Counts a connection that has begun its first large request.
     pub fn join(&self) {
         self.free.lock().users += 1;
     }
 
-    /// One that did has ended. After the last of them what waits here is freed, and what comes back later, too.
+    /// Undoes [`Self::join`]. The pool is emptied when its last user leaves.
     pub fn leave(&self) {
         let mut free = self.free.lock();
         free.users = free.users.saturating_sub(1);

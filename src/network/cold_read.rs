@@ -1,10 +1,8 @@
-//! Keeps a disk that stalls from holding the workers that send: bytes that are not in the page cache are brought there on the blocking pool, and only
-//! then sent.
+//! Loads file ranges into the page cache on the blocking pool before they are sent, so that a stalled disk
+//! does not hold the workers.
 //!
-//! Whether they are is asked of the last byte of a piece, with a read that does not wait: one call for a megabyte. What is written, or read from the
-//! front, is there as a whole. Pages may be taken away again before they are sent; then that send waits for the disk as before.
-//!
-//! Bound: a device holds so many threads of the pool at most; more readers of it wait for these, readers of other devices do not.
+//! Only the last byte of each piece is probed, because logs are written and read from front to back. If pages
+//! are evicted between the probe and the send, that send waits for the disk.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,9 +13,9 @@ use tokio::sync::Semaphore;
 
 use crate::io::disk::FileSlice;
 
-/// Threads of the pool that one device may hold.
+/// One device may hold this many threads of the pool. Readers of other devices do not wait for it.
 const READERS_MAX: usize = 16;
-/// What is asked for, brought and sent at once.
+/// This much is probed, loaded and sent at a time.
 const PIECE_BYTES: usize = 1024 * 1024;
 const READ_BYTES: usize = 64 * 1024;
 
@@ -29,7 +27,7 @@ fn readers_of(device: u64) -> Arc<Semaphore> {
     Arc::clone(semaphore.or_insert_with(|| Arc::new(Semaphore::new(READERS_MAX))))
 }
 
-/// The bytes from `position` to the end of a slice, `left` of them: gives up to where they can be sent without a wait.
+/// Loads the next piece of the `left` bytes at `position`. Returns the position at which that piece ends.
 pub(super) async fn load_into_page_cache(slice: &FileSlice, position: u64, left: usize) -> io::Result<u64> {
     let length = left.min(PIECE_BYTES);
     let end = position + length as u64;
@@ -46,7 +44,7 @@ pub(super) async fn load_into_page_cache(slice: &FileSlice, position: u64, left:
             let wanted = buffer.len().min((end - from) as usize);
             let read = file.read_at(&mut buffer[..wanted], from)?;
             if read == 0 {
-                // Whoever sends it says so.
+                // The file is too short. The send will report that.
                 break;
             }
             from += read as u64;

@@ -1,12 +1,10 @@
-//! One connection: frames in, answers out in the order of their requests.
+//! Serves one connection: it reads requests and writes their answers in the same order.
 //!
-//! A request is handled only after the one before it, as Kafka does; but an answer may come in two stages (a produce is appended, then
-//! replicated), and then the next request starts while the first waits. Answers keep their order in `pending`. Requests that
-//! have arrived together (a client with several in flight) are answered together: small answers wait until what is here
-//! already is handled, never for what is not.
+//! Requests are handled one after the other, as in Kafka. But a produce has two stages, append and
+//! replication, and the next request starts after the first stage. Small answers are held back while requests
+//! that have already arrived are handled, and then leave by one write.
 //!
-//! Must never: read ahead of what it may answer (a client that does not read its answers is not read either), hold a buffer
-//! while idle, or let one connection's trouble reach another.
+//! A client that does not read its answers is not read from either. An idle connection holds no buffer.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -30,25 +28,24 @@ use super::{Handling, RequestHandler};
 use crate::api::reply::{BoxFuture, EncodeError};
 use crate::api::{Answer, ConnectionContext, RequestError, ResponseFrame};
 
-/// Answers of one connection that wait for their turn; at that many no further request is read.
+/// While this many answers are pending, no further request is read.
 pub const PENDING_ANSWERS_MAX: usize = 128;
 
 /// How many small answers are held back to be sent by one call. Producers keep five requests in flight; if
 /// all five were answered at once, client and broker would take turns at being idle.
 const ANSWERS_TOGETHER_MAX: usize = 3;
-/// Bytes of requests that are handled while small answers wait for each other.
+/// Small answers are held back for at most this many bytes of further requests.
 const REQUEST_BYTES_TOGETHER_MAX: usize = 512 * 1024;
 /// A larger answer leaves at once.
 const SMALL_ANSWER_MAX: usize = 4096;
 
-/// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionEnd {
     #[error("closed by the peer")]
     PeerClosed,
     #[error("idle for longer than connections.max.idle.ms")]
     Idle,
-    #[error("its place or its memory was needed")]
+    #[error("evicted, because its place or its memory was needed")]
     Evicted,
     #[error("the node shuts down")]
     Shutdown,
@@ -58,7 +55,7 @@ pub enum ConnectionEnd {
     Request(#[from] RequestError),
     #[error(transparent)]
     Encode(#[from] EncodeError),
-    /// A mistake of ours; the hook has printed where.
+    /// This is a bug in kavka. The panic hook has printed where.
     #[error("handling a request panicked")]
     Panicked,
     #[error("writing failed: {0}")]
@@ -66,7 +63,7 @@ pub enum ConnectionEnd {
 }
 
 impl ConnectionEnd {
-    /// Whether the peer sent what no client should, or there are too many of them: worth a line.
+    /// True if an operator should see this end in the log.
     pub fn is_misbehaviour(&self) -> bool {
         match self {
             Self::Frame(FrameError::NegativeSize(_) | FrameError::TooLarge { .. }) => true,
@@ -76,12 +73,12 @@ impl ConnectionEnd {
         }
     }
 
-    /// Whether only what comes last on the connection is wrong: the requests before it have their answers.
+    /// True if the answers to earlier requests can still be sent.
     fn allows_earlier_answers(&self) -> bool {
         match self {
             Self::Frame(FrameError::NegativeSize(_) | FrameError::TooLarge { .. }) => true,
             Self::Request(_) | Self::Panicked | Self::PeerClosed | Self::Shutdown => true,
-            // An answer that is lost must not be followed by another, and nobody reads what cannot be written.
+            // No answer may follow a lost one, and a broken socket takes none.
             Self::Encode(_) | Self::Write(_) | Self::Frame(FrameError::Io(_)) => false,
             Self::Idle | Self::Evicted => false,
         }
@@ -103,28 +100,28 @@ impl PendingAnswer {
     }
 }
 
-pub struct Connection {
+pub struct ServedConnection {
     pub context: Arc<ConnectionContext>,
     pub stream: TcpStream,
     pub reader: FrameReader,
-    /// The reader's count, to which writes are added.
+    /// Counts the bytes read and written, for the idle timeout.
     pub bytes_moved: Arc<AtomicU64>,
-    /// What the request at hand takes of the memory for large ones.
     pub request_bytes: RequestBytes,
     pub handler: Arc<dyn RequestHandler>,
     pub metrics: Option<Arc<RequestMetrics>>,
     /// With `metrics`, one entry for each pending answer.
     pub(super) unanswered: VecDeque<TimedRequest>,
-    /// `None`: for ever.
+    /// With `None`, the connection may be idle for ever.
     pub max_idle: Option<Duration>,
-    /// `None`: it is never closed for another connection.
+    /// With `None`, the connection is never evicted.
     pub usage: Option<Arc<Usage>>,
     /// Turns true when the node shuts down.
     pub shutdown: watch::Receiver<bool>,
 }
 
-impl Connection {
-    /// Serves until the connection ends; what is pending then is sent, for its requests are done: their client must not repeat them.
+impl ServedConnection {
+    /// Serves until the connection ends. Pending answers are still sent, so that the client does not repeat
+    /// requests that have taken effect.
     pub async fn run(mut self) -> ConnectionEnd {
         let usage = self.usage.clone();
         let evicted = async {
@@ -133,7 +130,7 @@ impl Connection {
                 None => std::future::pending().await,
             }
         };
-        // Beside all that the connection may wait for, a peer that reads nothing included.
+        // Eviction and the idle timeout interrupt every wait, even a write to a peer that does not read.
         let max_idle = self.max_idle;
         let activity = Activity::new(self.bytes_moved.clone(), usage.clone());
         let mut pending = VecDeque::new();
@@ -162,13 +159,13 @@ impl Connection {
         end
     }
 
-    /// `Ok`: the peer has closed.
+    /// Returns `Ok` when the peer closes the connection.
     async fn serve(
         &mut self,
         activity: &Activity,
         pending: &mut VecDeque<PendingAnswer>,
     ) -> Result<(), ConnectionEnd> {
-        // It waits over all requests: no watch is touched per request.
+        // One future serves all requests, so that a request does not touch the shared channel.
         let mut shutdown = self.shutdown.clone();
         let mut stopped = pin!(super::wait_for_signal(&mut shutdown));
         loop {
@@ -195,7 +192,7 @@ impl Connection {
         }
     }
 
-    /// Runs one request to the end of its first stage; answers before it go on being written meanwhile.
+    /// Runs the first stage of a request. Earlier answers are written meanwhile as they become ready.
     async fn handle(
         &mut self,
         frame: Frame,
@@ -233,7 +230,8 @@ impl Connection {
         Ok(())
     }
 
-    /// While there are small answers to be sent, and requests that need not be waited for.
+    /// Handles requests that have already arrived, so that their answers can join the small ones that are
+    /// ready.
     async fn handle_arrived_requests(
         &mut self,
         pending: &mut VecDeque<PendingAnswer>,
@@ -254,7 +252,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes the answers at the front that wait for nothing any more, with one call where they are small.
+    /// Writes the ready answers at the front of the queue together.
     async fn write_ready(&mut self, pending: &mut VecDeque<PendingAnswer>) -> Result<(), ConnectionEnd> {
         let mut together = ResponseFrame::default();
         let mut count = 0;
@@ -286,8 +284,8 @@ impl Connection {
     }
 }
 
-/// When something has last moved on a connection (`connections.max.idle.ms`). As in Kafka nothing else counts: neither a request
-/// that waits nor an answer that the peer does not take keeps a connection.
+/// Tracks the last traffic for `connections.max.idle.ms`. As in Kafka, a connection is idle even while a
+/// request waits or the peer does not read its answer.
 struct Activity {
     began: Instant,
     /// Nanoseconds after `began`.
@@ -297,7 +295,7 @@ struct Activity {
 }
 
 impl Activity {
-    /// For ever, on the scale of timers.
+    /// A longer sleep could overflow the timer.
     const FAR: Duration = Duration::from_secs(30 * 24 * 3600);
     const SOON: Duration = Duration::from_millis(10);
 
@@ -327,8 +325,8 @@ impl Activity {
         self.last().elapsed()
     }
 
-    /// Until nothing has moved for `max`. Bytes of a frame that is not whole are seen here only, so that no clock is read for them:
-    /// they count from the moment at which they are seen.
+    /// Returns after `max` without traffic. Partial frames only raise a counter, which saves reading the
+    /// clock. They count as traffic from the moment at which this loop notices them.
     async fn idle_for(&self, max: Option<Duration>) {
         let Some(max) = max else {
             return std::future::pending().await;
@@ -350,7 +348,7 @@ impl Activity {
     }
 }
 
-/// What the handler says; a panic ends this connection alone, and not before its earlier answers are sent.
+/// Turns a handler's panic into an error, so that earlier answers are still sent.
 async fn catch_panic(mut handling: Handling<'_>) -> Result<Answer, ConnectionEnd> {
     poll_fn(|context| {
         let polled = catch_unwind(AssertUnwindSafe(|| handling.as_mut().poll(context)));

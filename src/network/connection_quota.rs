@@ -1,13 +1,13 @@
-//! How many connections there may be: `max.connections` in all, `max.connections.per.ip` from one address (Kafka's `ConnectionQuotas`).
+//! Limits connections (Kafka's `ConnectionQuotas`) and the memory of their requests.
 //!
-//! Over the address's limit a connection is closed at once; over the total the accept loop waits for one to end. Not so on the inter-broker
-//! listener when there are others, for brokers must always reach each other: there a connection over the total is let in, and the one that
-//! was used least recently on another listener is closed for it.
+//! | limit | what happens at the limit |
+//! | --- | --- |
+//! | `max.connections.per.ip` | The new connection is closed. |
+//! | `max.connections` | The new connection waits. A protected one evicts the least recently used instead. |
+//! | file descriptors | The least recently used connection is evicted, so that logs can still open files. |
+//! | request memory | The oldest partial request is evicted, or else the largest complete one. |
 //!
-//! Before the process runs out of descriptors, which would take its log directories offline, every new connection is let in at the cost of
-//! the least recently used one. And before requests that come slowly fill the memory, the connection whose request has been coming for
-//! longest is closed; one whose request is here and waits for its answer only when none is left that comes, and if the request is a very
-//! large one. Apache Kafka has neither bound.
+//! The inter-broker listener is protected if there are other listeners. Kafka lacks the last two limits.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -23,9 +23,9 @@ use super::NetworkError;
 
 #[derive(Debug)]
 pub struct ConnectionQuota {
-    /// What the process has descriptors for.
+    /// The number of connections for which the process has descriptors.
     open_max: usize,
-    /// Of large requests that have come in part or are handled, over all connections.
+    /// The bytes of all large requests that are being read or handled.
     request_bytes: AtomicUsize,
     request_bytes_max: usize,
     state: Mutex<OpenConnections>,
@@ -36,7 +36,6 @@ pub struct ConnectionQuota {
 struct QuotaLimits {
     per_ip_max: usize,
     per_ip_overrides: HashMap<IpAddr, usize>,
-    /// `None`: no limit that a machine could reach.
     total_max: Option<usize>,
 }
 
@@ -64,22 +63,20 @@ struct OpenConnections {
     per_ip: HashMap<IpAddr, usize>,
     total: usize,
     next_id: u64,
-    /// Those that may be closed for another.
     evictable: HashMap<u64, Arc<Usage>>,
-    /// Told to end, but still counted.
+    /// These connections are evicted, but have not ended yet.
     leaving: HashMap<u64, Arc<Usage>>,
 }
 
-/// When a connection was used last, and whether it must make room.
+/// What the quota knows about a connection when it chooses one to evict.
 #[derive(Debug)]
 pub struct Usage {
     opened: Instant,
     /// Nanoseconds after `opened`.
     last_used: AtomicU64,
-    /// What has come of a large request, and since when (nanoseconds after `opened`).
+    /// The bytes of the current large request. It began `request_began` nanoseconds after `opened`.
     request_bytes: AtomicUsize,
     request_began: AtomicU64,
-    /// All of it has come.
     request_is_whole: AtomicBool,
     evicted: Notify,
 }
@@ -104,7 +101,7 @@ impl Usage {
         u64::try_from((now - self.opened).as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Until the connection must make room.
+    /// Waits until the connection is evicted.
     pub async fn evicted(&self) {
         self.evicted.notified().await;
     }
@@ -113,8 +110,8 @@ impl Usage {
         self.opened + std::time::Duration::from_nanos(self.last_used.load(Ordering::Relaxed))
     }
 
-    /// The lowest must make room first; `None`: there is nothing to be had. Those that come: the one that began first. Those that
-    /// are handled: the largest.
+    /// The lowest rank is evicted first: partial requests from oldest to newest, then complete ones from
+    /// largest to smallest. A connection without a large request has no rank.
     fn rank(&self) -> Option<(usize, Instant)> {
         let bytes = self.request_bytes.load(Ordering::Relaxed);
         let began = std::time::Duration::from_nanos(self.request_began.load(Ordering::Relaxed));
@@ -127,7 +124,7 @@ impl Usage {
     }
 }
 
-/// What one connection's request takes of the memory; given back when dropped.
+/// One connection's share of the request memory. Dropping it releases the share.
 #[derive(Debug)]
 pub struct RequestBytes {
     quota: Arc<ConnectionQuota>,
@@ -136,18 +133,16 @@ pub struct RequestBytes {
 }
 
 impl RequestBytes {
-    /// Smaller requests are not counted: all that connections can hold of them is little.
+    /// Smaller partial requests are not counted, because even all of them together take little memory.
     pub const LARGE: usize = 64 * 1024;
-    /// The same for those that are handled: what a member of a group says while it waits for the others, or a follower that fetches
-    /// many partitions, is smaller, and they must not be closed for others' megabytes.
+    /// The threshold for complete requests. It is higher so that a waiting JoinGroup or a follower's fetch is
+    /// not evicted for other clients' megabytes.
     const LARGE_AND_WHOLE: usize = 256 * 1024;
 
-    /// So much of a request has come, and more is to come.
     pub fn set_partial(&mut self, bytes: usize) {
         self.set(bytes, false);
     }
 
-    /// A request of this size has come and is handled.
     pub fn set_complete(&mut self, bytes: usize) {
         let counted = if bytes >= Self::LARGE_AND_WHOLE { bytes } else { 0 };
         self.set(counted, true);
@@ -157,7 +152,7 @@ impl RequestBytes {
         self.set(0, false);
     }
 
-    /// Over the bound another connection is told to end, or this one: see [`Usage::rank`].
+    /// Above the limit this evicts connections by [`Usage::rank`], possibly the caller's own.
     fn set(&mut self, bytes: usize, is_whole: bool) {
         if let Some(usage) = &self.usage
             && bytes > 0
@@ -199,7 +194,7 @@ impl Drop for RequestBytes {
     }
 }
 
-/// A connection's place; given back when dropped.
+/// Counts a connection against the limits until it is dropped.
 #[derive(Debug)]
 pub struct ConnectionSlot {
     quota: Arc<ConnectionQuota>,
@@ -208,7 +203,7 @@ pub struct ConnectionSlot {
 }
 
 impl ConnectionSlot {
-    /// `None`: it is never closed for another.
+    /// A protected connection has none, because it is never evicted.
     pub fn usage(&self) -> Option<Arc<Usage>> {
         self.evictable.as_ref().map(|(_, usage)| usage.clone())
     }
@@ -223,8 +218,6 @@ impl ConnectionSlot {
 }
 
 impl ConnectionQuota {
-    /// Three limits of the configuration; `open_max`: how many connections the process has descriptors for; and the bound of
-    /// [`RequestBytes`].
     pub fn new(
         max_connections: i32,
         per_ip_max: i32,
@@ -245,12 +238,11 @@ impl ConnectionQuota {
         }))
     }
 
-    /// Of large requests that are here, over all connections.
     pub fn request_bytes(&self) -> usize {
         self.request_bytes.load(Ordering::Relaxed)
     }
 
-    /// Other limits from now on. Connections that are over them stay until another needs their place.
+    /// Changes the limits. Connections above them stay open until another needs their place.
     pub fn update(&self, max_connections: i32, per_ip_max: i32, overrides: &str) -> Result<(), NetworkError> {
         let limits = QuotaLimits::new(max_connections, per_ip_max, overrides)?;
         self.state.lock().limits = limits;
@@ -258,7 +250,7 @@ impl ConnectionQuota {
         Ok(())
     }
 
-    /// A place for a connection from `address`, waiting for the total unless `is_protected`; the error is the address's limit.
+    /// Waits for a free slot. If `address` has too many connections, the error is its limit.
     pub async fn admit(
         self: &Arc<Self>,
         address: IpAddr,
@@ -266,7 +258,7 @@ impl ConnectionQuota {
     ) -> Result<ConnectionSlot, usize> {
         loop {
             let mut freed = pin!(self.slot_freed.notified());
-            // From here on no slot that is freed is missed.
+            // The wait is registered before the check, so that no freed slot is missed.
             freed.as_mut().enable();
             if let Some(slot) = self.try_admit(address, is_protected) {
                 return slot;
@@ -275,7 +267,7 @@ impl ConnectionQuota {
         }
     }
 
-    /// `None`: not before another ends.
+    /// Returns `None` if another connection has to end first.
     fn try_admit(
         self: &Arc<Self>,
         address: IpAddr,
@@ -291,7 +283,7 @@ impl ConnectionQuota {
         }
         if state.total >= self.open_max {
             state.make_room(self.open_max - 1);
-            // Not before the place is free.
+            // The descriptor is free only when the evicted connection has ended.
             return None;
         }
         *state.per_ip.entry(address).or_default() += 1;
@@ -315,7 +307,7 @@ impl ConnectionQuota {
 }
 
 impl OpenConnections {
-    /// Tells those that were used least recently to end, until the rest are no more than `max`.
+    /// Evicts the least recently used connections until at most `max` remain.
     fn make_room(&mut self, max: usize) {
         while self.total - self.leaving.len() > max {
             let oldest = self.evictable.iter().min_by_key(|(_, usage)| usage.last_used());
@@ -326,7 +318,7 @@ impl OpenConnections {
         }
     }
 
-    /// The same with those that have large requests, until what the rest has of `total` is no more than `max`.
+    /// Evicts connections until the requests of the others, out of `total` bytes, take at most `max`.
     fn make_room_for_requests(&mut self, total: usize, max: usize) {
         let bytes_of = |usage: &Arc<Usage>| usage.request_bytes.load(Ordering::Relaxed);
         let mut left = total.saturating_sub(self.leaving.values().map(bytes_of).sum());
@@ -368,7 +360,7 @@ impl Drop for ConnectionSlot {
     }
 }
 
-/// `host:count,...`; host names stand for all their addresses.
+/// Parses `host:count,...`. A host name stands for all its addresses.
 fn parse_overrides(text: &str) -> Result<HashMap<IpAddr, usize>, NetworkError> {
     let mut overrides = HashMap::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {

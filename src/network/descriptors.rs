@@ -1,8 +1,8 @@
-//! The process's limit of open files: a node needs one a connection and one an open log file.
+//! Shares the process's limit of open files between connections and log files.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Raises the soft limit to the hard one; returns the limit in force (`None`: unlimited). A refusal leaves it as it was.
+/// Tries to raise the soft limit to the hard one. Returns the limit in force, or `None` if there is none.
 pub fn raise_soft_limit() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     if limit.current == limit.maximum {
@@ -18,20 +18,18 @@ pub fn raise_soft_limit() -> Option<u64> {
     }
 }
 
-/// How the limit is shared out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DescriptorBudget {
-    /// Of the logs that are kept open.
     pub log_files: usize,
     pub connections: usize,
 }
 
 impl DescriptorBudget {
-    /// For all else: listeners, connections to other nodes, checkpoints, directories that are synced, the metadata log.
+    /// Kept for listeners, connections to other nodes, checkpoints, directories and the metadata log.
     const RESERVE: usize = 128;
     const LOG_FILES_MAX: usize = 8_000;
 
-    /// `None`: unlimited. Connections get two thirds of what is limited.
+    /// Connections get at least two thirds of what the reserve leaves.
     pub fn of(limit: Option<u64>) -> Self {
         let limit = limit
             .and_then(|limit| usize::try_from(limit).ok())

@@ -1,10 +1,7 @@
-//! The next frame off a socket: four bytes of size, then the request, in one buffer of just that size.
+//! Reads frames from a socket. A frame is a size of four bytes and a request, and ends up in one buffer.
 //!
-//! An idle connection holds no buffer: small reads go through the stack, and what is read beyond a frame waits in `ahead`, which
-//! is given up once empty. A client that sends large frames sends more of about that size: the next one is read into a buffer
-//! as large as the last, which then is the frame's, so that one call takes it all; large ones are used again (`buffer_pool`).
-//! Only what has arrived costs memory: a size that a client merely promises reserves no more than [`FIRST_RESERVE`].
-//! [`FrameReader::next`] may be dropped at any await without losing a byte.
+//! Small reads go through the stack, so an idle connection holds no buffer. After a large frame, the next one
+//! is read straight into a buffer of the same size, so that one call usually gets all of it.
 
 use std::io;
 use std::sync::Arc;
@@ -17,20 +14,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::buffer_pool::{BufferPool, POOLED_FROM, SLACK};
 use super::connection_quota::RequestBytes;
 
-/// One read's share of the stack; also what a large frame is copied of at most.
+/// The size of a read through the stack.
 const SMALL_READ: usize = 4096;
-/// Reserved on a promise; the rest when this much has come.
+/// A size prefix alone reserves at most this much. The rest is reserved once this much has arrived.
 const FIRST_RESERVE: usize = 1024 * 1024;
 const SIZE_PREFIX: usize = 4;
 
-/// Why there is no next frame.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     #[error("the size {0} of a request is negative")]
     NegativeSize(i32),
     #[error("a request of {size} bytes is larger than socket.request.max.bytes ({max}){}", other_protocol(*size))]
     TooLarge { size: i32, max: usize },
-    /// Not worth a line: clients do that.
     #[error("reading failed: {0}")]
     Io(#[from] io::Error),
 }
@@ -56,7 +51,7 @@ pub struct RequestMemory {
 }
 
 impl RequestMemory {
-    /// Zero and less: no bound.
+    /// A value of zero or less means no limit.
     pub fn new(queued_max_request_bytes: i64) -> Self {
         let total = usize::try_from(queued_max_request_bytes).unwrap_or(0);
         Self {
@@ -66,12 +61,12 @@ impl RequestMemory {
         }
     }
 
-    /// Not reserved by any request; `None`: not bounded.
+    /// Returns `None` if there is no limit.
     pub fn free_bytes(&self) -> Option<usize> {
         self.free.as_ref().map(|free| free.available_permits())
     }
 
-    /// A request larger than all of it gets all of it.
+    /// A request that is larger than the limit reserves the whole limit.
     async fn reserve(&self, size: usize) -> Option<OwnedSemaphorePermit> {
         let free = self.free.as_ref()?;
         let wanted = u32::try_from(size.min(self.total)).unwrap_or(u32::MAX);
@@ -79,33 +74,31 @@ impl RequestMemory {
     }
 }
 
-/// A request as it came, and its share of the memory, which is given back when the request is handled.
+/// A request, and the memory that is reserved for it until it is handled.
 #[derive(Debug)]
 pub struct Frame {
     pub bytes: Bytes,
     pub memory: Option<OwnedSemaphorePermit>,
 }
 
-/// A frame that has not come whole yet.
 #[derive(Debug)]
-struct Partial {
+struct PartialFrame {
     size: usize,
     buffer: BytesMut,
     memory: Option<OwnedSemaphorePermit>,
 }
 
-/// Cuts bytes into frames; without sockets, so that tests and fuzzers can feed it.
+/// Cuts bytes into frames. Tests and fuzzers feed it without a socket.
 #[derive(Debug)]
 pub struct FrameBuffer {
     max_size: usize,
-    /// What was read and belongs to no frame that has begun.
+    /// Bytes that were read but belong to no frame yet.
     ahead: BytesMut,
-    partial: Option<Partial>,
-    /// The last frame's size.
+    partial: Option<PartialFrame>,
     last_size: usize,
     buffers: BufferPool,
-    /// A large frame has begun: counted as a user of the buffers.
-    is_user: bool,
+    /// True once this connection has joined the buffer pool.
+    has_joined_pool: bool,
 }
 
 impl FrameBuffer {
@@ -120,11 +113,11 @@ impl FrameBuffer {
             partial: None,
             last_size: 0,
             buffers,
-            is_user: false,
+            has_joined_pool: false,
         }
     }
 
-    /// The checked size of the next frame, if it has not begun and its size is here: [`Self::begin`] it.
+    /// The validated size of the next frame, if its prefix has arrived and no frame is in progress.
     pub fn next_size(&self) -> Result<Option<usize>, FrameError> {
         let (None, Some(prefix)) = (&self.partial, self.ahead.first_chunk::<SIZE_PREFIX>()) else {
             return Ok(None);
@@ -140,18 +133,18 @@ impl FrameBuffer {
         }
     }
 
-    /// Begins a frame of `size`, which is [`Self::next_size`]'s, with its share of the memory.
+    /// Begins the frame whose size [`Self::next_size`] has returned.
     pub fn begin(&mut self, size: usize, memory: Option<OwnedSemaphorePermit>) {
         self.ahead.advance(SIZE_PREFIX);
         self.last_size = size;
-        if size >= POOLED_FROM && !self.is_user {
-            self.is_user = true;
+        if size >= POOLED_FROM && !self.has_joined_pool {
+            self.has_joined_pool = true;
             self.buffers.join();
         }
         let here = self.ahead.len().min(size);
         let is_all = here == self.ahead.len();
         let room = self.ahead.capacity();
-        // What came in a buffer of the frame's own stays there, unless it would keep much more from being freed.
+        // The bytes stay in the buffer that they were read into, unless it is much larger than needed.
         let has_come = here > SMALL_READ && here >= room / 2;
         let has_room = is_all && room >= size.min(FIRST_RESERVE) && size >= room / 2;
         let buffer = if is_all && (has_come || has_room) {
@@ -167,16 +160,16 @@ impl FrameBuffer {
         if self.ahead.is_empty() {
             self.release_read_ahead();
         }
-        self.partial = Some(Partial { size, buffer, memory });
+        self.partial = Some(PartialFrame { size, buffer, memory });
     }
 
     fn release_read_ahead(&mut self) {
         self.buffers.give_back(std::mem::take(&mut self.ahead));
     }
 
-    /// The frame that is whole, once.
+    /// Takes the current frame if it is complete.
     pub fn finished(&mut self) -> Option<Frame> {
-        let is_whole = |partial: &mut Partial| partial.buffer.len() == partial.size;
+        let is_whole = |partial: &mut PartialFrame| partial.buffer.len() == partial.size;
         let partial = self.partial.take_if(is_whole)?;
         Some(Frame {
             bytes: self.buffers.lend(partial.buffer),
@@ -184,7 +177,6 @@ impl FrameBuffer {
         })
     }
 
-    /// What has come of a frame that is not whole.
     fn partial_bytes(&self) -> usize {
         self.partial.as_ref().map_or(0, |partial| partial.buffer.len())
     }
@@ -199,8 +191,8 @@ impl FrameBuffer {
         self.ahead.extend_from_slice(bytes);
     }
 
-    /// One read of what is there: straight into the frame's buffer, or over the stack while no frame has begun.
-    /// `may_expect`: a large frame may be read before its size is known.
+    /// Reads once without waiting. With `may_expect`, a buffer of the last frame's size is used before the
+    /// size of the next is known.
     fn read(&mut self, stream: &TcpStream, may_expect: bool) -> io::Result<usize> {
         let Some(partial) = &mut self.partial else {
             let expected = SIZE_PREFIX + self.last_size.min(FIRST_RESERVE);
@@ -222,13 +214,12 @@ impl FrameBuffer {
         if partial.buffer.len() == partial.buffer.capacity() {
             partial.buffer.reserve(missing);
         }
-        // The allocator may have given more than was asked for: what follows the frame must stay in the socket.
+        // The buffer may have spare room, but the bytes after this frame must stay in the socket.
         let mut limited = BufMut::limit(&mut partial.buffer, missing);
         stream.try_read_buf(&mut limited)
     }
 }
 
-/// Reads one connection's frames.
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: FrameBuffer,
@@ -245,13 +236,13 @@ impl FrameReader {
         }
     }
 
-    /// Counts the bytes that are read; who writes to the same connection adds its own.
+    /// The counter of bytes read. The connection adds the bytes that it writes.
     pub fn bytes_moved(&self) -> Arc<AtomicU64> {
         self.bytes_moved.clone()
     }
 
-    /// The next frame, or `None` when the peer has closed (in the middle of a frame, too). `held` is told how much of a large one
-    /// is here while more of it is waited for. Cancel-safe.
+    /// Returns the next frame, or `None` when the peer has closed, even within a frame. A large partial frame
+    /// is charged to `held`. Cancel-safe.
     pub async fn next(
         &mut self,
         stream: &TcpStream,
@@ -265,7 +256,7 @@ impl FrameReader {
             if let Some(frame) = self.buffer.finished() {
                 return Ok(Some(frame));
             }
-            // Before the wait, which may be a long one.
+            // The wait may be long, so the memory is counted first.
             self.count_partial(held);
             stream.readable().await?;
             if self.read(stream)? == Some(0) {
@@ -281,8 +272,7 @@ impl FrameReader {
         }
     }
 
-    /// The next frame if all of it is here, and nothing has to be waited for to take it; else `held` is told what is. An end or an
-    /// error is left for [`Self::next`] to meet.
+    /// Like [`Self::next`], but never waits. Errors and the end of the stream are left for `next` to report.
     pub fn next_if_arrived(&mut self, stream: &TcpStream, held: &mut RequestBytes) -> Option<Frame> {
         let frame = self.take_if_arrived(stream);
         if frame.is_none() {
@@ -296,7 +286,7 @@ impl FrameReader {
             return None;
         }
         loop {
-            // A size that cannot be is `next`'s to tell, after the answers that wait have left.
+            // `next` reports an invalid size, after the pending answers have been sent.
             let Ok(size) = self.buffer.next_size() else {
                 return None;
             };
@@ -313,7 +303,7 @@ impl FrameReader {
         }
     }
 
-    /// One read; `None`: nothing is there.
+    /// Returns `None` if nothing has arrived.
     fn read(&mut self, stream: &TcpStream) -> Result<Option<usize>, FrameError> {
         match self.buffer.read(stream, self.memory.free.is_none()) {
             Ok(count) => {
@@ -328,7 +318,7 @@ impl FrameReader {
 
 impl Drop for FrameBuffer {
     fn drop(&mut self) {
-        if self.is_user {
+        if self.has_joined_pool {
             self.buffers.leave();
         }
     }

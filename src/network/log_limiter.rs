@@ -1,10 +1,9 @@
-//! Keeps a hostile client from filling the disk by way of the log: a few lines a second, then a count of what was left out.
+//! Limits log lines about connections, so that a misbehaving client cannot fill the disk with them.
 
 use parking_lot::Mutex;
 
 const LINES_PER_SECOND: u32 = 10;
 
-/// Shared by all connections of a server.
 #[derive(Debug, Default)]
 pub struct LogLimiter {
     state: Mutex<LineCounts>,
@@ -18,7 +17,7 @@ struct LineCounts {
 }
 
 impl LogLimiter {
-    /// Whether to log now; the number says how many lines were left out since the last one. Time in milliseconds, monotonic.
+    /// If a line may be logged now, returns how many were left out since the last one. The time is monotonic.
     pub fn admit(&self, now_ms: i64) -> Option<u64> {
         let mut state = self.state.lock();
         let second = now_ms / 1000;

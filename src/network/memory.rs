@@ -1,12 +1,11 @@
-//! How much memory requests may take that have come in part or are being handled (`queued.max.request.bytes` is without a bound by default).
+//! Derives the limit on request memory, because `queued.max.request.bytes` sets none by default.
 
 use std::fs;
 use std::path::Path;
 
-/// A share of what this process may have.
 const SHARE: u64 = 4;
 
-/// A quarter of the machine's or the container's memory, but room for two of the largest requests.
+/// A quarter of the memory that the process may use, but at least room for two of the largest requests.
 pub fn request_bytes_max(largest_request: usize) -> usize {
     let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_else(|_| "0::/".to_owned());
     let limits = cgroup_limits(Path::new("/sys/fs/cgroup"), &membership);

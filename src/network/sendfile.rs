@@ -1,8 +1,8 @@
-//! A response onto a plaintext socket: bytes by send, file ranges by sendfile, so that fetched records never enter this process.
+//! Writes a response to a socket. File ranges go by sendfile, so fetched records are not copied.
 //!
-//! Everything but the last piece is sent with MSG_MORE: with TCP_NODELAY a header would otherwise leave as a packet of its
-//! own. One sendfile call takes a megabyte at most, so that a worker gets to others between calls. A range whose file is no real one
-//! (a simulated disk), or whose file system knows no sendfile, is copied; so is a small answer, if it can be read without a wait.
+//! All pieces but the last are sent with MSG_MORE; otherwise TCP_NODELAY would give a header its own packet.
+//! One call sends at most a megabyte, so that the worker can serve others in between. A file that does not
+//! support sendfile is copied.
 
 use std::io::{self, IoSlice};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,21 +17,21 @@ use super::cold_read::load_into_page_cache;
 use crate::api::{ResponseFrame, ResponsePart};
 use crate::io::disk::FileSlice;
 
-/// Pieces of one sendmsg.
+/// The most buffers in one sendmsg call.
 const PIECES_MAX: usize = 64;
 const COPY_BUFFER: usize = 64 * 1024;
-/// An answer of at most so many bytes is copied and sent by one call, which costs less than a call a piece. (With 16 KiB it does not.)
+/// Up to this size, copying an answer and sending it by one call is cheaper than sendfile.
 const GATHERED_MAX: usize = 8 * 1024;
 
-/// A socket, and the count of what it took: a peer that reads slowly still reads.
+/// A socket that counts the bytes sent, so that a slow reader is not taken for idle.
 #[derive(Clone, Copy)]
-struct Sink<'a> {
+struct CountingSocket<'a> {
     stream: &'a TcpStream,
     bytes_moved: &'a AtomicU64,
 }
 
-impl Sink<'_> {
-    /// One call when the socket takes something.
+impl CountingSocket<'_> {
+    /// Waits until the socket is writable, and makes the call.
     async fn send(self, call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
         let sent = self.stream.async_io(Interest::WRITABLE, call).await?;
         self.bytes_moved.fetch_add(sent as u64, Ordering::Relaxed);
@@ -45,28 +45,28 @@ pub async fn write_frame(
     frame: ResponseFrame,
     bytes_moved: &AtomicU64,
 ) -> io::Result<()> {
-    let sink = Sink { stream, bytes_moved };
+    let socket = CountingSocket { stream, bytes_moved };
     if let Some(bytes) = gathered(&frame.parts) {
-        return send_all(sink, &bytes, false).await;
+        return send_all(socket, &bytes, false).await;
     }
     let mut rest = &frame.parts[..];
     while let Some((first, behind)) = rest.split_first() {
         if let ResponsePart::File(slice) = first {
             rest = behind;
-            send_slice(sink, slice, !rest.is_empty()).await?;
+            send_slice(socket, slice, !rest.is_empty()).await?;
             continue;
         }
         let pieces: Vec<&[u8]> = rest.iter().map_while(bytes_of).take(PIECES_MAX).collect();
         rest = &rest[pieces.len()..];
         match pieces[..] {
-            [bytes] => send_all(sink, bytes, !rest.is_empty()).await?,
-            _ => send_pieces(sink, &pieces, !rest.is_empty()).await?,
+            [bytes] => send_all(socket, bytes, !rest.is_empty()).await?,
+            _ => send_pieces(socket, &pieces, !rest.is_empty()).await?,
         }
     }
     Ok(())
 }
 
-/// All of a small answer with records, if none of them is to be waited for.
+/// Copies a small answer into one buffer, if it has file ranges and they are all in the page cache.
 fn gathered(parts: &[ResponsePart]) -> Option<Vec<u8>> {
     let length: usize = parts.iter().map(ResponsePart::len).sum();
     let has_file = |part: &ResponsePart| matches!(part, ResponsePart::File(_));
@@ -100,17 +100,16 @@ fn flags(has_more: bool) -> SendFlags {
     flags
 }
 
-/// Pieces one after the other with one call.
-async fn send_pieces(sink: Sink<'_>, pieces: &[&[u8]], has_more: bool) -> io::Result<()> {
+async fn send_pieces(socket: CountingSocket<'_>, pieces: &[&[u8]], has_more: bool) -> io::Result<()> {
     let mut slices: Vec<IoSlice<'_>> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
     let mut left = &mut slices[..];
     IoSlice::advance_slices(&mut left, 0);
     while !left.is_empty() {
-        let sent = sink
+        let sent = socket
             .send(|| {
                 let mut control = SendAncillaryBuffer::default();
                 Ok(rustix::net::sendmsg(
-                    sink.stream,
+                    socket.stream,
                     left,
                     &mut control,
                     flags(has_more),
@@ -122,18 +121,18 @@ async fn send_pieces(sink: Sink<'_>, pieces: &[&[u8]], has_more: bool) -> io::Re
     Ok(())
 }
 
-async fn send_all(sink: Sink<'_>, bytes: &[u8], has_more: bool) -> io::Result<()> {
+async fn send_all(socket: CountingSocket<'_>, bytes: &[u8], has_more: bool) -> io::Result<()> {
     let mut left = bytes;
     while !left.is_empty() {
-        let sent = sink
-            .send(|| Ok(rustix::net::send(sink.stream, left, flags(has_more))?))
+        let sent = socket
+            .send(|| Ok(rustix::net::send(socket.stream, left, flags(has_more))?))
             .await?;
         left = &left[sent..];
     }
     Ok(())
 }
 
-async fn send_slice(sink: Sink<'_>, slice: &FileSlice, has_more: bool) -> io::Result<()> {
+async fn send_slice(socket: CountingSocket<'_>, slice: &FileSlice, has_more: bool) -> io::Result<()> {
     let mut position = slice.position;
     let mut left = slice.length;
     let mut ready_to = position;
@@ -143,14 +142,19 @@ async fn send_slice(sink: Sink<'_>, slice: &FileSlice, has_more: bool) -> io::Re
             ready_to = load_into_page_cache(slice, position, left).await?;
         }
         let piece = left.min((ready_to - position) as usize);
-        let sent = sink
+        let sent = socket
             .send(|| {
                 let mut offset = position;
-                Ok(rustix::fs::sendfile(sink.stream, file, Some(&mut offset), piece)?)
+                Ok(rustix::fs::sendfile(
+                    socket.stream,
+                    file,
+                    Some(&mut offset),
+                    piece,
+                )?)
             })
             .await;
         match sent {
-            Ok(0) => return Err(ended(slice)),
+            Ok(0) => return Err(file_too_short(slice)),
             Ok(sent) => {
                 position += sent as u64;
                 left -= sent;
@@ -159,7 +163,7 @@ async fn send_slice(sink: Sink<'_>, slice: &FileSlice, has_more: bool) -> io::Re
             Err(error) => return Err(error),
         }
     }
-    copy_slice(sink, slice, position, left, has_more).await
+    copy_slice(socket, slice, position, left, has_more).await
 }
 
 fn is_unsupported(error: &io::Error) -> bool {
@@ -168,7 +172,7 @@ fn is_unsupported(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-fn ended(slice: &FileSlice) -> io::Error {
+fn file_too_short(slice: &FileSlice) -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,
         format!(
@@ -179,7 +183,7 @@ fn ended(slice: &FileSlice) -> io::Error {
 }
 
 async fn copy_slice(
-    sink: Sink<'_>,
+    socket: CountingSocket<'_>,
     slice: &FileSlice,
     mut position: u64,
     mut left: usize,
@@ -193,12 +197,12 @@ async fn copy_slice(
         let mut buffer = vec![0; left.min(COPY_BUFFER)];
         let count = slice.file.read_at(&mut buffer, position)?;
         if count == 0 {
-            return Err(ended(slice));
+            return Err(file_too_short(slice));
         }
         buffer.truncate(count);
         position += count as u64;
         left -= count;
-        send_all(sink, &Bytes::from(buffer), has_more || left > 0).await?;
+        send_all(socket, &Bytes::from(buffer), has_more || left > 0).await?;
     }
     Ok(())
 }

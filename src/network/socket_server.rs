@@ -1,7 +1,7 @@
-//! Listeners: bound first (so that the port is known and a conflict stops the start), then served, one accept loop each.
+//! Binds listeners early, so that a port in use stops the start, and serves them when the node is ready.
 //!
-//! RoleLimits of connections and of request memory are counted apart for brokers' and controllers' listeners, as in Kafka, where
-//! each role has a server of its own: clients that exhaust theirs keep no one from the quorum.
+//! As in Kafka, broker and controller listeners have separate limits on connections and request memory. So
+//! clients cannot crowd out the quorum.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::connection::{Connection, ConnectionEnd};
+use super::connection::{ConnectionEnd, ServedConnection};
 use super::connection_quota::{ConnectionQuota, ConnectionSlot};
 use super::frame::{FrameReader, RequestMemory};
 use super::log_limiter::LogLimiter;
@@ -27,16 +27,14 @@ use crate::io::clock::Clock;
 
 /// How long an accept loop rests after the process ran out of descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// One in so many connections may be one to controllers.
+/// Controller listeners get an eighth of the descriptors for connections.
 const CONTROLLERS_SHARE: usize = 8;
 
-/// What the sockets need of the configuration.
 #[derive(Debug, Clone)]
 pub struct NetworkConfig {
     pub socket_listen_backlog_size: i32,
-    /// -1: the system's default.
+    /// With -1, here and for the send buffer, the system sizes the buffer.
     pub socket_receive_buffer_bytes: i32,
-    /// -1: as large as the system lets it grow.
     pub socket_send_buffer_bytes: i32,
     pub socket_request_max_bytes: i32,
     pub queued_max_request_bytes: i64,
@@ -45,9 +43,9 @@ pub struct NetworkConfig {
     pub max_connections_per_ip: i32,
     pub max_connections_per_ip_overrides: String,
     pub inter_broker_listener_name: String,
-    /// How many connections there are descriptors for.
+    /// The number of connections for which the process has descriptors.
     pub open_connections_max: usize,
-    /// The memory for large requests that have come in part or are being handled.
+    /// The limit on all large requests that are being read or handled.
     pub request_bytes_max: usize,
     /// The ports of listeners at an IPv6 address. `0.0.0.0` on such a port leaves IPv6 to them.
     pub ipv6_ports: Vec<u16>,
@@ -87,9 +85,8 @@ impl From<&KafkaConfig> for NetworkConfig {
 const RECEIVE_BUFFER: &str = "socket.receive.buffer.bytes";
 const SEND_BUFFER: &str = "socket.send.buffer.bytes";
 
-/// The size of a buffer if one was asked for. Kafka's default (100 KiB) was not: an answer of a megabyte leaves it in pieces, each with a
-/// wake-up here and at the client, and so comes a large request, where the system's own buffers grow with what the connection
-/// carries, up to the system's limit.
+/// Returns -1 unless the key is set. Kafka's default of 100 KiB cuts a large message into many wake-ups,
+/// while the system's buffers grow with the traffic.
 fn explicit_size(config: &KafkaConfig, key: &str, bytes: i32) -> i32 {
     match config.original(key) {
         Some(_) => bytes,
@@ -107,7 +104,6 @@ pub struct BoundListener {
 }
 
 impl BoundListener {
-    /// Binds one of `listeners`.
     pub fn bind(
         endpoint: &Endpoint,
         scope: ListenerScope,
@@ -127,7 +123,7 @@ impl BoundListener {
         })
     }
 
-    /// With the port that the system picked where the configuration says 0.
+    /// If the configured port is 0, this has the port that the system picked.
     pub fn local_address(&self) -> SocketAddr {
         self.local
     }
@@ -137,7 +133,7 @@ impl BoundListener {
     }
 }
 
-/// The addresses to try, in Java's order: IPv4 before IPv6, and every interface of both for an empty host.
+/// The addresses to try. Like Java, it prefers a host's IPv4 address, and binds a wildcard for both families.
 fn addresses(endpoint: &Endpoint, shares_port: bool) -> io::Result<Vec<SocketAddr>> {
     if matches!(endpoint.host.as_str(), "" | "0.0.0.0") && !shares_port {
         return Ok(vec![
@@ -158,7 +154,7 @@ fn bind_any(endpoint: &Endpoint, config: &NetworkConfig) -> io::Result<TcpListen
     for address in addresses(endpoint, config.ipv6_ports.contains(&endpoint.port))? {
         match bind_one(address, config) {
             Ok(listener) => return Ok(listener),
-            // A machine without IPv6 serves the wildcard by IPv4; a port in use is in use.
+            // Other errors fall back to the next address, which serves a machine without IPv6.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
             Err(error) => failure = error,
         }
@@ -173,7 +169,7 @@ fn bind_one(address: SocketAddr, config: &NetworkConfig) -> io::Result<TcpListen
     }
     socket.set_reuse_address(true)?;
     if config.socket_receive_buffer_bytes > 0 {
-        // Before listen: accepted sockets inherit it, and the window scale depends on it.
+        // This must precede `listen`, because accepted sockets derive their window scale from it.
         socket.set_recv_buffer_size(config.socket_receive_buffer_bytes as usize)?;
     }
     socket.set_nonblocking(true)?;
@@ -225,7 +221,7 @@ impl AcceptorContext {
     }
 }
 
-/// The limits of connections of the brokers' listeners, to be changed while they are served.
+/// A handle that changes the connection limits of the broker's listeners while they are served.
 #[derive(Debug, Clone)]
 pub struct ConnectionLimits {
     quota: Arc<ConnectionQuota>,
@@ -288,7 +284,7 @@ impl SocketServer {
         }
     }
 
-    /// Serves `listeners`, all those of one role at once, on `runtime` (the data plane's).
+    /// Begins to serve `listeners` on `runtime`. They must be all listeners of one role.
     pub fn start(
         &mut self,
         listeners: Vec<BoundListener>,
@@ -319,12 +315,12 @@ impl SocketServer {
         Ok(())
     }
 
-    /// No new connections; those there are go on.
+    /// Open connections are still served.
     pub fn stop_accepting(&self) {
         self.stop_accepting.send_replace(true);
     }
 
-    /// Ends every connection after the request that it is at, and those that are not done within `grace` at once.
+    /// Lets each connection finish its current request, and closes those that are still busy after `grace`.
     pub async fn shutdown(mut self, grace: Duration) {
         self.stop_accepting.send_replace(true);
         self.shutdown.send_replace(true);
@@ -332,7 +328,7 @@ impl SocketServer {
         if tokio::time::timeout(grace, drained).await.is_err() {
             tracing::info!("connections still busy after {grace:?} are closed");
         }
-        // An accept loop's end takes its connections with it.
+        // Aborting an accept loop also aborts its connections.
         self.accept_loops.shutdown().await;
     }
 }
@@ -368,7 +364,7 @@ impl Acceptor {
                     }
                 }
             };
-            // May wait for another connection to end (max.connections): the one at hand is kept meanwhile.
+            // At max.connections the accepted socket waits here until another connection ends.
             let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
             tokio::select! {
                 biased;
@@ -385,7 +381,7 @@ impl Acceptor {
         }
     }
 
-    /// A panic is ours, never the client's right: it ends that connection only, and the hook has printed it.
+    /// A panic ends only its own connection.
     fn report_panic(result: Result<(), tokio::task::JoinError>) {
         if let Err(error) = result
             && error.is_panic()
@@ -428,7 +424,7 @@ impl Acceptor {
             shared.config.socket_request_max_bytes.max(0) as usize,
             shared.limits(self.scope).memory.clone(),
         );
-        let connection = Connection {
+        let connection = ServedConnection {
             context: Arc::new(ConnectionContext {
                 id: shared.next_connection_id.fetch_add(1, Ordering::Relaxed),
                 listener_name: self.listener_name.clone(),
