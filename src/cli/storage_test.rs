@@ -225,7 +225,7 @@ fn voter_list_parsed() {
     );
     assert_eq!(
         (voters[1].id, voters[1].host.as_str(), voters[1].port),
-        (2, "::1", 2)
+        (2, "0:0:0:0:0:0:0:1", 2)
     );
     for text in [
         "foo",
