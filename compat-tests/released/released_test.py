@@ -1,0 +1,270 @@
+"""Starts this kavka on data that a released one left behind, and compares what clients see.
+
+Each folder here is named after a release. It holds a node that was stopped (clean), one that was killed
+(killed), and what clients saw of both (expected.json). To add a release:
+
+    KAVKA_BIN=path/to/released/kavka python released_test.py make NAME
+"""
+
+import functools
+import hashlib
+import json
+import os
+import pathlib
+import shutil
+import signal
+import sys
+import tempfile
+import time
+
+from confluent_kafka import (
+    OFFSET_BEGINNING,
+    Consumer,
+    ConsumerGroupTopicPartitions,
+    Producer,
+    TopicCollection,
+    TopicPartition,
+)
+from confluent_kafka.admin import (
+    AdminClient,
+    AlterConfigOpType,
+    ConfigEntry,
+    ConfigResource,
+    NewTopic,
+    OffsetSpec,
+)
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
+from results import check, expect, finish
+from servers import Server
+
+HERE = pathlib.Path(__file__).resolve().parent
+PROPERTIES = """\
+log.dirs={data}/a,{data}/b
+offsets.topic.num.partitions=3
+transaction.state.log.num.partitions=2
+log.retention.ms=-1
+log.cleaner.backoff.ms=500
+log.cleaner.min.cleanable.ratio=0.01
+"""
+START = 1_760_000_000_000  # the timestamp of the first record
+
+
+def key(i):
+    return None if i % 7 == 0 else f"key-{i % 25:04d}".encode()
+
+
+def value(i):
+    return None if i % 11 == 5 and i % 7 else (f"value {i} é漢 " * (1 + i % 9)).encode()
+
+
+def headers(i):
+    return [("n", str(i).encode()), ("n", None), ("ключ", b"")] if i % 6 == 0 else None
+
+
+def send(bootstrap, topic, count, first=0, keyed=False, **conf):
+    producer = Producer({"bootstrap.servers": bootstrap, "batch.num.messages": 10, "linger.ms": 5, **conf})
+    for i in range(first, first + count):
+        producer.produce(
+            topic,
+            value(i),
+            key(i) if not keyed else f"key-{i % 25:04d}".encode(),
+            partition=i % 2 if topic == "plain" else 0,
+            timestamp=START + i * 1000,
+            headers=headers(i),
+        )
+        if i % 10 == 9:
+            producer.flush(30)
+    assert producer.flush(30) == 0
+
+
+def transactions(bootstrap, first):
+    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": "t-1"})
+    producer.init_transactions(30)
+    for n in range(4):
+        producer.begin_transaction()
+        for i in range(first + n * 5, first + n * 5 + 5):
+            producer.produce(
+                "transactional", value(i), f"t{n}".encode(), partition=0, timestamp=START + i * 1000
+            )
+        producer.flush(30)
+        (producer.abort_transaction if n % 2 else producer.commit_transaction)(30)
+
+
+def fill(bootstrap):
+    admin = AdminClient({"bootstrap.servers": bootstrap})
+    small = {"segment.bytes": str(1 << 20), "index.interval.bytes": "0"}
+    topics = [
+        NewTopic("plain", 2, 1, config=small),
+        NewTopic("transactional", 1, 1),
+        NewTopic("idempotent", 1, 1),
+        NewTopic("empty", 2, 1),
+        NewTopic(
+            "compacted",
+            1,
+            1,
+            config={"cleanup.policy": "compact", "segment.ms": "60000", "max.compaction.lag.ms": "1000"},
+        ),
+        NewTopic("head-deleted", 1, 1),
+        NewTopic(
+            "append-time",
+            1,
+            1,
+            config={"message.timestamp.type": "LogAppendTime", "compression.type": "zstd"},
+        ),
+        *(NewTopic(f"codec-{codec}", 1, 1) for codec in ("gzip", "snappy", "lz4", "zstd")),
+    ]
+    for future in admin.create_topics(topics).values():
+        future.result()
+    send(bootstrap, "plain", 400)
+    for codec in ("gzip", "snappy", "lz4", "zstd"):
+        send(bootstrap, f"codec-{codec}", 60, **{"compression.type": codec})
+    send(bootstrap, "idempotent", 50, **{"enable.idempotence": True})
+    send(bootstrap, "head-deleted", 100)
+    send(bootstrap, "append-time", 40)
+    send(bootstrap, "compacted", 300, keyed=True)
+    transactions(bootstrap, 0)
+    for future in admin.delete_records([TopicPartition("head-deleted", 0, 33)]).values():
+        future.result()
+    change = ConfigResource(
+        ConfigResource.Type.TOPIC,
+        "plain",
+        incremental_configs=[
+            ConfigEntry("retention.bytes", "123456789", incremental_operation=AlterConfigOpType.SET)
+        ],
+    )
+    for future in admin.incremental_alter_configs([change]).values():
+        future.result()
+    for protocol in ("classic", "consumer"):
+        consumer = Consumer(
+            {
+                "bootstrap.servers": bootstrap,
+                "group.id": f"group-{protocol}",
+                "group.protocol": protocol,
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+            }
+        )
+        consumer.subscribe(["plain"])
+        while not consumer.assignment():
+            consumer.poll(1)
+        consumer.commit(
+            offsets=[
+                TopicPartition("plain", 0, 17, metadata=f"from {protocol}"),
+                TopicPartition("plain", 1, 42),
+            ],
+            asynchronous=False,
+        )
+        consumer.close()
+    time.sleep(3)  # the cleaner passes
+
+
+def observe(bootstrap):
+    """What a client sees of all user topics and groups."""
+    admin = AdminClient({"bootstrap.servers": bootstrap})
+    answer = {}
+    topics = {n: t for n, t in admin.list_topics(timeout=10).topics.items() if not n.startswith("__")}
+    for name, topic in sorted(topics.items()):
+        for partition in sorted(topic.partitions):
+            here = TopicPartition(name, partition)
+            offsets = {
+                label: admin.list_offsets({here: spec})[here].result().offset
+                for label, spec in (("earliest", OffsetSpec.earliest()), ("latest", OffsetSpec.latest()))
+            }
+            entry = dict(offsets)
+            for isolation in ("read_committed", "read_uncommitted"):
+                reader = Consumer(
+                    {
+                        "bootstrap.servers": bootstrap,
+                        "group.id": "reader",
+                        "isolation.level": isolation,
+                        "enable.partition.eof": True,
+                        "check.crcs": True,
+                        "enable.auto.commit": False,
+                    }
+                )
+                reader.assign([TopicPartition(name, partition, OFFSET_BEGINNING)])
+                digest, count, last = hashlib.sha256(), 0, {}
+                while True:
+                    message = reader.poll(10)
+                    if message is None:
+                        sys.exit(f"{name}-{partition}: no answer in 10 s")
+                    if message.error():
+                        break
+                    when = None if name == "append-time" else message.timestamp()[1]
+                    digest.update(
+                        repr(
+                            (message.offset(), message.key(), message.value(), message.headers(), when)
+                        ).encode()
+                    )
+                    count += 1
+                    last[message.key()] = message.value()
+                reader.close()
+                # Compaction goes on after the start, so only each key's last value is certain.
+                entry[isolation] = (
+                    {
+                        k.decode(): hashlib.sha256(v).hexdigest()[:8]
+                        for k, v in sorted(last.items())
+                        if v is not None
+                    }
+                    if name == "compacted"
+                    else [count, digest.hexdigest()[:16]]
+                )
+            answer[f"{name}-{partition}"] = entry
+        resource = ConfigResource(ConfigResource.Type.TOPIC, name)
+        configs = admin.describe_configs([resource])[resource].result()
+        answer[f"{name} configs"] = {
+            k: c.value
+            for k, c in sorted(configs.items())
+            if str(c.source) in ("1", "ConfigSource.DYNAMIC_TOPIC_CONFIG")
+        }
+        answer[f"{name} id"] = str(
+            next(iter(admin.describe_topics(TopicCollection([name])).values())).result().topic_id
+        )
+    for group in ("group-classic", "group-consumer"):
+        result = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(group)])[group].result()
+        answer[group] = sorted([p.topic, p.partition, p.offset, p.metadata] for p in result.topic_partitions)
+    return answer
+
+
+def make(release):
+    expected = {}
+    with Server("kavka", extra_properties=PROPERTIES.format(data=release / "clean")) as node:
+        fill(node.bootstrap)
+        expected["clean"] = observe(node.bootstrap)
+    shutil.copytree(release / "clean", release / "killed")
+    with Server("kavka", extra_properties=PROPERTIES.format(data=release / "killed")) as node:
+        send(node.bootstrap, "plain", 37, first=400)
+        transactions(node.bootstrap, 100)
+        expected["killed"] = observe(node.bootstrap)
+        node.stop(signal.SIGKILL)
+    (release / "expected.json").write_text(json.dumps(expected, indent=1))
+
+
+def opens_whole(data, expected):
+    kind = "apache" if os.environ.get("COMPAT_AGAINST") == "apache" else "kavka"
+    with tempfile.TemporaryDirectory() as folder:
+        copy = shutil.copytree(data, f"{folder}/data", copy_function=shutil.copyfile)
+        node = Server(kind, folder, PROPERTIES.format(data=copy))
+        try:
+            found = observe(node.start().bootstrap)
+        finally:
+            node.stop()
+    for name in sorted(expected.keys() | found.keys()):
+        expect(found.get(name), expected.get(name), name)
+
+
+def main():
+    if sys.argv[1:2] == ["make"]:
+        make(HERE / sys.argv[2])
+    paths = sorted(HERE.glob("*/expected.json"))
+    assert paths, "no released data was found"
+    for path in paths:
+        for name, expected in json.loads(path.read_text()).items():
+            test = functools.partial(opens_whole, path.parent / name, expected)
+            check("released", f"data of {path.parent.name}, {name}", test)
+    finish()
+
+
+if __name__ == "__main__":
+    main()
