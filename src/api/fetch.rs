@@ -19,6 +19,7 @@
 //! What we do differently: nothing on the wire. A session's partitions are looked at in memory, and no record is.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use indexmap::IndexMap;
@@ -48,6 +49,11 @@ pub async fn handle(
     context: &RequestContext,
     request: FetchRequest,
 ) -> Result<Reply<FetchResponse>, ApiError> {
+    let is_follower = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
+    context
+        .connection
+        .is_follower
+        .store(is_follower, Ordering::Relaxed);
     if context.scope() == ListenerScope::Controller {
         return metadata_fetch::handle(context, request).await;
     }

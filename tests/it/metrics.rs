@@ -174,4 +174,11 @@ fn requests_are_counted_and_timed() {
     assert_eq!(metric(r#"totaltimems_count{request="Fetch"}"#), Some(1.0));
     assert!(metric(r#"totaltimems{quantile="0.99",request="FetchConsumer"}"#).unwrap() > 190.0);
     assert_eq!(metric(r#"totaltimems_count{request="FetchFollower"}"#), None);
+    client.call(
+        topic::FETCH,
+        &topic::fetch_request("t", 0, 0, 0).with_replica_id(2.into()),
+    );
+    wait_until("the follower's fetch is counted", || {
+        metric(r#"totaltimems_count{request="FetchFollower"}"#) == Some(1.0)
+    });
 }
