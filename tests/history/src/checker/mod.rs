@@ -19,10 +19,12 @@ use std::fmt;
 
 use crate::history::{Body, History, Operation, Outcome};
 
+pub mod availability;
 mod cycles;
 mod groups;
 mod index;
 mod reads;
+pub mod replicas;
 mod writes;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -28,11 +28,11 @@ use rdkafka::consumer::{
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{ClientConfig, ClientContext, Message, Offset, TopicPartitionList};
 
-use super::Surroundings;
+use super::Workload;
 use crate::history::{Body, ClientId, Isolation, Key, Member, Outcome, Poll, Read};
 
-const CALL_PATIENCE: Duration = Duration::from_secs(10);
-const CLOSE_PATIENCE: Duration = Duration::from_secs(30);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Follows the group.
 #[derive(Default)]
@@ -62,7 +62,7 @@ impl ConsumerContext for GroupContext {
 /// from the queue and never answered, and waits without a limit (seen three times in an hour of kills, with 2.12.1).
 struct Closing {
     consumer: Option<BaseConsumer<GroupContext>>,
-    surroundings: Arc<Surroundings>,
+    workload: Arc<Workload>,
 }
 
 impl Deref for Closing {
@@ -85,8 +85,8 @@ impl Drop for Closing {
             let _ = closed.send(());
         };
         let closing = thread::Builder::new().name("closing".into()).spawn(close);
-        if closing.is_ok() && is_closed.recv_timeout(CLOSE_PATIENCE) == Err(RecvTimeoutError::Timeout) {
-            self.surroundings.left_behind.fetch_add(1, Ordering::Relaxed);
+        if closing.is_ok() && is_closed.recv_timeout(CLOSE_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+            self.workload.unclosed_consumers.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
@@ -95,8 +95,8 @@ pub struct Reader {
     pub client: ClientId,
     isolation: Isolation,
     consumer: Closing,
-    surroundings: Arc<Surroundings>,
-    has_lost_its_place: AtomicBool,
+    workload: Arc<Workload>,
+    has_lost_position: AtomicBool,
 }
 
 /// A partition's end was reached.
@@ -104,36 +104,36 @@ pub struct EndOfPartition;
 
 impl Reader {
     /// One that is told where to read.
-    pub fn new(surroundings: &Arc<Surroundings>, isolation: Isolation, group: &str) -> Result<Reader> {
+    pub fn new(workload: &Arc<Workload>, isolation: Isolation, group: &str) -> Result<Reader> {
         // Where a fetch is out of range, which means that records are gone.
-        Self::with(surroundings, isolation, group, false, "earliest")
+        Self::with(workload, isolation, group, false, "earliest")
     }
 
     /// One that its group tells.
     pub fn member(
-        surroundings: &Arc<Surroundings>,
+        workload: &Arc<Workload>,
         isolation: Isolation,
         group: &str,
         commits: bool,
     ) -> Result<Reader> {
-        Self::with(surroundings, isolation, group, commits, "error")
+        Self::with(workload, isolation, group, commits, "error")
     }
 
     fn with(
-        surroundings: &Arc<Surroundings>,
+        workload: &Arc<Workload>,
         isolation: Isolation,
         group: &str,
         commits: bool,
         reset: &str,
     ) -> Result<Reader> {
-        let real = match (isolation, surroundings.sabotage) {
+        let real = match (isolation, workload.sabotage) {
             (Isolation::ReadCommitted, false) => "read_committed",
             (Isolation::ReadUncommitted, _) | (Isolation::ReadCommitted, true) => "read_uncommitted",
         };
         let mut config = ClientConfig::new();
         config
-            .set("bootstrap.servers", &surroundings.bootstrap)
-            .set("group.id", format!("{}-{group}", surroundings.prefix))
+            .set("bootstrap.servers", &workload.bootstrap)
+            .set("group.id", format!("{}-{group}", workload.prefix))
             .set("isolation.level", real)
             .set("auto.offset.reset", reset)
             .set("enable.auto.commit", if commits { "true" } else { "false" })
@@ -145,12 +145,15 @@ impl Reader {
             .set("session.timeout.ms", "6000")
             .set("heartbeat.interval.ms", "500")
             .set("enable.partition.eof", "true")
-            .set("fetch.wait.max.ms", "100")
+            .set(
+                "fetch.wait.max.ms",
+                workload.poll_timeout(100).as_millis().to_string(),
+            )
             .set("reconnect.backoff.ms", "20")
             .set("reconnect.backoff.max.ms", "200")
             .set("retry.backoff.ms", "20");
         Ok(Reader {
-            client: surroundings.recorder.client(),
+            client: workload.recorder.client(),
             isolation,
             consumer: Closing {
                 consumer: Some(
@@ -158,29 +161,26 @@ impl Reader {
                         .create_with_context(GroupContext::default())
                         .context("a consumer")?,
                 ),
-                surroundings: surroundings.clone(),
+                workload: workload.clone(),
             },
-            surroundings: surroundings.clone(),
-            has_lost_its_place: AtomicBool::new(false),
+            workload: workload.clone(),
+            has_lost_position: AtomicBool::new(false),
         })
     }
 
     /// A member does not know where to read on; the next one asks the group again.
-    pub fn has_lost_its_place(&self) -> bool {
-        self.has_lost_its_place.load(Ordering::Relaxed)
+    pub fn has_lost_position(&self) -> bool {
+        self.has_lost_position.load(Ordering::Relaxed)
     }
 
     pub fn subscribe(&self, topics: &[u16]) -> Result<()> {
-        let names: Vec<String> = topics
-            .iter()
-            .map(|topic| self.surroundings.topic(*topic))
-            .collect();
+        let names: Vec<String> = topics.iter().map(|topic| self.workload.topic(*topic)).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         Ok(self.consumer.subscribe(&names)?)
     }
 
     pub fn assign(&self, places: &[(Key, i64)]) -> Result<()> {
-        self.consumer.assign(&self.surroundings.offsets(places)?)?;
+        self.consumer.assign(&self.workload.offsets(places)?)?;
         self.repositioned();
         Ok(())
     }
@@ -195,14 +195,14 @@ impl Reader {
     /// Commits the beginnings for the group, which must have no member yet.
     pub fn commit_beginnings(&self, keys: &[Key]) -> Result<()> {
         let places: Vec<(Key, i64)> = keys.iter().map(|key| (*key, 0)).collect();
-        let offsets = self.surroundings.offsets(&places)?;
+        let offsets = self.workload.offsets(&places)?;
         Ok(self.consumer.commit(&offsets, CommitMode::Sync)?)
     }
 
     /// What was read, and is in the history, may be committed.
     pub fn store(&self, reads: &[Read]) {
         for Read { key, offset, .. } in reads {
-            let topic = self.surroundings.topic(key.topic);
+            let topic = self.workload.topic(key.topic);
             // Refused where the partition is another's by now: that one reads it again.
             let _ = self
                 .consumer
@@ -214,13 +214,13 @@ impl Reader {
     pub fn committed(&self, keys: &[Key]) -> Result<Vec<(Key, Option<i64>)>> {
         let mut asked = TopicPartitionList::new();
         for key in keys {
-            asked.add_partition(&self.surroundings.topic(key.topic), i32::from(key.partition));
+            asked.add_partition(&self.workload.topic(key.topic), i32::from(key.partition));
         }
-        let told = self.consumer.committed_offsets(asked, CALL_PATIENCE)?;
+        let told = self.consumer.committed_offsets(asked, CALL_TIMEOUT)?;
         let elements = told.elements();
         let offsets = elements.iter().map(|element| {
             element.error()?;
-            let key = self.surroundings.key(element.topic(), element.partition());
+            let key = self.workload.key(element.topic(), element.partition());
             let offset = match element.offset() {
                 Offset::Offset(offset) => Some(offset),
                 _ => None,
@@ -232,7 +232,7 @@ impl Reader {
 
     /// Reads for its group from now on.
     pub fn joins(&self, group: &str) {
-        let recorder = &self.surroundings.recorder;
+        let recorder = &self.workload.recorder;
         let member = Member {
             consumer: self.client,
             group: group.to_owned(),
@@ -242,7 +242,7 @@ impl Reader {
     }
 
     pub fn repositioned(&self) {
-        let recorder = &self.surroundings.recorder;
+        let recorder = &self.workload.recorder;
         recorder.record(
             self.client,
             recorder.now(),
@@ -263,8 +263,8 @@ impl Reader {
     }
 
     /// Up to `limit` records: one poll, or several where the consumer was moved between them.
-    pub fn poll(&self, limit: usize, patience: Duration) -> Vec<Poll> {
-        let deadline = Instant::now() + patience;
+    pub fn poll(&self, limit: usize, timeout: Duration) -> Vec<Poll> {
+        let deadline = Instant::now() + timeout;
         let mut polls = vec![self.empty_poll()];
         let mut taken = 0;
         while taken < limit {
@@ -299,17 +299,17 @@ impl Reader {
 
     fn close(&self, polls: &mut [Poll]) {
         if let Some(poll) = polls.last_mut() {
-            poll.completed = self.surroundings.recorder.now();
+            poll.completed = self.workload.recorder.now();
         }
     }
 
     /// The next record; `None`: not in time, or an error that passes.
-    pub fn next(&self, patience: Duration) -> Option<Result<Read, EndOfPartition>> {
-        let message = match self.consumer.poll(patience)? {
+    pub fn next(&self, timeout: Duration) -> Option<Result<Read, EndOfPartition>> {
+        let message = match self.consumer.poll(timeout)? {
             Ok(message) => message,
             Err(KafkaError::PartitionEOF(_)) => return Some(Err(EndOfPartition)),
             Err(KafkaError::MessageConsumption(RDKafkaErrorCode::AutoOffsetReset)) => {
-                self.has_lost_its_place.store(true, Ordering::Relaxed);
+                self.has_lost_position.store(true, Ordering::Relaxed);
                 return None;
             }
             Err(_) => return None,
@@ -320,7 +320,7 @@ impl Reader {
             topic: u16::MAX,
             partition: 0,
         };
-        let key = self.surroundings.key(message.topic(), message.partition());
+        let key = self.workload.key(message.topic(), message.partition());
         Some(Ok(Read {
             key: key.unwrap_or(strange),
             offset: message.offset(),
@@ -330,9 +330,9 @@ impl Reader {
 
     /// The end of a partition for this reader: the last stable offset, or the high watermark.
     pub fn end(&self, key: Key) -> Result<i64> {
-        let topic = self.surroundings.topic(key.topic);
+        let topic = self.workload.topic(key.topic);
         let partition = i32::from(key.partition);
-        let (_, end) = self.consumer.fetch_watermarks(&topic, partition, CALL_PATIENCE)?;
+        let (_, end) = self.consumer.fetch_watermarks(&topic, partition, CALL_TIMEOUT)?;
         Ok(end)
     }
 
@@ -342,7 +342,7 @@ impl Reader {
         if assignment.count() == 0 {
             return Ok(());
         }
-        let committed = self.consumer.committed_offsets(assignment, CALL_PATIENCE)?;
+        let committed = self.consumer.committed_offsets(assignment, CALL_TIMEOUT)?;
         let mut moved = TopicPartitionList::new();
         for element in committed.elements() {
             element.error()?;
@@ -352,7 +352,7 @@ impl Reader {
             };
             moved.add_partition_offset(element.topic(), element.partition(), offset)?;
         }
-        let moved = self.consumer.seek_partitions(moved, CALL_PATIENCE)?;
+        let moved = self.consumer.seek_partitions(moved, CALL_TIMEOUT)?;
         for element in moved.elements() {
             element.error()?;
         }

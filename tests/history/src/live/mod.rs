@@ -1,18 +1,17 @@
-//! Real clients against a real node, and the history of what they saw.
+//! Runs real clients against real brokers and records what the clients saw. `checker` judges it.
 //!
 //! ```text
-//! recorder     the clock, the ids and the operations of all clients
-//! node         the process under test, on a directory of its own; killed and started again
-//! producer     librdkafka's producer, with what it was told of each send
-//! consumer     librdkafka's consumer, with what it saw and when it was moved
-//! writers      workers that write: transactions (some share an id and fence each other), and plain idempotent sends
-//! processors   members of a group that consume, transform and produce
-//! readers      workers that only read, and the readings at the end
+//! node, cluster/, external   the three kinds of `Target`
+//! process                    one kavka process
+//! recorder                   the clock, the ids and the operations of all clients
+//! admin, producer, consumer  wrappers of librdkafka's clients
+//! writers                    workers that send in transactions or as idempotent producers
+//! processors                 members of a group that consume, transform and produce
+//! readers                    workers that only read, and the final reads
 //! ```
 //!
-//! Clients are killed, too: dropped where they are, with what they had open. Nothing here judges; see `checker`.
+//! Clients die, too: they are dropped with their transactions open.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -24,18 +23,24 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use crate::history::{History, Key, Value};
 
+mod admin;
+mod cluster;
 mod consumer;
+mod external;
 mod node;
+mod process;
 mod processors;
 mod producer;
 mod readers;
 mod recorder;
 mod writers;
 
-use node::Node;
-use recorder::Recorder;
+pub use cluster::{Cluster, Layout, enter_private_namespaces};
+pub use external::ExternalBrokers;
+pub use node::SingleNode;
+pub use recorder::Recorder;
 
-/// Partitions of each topic; brokers make them so because of `num.partitions`.
+/// The number of partitions of each topic.
 pub const PARTITIONS: u16 = 4;
 /// Written to by transactions and plain sends; the first is what the group consumes.
 const INPUT: u16 = 0;
@@ -45,31 +50,50 @@ const OUTPUT: u16 = 2;
 
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The kavka to run; `None` with `bootstrap`.
-    pub node: Option<PathBuf>,
-    /// A broker that runs already; it is not killed.
-    pub bootstrap: Option<String>,
-    /// Where the node lives; a directory of an earlier run may be gone on with. `None`: a temporary one.
-    pub directory: Option<PathBuf>,
     pub duration: Duration,
     pub kill_every: Duration,
     pub seed: u64,
+    /// Workers rest this many times longer between their operations.
+    pub slowdown: u64,
     /// Readers of committed records read uncommitted ones: the judge must notice.
     pub sabotage: bool,
 }
 
-/// What all workers know.
-pub struct Surroundings {
+/// The brokers under test.
+pub trait Target {
+    fn bootstrap(&self) -> String;
+
+    /// Injects faults while the workers run. It returns, with all faults ended, when they should stop.
+    fn run_under_load(&mut self, recorder: &Recorder, settings: &Settings) -> Result<()>;
+
+    /// Checks what clients cannot see, after the last client is gone.
+    fn check_at_rest(&mut self) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// What all workers share.
+pub struct Workload {
     recorder: Recorder,
     bootstrap: String,
     /// Of the names of topics, groups and transactional ids: runs on one directory keep apart.
     prefix: String,
     sabotage: bool,
-    /// Consumers that did not close.
-    left_behind: AtomicUsize,
+    slowdown: u64,
+    unclosed_consumers: AtomicUsize,
 }
 
-impl Surroundings {
+impl Workload {
+    /// Sleeps between two operations of a worker. This sets the rate of the load.
+    fn rest(&self, rng: &mut Rng, longest_ms: u64) {
+        writers::pause(rng, longest_ms * self.slowdown);
+    }
+
+    /// Stretches the time that a consumer waits for records, because idle polling costs processor time too.
+    fn poll_timeout(&self, ms: u64) -> Duration {
+        Duration::from_millis((ms * self.slowdown).min(500))
+    }
+
     fn topic(&self, topic: u16) -> String {
         format!("{}-{topic}", self.prefix)
     }
@@ -116,64 +140,49 @@ fn keys_of(topics: &[u16]) -> Vec<Key> {
     all.collect()
 }
 
-/// What came of a run.
 pub struct Run {
     pub history: History,
-    pub kills: usize,
-    /// From the start of the process to its first open port, of the slowest start.
-    pub slowest_start: Duration,
-    /// Consumers that did not close.
-    pub left_behind: usize,
+    pub unclosed_consumers: usize,
 }
 
-pub fn run(settings: &Settings) -> Result<Run> {
-    let mut node = match &settings.node {
-        Some(program) => Some(Node::start(program, settings.directory.clone())?),
-        None => None,
-    };
-    let bootstrap = match (&node, &settings.bootstrap) {
-        (Some(node), _) => node.address(),
-        (None, Some(bootstrap)) => bootstrap.clone(),
-        (None, None) => bail!("neither a node nor a bootstrap address"),
-    };
-    let surroundings = Arc::new(Surroundings {
+pub fn run(target: &mut dyn Target, settings: &Settings) -> Result<Run> {
+    let workload = Arc::new(Workload {
         recorder: Recorder::new(),
-        bootstrap,
+        bootstrap: target.bootstrap(),
+        slowdown: settings.slowdown,
         prefix: format!("history-{:x}", settings.seed),
         sabotage: settings.sabotage,
-        left_behind: AtomicUsize::new(0),
+        unclosed_consumers: AtomicUsize::new(0),
     });
-    writers::create_topics(&surroundings)?;
-    readers::begin_group(&surroundings, processors::GROUP, &[INPUT])?;
+    let topics = readers::ALL.map(|topic| workload.topic(topic));
+    retry(Duration::from_secs(60), || {
+        admin::create_topics(&workload.bootstrap, &topics)
+    })?;
+    writers::write_first_records(&workload)?;
+    readers::begin_group(&workload, processors::GROUP, &[INPUT])?;
     for group in readers::GROUPS {
-        readers::begin_group(&surroundings, group, &readers::ALL)?;
+        readers::begin_group(&workload, group, &readers::ALL)?;
     }
-    let workers = start_workers(&surroundings, settings.seed);
-    let (kills, slowest_start) = match &mut node {
-        Some(node) => torment(node, &surroundings, settings)?,
-        None => {
-            thread::sleep(settings.duration);
-            (0, Duration::ZERO)
-        }
-    };
-    surroundings.recorder.stop();
+    let workers = start_workers(&workload, settings.seed);
+    workload.recorder.event("the load begins");
+    target.run_under_load(&workload.recorder, settings)?;
+    workload.recorder.event("the load ends");
+    workload.recorder.stop();
     for worker in workers {
         if worker.join().is_err() {
             bail!("a worker panicked");
         }
     }
-    readers::read_to_the_end(&surroundings)?;
-    readers::ask_for_offsets(&surroundings)?;
+    readers::read_to_the_end(&workload)?;
+    readers::ask_for_offsets(&workload)?;
     Ok(Run {
-        history: surroundings.recorder.history(),
-        kills,
-        slowest_start,
-        left_behind: surroundings.left_behind.load(Ordering::Relaxed),
+        history: workload.recorder.history(),
+        unclosed_consumers: workload.unclosed_consumers.load(Ordering::Relaxed),
     })
 }
 
-fn start_workers(surroundings: &Arc<Surroundings>, seed: u64) -> Vec<thread::JoinHandle<()>> {
-    type Worker = fn(&Arc<Surroundings>, &str, Rng);
+fn start_workers(workload: &Arc<Workload>, seed: u64) -> Vec<thread::JoinHandle<()>> {
+    type Worker = fn(&Arc<Workload>, &str, Rng);
     // Two of them share an id: each fences the other off when it starts.
     let mut workers: Vec<(Worker, &str)> = ["one", "two", "shared", "shared", "contended", "contended"]
         .map(|id| (writers::transactional as Worker, id))
@@ -186,17 +195,16 @@ fn start_workers(surroundings: &Arc<Surroundings>, seed: u64) -> Vec<thread::Joi
     let numbered = workers.into_iter().zip(1..);
     numbered
         .map(|((worker, name), number)| {
-            let surroundings = surroundings.clone();
+            let workload = workload.clone();
             let rng = Rng::with_seed(seed.wrapping_mul(1000).wrapping_add(number));
-            thread::spawn(move || worker(&surroundings, name, rng))
+            thread::spawn(move || worker(&workload, name, rng))
         })
         .collect()
 }
 
 /// Until a client asks for a commit, and then for as long as one takes: of the request, the decision and the markers some
 /// have been, when the node dies.
-fn await_commit(surroundings: &Surroundings, rng: &mut Rng) {
-    let recorder = &surroundings.recorder;
+fn await_commit(recorder: &Recorder, rng: &mut Rng) {
     let (before, deadline) = (recorder.commits(), Instant::now() + Duration::from_secs(1));
     while recorder.commits() == before && Instant::now() < deadline {
         thread::sleep(Duration::from_micros(100));
@@ -204,36 +212,13 @@ fn await_commit(surroundings: &Surroundings, rng: &mut Rng) {
     thread::sleep(Duration::from_micros(rng.u64(0..10_000)));
 }
 
-/// Kills the node again and again until the time is over, every other time while a transaction commits; leaves it running. Returns how often, and the slowest start.
-fn torment(node: &mut Node, surroundings: &Surroundings, settings: &Settings) -> Result<(usize, Duration)> {
-    let end = Instant::now() + settings.duration;
-    let mut rng = Rng::with_seed(settings.seed);
-    let mut kills = 0;
-    let mut slowest = Duration::ZERO;
-    let mut next_kill = Instant::now() + settings.kill_every;
-    let mut next_word = Instant::now() + Duration::from_secs(60);
-    while Instant::now() < end {
-        thread::sleep(Duration::from_millis(20));
-        node.expect_running()?;
-        if Instant::now() > next_word {
-            next_word += Duration::from_secs(60);
-            println!("{kills} kills, {}", surroundings.recorder.progress());
+/// Repeats `attempt` until it succeeds. After `timeout` it returns the last error.
+fn retry<T>(timeout: Duration, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        match attempt() {
+            Err(_) if Instant::now() < deadline => thread::sleep(Duration::from_millis(200)),
+            result => return result,
         }
-        if Instant::now() < next_kill {
-            continue;
-        }
-        next_kill += settings.kill_every;
-        if kills % 2 == 0 {
-            await_commit(surroundings, &mut rng);
-        }
-        surroundings.recorder.event("kill");
-        node.kill()?;
-        kills += 1;
-        thread::sleep(Duration::from_millis(rng.u64(0..800)));
-        let started = Instant::now();
-        node.start_again()?;
-        slowest = slowest.max(started.elapsed());
-        surroundings.recorder.event("listens");
     }
-    Ok((kills, slowest))
 }

@@ -9,40 +9,40 @@ use fastrand::Rng;
 use rdkafka::TopicPartitionList;
 
 use super::consumer::Reader;
-use super::producer::{Called, Writer};
-use super::writers::{Ongoing, commit_patience, pause};
-use super::{INPUT, OUTPUT, PARTITIONS, Surroundings};
+use super::producer::{CallResult, Writer};
+use super::writers::{OpenTransaction, commit_timeout, pause};
+use super::{INPUT, OUTPUT, PARTITIONS, Workload};
 use crate::history::{Isolation, Key, Poll, Read, Step};
 
 pub const GROUP: &str = "processors";
 
-pub fn process(surroundings: &Arc<Surroundings>, transactional_id: &str, mut rng: Rng) {
-    while !surroundings.recorder.is_stopping() {
-        let Ok(reader) = Reader::member(surroundings, Isolation::ReadCommitted, GROUP, false) else {
+pub fn process(workload: &Arc<Workload>, transactional_id: &str, mut rng: Rng) {
+    while !workload.recorder.is_stopping() {
+        let Ok(reader) = Reader::member(workload, Isolation::ReadCommitted, GROUP, false) else {
             continue;
         };
         if reader.subscribe(&[INPUT]).is_err() {
             continue;
         }
-        member(surroundings, transactional_id, &reader, &mut rng);
+        member(workload, transactional_id, &reader, &mut rng);
         pause(&mut rng, 200);
     }
 }
 
 /// One member, until it leaves: with an error, as killed, or because the time is over.
-fn member(surroundings: &Arc<Surroundings>, transactional_id: &str, reader: &Reader, rng: &mut Rng) {
+fn member(workload: &Arc<Workload>, transactional_id: &str, reader: &Reader, rng: &mut Rng) {
     let mut writer = None;
-    while !surroundings.recorder.is_stopping() {
+    while !workload.recorder.is_stopping() {
         let current = match writer.take() {
             Some(writer) => writer,
             // The successor ends what its predecessor left open; only then are the committed offsets final.
-            None => match Writer::transactional(surroundings, transactional_id) {
+            None => match Writer::transactional(workload, transactional_id) {
                 Ok(writer) if reader.rewind().is_ok() => writer,
                 _ => return,
             },
         };
         let Some(inputs) = inputs(reader, rng) else {
-            if reader.has_lost_its_place() {
+            if reader.has_lost_position() {
                 return;
             }
             writer = Some(current);
@@ -52,11 +52,11 @@ fn member(surroundings: &Arc<Surroundings>, transactional_id: &str, reader: &Rea
             return;
         };
         let group = Some(GROUP);
-        let mut ongoing = Ongoing::new(surroundings, current.client, transactional_id, group);
-        if current.begin() != Called::Ok {
+        let mut ongoing = OpenTransaction::new(workload, current.client, transactional_id, group);
+        if current.begin() != CallResult::Ok {
             return;
         }
-        let Ok(offsets) = offsets_behind(surroundings, &inputs.reads) else {
+        let Ok(offsets) = offsets_behind(workload, &inputs.reads) else {
             return;
         };
         let outputs = inputs.reads.len();
@@ -71,17 +71,17 @@ fn member(surroundings: &Arc<Surroundings>, transactional_id: &str, reader: &Rea
         });
         let told = match is_sent {
             true => current.send_offsets(&offsets, &metadata),
-            false => Called::MustAbort,
+            false => CallResult::MustAbort,
         };
         let called = match (told, rng.u8(..100)) {
-            (Called::Ok, 0..85) => ongoing.commit(surroundings, &current),
-            (Called::Ok, 85..94) | (Called::MustAbort, _) => ongoing.abort(surroundings, &current),
-            (Called::Ok, 94..97) => {
-                ongoing.commit_and_die(surroundings, current, commit_patience(rng));
+            (CallResult::Ok, 0..85) => ongoing.commit(workload, &current),
+            (CallResult::Ok, 85..94) | (CallResult::MustAbort, _) => ongoing.abort(workload, &current),
+            (CallResult::Ok, 94..97) => {
+                ongoing.commit_and_die(workload, current, commit_timeout(rng));
                 continue;
             }
-            (Called::Ok, _) | (Called::Broken, _) => {
-                ongoing.abandon(surroundings, current);
+            (CallResult::Ok, _) | (CallResult::Broken, _) => {
+                ongoing.abandon(workload, current);
                 match rng.bool() {
                     true => return,
                     false => continue,
@@ -89,12 +89,12 @@ fn member(surroundings: &Arc<Surroundings>, transactional_id: &str, reader: &Rea
             }
         };
         match called {
-            Called::Ok => writer = Some(current),
-            Called::MustAbort if reader.rewind().is_ok() => writer = Some(current),
-            Called::MustAbort => return,
-            Called::Broken => {}
+            CallResult::Ok => writer = Some(current),
+            CallResult::MustAbort if reader.rewind().is_ok() => writer = Some(current),
+            CallResult::MustAbort => return,
+            CallResult::Broken => {}
         }
-        pause(rng, 60);
+        workload.rest(rng, 60);
     }
 }
 
@@ -104,10 +104,10 @@ fn inputs(reader: &Reader, rng: &mut Rng) -> Option<Poll> {
     polls.pop().filter(|poll| !poll.reads.is_empty())
 }
 
-fn offsets_behind(surroundings: &Surroundings, reads: &[Read]) -> Result<TopicPartitionList> {
+fn offsets_behind(workload: &Workload, reads: &[Read]) -> Result<TopicPartitionList> {
     let mut behind: BTreeMap<Key, i64> = BTreeMap::new();
     for read in reads {
         behind.insert(read.key, read.offset + 1);
     }
-    surroundings.offsets(&Vec::from_iter(behind))
+    workload.offsets(&Vec::from_iter(behind))
 }

@@ -12,13 +12,13 @@ use rdkafka::producer::{
 };
 use rdkafka::{ClientConfig, ClientContext, Message};
 
-use super::Surroundings;
+use super::Workload;
 use crate::history::{ClientId, Key, Send, Time, Value};
 
-/// The transaction's own patience; nothing is left open for longer.
+/// The transaction's own timeout; nothing is left open for longer.
 pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// For one call of a client, over a death of the node.
-const CALL_PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// When it was told of an acknowledgement, and of which offset; of a failure nothing is known.
 pub struct Delivery {
@@ -28,7 +28,7 @@ pub struct Delivery {
 }
 
 pub struct Deliveries {
-    surroundings: Arc<Surroundings>,
+    workload: Arc<Workload>,
     arrived: Mutex<HashMap<Value, Delivery>>,
 }
 
@@ -49,7 +49,7 @@ impl ProducerContext<NoCustomPartitioner> for DeliveryContext {
     fn delivery(&self, result: &DeliveryResult<'_>, value: usize) {
         let offset = result.as_ref().ok().map(Message::offset);
         let delivery = Delivery {
-            at: self.0.surroundings.recorder.now(),
+            at: self.0.workload.recorder.now(),
             acknowledged: result.is_ok(),
             offset: offset.filter(|offset| *offset >= 0),
         };
@@ -60,7 +60,7 @@ impl ProducerContext<NoCustomPartitioner> for DeliveryContext {
 
 /// How an end of a transaction, or another call, went.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Called {
+pub enum CallResult {
     Ok,
     /// The transaction can only be aborted.
     MustAbort,
@@ -73,13 +73,13 @@ pub struct Writer {
     /// A thread of its own serves the client's events: an abort waits for them.
     producer: ThreadedProducer<DeliveryContext>,
     pub deliveries: Arc<Deliveries>,
-    surroundings: Arc<Surroundings>,
+    workload: Arc<Workload>,
 }
 
-fn config(surroundings: &Surroundings) -> ClientConfig {
+fn config(workload: &Workload) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
-        .set("bootstrap.servers", &surroundings.bootstrap)
+        .set("bootstrap.servers", &workload.bootstrap)
         .set("enable.idempotence", "true")
         .set("linger.ms", "1")
         .set("reconnect.backoff.ms", "20")
@@ -90,49 +90,49 @@ fn config(surroundings: &Surroundings) -> ClientConfig {
 }
 
 impl Writer {
-    fn create(surroundings: &Arc<Surroundings>, config: &ClientConfig) -> Result<Writer> {
+    fn create(workload: &Arc<Workload>, config: &ClientConfig) -> Result<Writer> {
         let deliveries = Arc::new(Deliveries {
-            surroundings: surroundings.clone(),
+            workload: workload.clone(),
             arrived: Mutex::default(),
         });
         let context = DeliveryContext(deliveries.clone());
         Ok(Writer {
-            client: surroundings.recorder.client(),
+            client: workload.recorder.client(),
             producer: config.create_with_context(context).context("a producer")?,
             deliveries,
-            surroundings: surroundings.clone(),
+            workload: workload.clone(),
         })
     }
 
-    pub fn idempotent(surroundings: &Arc<Surroundings>) -> Result<Writer> {
-        let mut config = config(surroundings);
+    pub fn idempotent(workload: &Arc<Workload>) -> Result<Writer> {
+        let mut config = config(workload);
         config.set("message.timeout.ms", "30000");
-        Writer::create(surroundings, &config)
+        Writer::create(workload, &config)
     }
 
     /// Ready to begin a transaction; whoever had the id is fenced off.
-    pub fn transactional(surroundings: &Arc<Surroundings>, transactional_id: &str) -> Result<Writer> {
-        let mut config = config(surroundings);
+    pub fn transactional(workload: &Arc<Workload>, transactional_id: &str) -> Result<Writer> {
+        let mut config = config(workload);
         let timeout_ms = TRANSACTION_TIMEOUT.as_millis().to_string();
         config
             .set(
                 "transactional.id",
-                format!("{}-{transactional_id}", surroundings.prefix),
+                format!("{}-{transactional_id}", workload.prefix),
             )
             .set("transaction.timeout.ms", &timeout_ms)
             .set("message.timeout.ms", &timeout_ms);
-        let writer = Writer::create(surroundings, &config)?;
-        match again_while_retriable(|| writer.producer.init_transactions(CALL_PATIENCE)) {
-            Called::Ok => Ok(writer),
+        let writer = Writer::create(workload, &config)?;
+        match retry_while_retriable(|| writer.producer.init_transactions(CALL_TIMEOUT)) {
+            CallResult::Ok => Ok(writer),
             called => anyhow::bail!("init_transactions of {transactional_id}: {called:?}"),
         }
     }
 
     /// Puts a value into the client's queue; `None`: it did not take it, so that it is sent never.
     pub fn send(&self, key: Key) -> Option<Send> {
-        let recorder = &self.surroundings.recorder;
+        let recorder = &self.workload.recorder;
         let (value, invoked) = (recorder.value(), recorder.now());
-        let topic = self.surroundings.topic(key.topic);
+        let topic = self.workload.topic(key.topic);
         let payload = super::payload_of(value);
         let opaque = usize::try_from(value).ok()?;
         let record = BaseRecord::<(), [u8], usize>::with_opaque_to(&topic, opaque)
@@ -150,41 +150,41 @@ impl Writer {
 
     /// Waits until all that was sent is decided. Whether it is.
     pub fn flush(&self) -> bool {
-        let deadline = Instant::now() + CALL_PATIENCE;
+        let began = Instant::now();
         while self.producer.in_flight_count() > 0 {
-            if Instant::now() > deadline {
+            if began.elapsed() > CALL_TIMEOUT {
                 return false;
             }
-            thread::sleep(Duration::from_millis(1));
+            thread::sleep(Duration::from_millis(1).max(began.elapsed() / 20));
         }
         true
     }
 
-    pub fn begin(&self) -> Called {
-        again_while_retriable(|| self.producer.begin_transaction())
+    pub fn begin(&self) -> CallResult {
+        retry_while_retriable(|| self.producer.begin_transaction())
     }
 
-    pub fn commit(&self) -> Called {
-        again_while_retriable(|| self.producer.commit_transaction(CALL_PATIENCE))
+    pub fn commit(&self) -> CallResult {
+        retry_while_retriable(|| self.producer.commit_transaction(CALL_TIMEOUT))
     }
 
     /// One request, and no waiting for what the node makes of it. Whether it told that it is committed.
-    pub fn commit_within(&self, patience: Duration) -> bool {
-        self.producer.commit_transaction(patience).is_ok()
+    pub fn commit_within(&self, timeout: Duration) -> bool {
+        self.producer.commit_transaction(timeout).is_ok()
     }
 
-    pub fn abort(&self) -> Called {
-        again_while_retriable(|| self.producer.abort_transaction(CALL_PATIENCE))
+    pub fn abort(&self) -> CallResult {
+        retry_while_retriable(|| self.producer.abort_transaction(CALL_TIMEOUT))
     }
 
     pub fn send_offsets(
         &self,
         offsets: &rdkafka::TopicPartitionList,
         group: &rdkafka::consumer::ConsumerGroupMetadata,
-    ) -> Called {
-        again_while_retriable(|| {
+    ) -> CallResult {
+        retry_while_retriable(|| {
             self.producer
-                .send_offsets_to_transaction(offsets, group, CALL_PATIENCE)
+                .send_offsets_to_transaction(offsets, group, CALL_TIMEOUT)
         })
     }
 }
@@ -196,22 +196,22 @@ const TAKES_A_NEW_EPOCH: [RDKafkaErrorCode; 2] = [
 ];
 
 /// The transactional calls may be made again when they say so.
-fn again_while_retriable(call: impl Fn() -> Result<(), KafkaError>) -> Called {
-    let deadline = Instant::now() + 2 * CALL_PATIENCE;
+fn retry_while_retriable(call: impl Fn() -> Result<(), KafkaError>) -> CallResult {
+    let deadline = Instant::now() + 2 * CALL_TIMEOUT;
     loop {
         let error: RDKafkaError = match call() {
-            Ok(()) => return Called::Ok,
+            Ok(()) => return CallResult::Ok,
             Err(KafkaError::Transaction(error)) => error,
-            Err(_) => return Called::Broken,
+            Err(_) => return CallResult::Broken,
         };
         if error.txn_requires_abort() {
             return match TAKES_A_NEW_EPOCH.contains(&error.code()) {
-                true => Called::Broken,
-                false => Called::MustAbort,
+                true => CallResult::Broken,
+                false => CallResult::MustAbort,
             };
         }
         if !error.is_retriable() || Instant::now() > deadline {
-            return Called::Broken;
+            return CallResult::Broken;
         }
     }
 }

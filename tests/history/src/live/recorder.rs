@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Instant, UNIX_EPOCH};
 
 use crate::history::{Body, ClientId, History, Operation, Outcome, Time, Value};
 
@@ -17,7 +17,7 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             started: Instant::now(),
             last: AtomicU64::new(0),
@@ -82,11 +82,19 @@ impl Recorder {
         });
     }
 
+    /// Also prints the event, with the time of day in UTC as the nodes' logs have it.
     pub fn event(&self, what: impl Into<String>) {
-        self.record(0, self.now(), Outcome::Ok, Body::Event(what.into()));
+        let what = what.into();
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let (hours, minutes, seconds) = (now / 3600 % 24, now / 60 % 60, now % 60);
+        println!(
+            "{hours:02}:{minutes:02}:{seconds:02} {what} ({})",
+            self.progress()
+        );
+        self.record(0, self.now(), Outcome::Ok, Body::Event(what));
     }
 
-    pub fn progress(&self) -> String {
+    fn progress(&self) -> String {
         let operations = self.operations();
         let is_committed = |operation: &&Operation| {
             operation.outcome == Outcome::Ok && matches!(operation.body, Body::Transaction(_))

@@ -9,27 +9,27 @@ use anyhow::{Result, bail};
 use fastrand::Rng;
 
 use super::consumer::Reader;
-use super::producer::{Called, Deliveries, TRANSACTION_TIMEOUT, Writer};
-use super::{INPUT, MIXED, OUTPUT, Surroundings, keys_of};
+use super::producer::{CallResult, Deliveries, TRANSACTION_TIMEOUT, Writer};
+use super::{INPUT, MIXED, OUTPUT, Workload, keys_of};
 use crate::history::{Body, ClientId, Isolation, Key, Outcome, Send, Step, Time, Transaction, Value};
 
-/// One record to each partition, so that all topics are there.
-pub fn create_topics(surroundings: &Arc<Surroundings>) -> Result<()> {
-    let writer = Writer::idempotent(surroundings)?;
+/// Sends one record to each partition, which waits until all of them have leaders.
+pub fn write_first_records(workload: &Arc<Workload>) -> Result<()> {
+    let writer = Writer::idempotent(workload)?;
     let mut pending = Pending::default();
     for key in keys_of(&[INPUT, MIXED, OUTPUT]) {
         pending.add(writer.send(key));
     }
-    let flushed = writer.flush();
-    pending.settle(surroundings, &writer);
+    let flushed = (0..3).any(|_| writer.flush());
+    pending.settle(workload, &writer);
     match flushed && pending.sends.is_empty() {
         true => Ok(()),
-        false => bail!("the topics could not be made"),
+        false => bail!("the first records were not acknowledged"),
     }
 }
 
 /// Less than most commits take.
-pub fn commit_patience(rng: &mut Rng) -> Duration {
+pub fn commit_timeout(rng: &mut Rng) -> Duration {
     Duration::from_millis(rng.u64(1..8))
 }
 
@@ -38,22 +38,17 @@ pub fn pause(rng: &mut Rng, longest_ms: u64) {
 }
 
 /// A transaction that a worker has begun.
-pub struct Ongoing {
+pub struct OpenTransaction {
     client: ClientId,
     invoked: Time,
     pub transaction: Transaction,
 }
 
-impl Ongoing {
-    pub fn new(
-        surroundings: &Surroundings,
-        client: ClientId,
-        transactional_id: &str,
-        group: Option<&str>,
-    ) -> Self {
+impl OpenTransaction {
+    pub fn new(workload: &Workload, client: ClientId, transactional_id: &str, group: Option<&str>) -> Self {
         Self {
             client,
-            invoked: surroundings.recorder.now(),
+            invoked: workload.recorder.now(),
             transaction: Transaction {
                 transactional_id: transactional_id.to_owned(),
                 steps: Vec::new(),
@@ -90,77 +85,77 @@ impl Ongoing {
 
     /// Commits it if all was acknowledged; what cannot be known afterwards is unknown. Whether the client is still good;
     /// `MustAbort`: it is, and has aborted it.
-    pub fn commit(mut self, surroundings: &Surroundings, writer: &Writer) -> Called {
+    pub fn commit(mut self, workload: &Workload, writer: &Writer) -> CallResult {
         writer.flush();
         self.settle(&writer.deliveries);
         if !self.is_acknowledged() {
-            return self.abort(surroundings, writer);
+            return self.abort(workload, writer);
         }
-        self.transaction.commit_invoked = Some(surroundings.recorder.commit_begins());
+        self.transaction.commit_invoked = Some(workload.recorder.commit_begins());
         let (outcome, called) = match writer.commit() {
-            Called::Ok => (Outcome::Ok, Called::Ok),
+            CallResult::Ok => (Outcome::Ok, CallResult::Ok),
             // The client's word is not enough: what it asked for may have happened. But an abort of what is committed is refused
             // (INVALID_TXN_STATE), and that breaks the client.
-            Called::MustAbort if writer.abort() == Called::Ok => (Outcome::Fail, Called::MustAbort),
+            CallResult::MustAbort if writer.abort() == CallResult::Ok => {
+                (Outcome::Fail, CallResult::MustAbort)
+            }
             // Also when it was fenced: before that an answer may have got lost. With an unknown outcome the client's successor
             // finds out; this one has no way to.
-            Called::MustAbort | Called::Broken => (Outcome::Unknown, Called::Broken),
+            CallResult::MustAbort | CallResult::Broken => (Outcome::Unknown, CallResult::Broken),
         };
-        self.record(surroundings, outcome);
+        self.record(workload, outcome);
         called
     }
 
     /// Asks for a commit and dies soon after: the node may or may not have it, and nobody asks a second time.
-    pub fn commit_and_die(mut self, surroundings: &Surroundings, writer: Writer, patience: Duration) {
+    pub fn commit_and_die(mut self, workload: &Workload, writer: Writer, timeout: Duration) {
         writer.flush();
         self.settle(&writer.deliveries);
         if !self.is_acknowledged() {
-            return self.abandon(surroundings, writer);
+            return self.abandon(workload, writer);
         }
-        self.transaction.commit_invoked = Some(surroundings.recorder.commit_begins());
-        let outcome = match writer.commit_within(patience) {
+        self.transaction.commit_invoked = Some(workload.recorder.commit_begins());
+        let outcome = match writer.commit_within(timeout) {
             true => Outcome::Ok,
             false => Outcome::Unknown,
         };
         drop(writer);
-        self.record(surroundings, outcome);
+        self.record(workload, outcome);
     }
 
     /// Nobody asked for a commit, so it is not committed, whatever the node says.
-    pub fn abort(mut self, surroundings: &Surroundings, writer: &Writer) -> Called {
+    pub fn abort(mut self, workload: &Workload, writer: &Writer) -> CallResult {
         let called = writer.abort();
         self.settle(&writer.deliveries);
-        self.record(surroundings, Outcome::Fail);
+        self.record(workload, Outcome::Fail);
         match called {
-            Called::Ok => Called::MustAbort,
-            Called::MustAbort | Called::Broken => Called::Broken,
+            CallResult::Ok => CallResult::MustAbort,
+            CallResult::MustAbort | CallResult::Broken => CallResult::Broken,
         }
     }
 
     /// The client dies with it.
-    pub fn abandon(mut self, surroundings: &Surroundings, writer: Writer) {
+    pub fn abandon(mut self, workload: &Workload, writer: Writer) {
         let deliveries = writer.deliveries.clone();
         drop(writer);
         self.settle(&deliveries);
-        self.record(surroundings, Outcome::Fail);
+        self.record(workload, Outcome::Fail);
     }
 
-    fn record(self, surroundings: &Surroundings, outcome: Outcome) {
+    fn record(self, workload: &Workload, outcome: Outcome) {
         let body = Body::Transaction(self.transaction);
-        surroundings
-            .recorder
-            .record(self.client, self.invoked, outcome, body);
+        workload.recorder.record(self.client, self.invoked, outcome, body);
     }
 }
 
 /// Transactions of one transactional id, with a consumer of its own that is polled within them.
-pub fn transactional(surroundings: &Arc<Surroundings>, transactional_id: &str, mut rng: Rng) {
-    let recorder = &surroundings.recorder;
+pub fn transactional(workload: &Arc<Workload>, transactional_id: &str, mut rng: Rng) {
+    let recorder = &workload.recorder;
     let keys = keys_of(&[INPUT, MIXED]);
     while !recorder.is_stopping() {
         let (Ok(writer), Ok(reader)) = (
-            Writer::transactional(surroundings, transactional_id),
-            Reader::new(surroundings, Isolation::ReadCommitted, transactional_id),
+            Writer::transactional(workload, transactional_id),
+            Reader::new(workload, Isolation::ReadCommitted, transactional_id),
         ) else {
             pause(&mut rng, 200);
             continue;
@@ -173,8 +168,8 @@ pub fn transactional(surroundings: &Arc<Surroundings>, transactional_id: &str, m
                 let followed = [keys[first], keys[(first + distance) % keys.len()]];
                 follows = reader.assign_near_ends(&followed, rng.i64(0..50)).ok();
             }
-            writer = one_transaction(surroundings, current, &reader, transactional_id, &keys, &mut rng);
-            pause(&mut rng, 60);
+            writer = one_transaction(workload, current, &reader, transactional_id, &keys, &mut rng);
+            workload.rest(&mut rng, 60);
         }
         // A rival with the same id has a while to itself.
         pause(&mut rng, 2000);
@@ -183,15 +178,15 @@ pub fn transactional(surroundings: &Arc<Surroundings>, transactional_id: &str, m
 
 /// Gives the client back if it may begin another.
 fn one_transaction(
-    surroundings: &Arc<Surroundings>,
+    workload: &Arc<Workload>,
     writer: Writer,
     reader: &Reader,
     transactional_id: &str,
     keys: &[Key],
     rng: &mut Rng,
 ) -> Option<Writer> {
-    let mut ongoing = Ongoing::new(surroundings, writer.client, transactional_id, None);
-    if writer.begin() != Called::Ok {
+    let mut ongoing = OpenTransaction::new(workload, writer.client, transactional_id, None);
+    if writer.begin() != CallResult::Ok {
         return None;
     }
     for _ in 0..rng.usize(1..8) {
@@ -209,10 +204,10 @@ fn one_transaction(
         pause(rng, 2);
     }
     let called = match rng.u16(..1000) {
-        0..760 => ongoing.commit(surroundings, &writer),
-        760..930 => ongoing.abort(surroundings, &writer),
+        0..760 => ongoing.commit(workload, &writer),
+        760..930 => ongoing.abort(workload, &writer),
         930..955 => {
-            ongoing.commit_and_die(surroundings, writer, commit_patience(rng));
+            ongoing.commit_and_die(workload, writer, commit_timeout(rng));
             return None;
         }
         955..998 => {
@@ -220,17 +215,17 @@ fn one_transaction(
             if rng.bool() {
                 pause(rng, 20);
             }
-            ongoing.abandon(surroundings, writer);
+            ongoing.abandon(workload, writer);
             return None;
         }
         _ => {
             // Longer than the coordinator waits: it aborts what this one then wants to commit.
             writer.flush();
             thread::sleep(TRANSACTION_TIMEOUT + Duration::from_millis(rng.u64(0..3000)));
-            ongoing.commit(surroundings, &writer)
+            ongoing.commit(workload, &writer)
         }
     };
-    (called != Called::Broken).then_some(writer)
+    (called != CallResult::Broken).then_some(writer)
 }
 
 /// Sends whose fate is open.
@@ -245,7 +240,7 @@ impl Pending {
     }
 
     /// Records those whose fate the client was told.
-    fn settle(&mut self, surroundings: &Surroundings, writer: &Writer) {
+    fn settle(&mut self, workload: &Workload, writer: &Writer) {
         for (value, delivery) in writer.deliveries.take() {
             let Some(mut send) = self.sends.remove(&value) else {
                 continue;
@@ -257,30 +252,28 @@ impl Pending {
                 (send.acknowledged, send.offset) = (Some(delivery.at), delivery.offset);
             }
             let body = Body::Send(send.clone());
-            surroundings
+            workload
                 .recorder
                 .record(writer.client, send.invoked, outcome, body);
         }
     }
 
-    fn give_up(self, surroundings: &Surroundings, client: ClientId) {
+    fn give_up(self, workload: &Workload, client: ClientId) {
         for send in self.sends.into_values() {
             let invoked = send.invoked;
             let body = Body::Send(send);
-            surroundings
-                .recorder
-                .record(client, invoked, Outcome::Unknown, body);
+            workload.recorder.record(client, invoked, Outcome::Unknown, body);
         }
     }
 }
 
 /// Records outside of transactions, many on their way at a time.
-pub fn idempotent(surroundings: &Arc<Surroundings>, _name: &str, mut rng: Rng) {
+pub fn idempotent(workload: &Arc<Workload>, _name: &str, mut rng: Rng) {
     const IN_FLIGHT_MAX: usize = 2000;
-    let recorder = &surroundings.recorder;
+    let recorder = &workload.recorder;
     let keys = keys_of(&[INPUT, MIXED]);
     while !recorder.is_stopping() {
-        let Ok(writer) = Writer::idempotent(surroundings) else {
+        let Ok(writer) = Writer::idempotent(workload) else {
             pause(&mut rng, 200);
             continue;
         };
@@ -292,16 +285,16 @@ pub fn idempotent(surroundings: &Arc<Surroundings>, _name: &str, mut rng: Rng) {
                 let key = rng.choice(&keys).filter(|_| !refused);
                 pending.add(key.and_then(|key| writer.send(*key)));
             }
-            pause(&mut rng, 80);
-            pending.settle(surroundings, &writer);
+            workload.rest(&mut rng, 80);
+            pending.settle(workload, &writer);
         }
         if recorder.is_stopping() {
             while !pending.sends.is_empty() && writer.flush() {
-                pending.settle(surroundings, &writer);
+                pending.settle(workload, &writer);
             }
         }
-        pending.settle(surroundings, &writer);
-        pending.give_up(surroundings, writer.client);
+        pending.settle(workload, &writer);
+        pending.give_up(workload, writer.client);
     }
 }
 
