@@ -1,47 +1,38 @@
-"""What was measured: kept a value at a time, shown as medians with their spread."""
+"""Collects the measured values, and shows them as medians with their spread."""
+
 import csv
 import statistics
+from pathlib import Path
 
 TITLES = {"apache": "Kafka", "kavka": "kavka", "bare": "limit", "rivine": "rivine", "tansu": "tansu"}
-OF_EVERY_TABLE = ("apache", "kavka", "bare")
+LEGEND = "Each cell is the median (least..greatest); ▾ lower is better, ▴ higher."
+
+# The cells of a table by bench, figure and column.
+Rows = dict[str, dict[str, dict[str, str]]]
 
 
 class Figures:
-    """Values by (bench, figure, unit, whether lower is better), then by system, one a round."""
+    def __init__(self) -> None:
+        # The samples by (bench, figure, unit, "lower" or "higher" is better), then by system.
+        self.values: dict[tuple[str, str, str, str], dict[str, list[float]]] = {}
+        self.failures: list[str] = []
+        # A peer's failure is reported, but does not fail the run.
+        self.peer_failures: list[str] = []
 
-    def __init__(self):
-        self.values = {}
-        self.failures = []
-        # Of others' brokers: told, and no failure of the run.
-        self.peer_failures = []
-
-    def add(self, bench, figure, unit, better, system, value):
+    def add(self, bench: str, figure: str, unit: str, better: str, system: str, value: float) -> None:
         self.values.setdefault((bench, figure, unit, better), {}).setdefault(system, []).append(value)
 
-    def rows(self):
-        for (bench, figure, unit, better), by_system in self.values.items():
-            yield bench, figure, unit, better, by_system
-
-    def write_csv(self, path):
+    def write_csv(self, path: Path) -> None:
         with open(path, "w", newline="") as out:
             writer = csv.writer(out)
             writer.writerow(["bench", "figure", "unit", "better", "system", "round", "value"])
-            for bench, figure, unit, better, by_system in self.rows():
+            for (bench, figure, unit, better), by_system in self.values.items():
                 for system, values in by_system.items():
                     for index, value in enumerate(values, 1):
                         writer.writerow([bench, figure, unit, better, system, index, f"{value:.6g}"])
 
-    @staticmethod
-    def read_csv(path):
-        figures = Figures()
-        with open(path, newline="") as lines:
-            for row in csv.DictReader(lines):
-                figures.add(row["bench"], row["figure"], row["unit"], row["better"], row["system"],
-                            float(row["value"]))
-        return figures
 
-
-def number(value):
+def number(value: float) -> str:
     if value == 0:
         return "0"
     if abs(value) >= 1000:
@@ -51,45 +42,39 @@ def number(value):
     return f"{value:.3g}"
 
 
-def spread(values):
+def spread(values: list[float]) -> str:
     """The median, and in brackets the least and the greatest."""
-    if not values:
-        return "-"
     if len(values) == 1:
         return number(values[0])
     return f"{number(statistics.median(values))} ({number(min(values))}..{number(max(values))})"
 
 
-def ratio(by_system):
-    """kavka's median in Kafka's."""
-    if not by_system.get("apache") or not by_system.get("kavka"):
-        return None
-    apache = statistics.median(by_system["apache"])
-    return statistics.median(by_system["kavka"]) / apache if apache else None
+def ratio(values: list[float], base: list[float]) -> str:
+    if not values or not base or not statistics.median(base):
+        return ""
+    return number(statistics.median(values) / statistics.median(base))
 
 
-def table(figures):
-    """The rows as text: aligned Markdown."""
-    peers = sorted({kind for *_, by_system in figures.rows() for kind in by_system} - set(OF_EVERY_TABLE))
-    header = ["", "unit", "Kafka", "kavka", "kavka/Kafka", "limit", "kavka/limit"] + [TITLES[kind] for kind in peers]
-    lines, last = [], None
-    for bench, figure, unit, better, by_system in figures.rows():
-        if bench != last:
-            lines.append([f"**{bench}**"] + [""] * (len(header) - 1))
-            last = bench
-        share = ratio(by_system)
-        limit = by_system.get("bare")
-        to_limit = ""
-        if limit and by_system.get("kavka") and statistics.median(limit):
-            to_limit = number(statistics.median(by_system["kavka"]) / statistics.median(limit))
-        lines.append([figure, f"{unit} {'▾' if better == 'lower' else '▴'}", spread(by_system.get("apache")),
-                      spread(by_system.get("kavka")), "" if share is None else number(share),
-                      spread(limit) if limit else "", to_limit]
-                     + [spread(by_system[kind]) if by_system.get(kind) else "" for kind in peers])
-    widths = [max(len(line[column]) for line in [header] + lines) for column in range(len(header))]
+def table_rows(figures: Figures) -> Rows:
+    rows: Rows = {}
+    for (bench, figure, unit, better), by_system in figures.values.items():
+        apache, kavka, bare = (by_system.get(kind, []) for kind in ("apache", "kavka", "bare"))
+        rows.setdefault(bench, {})[figure] = {
+            "unit": f"{unit} {'▾' if better == 'lower' else '▴'}",
+            "Kafka": "-",
+            "kavka": "-",
+            "kavka/Kafka": ratio(kavka, apache),
+            "limit": "",
+            "kavka/limit": ratio(kavka, bare),
+        } | {TITLES[kind]: spread(values) for kind, values in by_system.items()}
+    return rows
 
-    def shown(line):
-        return "| " + " | ".join(cell.ljust(width) for cell, width in zip(line, widths)) + " |"
 
-    rule = "| " + " | ".join("-" * width for width in widths) + " |"
-    return "\n".join([shown(header), rule] + [shown(line) for line in lines])
+def markdown(rows: Rows, aligned: bool = True) -> str:
+    columns = {column: None for of_bench in rows.values() for cells in of_bench.values() for column in cells}
+    lines = [["", *columns], ["---"] * (len(columns) + 1)]
+    for bench, of_bench in rows.items():
+        lines.append([f"**{bench}**"] + [""] * len(columns))
+        lines += [[name, *(cells.get(column, "") for column in columns)] for name, cells in of_bench.items()]
+    widths = [max(map(len, column)) if aligned else 0 for column in zip(*lines, strict=True)]
+    return "\n".join(f"| {' | '.join(map(str.ljust, line, widths))} |" for line in lines)

@@ -1,49 +1,31 @@
 """The benches of the log store: starts over directories that another broker left, and compaction.
 
-Both systems open copies of the same directory. The first of the systems has made it: by default Apache Kafka.
+Both systems open copies of one directory, which the first system (by default Apache Kafka) has made.
 """
+
 import json
-import pathlib
-import shutil
 import signal
 import subprocess
 import time
+from argparse import Namespace
+from pathlib import Path
 
-from harness.benches import bench, first_record
-from harness.systems import TICKS
+from harness.benches import Round, bench, first_record
+from harness.systems import TICKS, Report, System, Template
 
 BIG = 1 << 30
 # Apache Kafka needs minutes to start with ten thousand partitions that it has to recover.
 SECONDS_MAX = 900
 
 
-class Template:
-    """A data directory made once a run, and copied for every round."""
-
-    def __init__(self, system):
-        self.maker = system
-        self.path = pathlib.Path(f"{system.directory}-template-{id(self)}")
-
-    def keep(self):
-        """Takes the stopped maker's directory."""
-        (self.maker.directory / "data").rename(self.path)
-
-    def copy_to(self, system):
-        """Files that are mostly holes (Kafka makes its indexes at full length) stay so."""
-        system.fresh()
-        shutil.rmtree(system.directory / "data")
-        subprocess.run(["cp", "-a", "--sparse=always", self.path, system.directory / "data"], check=True)
-        subprocess.run(["sync", "-f", system.directory], check=True)
-
-
-def start_with(system, properties=""):
+def start_with(system: System, properties: str = "") -> System:
     """Starts it with further lines in its server.properties."""
     with open(system.directory / "server.properties", "a") as out:
         out.write(properties)
     return system.start()
 
 
-def stop_seconds(system):
+def stop_seconds(system: System) -> float:
     start = time.monotonic()
     system.stop()
     return time.monotonic() - start
@@ -51,8 +33,9 @@ def stop_seconds(system):
 
 # ---- recovery
 
-def many_and_big(template, options):
-    """Thousands of partitions, some with data that was never flushed, and a large segment that was; then kill -9."""
+
+def many_and_big(template: Template, options: Namespace) -> None:
+    """Kills a node that has thousands of partitions with unflushed data, and one large flushed segment."""
     system = template.maker
     topics = max(1, int(10 * min(1, options.scale)))
     system.fresh()
@@ -69,11 +52,14 @@ def many_and_big(template, options):
 
 
 @bench("recovery", rounds=1, seconds=420, systems=("apache", "kavka"), prepare=many_and_big)
-def recovery(round, system):
+def recovery(round: Round, system: System) -> None:
     """Starts with ten thousand partitions on the same directory: after a kill -9 and after a clean end."""
     count = max(1, int(10 * min(1, round.scale))) * 1000
+    assert round.template
     round.template.copy_to(system)
-    round.lower(f"{count} partitions: start after kill -9", "ms", first_record(system, system.spawn, SECONDS_MAX))
+    round.lower(
+        f"{count} partitions: start after kill -9", "ms", first_record(system, system.spawn, SECONDS_MAX)
+    )
     round.lower(f"{count} partitions: start after kill -9, CPU", "s", system.cpu_seconds())
     time.sleep(2)
     round.lower(f"{count} partitions: resident memory", "MiB", system.memory_mib()[0])
@@ -92,7 +78,7 @@ def recovery(round, system):
 COMPACTED = "cleanup.policy=compact,segment.bytes=104857600,min.cleanable.dirty.ratio=0.01"
 
 
-def keyed_log(template, options):
+def keyed_log(template: Template, options: Namespace) -> None:
     """A log of keys that come again and again, which nobody has cleaned."""
     system = template.maker
     system.fresh()
@@ -108,13 +94,13 @@ class CleanerThread:
 
     NAMES = {"apache": "kafka-log-clean", "kavka": "log-cleaner-0"}
 
-    def __init__(self, system):
+    def __init__(self, system: System) -> None:
         self.system = system
-        self.task = None
+        self.task: Path | None = None
 
-    def cpu_seconds(self):
+    def cpu_seconds(self) -> float:
         if self.task is None:
-            for task in pathlib.Path(f"/proc/{self.system.process.pid}/task").iterdir():
+            for task in Path(f"/proc/{self.system.pid}/task").iterdir():
                 if (task / "comm").read_text().strip() == self.NAMES[self.system.kind]:
                     self.task = task
                     break
@@ -124,7 +110,7 @@ class CleanerThread:
         return (int(fields[11]) + int(fields[12])) / TICKS
 
 
-def is_cleaned(partition, segments):
+def is_cleaned(partition: Path, segments: list[Path]) -> bool:
     """All but the active segment were taken: the checkpoint says up to where."""
     checkpoint = partition.parent / "cleaner-offset-checkpoint"
     if not checkpoint.exists():
@@ -137,16 +123,19 @@ def is_cleaned(partition, segments):
     return False
 
 
-def digest(system, partition):
-    done = subprocess.run([system.load_binary, "digest", "--directory", partition], capture_output=True, text=True)
+def digest(system: System, partition: Path) -> Report:
+    done = subprocess.run(
+        [system.load_binary, "digest", "--directory", partition], capture_output=True, text=True
+    )
     if done.returncode != 0:
         raise RuntimeError(f"digest: {done.stderr.strip()}")
-    return json.loads(done.stdout)
+    return dict(json.loads(done.stdout))
 
 
 @bench("compaction", rounds=3, seconds=40, systems=("apache", "kavka"), prepare=keyed_log)
-def compaction(round, system):
+def compaction(round: Round, system: System) -> None:
     """Cleaning of the same log: its speed, and that the same records are left."""
+    assert round.template
     round.template.copy_to(system)
     partition = system.directory / "data" / "compacted-0"
     segments = sorted(path for path in partition.iterdir() if path.name.endswith(".log"))
@@ -172,4 +161,3 @@ def compaction(round, system):
     known = round.shared.setdefault("digest", left["digest"])
     if known != left["digest"]:
         raise RuntimeError(f"{system.kind}: other records are left: {left}, not digest {known}")
-

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use crate::batch::{self, Codec};
 use crate::histogram::Latencies;
 use crate::wire::{self, Answer, FetchLimits, Request};
-use crate::{Arguments, now_ns};
+use crate::{Arguments, metadata, now_ns};
 
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -66,57 +66,28 @@ fn create_topics(stream: &mut TcpStream, names: &[String], partitions: i32, conf
     Ok(())
 }
 
-/// How many partitions of the topics have a leader, as the broker tells it.
-fn led_partitions(stream: &mut TcpStream, names: &[String]) -> Result<usize> {
-    let mut request = Request::new(wire::METADATA, 4);
-    request.i32(names.len() as i32);
-    for name in names {
-        request.string(name.as_bytes());
+/// True once every partition answers a Fetch. The metadata names a leader before the broker has become it.
+fn is_served(stream: &mut TcpStream, topic: &str, partitions: i32) -> Result<bool> {
+    let leaders = metadata::leaders(stream, topic)?;
+    let mut is_served = metadata::partition_count(&leaders) >= partitions as usize;
+    for leader in &leaders {
+        is_served = is_served && all_answer(&mut connect_to(leader.address)?, topic, &leader.partitions)?;
     }
-    request.i8(0);
-    let answer = wire::call(stream, &request.frame(0))?;
-    let mut answer = Answer::new(&answer);
-    answer.i32()?; // throttle
-    for _ in 0..answer.i32()? {
-        answer.i32()?;
-        answer.string()?;
-        answer.i32()?;
-        answer.string()?;
-    }
-    answer.string()?;
-    answer.i32()?;
-    let mut led = 0;
-    for _ in 0..answer.i32()? {
-        answer.i16()?;
-        answer.string()?;
-        answer.take(1)?;
-        for _ in 0..answer.i32()? {
-            let error = answer.i16()?;
-            answer.i32()?;
-            let leader = answer.i32()?;
-            for _ in 0..2 {
-                let nodes = answer.i32()?;
-                answer.take(4 * nodes.max(0) as usize)?;
-            }
-            led += usize::from(error == 0 && leader >= 0);
-        }
-    }
-    Ok(led)
+    Ok(is_served)
 }
 
-/// Whether every partition of the topic answers a Fetch: metadata tells of a leader before it has become one.
-fn all_answer(stream: &mut TcpStream, topic: &str, partitions: i32) -> Result<bool> {
+fn all_answer(stream: &mut TcpStream, topic: &str, partitions: &[i32]) -> Result<bool> {
     let limits = FetchLimits {
         max_wait_ms: 0,
         min_bytes: 0,
         max_bytes: 1,
         partition_max_bytes: 1,
     };
-    let asked: Vec<(i32, i64)> = (0..partitions).map(|partition| (partition, 0)).collect();
+    let asked: Vec<(i32, i64)> = partitions.iter().map(|partition| (*partition, 0)).collect();
     let answer = wire::call(stream, &wire::fetch(topic, &asked, &limits))?;
     let mut answer = Answer::new(&answer);
     answer.take(wire::fetch_answer_head(topic) - 4)?;
-    for _ in 0..partitions {
+    for _ in partitions {
         answer.i32()?;
         if answer.i16()? != 0 {
             return Ok(false);
@@ -152,11 +123,8 @@ pub fn create(mut arguments: Arguments) -> Result<()> {
                 Ok(())
             }
         };
-        while led_partitions(&mut stream, names)? < names.len() * partitions as usize {
-            wait()?;
-        }
         for name in names {
-            while !all_answer(&mut stream, name, partitions)? {
+            while !is_served(&mut stream, name, partitions)? {
                 wait()?;
             }
         }

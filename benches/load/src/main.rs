@@ -4,6 +4,7 @@
 //! measures, and so that it cannot inherit a mistake of kavka's own encoder. Every command prints one line of JSON.
 //!
 //!     kavka-load run       --address A --topic T ...   produce, fetch, both; closed loop or a fixed rate
+//!                          --find-leaders true         each client connects to every leader of the topic
 //!     kavka-load create    --address A --topic T --topics 10 --partitions 100
 //!     kavka-load first     --address A --topic T       retry until a record is acknowledged; prints the monotonic time
 //!     kavka-load seek      --address A --topic T       fetch single batches at random offsets of partition 0
@@ -25,6 +26,7 @@ mod group;
 mod histogram;
 mod keyed;
 mod member;
+mod metadata;
 mod run;
 mod transactions;
 mod wire;

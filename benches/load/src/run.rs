@@ -17,6 +17,7 @@ use rustix::time::Timespec;
 
 use crate::batch::{self, Codec};
 use crate::histogram::Latencies;
+use crate::metadata::{self, Leader};
 use crate::wire;
 use crate::{Arguments, now_ns};
 use consumer::Consumer;
@@ -107,12 +108,41 @@ fn open(address: SocketAddr) -> Result<TcpStream> {
     Ok(stream)
 }
 
+fn connect_clients(
+    plan: &Plan,
+    leaders: &[Leader],
+    producers: usize,
+    consumers: usize,
+) -> Result<Vec<Connection>> {
+    let mut connections = Vec::new();
+    for client in 0..producers + consumers {
+        for leader in leaders {
+            let role = if client < producers {
+                Role::Producer(Producer::new(&leader.partitions, client))
+            } else {
+                let starts = consumer::start_offsets(leader, plan)?;
+                Role::Consumer(Consumer::new(plan, &leader.partitions, &starts))
+            };
+            let stream = open(leader.address)?;
+            stream.set_nonblocking(true)?;
+            connections.push(Connection {
+                stream,
+                role,
+                waits_to_write: false,
+            });
+        }
+    }
+    Ok(connections)
+}
+
 struct Engine {
     plan: Plan,
     load: Load,
     timings: Timings,
+    /// The producers come first. Each client has one connection to each leader, next to each other.
     connections: Vec<Connection>,
-    producers: usize,
+    producer_connections: usize,
+    leaders: usize,
     epoll: rustix::fd::OwnedFd,
     /// Bytes each consumer of a run without producers has to read.
     consumer_bytes: u64,
@@ -121,7 +151,7 @@ struct Engine {
 impl Engine {
     fn producers_are_done(&self) -> bool {
         self.load.is_used_up()
-            && self.connections[..self.producers]
+            && self.connections[..self.producer_connections]
                 .iter()
                 .all(|connection| match &connection.role {
                     Role::Producer(producer) => producer.is_idle(),
@@ -131,17 +161,17 @@ impl Engine {
 
     fn is_done(&self) -> bool {
         let size = self.plan.record_size as u64;
-        let wanted = match self.producers {
+        let wanted = match self.producer_connections {
             0 => self.consumer_bytes / size,
             _ => self.load.requests * self.plan.batch_records as u64,
         };
+        let records = |connection: &Connection| match &connection.role {
+            Role::Consumer(consumer) => consumer.records,
+            Role::Producer(_) => 0,
+        };
+        let mut consumers = self.connections[self.producer_connections..].chunks(self.leaders);
         self.producers_are_done()
-            && self.connections[self.producers..]
-                .iter()
-                .all(|connection| match &connection.role {
-                    Role::Consumer(consumer) => consumer.records >= wanted,
-                    Role::Producer(_) => true,
-                })
+            && consumers.all(|consumer| consumer.iter().map(records).sum::<u64>() >= wanted)
     }
 
     /// Sends what a connection may send, and asks to be told when the socket has room again.
@@ -179,7 +209,7 @@ impl Engine {
             if due > now {
                 return Ok(Some(due - now));
             }
-            let index = self.load.take_due() as usize % self.producers;
+            let index = self.load.take_due() as usize % self.producer_connections;
             if let Role::Producer(producer) = &mut self.connections[index].role {
                 producer.queue.push_back(due);
             }
@@ -264,6 +294,7 @@ pub fn run(mut arguments: Arguments) -> Result<()> {
     let seconds: f64 = arguments.get("seconds", 0.0)?;
     let skip_ms: u64 = arguments.get("skip-ms", 0)?;
     let timeout: u64 = arguments.get("timeout", 120)?;
+    let finds_leaders: bool = arguments.get("find-leaders", false)?;
     let plan = Plan {
         topic: arguments.require("topic")?,
         partitions: arguments.get("partitions", 1)?,
@@ -297,32 +328,36 @@ pub fn run(mut arguments: Arguments) -> Result<()> {
     };
     rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1))?;
     let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-    let starts = match consumers {
-        0 => Vec::new(),
-        _ => consumer::start_offsets(&mut open(address)?, &plan)?,
+    let leaders = match finds_leaders {
+        true => metadata::leaders(&mut open(address)?, &plan.topic)?,
+        false => vec![Leader {
+            address,
+            partitions: (0..plan.partitions).collect(),
+        }],
     };
-    let mut connections = Vec::new();
-    for index in 0..producers + consumers {
-        let stream = open(address)?;
-        stream.set_nonblocking(true)?;
-        let data = epoll::EventData::new_u64(index as u64);
-        epoll::add(&epoll, stream.as_fd(), data, epoll::EventFlags::IN)?;
-        let role = match index < producers {
-            true => Role::Producer(Producer::new(index as i32 % plan.partitions)),
-            false => Role::Consumer(Consumer::new(&plan, &starts)),
-        };
-        connections.push(Connection {
-            stream,
-            role,
-            waits_to_write: false,
-        });
+    if metadata::partition_count(&leaders) != plan.partitions as usize {
+        bail!(
+            "{} does not have {} partitions with a leader",
+            plan.topic,
+            plan.partitions
+        );
+    }
+    let connections = connect_clients(&plan, &leaders, producers, consumers)?;
+    for (index, connection) in (0..).zip(&connections) {
+        epoll::add(
+            &epoll,
+            &connection.stream,
+            epoll::EventData::new_u64(index),
+            epoll::EventFlags::IN,
+        )?;
     }
     let mut engine = Engine {
         plan,
         load,
         timings,
         connections,
-        producers,
+        producer_connections: producers * leaders.len(),
+        leaders: leaders.len(),
         epoll,
         consumer_bytes: bytes / consumers.max(1) as u64,
     };

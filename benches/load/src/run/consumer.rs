@@ -10,6 +10,7 @@ use rustix::net::RecvFlags;
 
 use super::{Plan, Timings};
 use crate::batch::BATCH_HEADER;
+use crate::metadata::Leader;
 use crate::now_ns;
 use crate::wire::{self, FetchLimits, read_i16, read_i32, read_i64};
 
@@ -19,7 +20,7 @@ const DROP_FROM: usize = 4096;
 const BUFFER: usize = 256 * 1024;
 
 /// The offsets at which consumers begin.
-pub fn start_offsets(stream: &mut TcpStream, plan: &Plan) -> Result<Vec<i64>> {
+pub fn start_offsets(leader: &Leader, plan: &Plan) -> Result<Vec<i64>> {
     let mut offsets = vec![0; plan.partitions as usize];
     if plan.from_earliest {
         return Ok(offsets);
@@ -30,11 +31,9 @@ pub fn start_offsets(stream: &mut TcpStream, plan: &Plan) -> Result<Vec<i64>> {
         max_bytes: 1,
         partition_max_bytes: 1,
     };
-    for (partition, offset) in offsets.iter_mut().enumerate() {
-        let answer = wire::call(
-            stream,
-            &wire::fetch(&plan.topic, &[(partition as i32, 0)], &limits),
-        )?;
+    let stream = &mut super::open(leader.address)?;
+    for &partition in &leader.partitions {
+        let answer = wire::call(stream, &wire::fetch(&plan.topic, &[(partition, 0)], &limits))?;
         let head = &answer[wire::fetch_answer_head(&plan.topic)..];
         if read_i16(head, 4) != 0 {
             bail!(
@@ -42,7 +41,7 @@ pub fn start_offsets(stream: &mut TcpStream, plan: &Plan) -> Result<Vec<i64>> {
                 read_i16(head, 4)
             );
         }
-        *offset = read_i64(head, 6);
+        offsets[partition as usize] = read_i64(head, 6);
     }
     Ok(offsets)
 }
@@ -67,6 +66,8 @@ enum Step {
 }
 
 pub struct Consumer {
+    /// The partitions of this connection's broker.
+    partitions: Vec<i32>,
     offsets: Vec<i64>,
     high_watermarks: Vec<i64>,
     request: Vec<u8>,
@@ -84,8 +85,9 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    pub fn new(plan: &Plan, starts: &[i64]) -> Consumer {
+    pub fn new(plan: &Plan, partitions: &[i32], starts: &[i64]) -> Consumer {
         Consumer {
+            partitions: partitions.to_vec(),
             offsets: starts.to_vec(),
             high_watermarks: vec![i64::MAX; plan.partitions as usize],
             request: Vec::new(),
@@ -110,7 +112,8 @@ impl Consumer {
                     *offset = if *offset >= *high_watermark { 0 } else { *offset };
                 }
             }
-            let partitions: Vec<(i32, i64)> = (0..).zip(self.offsets.iter().copied()).collect();
+            let position = |partition: &i32| (*partition, self.offsets[*partition as usize]);
+            let partitions: Vec<(i32, i64)> = self.partitions.iter().map(position).collect();
             self.request = wire::fetch(&plan.topic, &partitions, &plan.fetch);
             self.sent = 0;
             self.waits = true;

@@ -82,7 +82,9 @@ pub struct Producer {
     pub queue: VecDeque<u64>,
     sending: Option<Sending>,
     in_flight: VecDeque<(u64, i32)>,
-    next_partition: i32,
+    /// The partitions of this connection's broker, which take turns.
+    partitions: Vec<i32>,
+    turn: usize,
     correlation_id: i32,
     /// With acks=0: the closing request with acks=1 was sent.
     closed: bool,
@@ -92,12 +94,13 @@ pub struct Producer {
 }
 
 impl Producer {
-    pub fn new(first_partition: i32) -> Producer {
+    pub fn new(partitions: &[i32], turn: usize) -> Producer {
         Producer {
             queue: VecDeque::new(),
             sending: None,
             in_flight: VecDeque::new(),
-            next_partition: first_partition,
+            partitions: partitions.to_vec(),
+            turn,
             correlation_id: 0,
             closed: false,
             sent_any: false,
@@ -124,8 +127,8 @@ impl Producer {
         } else {
             return None;
         };
-        let partition = self.next_partition;
-        self.next_partition = (partition + 1) % plan.partitions;
+        let partition = self.partitions[self.turn % self.partitions.len()];
+        self.turn += 1;
         let heads = if closing { &load.last_heads } else { &load.heads };
         let mut head = heads[partition as usize].clone();
         self.correlation_id = self.correlation_id.wrapping_add(1);

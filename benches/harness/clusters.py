@@ -1,0 +1,43 @@
+"""What the benches of clusters share."""
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator, Mapping
+
+from cluster import KINDS, Cluster, Node
+from harness.systems import KAFKA_JVM_FLAGS, System, memory_bytes
+
+# A cluster of JVMs takes long to start and to warm up, so one round takes several samples.
+SAMPLES = 3
+POLL_SECONDS = 0.005
+TIMEOUT_SECONDS = 120
+
+
+@contextlib.contextmanager
+def running_cluster(system: System, roles: list[str], properties: Mapping[str, object]) -> Iterator[Cluster]:
+    """Runs a node for each item of `roles`. The node ids begin at 1."""
+    flags = ["-Xmx1G", *KAFKA_JVM_FLAGS]
+    nodes = [Node(index, KINDS[system.kind], role, jvm_flags=flags) for index, role in enumerate(roles, 1)]
+    overrides = dict(line.split("=", 1) for line in system.properties)
+    system.fresh()
+    with Cluster(nodes, properties={**properties, **overrides}, directory=system.directory) as cluster:
+        try:
+            yield cluster
+        except Exception as error:
+            raise RuntimeError(f"{error}\n{cluster.log_tail()}") from error
+
+
+def seconds_until(what: str, action: Callable[[], object], is_done: Callable[[], bool]) -> float:
+    """Measures from the beginning of `action`. A node that does not answer is asked again."""
+    start = time.monotonic()
+    action()
+    while time.monotonic() - start < TIMEOUT_SECONDS:
+        with contextlib.suppress(OSError):
+            if is_done():
+                return time.monotonic() - start
+        time.sleep(POLL_SECONDS)
+    raise RuntimeError(f"waited {TIMEOUT_SECONDS} s for {what}")
+
+
+def resident_mib(nodes: list[Node]) -> float:
+    return sum(memory_bytes(node.pid)[0] for node in nodes) / 2**20

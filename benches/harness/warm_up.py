@@ -1,0 +1,53 @@
+"""Warms a system up, so that the work of a JVM's compiler is not counted as the broker's."""
+
+import contextlib
+import math
+import os
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from harness.systems import note, stat_cpu_seconds
+
+STEPS_MAX = 20
+SECONDS_MAX = 90
+# A step must be this much cheaper than all before it to count as a fall.
+FALL = 0.03
+# A compiler that is busy all the time also gives a level cost, so its share must be small as well.
+COMPILER_SHARE_MAX = 0.05
+
+
+def compiler_cpu_seconds(pids: Sequence[int]) -> float:
+    seconds = 0.0
+    for pid in pids:
+        for task in Path(f"/proc/{pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                if "CompilerThre" in (task / "comm").read_text():
+                    seconds += stat_cpu_seconds(f"{pid}/task/{task.name}")
+    return seconds
+
+
+def until_steady(kind: str, pids: Sequence[int], step: Callable[[], object], scale: float) -> None:
+    """Repeats `step`, a fixed amount of work, until its CPU stops falling. Native programs run it once."""
+    if kind == "apache":
+        _warm_jvms(pids, step, min(1, scale))
+    else:
+        step()
+    # Otherwise the system that warmed up longer would be measured while the kernel writes its data back.
+    os.sync()
+
+
+def _warm_jvms(pids: Sequence[int], step: Callable[[], object], scale: float) -> None:
+    deadline = time.monotonic() + SECONDS_MAX * scale
+    costs: list[float] = []
+    is_steady, compiler_share = False, 0.0
+    while not is_steady and len(costs) < STEPS_MAX and time.monotonic() < deadline:
+        before, compiler_before = sum(map(stat_cpu_seconds, pids)), compiler_cpu_seconds(pids)
+        step()
+        cost = sum(map(stat_cpu_seconds, pids)) - before
+        compiler_share = (compiler_cpu_seconds(pids) - compiler_before) / cost if cost else 0
+        is_steady = cost >= (1 - FALL) * min(costs, default=math.inf) and compiler_share <= COMPILER_SHARE_MAX
+        costs.append(cost)
+    steps = " ".join(f"{cost:.2f}" for cost in costs)
+    state = "steady" if is_steady else "NOT steady"
+    note(f"    warm-up {state}: CPU seconds of each step {steps}; the compiler has {compiler_share:.0%}")
