@@ -41,7 +41,7 @@ impl SingleNode {
         let ((first, port), (second, controller)) = (free_port()?, free_port()?);
         drop((first, second));
         let properties = format!(
-            "process.roles=broker,controller\nnode.id=1\n\
+            "process.roles=broker,controller\nnode.id=1\nkavka.auto.format.enable=true\n\
              listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
              advertised.listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
              controller.quorum.bootstrap.servers=127.0.0.1:{controller}\n\
