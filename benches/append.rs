@@ -1,4 +1,5 @@
-//! What one partition takes and gives in a second, on the real file system: appends of a producer's batches, and reads.
+//! What one partition takes and gives in a second, on the real file system: appends of a producer's batches,
+//! and reads.
 //!
 //!     cargo bench --bench append
 

@@ -1,8 +1,8 @@
 //! The limit: what moving the same bytes costs when nothing is checked, kept or decided.
 //!
-//! Produce: the request is read into one buffer and its batch written to the partition's file. Fetch: the next bytes of
-//! the files leave by sendfile behind ready-made headers. One thread a connection. Every batch of a topic must have the
-//! same size and record count, which is how a fetch offset becomes a position.
+//! Produce: the request is read into one buffer and its batch written to the partition's file. Fetch: the
+//! next bytes of the files leave by sendfile behind ready-made headers. One thread a connection. Every batch
+//! of a topic must have the same size and record count, which is how a fetch offset becomes a position.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};

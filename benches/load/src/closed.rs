@@ -1,6 +1,8 @@
-//! Closed loops: one thread, one epoll, many connections, each with a client that decides what it sends by what it was answered.
+//! Closed loops: one thread, one epoll, many connections, each with a client that decides what it sends by
+//! what it was answered.
 //!
-//! A thread a connection would cost the broker's machine a switch for every request: then the switches are measured.
+//! A thread a connection would cost the broker's machine a switch for every request: then the switches are
+//! measured.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

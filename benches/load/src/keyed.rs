@@ -1,7 +1,7 @@
 //! Keyed records for a compacted topic, and what is left of them after a cleaning.
 //!
-//! The digest reads the `.log` files of a stopped broker: two brokers that cleaned the same log must leave the same
-//! records, however they cut them into batches and segments.
+//! The digest reads the `.log` files of a stopped broker: two brokers that cleaned the same log must leave
+//! the same records, however they cut them into batches and segments.
 
 use std::fs;
 use std::net::TcpStream;

@@ -1,22 +1,23 @@
-//! The lean load generator of `scripts/bench`: one thread, raw sockets, batches built before the clock starts.
+//! The lean load generator of `scripts/bench`: one thread, raw sockets, batches built before the clock
+//! starts.
 //!
-//! It speaks the few requests it needs by itself (`wire.rs`), so that it costs next to nothing beside the broker it
-//! measures, and so that it cannot inherit a mistake of kavka's own encoder. Every command prints one line of JSON.
+//! It speaks the few requests it needs by itself (`wire.rs`), so that it costs next to nothing beside the
+//! broker it measures, and so that it cannot inherit a mistake of kavka's own encoder. Every command prints
+//! one line of JSON.
 //!
 //!     kavka-load run       --address A --topic T ...   produce, fetch, both; closed loop or a fixed rate
-//!                          --find-leaders true         each client connects to every leader of the topic
-//!     kavka-load create    --address A --topic T --topics 10 --partitions 100
-//!     kavka-load first     --address A --topic T       retry until a record is acknowledged; prints the monotonic time
-//!     kavka-load seek      --address A --topic T       fetch single batches at random offsets of partition 0
-//!     kavka-load keyed     --address A --topic T --bytes B --keys K   records for a compacted topic
-//!     kavka-load digest    --directory D               of the records in a partition's folder
-//!     kavka-load connect   --address A --connections N hold idle connections until stdin ends
-//!     kavka-load join      --address A --group G --topic T --members 500 --protocol classic|consumer
-//!     kavka-load commits   --address A --topic T       commits of many groups, for some seconds
-//!     kavka-load fill      --address A --topic T       a million commits
-//!     kavka-load fetched   --address A --topic T --group G   retry until a committed offset is answered
-//!     kavka-load transactions --address A --topic T --producers N   transactions in a closed loop, for some seconds
-//!     kavka-load bare      --address A --directory D   the limit: socket to file, file to socket by sendfile, no more
+//! --find-leaders true         each client connects to every leader of the topic kavka-load create
+//! --address A --topic T --topics 10 --partitions 100 kavka-load first     --address A --topic T       retry
+//! until a record is acknowledged; prints the monotonic time kavka-load seek      --address A --topic T
+//! fetch single batches at random offsets of partition 0 kavka-load keyed     --address A --topic T --bytes B
+//! --keys K   records for a compacted topic kavka-load digest    --directory D               of the records
+//! in a partition's folder kavka-load connect   --address A --connections N hold idle connections until stdin
+//! ends kavka-load join      --address A --group G --topic T --members 500 --protocol classic|consumer
+//! kavka-load commits   --address A --topic T       commits of many groups, for some seconds kavka-load fill
+//! --address A --topic T       a million commits kavka-load fetched   --address A --topic T --group G   retry
+//! until a committed offset is answered kavka-load transactions --address A --topic T --producers N
+//! transactions in a closed loop, for some seconds kavka-load bare      --address A --directory D   the
+//! limit: socket to file, file to socket by sendfile, no more
 
 mod admin;
 mod bare;

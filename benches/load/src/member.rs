@@ -1,7 +1,7 @@
 //! Many members that join one group at once, in the classic or the consumer protocol.
 //!
-//! A member does what clients do: it joins, syncs, beats, and joins again when it is told to; in the consumer protocol it says
-//! what has changed about it, answers a new assignment at once, and beats otherwise.
+//! A member does what clients do: it joins, syncs, beats, and joins again when it is told to; in the consumer
+//! protocol it says what has changed about it, answers a new assignment at once, and beats otherwise.
 //! Versions: JoinGroup 5, SyncGroup 3, Heartbeat 3, and ConsumerGroupHeartbeat 0 with compact lengths.
 
 use std::cell::RefCell;

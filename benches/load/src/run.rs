@@ -1,8 +1,9 @@
-//! One thread, one epoll, many connections: producers in a closed loop or at a fixed rate, consumers that read on.
+//! One thread, one epoll, many connections: producers in a closed loop or at a fixed rate, consumers that
+//! read on.
 //!
-//! Latency at a fixed rate is measured from the moment a request was due, not from when it could be sent: a broker that
-//! stalls is charged for every request that had to wait (no coordinated omission). End to end runs from the same moment to
-//! the arrival of the batch at a consumer.
+//! Latency at a fixed rate is measured from the moment a request was due, not from when it could be sent: a
+//! broker that stalls is charged for every request that had to wait (no coordinated omission). End to end
+//! runs from the same moment to the arrival of the batch at a consumer.
 
 mod consumer;
 mod producer;

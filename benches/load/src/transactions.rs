@@ -1,9 +1,11 @@
-//! Transactions: a producer writes to a partition of its own and commits, over and over, in a closed loop or at a fixed rate.
+//! Transactions: a producer writes to a partition of its own and commits, over and over, in a closed loop or
+//! at a fixed rate.
 //!
-//! At a fixed rate a transaction begins when it is due, and its latency runs from there (no coordinated omission).
-//! With `transaction.version` 2: Produce 12, which adds its partition to the transaction itself, and EndTxn 5, which raises
-//! the producer's epoch at every end. A Produce that comes before the markers of the transaction before it are written is answered
-//! CONCURRENT_TRANSACTIONS, and sent again a millisecond later.
+//! At a fixed rate a transaction begins when it is due, and its latency runs from there (no coordinated
+//! omission). With `transaction.version` 2: Produce 12, which adds its partition to the transaction itself,
+//! and EndTxn 5, which raises the producer's epoch at every end. A Produce that comes before the markers of
+//! the transaction before it are written is answered CONCURRENT_TRANSACTIONS, and sent again a millisecond
+//! later.
 
 use std::cell::RefCell;
 use std::net::TcpStream;
@@ -33,7 +35,8 @@ const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 const PATIENCE: Duration = Duration::from_secs(60);
 const BACKOFF_NS: u64 = 1_000_000;
 
-/// A Produce of one transactional batch, whose producer, sequence and checksum are filled in for each request.
+/// A Produce of one transactional batch, whose producer, sequence and checksum are filled in for each
+/// request.
 struct ProduceFrame {
     bytes: Vec<u8>,
     batch_at: usize,

@@ -1,5 +1,6 @@
-//! The handful of requests the generator speaks, in versions without tagged fields: Produce 8, Fetch 11, Metadata 4,
-//! CreateTopics 4, ApiVersions 0. Requests are written, answers are read at fixed places: one topic a request.
+//! The handful of requests the generator speaks, in versions without tagged fields: Produce 8, Fetch 11,
+//! Metadata 4, CreateTopics 4, ApiVersions 0. Requests are written, answers are read at fixed places: one
+//! topic a request.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

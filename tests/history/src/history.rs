@@ -1,10 +1,9 @@
-//! The record of a run: every operation with when it began, when it ended and how, in one monotonic clock for all clients.
+//! The record of a run: the start, end and outcome of every operation, on one clock for all clients.
 //!
-//! Times are unique, so they order what one client did. What a client cannot know is `Outcome::Unknown`: a commit that
-//! timed out may have happened. A transaction whose client never asked for a commit is known not to be committed,
-//! whatever became of the client.
+//! An outcome that the client cannot know is `Outcome::Unknown`: a commit that timed out may have happened. A
+//! transaction whose client never asked for a commit has failed, whatever became of the client.
 //!
-//! A file has one operation a line, as JSON.
+//! A history file has one operation on each line, as JSON.
 
 use std::fmt;
 use std::io::{self, BufRead, Write};
@@ -14,13 +13,13 @@ use serde::{Deserialize, Serialize};
 /// Nanoseconds since the run began; no two events have the same.
 pub type Time = u64;
 
-/// What a record carries: every send of a run has its own.
+/// The content of a record. It is unique within a run.
 pub type Value = u64;
 
-/// One client object (a producer with its id and epoch, a consumer with its position); a successor has another.
+/// Identifies one producer or consumer instance. Its successor gets another id.
 pub type ClientId = u32;
 
-/// A topic and a partition. Order is kept, and offsets count, within one.
+/// A topic and a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
     pub topic: u16,
@@ -53,9 +52,9 @@ pub struct Send {
     pub key: Key,
     pub value: Value,
     pub invoked: Time,
-    /// When the client was told that it is on the log.
+    /// The time at which the client got the acknowledgement.
     pub acknowledged: Option<Time>,
-    /// Not every acknowledgement tells it.
+    /// Some acknowledgements carry no offset.
     pub offset: Option<i64>,
 }
 
@@ -86,7 +85,7 @@ pub struct Transaction {
     pub transactional_id: String,
     /// In the order in which the client took them.
     pub steps: Vec<Step>,
-    /// The group whose offsets, right behind what was polled, went into the transaction.
+    /// The group whose offsets the transaction commits. They point just past the polled records.
     pub group: Option<String>,
     pub commit_invoked: Option<Time>,
 }
@@ -116,12 +115,12 @@ pub struct Member {
     pub isolation: Isolation,
 }
 
-/// Where a group stood once everything had ended.
+/// A group's committed offset at the end of the run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupOffset {
     pub group: String,
     pub key: Key,
-    /// 0: as it began. `None`: there is none, though every group of a run begins with one.
+    /// Every group begins with offset 0 committed, so `None` means that the offset was lost.
     pub offset: Option<i64>,
 }
 
@@ -131,7 +130,7 @@ pub struct FinalRead {
     pub key: Key,
     pub isolation: Isolation,
     pub reads: Vec<Read>,
-    /// Where the reader came to stand.
+    /// The offset that the reader reached.
     pub position: i64,
     /// The high watermark: without open transactions every reader must reach it.
     pub end: i64,
@@ -150,7 +149,7 @@ pub enum Body {
     Member(Member),
     FinalRead(FinalRead),
     GroupOffset(GroupOffset),
-    /// For the reader of a history: a kill, a restart.
+    /// A fault, or the beginning of a step of the test.
     Event(String),
 }
 

@@ -1,12 +1,10 @@
-//! What clients of a node saw, and whether Kafka may have answered so.
+//! Records what Kafka clients saw, and checks it against what Kafka promises.
 //!
 //! ```text
-//! main        the command line
-//! live/       runs real clients (librdkafka) against a node that is killed again and again; records what they see
-//! history     the record: operations with their times and outcomes; a file format, so that a history can be judged again
-//! checker/*   the judge: a history in, anomalies out
+//! live/      runs real clients (librdkafka) against nodes under faults
+//! history    the recorded operations, and their file format
+//! checker/   finds the anomalies in a history; it is pure
 //! ```
-//! `*` = pure: no I/O, clock, threads or randomness.
 
 pub mod checker;
 pub mod history;

@@ -1,5 +1,5 @@
-//! A consuming connection: one Fetch at a time over all partitions; its answer is looked at header by header, the records
-//! between are dropped in the kernel, not copied.
+//! A consuming connection: one Fetch at a time over all partitions; its answer is looked at header by header,
+//! the records between are dropped in the kernel, not copied.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

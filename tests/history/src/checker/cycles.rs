@@ -1,8 +1,9 @@
 //! The graph of committed transactions, as Jepsen's elle draws it: who wrote before whom, who read from whom.
 //!
-//! A transaction comes before another of the same transactional id when it wrote before it to any partition (they follow
-//! each other), and before any that read from it (it was committed before). Both orders agree with the order in which the
-//! commits were asked for, so there is no circle. Writes of different transactional ids may interleave.
+//! A transaction comes before another of the same transactional id when it wrote before it to any partition
+//! (they follow each other), and before any that read from it (it was committed before). Both orders agree
+//! with the order in which the commits were asked for, so there is no circle. Writes of different
+//! transactional ids may interleave.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

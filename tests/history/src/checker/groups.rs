@@ -1,8 +1,7 @@
-//! Groups. Consume, transform, produce: each input is consumed by one committed transaction of a group. Where members only
-//! read, each record is given to one of them, at least once, before the group is past it.
+//! Checks groups. A transactional group must consume each input in exactly one committed transaction. A group
+//! that only reads must deliver each record at least once before its offset passes it.
 //!
-//! A consumer that is moved may go on anywhere, so an offset of its group that is too high would be seen by nobody who looks
-//! at one consumer. A group begins at the beginning.
+//! A consumer may continue anywhere after a rebalance, so only the group as a whole shows a skipped record.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -21,7 +20,7 @@ pub fn check(index: &Index<'_>, report: &mut Report) {
         each_was_given(&place, isolation, &given, offset, report);
     }
     let mut consumed = consumed(index);
-    // What is left is of groups that consume in transactions.
+    // The remaining offsets belong to transactional groups.
     for place in offsets.keys() {
         consumed.entry(*place).or_default();
     }
@@ -40,7 +39,7 @@ struct Place<'a> {
 }
 
 impl Place<'_> {
-    /// Of the records before `past` those that are not `there`.
+    /// Returns the offsets of the records below `past` for which `there` is false.
     fn missing(&self, isolation: Isolation, past: i64, there: impl Fn(&i64) -> bool) -> Vec<i64> {
         let Some(truth) = self.index.final_read(self.key, isolation) else {
             return Vec::new();
@@ -67,7 +66,7 @@ fn each_was_given(
     }
     match offset {
         Some(None) => report.add(Kind::LostCommit, format!("{group}: {key} has no offset")),
-        // What was given and is not committed would be given again.
+        // An offset that is too low is allowed: the records would only be delivered again.
         Some(Some(offset)) if offset > 0 && !given.contains(&(offset - 1)) => {
             let detail = format!("{group}: {key}: {offset}, and nobody was given what is before it");
             report.add(Kind::InventedCommit, detail);
@@ -111,7 +110,7 @@ fn each_was_consumed_once(
     report.add(kind, detail);
 }
 
-/// Where groups stood at the end; `None`: nowhere.
+/// Returns the groups' final offsets.
 fn offsets<'a>(index: &Index<'a>) -> Groups<'a, Option<i64>> {
     let operations = index.history.operations.iter();
     let offsets = operations.filter_map(|operation| match &operation.body {
@@ -121,7 +120,7 @@ fn offsets<'a>(index: &Index<'a>) -> Groups<'a, Option<i64>> {
     offsets.collect()
 }
 
-/// What members were given outside of transactions, also of partitions of which it was nothing.
+/// Returns the offsets that members read outside of transactions. Unread partitions have an empty set.
 fn given<'a>(index: &Index<'a>, offsets: &Groups<'a, Option<i64>>) -> Groups<'a, (Isolation, BTreeSet<i64>)> {
     let operations = || index.history.operations.iter();
     let members: HashMap<ClientId, &'a Member> = operations()

@@ -1,4 +1,4 @@
-//! A history by value, by place and by reader.
+//! Indexes a history by value, offset and reader.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -10,7 +10,7 @@ use crate::history::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     Committed,
-    /// Not committed; of a send outside of transactions: never written.
+    /// The transaction did not commit, or a plain send was never written.
     Aborted,
     Unknown,
 }
@@ -28,11 +28,11 @@ pub struct Write<'a> {
 pub struct Index<'a> {
     pub history: &'a History,
     pub writes: HashMap<Value, Write<'a>>,
-    /// Every place that an acknowledgement or a reader told of, in order, each once.
+    /// Every offset that an acknowledgement or a read reported, sorted and without duplicates.
     pub placements: Vec<(Key, i64, Value)>,
-    /// Of several the first.
+    /// The first offset of each value.
     pub offset_of: HashMap<Value, i64>,
-    /// All that any reader saw, with the isolation of the strictest.
+    /// Every value that was read, with the strictest isolation level that saw it.
     pub seen: HashMap<Value, Isolation>,
     pub final_reads: BTreeMap<(Key, bool), FinalTruth<'a>>,
     /// Operations of unknown outcome that turned out to be committed transactions.
@@ -123,7 +123,7 @@ impl<'a> Index<'a> {
         }
     }
 
-    /// What is unknown is taken as committed when a reader of committed records saw any of it.
+    /// An unknown outcome counts as committed if a read_committed reader saw any of its records.
     fn decide(&mut self) {
         let seen = |value: &Value| self.seen.get(value) == Some(&Isolation::ReadCommitted);
         let found = self

@@ -1,18 +1,18 @@
-//! The judge: says of a history where it is not one that Kafka promises. Pure.
+//! Finds the places where a history breaks Kafka's promises. Pure.
 //!
 //! ```text
-//! index    what every part needs: writes by value and what became of them, where records lie
-//! writes   lost, torn, doubled, reordered, two values at one offset, ends that are never reached
-//! reads    of what was aborted (G1a), was not yet decided (G1b) or was never written; polls that go back or leave out
-//! groups   what a group's transactions consumed: each input once; what its members were given: each record once at least;
-//!          and that its offsets say so
-//! cycles   transactions that depend on each other in a circle (G0, G1c)
+//! index          the writes by value, their outcomes and their offsets
+//! writes         lost, torn, duplicated and reordered writes
+//! reads          reads of aborted (G1a), undecided (G1b) or unknown values; polls that go back or skip
+//! groups         exactly-once processing, at-least-once delivery and committed offsets
+//! cycles         dependency cycles between transactions (G0, G1c)
+//! availability   how long producers waited
+//! replicas       differences between the log files of replicas
 //! ```
 //!
-//! What Kafka does not promise is not held against it: transactions of different transactional ids may write to two
-//! partitions in opposite orders (a G0 for a database; `Counts::interleaved`). What a client could not know is taken as
-//! it turns out: a transaction with an unknown outcome of which a read_committed reader saw a record was committed, and
-//! then all of it must be there.
+//! Kafka allows transactions with different transactional ids to write to two partitions in opposite orders,
+//! so that is only counted (`Counts::interleaved`). A transaction with an unknown outcome counts as committed
+//! if a read_committed reader saw one of its records, and then all of them must be there.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,13 +29,13 @@ mod writes;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Acknowledged, committed or read before, and not there at the end.
+    /// A record that was acknowledged, committed or read is missing at the end.
     Lost,
     /// A part of a committed transaction is there, a part is not.
     TornTransaction,
     /// One send, two records.
     Duplicate,
-    /// A client's sends to a partition, or sends of which one was over before the other began, lie in another order.
+    /// The log's order contradicts the order of one client's sends, or of sends that did not overlap.
     Reordered,
     /// Two values at one offset.
     InconsistentOffset,
@@ -59,11 +59,11 @@ pub enum Kind {
     Unread,
     /// A group's offset is before what its committed transactions consumed, or is gone.
     LostCommit,
-    /// A group's offset is not behind anything that it consumed.
+    /// A group's offset does not follow a record that it consumed.
     InventedCommit,
-    /// G0: transactions of one transactional id, which come one after the other, lie in a circle.
+    /// G0: the writes of one transactional id's transactions form a cycle.
     WriteCycle,
-    /// G1c: the same with what transactions read of each other.
+    /// G1c: there is a cycle once reads count as dependencies too.
     CircularInformationFlow,
 }
 
@@ -73,7 +73,7 @@ pub struct Anomaly {
     pub detail: String,
 }
 
-/// What the history is made of; so that a run in which nothing happened is not taken for a good one.
+/// The amount of work in a history. It exposes a run in which nothing happened.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts {
     pub transactions_committed: usize,

@@ -646,7 +646,8 @@ fn a_groups_offset_that_is_gone_is_lost() {
     }
 }
 
-/// A committed transaction with sends without acknowledgements: their places are told by the readers at the end.
+/// A committed transaction with sends without acknowledgements: their places are told by the readers at the
+/// end.
 fn transaction(client: ClientId, id: &str, at: Time, sends: &[(Key, Value)]) -> Operation {
     let steps = sends.iter().map(|(key, value)| {
         Step::Send(Send {

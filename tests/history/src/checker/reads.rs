@@ -1,4 +1,4 @@
-//! What was read, and in which order.
+//! Checks the content and the order of reads.
 
 use std::collections::{BTreeMap, HashMap};
 

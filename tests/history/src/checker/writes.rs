@@ -1,4 +1,4 @@
-//! What became of what was written.
+//! Checks that writes are in the log, once and in order.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -109,7 +109,7 @@ fn describe(index: &Index<'_>, write: &Write<'_>) -> String {
     )
 }
 
-/// One value a place, one place a value.
+/// Each offset must have one value, and each value one offset.
 fn places(index: &Index<'_>, report: &mut Report) {
     for pair in index.placements.windows(2) {
         let [(key, offset, first), (other_key, other_offset, second)] = pair else {
@@ -137,7 +137,7 @@ fn places(index: &Index<'_>, report: &mut Report) {
     }
 }
 
-/// What one client sends to a partition lies there in that order.
+/// One client's sends to a partition must keep their order.
 fn order_of_clients(index: &Index<'_>, report: &mut Report) {
     let placed = index.writes.values().filter_map(|write| {
         let offset = index.offset_of.get(&write.send.value)?;
@@ -165,7 +165,7 @@ fn order_of_clients(index: &Index<'_>, report: &mut Report) {
     }
 }
 
-/// What is acknowledged before something else is sent lies before it, whoever sent it.
+/// A record that was acknowledged before another was sent must have the lower offset.
 fn order_in_time(index: &Index<'_>, report: &mut Report) {
     let mut at: Option<Key> = None;
     let mut latest_sent: Option<(Time, ClientId, Value)> = None;
@@ -180,7 +180,7 @@ fn order_in_time(index: &Index<'_>, report: &mut Report) {
         }
         if let (Some(acknowledged), Some((sent, client, later))) = (write.send.acknowledged, latest_sent)
             && acknowledged < sent
-            // The order of one client's is judged above.
+            // `order_of_clients` checks the sends of one client.
             && client != write.client
         {
             let detail =

@@ -1,18 +1,13 @@
-//! librdkafka's consumer, and what it saw: polls, cut where the group moved it.
+//! Wraps librdkafka's consumer and records its polls. It avoids two faults of the client that would look like
+//! faults of the broker. Both occur in 2.12.1 and 2.16.0, with Apache Kafka too.
 //!
-//! It must begin at offsets that are numbers, never at logical ones (a beginning, an end, a tail), because librdkafka may
-//! look a logical one up twice and go to where it is by then, without a word. When an answer to ListOffsets belongs to an
-//! earlier assignment, `rd_kafka_toppar_handle_Offset` starts the timer of `rd_kafka_toppar_offset_retry` all the same;
-//! the right answer does not stop it; 500 ms later `rd_kafka_offset_query_tmr_cb` asks again, though the partition is
-//! fetched from long since, and `rd_kafka_toppar_next_offset_handle` moves it (librdkafka's issue 2256; seen with 2.12.1
-//! and 2.16.0, and with Apache Kafka as the broker). That is what a broker that serves a log anew would look like. So the
-//! ends are asked for here, and groups begin at offsets that were committed for them; what then goes back is no client's
-//! doing, and the checker has nothing to allow.
+//! Consumers start at numeric offsets only. librdkafka may look a logical offset (beginning, end) up a second
+//! time 500 ms later and silently seek there, because a stale ListOffsets answer starts a retry timer that
+//! the right answer does not stop (librdkafka's issue 2256).
 //!
-//! A member of a group whose assignment changes while it is told that a transaction is open on a partition (UNSTABLE_OFFSET_COMMIT)
-//! takes it for one without a committed offset (`rd_kafka_assignment_apply_offsets` puts it back with the offset INVALID where
-//! the request may not be tried again; seen with 2.12.1 and 2.16.0, and with Apache Kafka as the broker, where one in two to 33
-//! assignments beside an open transaction began at 0). So members are not reset, but told, and end.
+//! Group members never reset their offsets; they quit instead. If the assignment changes while the broker
+//! answers UNSTABLE_OFFSET_COMMIT, `rd_kafka_assignment_apply_offsets` treats the partition as having no
+//! committed offset.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,12 +29,11 @@ use crate::history::{Body, ClientId, Isolation, Key, Member, Outcome, Poll, Read
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Follows the group.
+/// Counts rebalances and keeps the group metadata.
 #[derive(Default)]
 pub struct GroupContext {
     rebalances: AtomicU64,
-    /// Taken when the assignment was new: what stands for it in a transaction. A client that was thrown out of its group
-    /// would give one that fences nothing.
+    /// This is taken at the assignment. Taken later, from a member that was evicted, it would fence nothing.
     metadata: Mutex<Option<Arc<ConsumerGroupMetadata>>>,
 }
 
@@ -56,10 +50,10 @@ impl ConsumerContext for GroupContext {
     }
 }
 
-/// A consumer that is not waited for without end when it is closed.
+/// Limits the wait for a consumer to close.
 ///
-/// The last rebalance is handled while it closes. An `rd_kafka_assign` that comes when the group's state is already TERM is taken
-/// from the queue and never answered, and waits without a limit (seen three times in an hour of kills, with 2.12.1).
+/// librdkafka 2.12.1 never answers an `rd_kafka_assign` that arrives after the group has terminated, so the
+/// last rebalance can hang for ever.
 struct Closing {
     consumer: Option<BaseConsumer<GroupContext>>,
     workload: Arc<Workload>,
@@ -81,7 +75,7 @@ impl Drop for Closing {
         let (closed, is_closed) = mpsc::channel();
         let close = move || {
             drop(consumer);
-            // Who waited may have given up.
+            // The receiver may have given up.
             let _ = closed.send(());
         };
         let closing = thread::Builder::new().name("closing".into()).spawn(close);
@@ -103,13 +97,13 @@ pub struct Reader {
 pub struct EndOfPartition;
 
 impl Reader {
-    /// One that is told where to read.
+    /// Creates a consumer for manual assignment.
     pub fn new(workload: &Arc<Workload>, isolation: Isolation, group: &str) -> Result<Reader> {
-        // Where a fetch is out of range, which means that records are gone.
+        // A reset happens only if records were lost, and the checker then sees the consumer go back.
         Self::with(workload, isolation, group, false, "earliest")
     }
 
-    /// One that its group tells.
+    /// Creates a member of a group.
     pub fn member(
         workload: &Arc<Workload>,
         isolation: Isolation,
@@ -138,10 +132,10 @@ impl Reader {
             .set("auto.offset.reset", reset)
             .set("enable.auto.commit", if commits { "true" } else { "false" })
             .set("auto.commit.interval.ms", "500")
-            // What the client throws away while it is closed would count as read; see `store`.
+            // Otherwise records that the client discards when it closes would count as read. See `store`.
             .set("enable.auto.offset.store", "false")
-            // Shorter than a node lives here: a member that left while its group was rebalanced is there again after a
-            // death, and waited for.
+            // This is shorter than the time between kills. A restarted coordinator waits this long for a
+            // member that left during a rebalance.
             .set("session.timeout.ms", "6000")
             .set("heartbeat.interval.ms", "500")
             .set("enable.partition.eof", "true")
@@ -168,7 +162,7 @@ impl Reader {
         })
     }
 
-    /// A member does not know where to read on; the next one asks the group again.
+    /// True if the member has no valid offset. Its successor asks the group again.
     pub fn has_lost_position(&self) -> bool {
         self.has_lost_position.load(Ordering::Relaxed)
     }
@@ -185,7 +179,7 @@ impl Reader {
         Ok(())
     }
 
-    /// So many offsets before the ends.
+    /// Starts `distance` offsets before the end of each partition.
     pub fn assign_near_ends(&self, keys: &[Key], distance: i64) -> Result<()> {
         let place = |key: &Key| Ok((*key, (self.end(*key)? - distance).max(0)));
         let places: Result<Vec<_>> = keys.iter().map(place).collect();
@@ -199,18 +193,18 @@ impl Reader {
         Ok(self.consumer.commit(&offsets, CommitMode::Sync)?)
     }
 
-    /// What was read, and is in the history, may be committed.
+    /// Allows the client to commit these reads, which must be in the history already.
     pub fn store(&self, reads: &[Read]) {
         for Read { key, offset, .. } in reads {
             let topic = self.workload.topic(key.topic);
-            // Refused where the partition is another's by now: that one reads it again.
+            // This fails if another member owns the partition by now. That member reads the record again.
             let _ = self
                 .consumer
                 .store_offset(&topic, i32::from(key.partition), *offset);
         }
     }
 
-    /// Where the group stands; nothing is pending any more when this succeeds.
+    /// Returns the committed offsets. It succeeds only when no transaction has offsets pending.
     pub fn committed(&self, keys: &[Key]) -> Result<Vec<(Key, Option<i64>)>> {
         let mut asked = TopicPartitionList::new();
         for key in keys {
@@ -230,7 +224,7 @@ impl Reader {
         offsets.collect()
     }
 
-    /// Reads for its group from now on.
+    /// Records that this consumer reads for `group` from now on.
     pub fn joins(&self, group: &str) {
         let recorder = &self.workload.recorder;
         let member = Member {
@@ -255,14 +249,14 @@ impl Reader {
         self.consumer.context().rebalances.load(Ordering::SeqCst)
     }
 
-    /// What stands for the assignment in a transaction, if there is one.
+    /// Returns the metadata for a transactional offset commit, unless the assignment is lost.
     pub fn group_metadata(&self) -> Option<Arc<ConsumerGroupMetadata>> {
         let metadata = &self.consumer.context().metadata;
         let metadata = metadata.lock().unwrap_or_else(PoisonError::into_inner);
         metadata.clone().filter(|_| !self.consumer.assignment_lost())
     }
 
-    /// Up to `limit` records: one poll, or several where the consumer was moved between them.
+    /// Reads up to `limit` records. Each rebalance begins a new `Poll`.
     pub fn poll(&self, limit: usize, timeout: Duration) -> Vec<Poll> {
         let deadline = Instant::now() + timeout;
         let mut polls = vec![self.empty_poll()];
@@ -303,7 +297,7 @@ impl Reader {
         }
     }
 
-    /// The next record; `None`: not in time, or an error that passes.
+    /// Returns `None` after a timeout or a transient error.
     pub fn next(&self, timeout: Duration) -> Option<Result<Read, EndOfPartition>> {
         let message = match self.consumer.poll(timeout)? {
             Ok(message) => message,
@@ -314,7 +308,7 @@ impl Reader {
             }
             Err(_) => return None,
         };
-        // What cannot be read is taken as a value that nobody sent, and a strange topic as one that nobody sent to.
+        // A damaged payload or a foreign topic becomes a value that nobody sent, so the checker reports it.
         let value = message.payload().and_then(super::value_of).unwrap_or(0);
         let strange = Key {
             topic: u16::MAX,
@@ -336,7 +330,7 @@ impl Reader {
         Ok(end)
     }
 
-    /// Goes back to what the group has committed, as one must after a transaction that was not.
+    /// Seeks to the committed offsets, as a consumer must after an aborted transaction.
     pub fn rewind(&self) -> Result<()> {
         let assignment = self.consumer.assignment()?;
         if assignment.count() == 0 {

@@ -42,10 +42,10 @@ pub use recorder::Recorder;
 
 /// The number of partitions of each topic.
 pub const PARTITIONS: u16 = 4;
-/// Written to by transactions and plain sends; the first is what the group consumes.
+/// Transactions and plain sends write to `INPUT` and `MIXED`. The processors consume `INPUT`.
 const INPUT: u16 = 0;
 const MIXED: u16 = 1;
-/// Written to by the group alone.
+/// Only the processors write to this topic.
 const OUTPUT: u16 = 2;
 
 #[derive(Debug, Clone)]
@@ -76,7 +76,7 @@ pub trait Target {
 pub struct Workload {
     recorder: Recorder,
     bootstrap: String,
-    /// Of the names of topics, groups and transactional ids: runs on one directory keep apart.
+    /// Topics, groups and transactional ids begin with this, so that runs on one cluster stay apart.
     prefix: String,
     sabotage: bool,
     slowdown: u64,
@@ -116,7 +116,7 @@ impl Workload {
     }
 }
 
-/// The value, and a tail of some hundred bytes that follows from it.
+/// A payload is the value and up to 299 bytes that are derived from it.
 fn payload_of(value: Value) -> Vec<u8> {
     let mut payload = value.to_be_bytes().to_vec();
     let tail = usize::try_from(value % 300).unwrap_or(0);
@@ -124,7 +124,7 @@ fn payload_of(value: Value) -> Vec<u8> {
     payload
 }
 
-/// `None`: not as it was sent.
+/// Returns `None` if the payload is damaged.
 fn value_of(payload: &[u8]) -> Option<Value> {
     let value = Value::from_be_bytes(*payload.first_chunk()?);
     (payload_of(value) == payload).then_some(value)
@@ -202,8 +202,8 @@ fn start_workers(workload: &Arc<Workload>, seed: u64) -> Vec<thread::JoinHandle<
         .collect()
 }
 
-/// Until a client asks for a commit, and then for as long as one takes: of the request, the decision and the markers some
-/// have been, when the node dies.
+/// Waits until some client is in the middle of a commit. A kill then falls somewhere between the request, the
+/// decision and the markers.
 fn await_commit(recorder: &Recorder, rng: &mut Rng) {
     let (before, deadline) = (recorder.commits(), Instant::now() + Duration::from_secs(1));
     while recorder.commits() == before && Instant::now() < deadline {

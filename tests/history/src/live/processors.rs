@@ -1,4 +1,5 @@
-//! Members of a group that consume, transform and produce: each input leads to one output, in one transaction with the offsets.
+//! Group members that consume, transform and produce. Each input yields one output, in the transaction that
+//! commits its offset.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub fn process(workload: &Arc<Workload>, transactional_id: &str, mut rng: Rng) {
     }
 }
 
-/// One member, until it leaves: with an error, as killed, or because the time is over.
+/// Runs one member until it fails, is killed or the run ends.
 fn member(workload: &Arc<Workload>, transactional_id: &str, reader: &Reader, rng: &mut Rng) {
     let mut writer = None;
     while !workload.recorder.is_stopping() {
@@ -98,7 +99,7 @@ fn member(workload: &Arc<Workload>, transactional_id: &str, reader: &Reader, rng
     }
 }
 
-/// Of what was polled only what belongs to the present assignment.
+/// Polls, and discards the records of earlier assignments.
 fn inputs(reader: &Reader, rng: &mut Rng) -> Option<Poll> {
     let mut polls = reader.poll(rng.usize(1..10), Duration::from_millis(100));
     polls.pop().filter(|poll| !poll.reads.is_empty())

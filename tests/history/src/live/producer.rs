@@ -1,4 +1,4 @@
-//! librdkafka's producer, and what it was told of each send.
+//! Wraps librdkafka's producer and collects its delivery reports.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,12 +15,11 @@ use rdkafka::{ClientConfig, ClientContext, Message};
 use super::Workload;
 use crate::history::{ClientId, Key, Send, Time, Value};
 
-/// The transaction's own timeout; nothing is left open for longer.
 pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
-/// For one call of a client, over a death of the node.
+/// This is long enough for a call to outlast a restart of the node.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// When it was told of an acknowledgement, and of which offset; of a failure nothing is known.
+/// A delivery report. A record that was not acknowledged may still be in the log.
 pub struct Delivery {
     pub at: Time,
     pub acknowledged: bool,
@@ -38,7 +37,7 @@ impl Deliveries {
     }
 }
 
-/// librdkafka keeps it for as long as the client lives; the client's owner for longer.
+/// The reports are shared, because the worker reads them after the client is dropped.
 pub struct DeliveryContext(Arc<Deliveries>);
 
 impl ClientContext for DeliveryContext {}
@@ -58,19 +57,19 @@ impl ProducerContext<NoCustomPartitioner> for DeliveryContext {
     }
 }
 
-/// How an end of a transaction, or another call, went.
+/// The result of a transactional call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CallResult {
     Ok,
     /// The transaction can only be aborted.
     MustAbort,
-    /// The client is of no more use, or nobody knows.
+    /// The client is unusable, or the outcome is unknown.
     Broken,
 }
 
 pub struct Writer {
     pub client: ClientId,
-    /// A thread of its own serves the client's events: an abort waits for them.
+    /// An abort waits for delivery reports, so a separate thread must serve them.
     producer: ThreadedProducer<DeliveryContext>,
     pub deliveries: Arc<Deliveries>,
     workload: Arc<Workload>,
@@ -110,7 +109,7 @@ impl Writer {
         Writer::create(workload, &config)
     }
 
-    /// Ready to begin a transaction; whoever had the id is fenced off.
+    /// Initializes transactions, which fences the previous owner of the id.
     pub fn transactional(workload: &Arc<Workload>, transactional_id: &str) -> Result<Writer> {
         let mut config = config(workload);
         let timeout_ms = TRANSACTION_TIMEOUT.as_millis().to_string();
@@ -128,7 +127,7 @@ impl Writer {
         }
     }
 
-    /// Puts a value into the client's queue; `None`: it did not take it, so that it is sent never.
+    /// Queues a new value. `None` means that the client refused it and will never send it.
     pub fn send(&self, key: Key) -> Option<Send> {
         let recorder = &self.workload.recorder;
         let (value, invoked) = (recorder.value(), recorder.now());
@@ -148,7 +147,7 @@ impl Writer {
         })
     }
 
-    /// Waits until all that was sent is decided. Whether it is.
+    /// Waits for all delivery reports. Returns false on a timeout.
     pub fn flush(&self) -> bool {
         let began = Instant::now();
         while self.producer.in_flight_count() > 0 {
@@ -168,7 +167,7 @@ impl Writer {
         retry_while_retriable(|| self.producer.commit_transaction(CALL_TIMEOUT))
     }
 
-    /// One request, and no waiting for what the node makes of it. Whether it told that it is committed.
+    /// Asks for a commit once. Returns true if it was confirmed in time.
     pub fn commit_within(&self, timeout: Duration) -> bool {
         self.producer.commit_transaction(timeout).is_ok()
     }
@@ -189,13 +188,12 @@ impl Writer {
     }
 }
 
-/// After these librdkafka's abort asks for another epoch, not for an abort: it tells nothing of the transaction's fate.
+/// After these errors librdkafka aborts by bumping the epoch, which says nothing about the outcome.
 const TAKES_A_NEW_EPOCH: [RDKafkaErrorCode; 2] = [
     RDKafkaErrorCode::UnknownProducerId,
     RDKafkaErrorCode::InvalidProducerIdMapping,
 ];
 
-/// The transactional calls may be made again when they say so.
 fn retry_while_retriable(call: impl Fn() -> Result<(), KafkaError>) -> CallResult {
     let deadline = Instant::now() + 2 * CALL_TIMEOUT;
     loop {

@@ -1,4 +1,4 @@
-//! Workers that only read, and the readings at the end, which all else is held against.
+//! Workers that only read, and the final reads that the checker takes as the truth.
 
 use std::sync::Arc;
 use std::thread;
@@ -14,7 +14,7 @@ use super::{INPUT, MIXED, OUTPUT, Workload, keys_of, retry};
 use crate::history::{Body, FinalRead, GroupOffset, Isolation, Key, Outcome};
 
 pub const ALL: [u16; 3] = [INPUT, MIXED, OUTPUT];
-/// After the last client is gone: transactions must time out, offsets load, the last markers be written.
+/// Within this time coordinators must load, open transactions time out and their markers be written.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn isolation_of(name: &str) -> Isolation {
@@ -28,7 +28,7 @@ fn poll_and_record(workload: &Workload, reader: &Reader, timeout: Duration) {
     let recorder = &workload.recorder;
     let invoked = recorder.now();
     let polls = reader.poll(200, timeout);
-    // Of what came before the last move nothing is committed: it belongs to somebody else, or is read again.
+    // Records from before the last rebalance are not committed, because their next owner reads them again.
     let last = polls.last().map(|poll| poll.reads.clone()).unwrap_or_default();
     for poll in polls {
         if !poll.reads.is_empty() {
@@ -38,13 +38,13 @@ fn poll_and_record(workload: &Workload, reader: &Reader, timeout: Duration) {
     reader.store(&last);
 }
 
-/// Before its first member: see `consumer` on why it must not look its beginning up.
+/// Commits offset 0 before the first member joins. The header of `consumer` says why.
 pub fn begin_group(workload: &Arc<Workload>, group: &str, topics: &[u16]) -> Result<()> {
     let reader = Reader::new(workload, Isolation::ReadCommitted, group)?;
     retry(SETTLE_TIMEOUT, || reader.commit_beginnings(&keys_of(topics)))
 }
 
-/// Reads all partitions; begins anew now and then, at the beginning or near the end.
+/// Reads all partitions from the beginning, and now and then starts again near their ends.
 pub fn assigned(workload: &Arc<Workload>, name: &str, mut rng: Rng) {
     let keys = keys_of(&ALL);
     let beginnings: Vec<(Key, i64)> = keys.iter().map(|key| (*key, 0)).collect();
@@ -66,10 +66,10 @@ pub fn assigned(workload: &Arc<Workload>, name: &str, mut rng: Rng) {
     }
 }
 
-/// Groups whose members only read; they are named like what they see.
+/// The groups that only read. Each is named after its isolation level.
 pub const GROUPS: [&str; 2] = ["committed", "uncommitted"];
 
-/// Reads what its group gives it; dies now and then, so that the group moves.
+/// Reads as a group member, and dies now and then so that the group rebalances.
 pub fn subscribed(workload: &Arc<Workload>, name: &str, mut rng: Rng) {
     while !workload.recorder.is_stopping() {
         let reader = Reader::member(workload, isolation_of(name), name, true);
@@ -84,7 +84,7 @@ pub fn subscribed(workload: &Arc<Workload>, name: &str, mut rng: Rng) {
     }
 }
 
-/// Every partition from its beginning, by readers of both isolations.
+/// Reads every partition whole, at both isolation levels.
 pub fn read_to_the_end(workload: &Arc<Workload>) -> Result<()> {
     let committed = Reader::new(workload, Isolation::ReadCommitted, "end")?;
     let uncommitted = Reader::new(workload, Isolation::ReadUncommitted, "end")?;
@@ -101,7 +101,7 @@ pub fn read_to_the_end(workload: &Arc<Workload>) -> Result<()> {
     Ok(())
 }
 
-/// Where the groups stand, once their members are gone and no transaction is open.
+/// Records the groups' final offsets.
 pub fn ask_for_offsets(workload: &Arc<Workload>) -> Result<()> {
     let groups = GROUPS.map(|group| (group, &ALL[..]));
     for (group, topics) in groups.into_iter().chain([(GROUP, &[INPUT][..])]) {
@@ -123,7 +123,7 @@ pub fn ask_for_offsets(workload: &Arc<Workload>) -> Result<()> {
     Ok(())
 }
 
-/// The last stable offset and the high watermark, once the node tells.
+/// Returns the last stable offset and the high watermark.
 fn ends(committed: &Reader, uncommitted: &Reader, key: Key) -> Result<(i64, i64)> {
     retry(SETTLE_TIMEOUT, || {
         Ok((committed.end(key)?, uncommitted.end(key)?))

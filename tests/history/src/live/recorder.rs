@@ -1,4 +1,4 @@
-//! The history as it is made: one clock, ids and values that nobody else has, operations of all clients.
+//! Collects the operations of all clients, and hands out unique times, ids and values.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -53,12 +53,12 @@ impl Recorder {
         now
     }
 
-    /// How many began.
+    /// The number of commits that have begun.
     pub fn commits(&self) -> u64 {
         self.commits.load(Ordering::SeqCst)
     }
 
-    /// No new work from here on.
+    /// Tells the workers to finish.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
     }
@@ -104,7 +104,7 @@ impl Recorder {
         format!("{committed} transactions committed, {sends} records sent")
     }
 
-    /// What was recorded, in the order in which it began.
+    /// Takes the operations, ordered by their start.
     pub fn history(&self) -> History {
         let mut operations = std::mem::take(&mut *self.operations());
         operations.sort_by_key(|operation| operation.invoked);

@@ -28,7 +28,7 @@ pub fn write_first_records(workload: &Arc<Workload>) -> Result<()> {
     }
 }
 
-/// Less than most commits take.
+/// Returns a time that is shorter than most commits take.
 pub fn commit_timeout(rng: &mut Rng) -> Duration {
     Duration::from_millis(rng.u64(1..8))
 }
@@ -65,7 +65,7 @@ impl OpenTransaction {
         was_sent
     }
 
-    /// What the client was told of the sends.
+    /// Copies the delivery reports into the transaction's sends.
     fn settle(&mut self, deliveries: &Deliveries) {
         let mut deliveries = deliveries.take();
         for step in &mut self.transaction.steps {
@@ -83,8 +83,8 @@ impl OpenTransaction {
         self.transaction.sends().all(|send| send.acknowledged.is_some())
     }
 
-    /// Commits it if all was acknowledged; what cannot be known afterwards is unknown. Whether the client is still good;
-    /// `MustAbort`: it is, and has aborted it.
+    /// Commits if all sends were acknowledged, and aborts otherwise. `MustAbort` means here that the
+    /// transaction was aborted and the client can go on.
     pub fn commit(mut self, workload: &Workload, writer: &Writer) -> CallResult {
         writer.flush();
         self.settle(&writer.deliveries);
@@ -94,13 +94,12 @@ impl OpenTransaction {
         self.transaction.commit_invoked = Some(workload.recorder.commit_begins());
         let (outcome, called) = match writer.commit() {
             CallResult::Ok => (Outcome::Ok, CallResult::Ok),
-            // The client's word is not enough: what it asked for may have happened. But an abort of what is committed is refused
-            // (INVALID_TXN_STATE), and that breaks the client.
+            // A failed commit may have happened. Only a successful abort proves that it did not, because
+            // aborting a committed transaction fails with INVALID_TXN_STATE.
             CallResult::MustAbort if writer.abort() == CallResult::Ok => {
                 (Outcome::Fail, CallResult::MustAbort)
             }
-            // Also when it was fenced: before that an answer may have got lost. With an unknown outcome the client's successor
-            // finds out; this one has no way to.
+            // Even a fenced client may have committed, and lost the answer before it was fenced.
             CallResult::MustAbort | CallResult::Broken => (Outcome::Unknown, CallResult::Broken),
         };
         self.record(workload, outcome);
@@ -134,7 +133,7 @@ impl OpenTransaction {
         }
     }
 
-    /// The client dies with it.
+    /// Drops the client with the transaction open.
     pub fn abandon(mut self, workload: &Workload, writer: Writer) {
         let deliveries = writer.deliveries.clone();
         drop(writer);
@@ -148,7 +147,7 @@ impl OpenTransaction {
     }
 }
 
-/// Transactions of one transactional id, with a consumer of its own that is polled within them.
+/// Runs transactions under one transactional id. They mix sends and polls.
 pub fn transactional(workload: &Arc<Workload>, transactional_id: &str, mut rng: Rng) {
     let recorder = &workload.recorder;
     let keys = keys_of(&[INPUT, MIXED]);
@@ -171,12 +170,12 @@ pub fn transactional(workload: &Arc<Workload>, transactional_id: &str, mut rng: 
             writer = one_transaction(workload, current, &reader, transactional_id, &keys, &mut rng);
             workload.rest(&mut rng, 60);
         }
-        // A rival with the same id has a while to itself.
+        // The pause lets a rival with the same id make progress.
         pause(&mut rng, 2000);
     }
 }
 
-/// Gives the client back if it may begin another.
+/// Returns the client if it can begin another transaction.
 fn one_transaction(
     workload: &Arc<Workload>,
     writer: Writer,
@@ -219,7 +218,7 @@ fn one_transaction(
             return None;
         }
         _ => {
-            // Longer than the coordinator waits: it aborts what this one then wants to commit.
+            // The transaction times out, so the coordinator aborts it before the commit.
             writer.flush();
             thread::sleep(TRANSACTION_TIMEOUT + Duration::from_millis(rng.u64(0..3000)));
             ongoing.commit(workload, &writer)
@@ -228,7 +227,7 @@ fn one_transaction(
     (called != CallResult::Broken).then_some(writer)
 }
 
-/// Sends whose fate is open.
+/// The sends that have no delivery report yet.
 #[derive(Default)]
 struct Pending {
     sends: HashMap<Value, Send>,
@@ -239,7 +238,7 @@ impl Pending {
         self.sends.extend(send.map(|send| (send.value, send)));
     }
 
-    /// Records those whose fate the client was told.
+    /// Records the sends whose reports have arrived.
     fn settle(&mut self, workload: &Workload, writer: &Writer) {
         for (value, delivery) in writer.deliveries.take() {
             let Some(mut send) = self.sends.remove(&value) else {
@@ -267,7 +266,7 @@ impl Pending {
     }
 }
 
-/// Records outside of transactions, many on their way at a time.
+/// Sends records outside of transactions, with many in flight.
 pub fn idempotent(workload: &Arc<Workload>, _name: &str, mut rng: Rng) {
     const IN_FLIGHT_MAX: usize = 2000;
     let recorder = &workload.recorder;

@@ -1,4 +1,4 @@
-//! What is taken as known of a commit, by what the coordinator answers librdkafka with; a coordinator of librdkafka's own.
+//! Tests which outcome is recorded for a commit, against librdkafka's mock coordinator.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -11,7 +11,7 @@ use super::super::recorder::Recorder;
 use super::{OpenTransaction, Workload};
 use crate::history::{Body, Key, Outcome};
 
-/// A transaction that is committed; `answers`: the errors of the EndTxn requests, as many as there are.
+/// Commits one transaction. The first EndTxn requests get the errors in `answers`.
 fn commit(answers: &[RDKafkaRespErr]) -> (Outcome, CallResult) {
     let cluster = MockCluster::new(1).unwrap();
     cluster.request_errors(RDKafkaApiKey::EndTxn, answers);
