@@ -146,7 +146,7 @@ fn produce(stream: &mut TcpStream, store: &Store, frame: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// What of a partition goes into an answer: position and length in its file.
+/// The range of a partition's file that goes into an answer.
 struct Part<'a> {
     partition: &'a Partition,
     position: u64,
@@ -192,7 +192,7 @@ fn fetch(stream: &mut TcpStream, store: &Store, frame: &[u8]) -> Result<()> {
     if parts.iter().all(|part| part.count == 0) {
         let mut waiting = store.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         *waiting += 1;
-        // Looked at again under the lock that the producer takes after its write: nothing is slept through.
+        // The producer takes this lock after its write, so looking again under it cannot miss a wake-up.
         parts = look()?;
         if parts.iter().all(|part| part.count == 0) {
             let max_wait = Duration::from_millis(read_i32(frame, body_at(frame) + 4) as u64);

@@ -17,16 +17,16 @@ use rustix::time::Timespec;
 use crate::now_ns;
 use crate::wire;
 
-/// What a client wants: bytes to send, to be woken, or to be through.
+/// A client's next action: it sends bytes, sets a timer or finishes.
 #[derive(Default)]
-pub struct Wish {
+pub struct Action {
     bytes: Vec<u8>,
     wake_at: Option<u64>,
     is_done: bool,
     all_are_done: bool,
 }
 
-impl Wish {
+impl Action {
     pub fn send(&mut self, frame: &[u8]) {
         self.bytes.extend_from_slice(frame);
     }
@@ -39,23 +39,23 @@ impl Wish {
         self.is_done = true;
     }
 
-    /// What is measured has happened: nobody goes on.
+    /// Ends the run for all clients.
     pub fn all_are_done(&mut self) {
         self.all_are_done = true;
     }
 }
 
 pub trait Client {
-    fn start(&mut self, now: u64, wish: &mut Wish) -> Result<()>;
+    fn start(&mut self, now: u64, action: &mut Action) -> Result<()>;
     /// An answer, without its length.
-    fn answered(&mut self, answer: &[u8], now: u64, wish: &mut Wish) -> Result<()>;
-    fn woken(&mut self, now: u64, wish: &mut Wish) -> Result<()>;
+    fn answered(&mut self, answer: &[u8], now: u64, action: &mut Action) -> Result<()>;
+    fn woken(&mut self, now: u64, action: &mut Action) -> Result<()>;
 }
 
 struct Connection<C> {
     stream: TcpStream,
     client: C,
-    wish: Wish,
+    action: Action,
     sent: usize,
     waits_to_write: bool,
     buffer: Vec<u8>,
@@ -63,17 +63,17 @@ struct Connection<C> {
 }
 
 impl<C: Client> Connection<C> {
-    /// Sends what is wished for; whether the socket is full.
+    /// Sends the pending bytes. Returns true if the socket is full.
     fn pump(&mut self) -> Result<bool> {
-        while self.sent < self.wish.bytes.len() {
-            match self.stream.write(&self.wish.bytes[self.sent..]) {
+        while self.sent < self.action.bytes.len() {
+            match self.stream.write(&self.action.bytes[self.sent..]) {
                 Ok(count) => self.sent += count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(true),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        self.wish.bytes.clear();
+        self.action.bytes.clear();
         self.sent = 0;
         Ok(false)
     }
@@ -98,7 +98,7 @@ impl<C: Client> Connection<C> {
                 break;
             }
             let answer = &self.buffer[at + 4..at + 4 + length];
-            self.client.answered(answer, now, &mut self.wish)?;
+            self.client.answered(answer, now, &mut self.action)?;
             at += 4 + length;
         }
         self.buffer.copy_within(at..self.filled, 0);
@@ -126,7 +126,7 @@ impl<C: Client> Loops<C> {
             connections.push(Connection {
                 stream,
                 client,
-                wish: Wish::default(),
+                action: Action::default(),
                 sent: 0,
                 waits_to_write: false,
                 buffer: vec![0; 1024],
@@ -141,16 +141,16 @@ impl<C: Client> Loops<C> {
         })
     }
 
-    /// Does what a client has wished for.
+    /// Carries out a client's next action.
     fn act(&mut self, index: usize) -> Result<()> {
         let connection = &mut self.connections[index];
-        if let Some(at) = connection.wish.wake_at.take() {
+        if let Some(at) = connection.action.wake_at.take() {
             self.wakes.push(Reverse((at, index)));
         }
-        if std::mem::take(&mut connection.wish.is_done) {
+        if std::mem::take(&mut connection.action.is_done) {
             self.done += 1;
         }
-        if connection.wish.all_are_done {
+        if connection.action.all_are_done {
             self.done = self.connections.len();
             return Ok(());
         }
@@ -173,18 +173,18 @@ impl<C: Client> Loops<C> {
             }
             self.wakes.pop();
             let connection = &mut self.connections[index];
-            connection.client.woken(now, &mut connection.wish)?;
+            connection.client.woken(now, &mut connection.action)?;
             self.act(index)?;
         }
         Ok(())
     }
 
-    /// Until every client is done; the nanoseconds that it took.
+    /// Runs until every client is done, and returns the elapsed nanoseconds.
     pub fn run(&mut self, timeout_ns: u64) -> Result<u64> {
         let start = now_ns();
         for index in 0..self.connections.len() {
             let connection = &mut self.connections[index];
-            connection.client.start(start, &mut connection.wish)?;
+            connection.client.start(start, &mut connection.action)?;
             self.act(index)?;
         }
         let mut events = Vec::with_capacity(256);
@@ -227,7 +227,6 @@ impl<C> Loops<C> {
     }
 }
 
-/// What this process has used of the processors, in seconds.
 pub fn cpu_seconds() -> f64 {
     let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     cpu.tv_sec as f64 + cpu.tv_nsec as f64 / 1e9

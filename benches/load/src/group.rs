@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 
 use crate::admin::connect_to;
-use crate::closed::{Client, Loops, Wish, cpu_seconds};
+use crate::closed::{Action, Client, Loops, cpu_seconds};
 use crate::wire::{self, Answer, Request};
 use crate::{Arguments, now_ns};
 
@@ -18,7 +18,7 @@ const OFFSET_FETCH: i16 = 9;
 const FIND_COORDINATOR: i16 = 10;
 
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
-pub const COMING: [i16; 3] = [14, 15, 16];
+pub const RETRIABLE_ERRORS: [i16; 3] = [14, 15, 16];
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -61,14 +61,14 @@ fn committed(stream: &mut TcpStream, group: &str, topic: &str) -> Result<Option<
             offset = wire::read_i64(answer.take(8)?, 0);
             answer.i32()?;
             answer.string()?;
-            if COMING.contains(&answer.i16()?) {
+            if RETRIABLE_ERRORS.contains(&answer.i16()?) {
                 return Ok(None);
             }
         }
     }
     match answer.i16()? {
         0 => Ok(Some(offset)),
-        code if COMING.contains(&code) => Ok(None),
+        code if RETRIABLE_ERRORS.contains(&code) => Ok(None),
         code => bail!("OffsetFetch: error {code}"),
     }
 }
@@ -115,29 +115,29 @@ struct Committer {
 }
 
 impl Committer {
-    fn commit(&self, wish: &mut Wish) {
-        wish.send(&commit_frame(&self.group, &self.topic, 1, self.committed));
+    fn commit(&self, action: &mut Action) {
+        action.send(&commit_frame(&self.group, &self.topic, 1, self.committed));
     }
 }
 
 impl Client for Committer {
-    fn start(&mut self, now: u64, wish: &mut Wish) -> Result<()> {
+    fn start(&mut self, now: u64, action: &mut Action) -> Result<()> {
         self.deadline = now + (self.seconds * 1e9) as u64;
-        self.commit(wish);
+        self.commit(action);
         Ok(())
     }
 
-    fn answered(&mut self, answer: &[u8], now: u64, wish: &mut Wish) -> Result<()> {
+    fn answered(&mut self, answer: &[u8], now: u64, action: &mut Action) -> Result<()> {
         check_committed(answer)?;
         self.committed += 1;
         match now < self.deadline {
-            true => self.commit(wish),
-            false => wish.done(),
+            true => self.commit(action),
+            false => action.done(),
         }
         Ok(())
     }
 
-    fn woken(&mut self, _now: u64, _wish: &mut Wish) -> Result<()> {
+    fn woken(&mut self, _now: u64, _wish: &mut Action) -> Result<()> {
         Ok(())
     }
 }

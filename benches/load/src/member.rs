@@ -13,8 +13,8 @@ use anyhow::{Result, bail};
 
 use crate::Arguments;
 use crate::admin::connect_to;
-use crate::closed::{Client, Loops, Wish};
-use crate::group::{COMING, PATIENCE, find_coordinator};
+use crate::closed::{Action, Client, Loops};
+use crate::group::{PATIENCE, RETRIABLE_ERRORS, find_coordinator};
 use crate::wire::{Answer, Request};
 
 const JOIN_GROUP: i16 = 11;
@@ -31,14 +31,14 @@ const TIMEOUT_MS: i32 = 60_000;
 const BEAT_NS: u64 = 100_000_000;
 const RETRY_NS: u64 = 1_000_000;
 
-/// In which generation (or epoch) members have their work, and how many in each.
+/// Counts the members that have their assignment, by generation or epoch.
 struct Progress {
     generations: Vec<Option<i32>>,
     counts: HashMap<i32, usize>,
 }
 
 impl Progress {
-    /// True when all have their work in the same generation.
+    /// Returns true when all members have their assignment in the same generation.
     fn set(&mut self, number: usize, generation: Option<i32>) -> bool {
         let previous = std::mem::replace(&mut self.generations[number], generation);
         if let Some(count) = previous.and_then(|previous| self.counts.get_mut(&previous)) {
@@ -61,14 +61,14 @@ struct Place {
 }
 
 impl Place {
-    fn set(&self, generation: Option<i32>, wish: &mut Wish) {
+    fn set(&self, generation: Option<i32>, action: &mut Action) {
         if self.progress.borrow_mut().set(self.number, generation) {
-            wish.all_are_done();
+            action.all_are_done();
         }
     }
 }
 
-/// All members begin at one moment; prints how long it takes until each has its work in the same generation.
+/// Starts all members at once, and prints the time until the group is stable.
 pub fn join(mut arguments: Arguments) -> Result<()> {
     let address = arguments.address()?;
     let group: Rc<str> = arguments.require::<String>("group")?.into();
@@ -126,9 +126,9 @@ impl ClassicMember {
         }
     }
 
-    fn join(&mut self, wish: &mut Wish) {
+    fn join(&mut self, action: &mut Action) {
         self.asked = Asked::Join;
-        self.place.set(None, wish);
+        self.place.set(None, action);
         let mut request = Request::new(JOIN_GROUP, 5);
         request
             .string(self.place.group.as_bytes())
@@ -141,10 +141,10 @@ impl ClassicMember {
             .string(b"range")
             .i32(16)
             .bytes(&[0; 16]);
-        wish.send(&request.frame(0));
+        action.send(&request.frame(0));
     }
 
-    fn joined(&mut self, answer: &mut Answer, now: u64, wish: &mut Wish) -> Result<()> {
+    fn joined(&mut self, answer: &mut Answer, now: u64, action: &mut Action) -> Result<()> {
         let code = answer.i16()?;
         self.generation = answer.i32()?;
         answer.string()?;
@@ -153,16 +153,16 @@ impl ClassicMember {
         match code {
             0 => {}
             MEMBER_ID_REQUIRED => {
-                self.join(wish);
+                self.join(action);
                 return Ok(());
             }
             UNKNOWN_MEMBER_ID => {
                 self.member_id.clear();
-                self.join(wish);
+                self.join(action);
                 return Ok(());
             }
-            code if COMING.contains(&code) => {
-                wish.wake_at(now + RETRY_NS);
+            code if RETRIABLE_ERRORS.contains(&code) => {
+                action.wake_at(now + RETRY_NS);
                 return Ok(());
             }
             code => bail!("JoinGroup: error {code}"),
@@ -187,43 +187,43 @@ impl ClassicMember {
         for other in &others {
             request.string(other).i32(4).i32(0);
         }
-        wish.send(&request.frame(0));
+        action.send(&request.frame(0));
         Ok(())
     }
 }
 
 impl Client for ClassicMember {
-    fn start(&mut self, _now: u64, wish: &mut Wish) -> Result<()> {
-        self.join(wish);
+    fn start(&mut self, _now: u64, action: &mut Action) -> Result<()> {
+        self.join(action);
         Ok(())
     }
 
-    fn answered(&mut self, answer: &[u8], now: u64, wish: &mut Wish) -> Result<()> {
+    fn answered(&mut self, answer: &[u8], now: u64, action: &mut Action) -> Result<()> {
         let mut answer = Answer::new(answer);
         answer.i32()?;
         match self.asked {
-            Asked::Join => return self.joined(&mut answer, now, wish),
+            Asked::Join => return self.joined(&mut answer, now, action),
             Asked::Sync => match answer.i16()? {
                 0 => {
                     self.asked = Asked::Beat;
-                    self.place.set(Some(self.generation), wish);
-                    wish.wake_at(now + BEAT_NS);
+                    self.place.set(Some(self.generation), action);
+                    action.wake_at(now + BEAT_NS);
                 }
-                REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => self.join(wish),
+                REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => self.join(action),
                 code => bail!("SyncGroup: error {code}"),
             },
             Asked::Beat => match answer.i16()? {
-                0 => wish.wake_at(now + BEAT_NS),
-                REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => self.join(wish),
+                0 => action.wake_at(now + BEAT_NS),
+                REBALANCE_IN_PROGRESS | ILLEGAL_GENERATION => self.join(action),
                 code => bail!("Heartbeat: error {code}"),
             },
         }
         Ok(())
     }
 
-    fn woken(&mut self, _now: u64, wish: &mut Wish) -> Result<()> {
+    fn woken(&mut self, _now: u64, action: &mut Action) -> Result<()> {
         match self.asked {
-            Asked::Join => self.join(wish),
+            Asked::Join => self.join(action),
             Asked::Sync => {}
             Asked::Beat => {
                 let mut request = Request::new(HEARTBEAT, 3);
@@ -232,14 +232,14 @@ impl Client for ClassicMember {
                     .i32(self.generation)
                     .string(&self.member_id)
                     .i16(-1);
-                wish.send(&request.frame(0));
+                action.send(&request.frame(0));
             }
         }
         Ok(())
     }
 }
 
-/// It has its work when it has one partition: there are as many as members.
+/// The member is assigned once it has one partition, because there are as many partitions as members.
 struct ConsumerMember {
     place: Place,
     member_id: String,
@@ -258,8 +258,8 @@ impl ConsumerMember {
         }
     }
 
-    /// Says all that there is to say when it joins, what it has when that has changed, else that it is there.
-    fn beat(&self, tells_owned: bool, wish: &mut Wish) {
+    /// The first heartbeat has all fields. Later ones carry only the owned partitions, if these changed.
+    fn beat(&self, tells_owned: bool, action: &mut Action) {
         let is_joining = self.epoch == 0;
         let mut request = Request::flexible(CONSUMER_GROUP_HEARTBEAT, 0);
         request
@@ -288,24 +288,24 @@ impl ConsumerMember {
             false => drop(request.i8(0)),
         }
         request.i8(0);
-        wish.send(&request.frame(0));
+        action.send(&request.frame(0));
     }
 }
 
 impl Client for ConsumerMember {
-    fn start(&mut self, _now: u64, wish: &mut Wish) -> Result<()> {
-        self.beat(true, wish);
+    fn start(&mut self, _now: u64, action: &mut Action) -> Result<()> {
+        self.beat(true, action);
         Ok(())
     }
 
-    fn answered(&mut self, answer: &[u8], now: u64, wish: &mut Wish) -> Result<()> {
+    fn answered(&mut self, answer: &[u8], now: u64, action: &mut Action) -> Result<()> {
         let mut answer = Answer::new(answer);
         answer.take(1)?; // tags of the header
         answer.i32()?;
         let code = answer.i16()?;
         let message = String::from_utf8_lossy(answer.compact_string()?).into_owned();
-        if COMING.contains(&code) {
-            wish.wake_at(now + RETRY_NS);
+        if RETRIABLE_ERRORS.contains(&code) {
+            action.wake_at(now + RETRY_NS);
             return Ok(());
         }
         if code != 0 {
@@ -330,16 +330,16 @@ impl Client for ConsumerMember {
         let is_changed = owned.is_some();
         self.owned = owned.unwrap_or(std::mem::take(&mut self.owned));
         let count: usize = self.owned.iter().map(|(_, partitions)| partitions.len()).sum();
-        self.place.set((count == 1).then_some(self.epoch), wish);
+        self.place.set((count == 1).then_some(self.epoch), action);
         match is_changed {
-            true => self.beat(true, wish),
-            false => wish.wake_at(now + BEAT_NS),
+            true => self.beat(true, action),
+            false => action.wake_at(now + BEAT_NS),
         }
         Ok(())
     }
 
-    fn woken(&mut self, _now: u64, wish: &mut Wish) -> Result<()> {
-        self.beat(false, wish);
+    fn woken(&mut self, _now: u64, action: &mut Action) -> Result<()> {
+        self.beat(false, action);
         Ok(())
     }
 }

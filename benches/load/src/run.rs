@@ -50,7 +50,7 @@ pub struct Timings {
     end_to_end: Latencies,
     journeys: HashMap<(i32, i64), Journey>,
     consumers: usize,
-    /// Whether end to end is asked for: at a fixed rate with consumers.
+    /// End-to-end latency is tracked only at a fixed rate with consumers.
     track: bool,
     skip_until: u64,
 }
@@ -204,7 +204,7 @@ impl Engine {
         }
     }
 
-    /// Hands out the requests that are due by now; the time until the next one.
+    /// Hands out the requests that are due, and returns the time until the next one.
     fn hand_out_due(&mut self, now: u64) -> Result<Option<u64>> {
         while let Some(due) = self.load.next_due() {
             if due > now {

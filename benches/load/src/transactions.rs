@@ -18,7 +18,7 @@ use anyhow::{Result, bail};
 use crate::Arguments;
 use crate::admin::connect_to;
 use crate::batch::{self, BATCH_HEADER, Codec};
-use crate::closed::{Client, Loops, Wish, cpu_seconds};
+use crate::closed::{Action, Client, Loops, cpu_seconds};
 use crate::histogram::Latencies;
 use crate::wire::{self, Answer, Request};
 
@@ -29,7 +29,7 @@ const TRANSACTION_KEY: i8 = 1;
 
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR, CONCURRENT_TRANSACTIONS.
-const COMING: [i16; 4] = [14, 15, 16, CONCURRENT_TRANSACTIONS];
+const RETRIABLE_ERRORS: [i16; 4] = [14, 15, 16, CONCURRENT_TRANSACTIONS];
 
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -95,11 +95,11 @@ struct Plan {
     batch_records: i32,
     record_size: usize,
     in_flight: usize,
-    /// A transaction is that long; 0: one request.
+    /// The duration of a transaction. With 0 it has one request.
     interval_ns: u64,
-    /// Between two requests of such a transaction; 0: as fast as answers come.
+    /// The time between a transaction's requests. With 0 they follow the answers at once.
     pace_ns: u64,
-    /// Between two transactions of a producer; 0: a closed loop.
+    /// The time between a producer's transactions. 0 means a closed loop.
     period_ns: u64,
     seconds: f64,
 }
@@ -131,31 +131,31 @@ struct Producer {
     began: u64,
     ending: u64,
     due: u64,
-    /// Its part of the others' first period, in which it begins.
+    /// The fraction of the first period after which this producer begins.
     turn: f64,
     deadline: u64,
 }
 
 impl Producer {
-    fn produce(&mut self, wish: &mut Wish) {
+    fn produce(&mut self, action: &mut Action) {
         let frame = self
             .frame
             .of(self.producer_id, self.producer_epoch, self.sequence);
-        wish.send(frame);
+        action.send(frame);
         self.sequence += self.plan.batch_records;
         self.in_flight += 1;
         self.sent += 1;
     }
 
-    fn begin(&mut self, began: u64, wish: &mut Wish) {
+    fn begin(&mut self, began: u64, action: &mut Action) {
         self.phase = Phase::Beginning;
         self.began = began;
         self.sequence = 0;
         self.sent = 0;
-        self.produce(wish);
+        self.produce(action);
     }
 
-    fn end(&mut self, wish: &mut Wish) {
+    fn end(&mut self, action: &mut Action) {
         let mut request = Request::flexible(END_TXN, 5);
         request
             .compact_string(self.transactional_id.as_bytes())
@@ -163,43 +163,43 @@ impl Producer {
             .i16(self.producer_epoch)
             .i8(1) // commit
             .i8(0);
-        wish.send(&request.frame(0));
+        action.send(&request.frame(0));
     }
 
-    fn try_again(&mut self, now: u64, wish: &mut Wish) {
+    fn try_again(&mut self, now: u64, action: &mut Action) {
         self.totals.borrow_mut().refused += 1;
-        wish.wake_at(now + BACKOFF_NS);
+        action.wake_at(now + BACKOFF_NS);
     }
 
-    fn produced(&mut self, answer: &[u8], now: u64, wish: &mut Wish) -> Result<()> {
+    fn produced(&mut self, answer: &[u8], now: u64, action: &mut Action) -> Result<()> {
         self.in_flight -= 1;
         match produce_error(answer)? {
             0 => {}
             CONCURRENT_TRANSACTIONS if self.phase == Phase::Beginning => {
-                self.try_again(now, wish);
+                self.try_again(now, action);
                 return Ok(());
             }
             code => bail!("{}: Produce: error {code}", self.transactional_id),
         }
         self.totals.borrow_mut().bytes += self.plan.record_size as u64 * self.plan.batch_records as u64;
-        self.go_on_producing(now, wish);
+        self.go_on_producing(now, action);
         Ok(())
     }
 
-    fn go_on_producing(&mut self, now: u64, wish: &mut Wish) {
+    fn go_on_producing(&mut self, now: u64, action: &mut Action) {
         self.phase = Phase::Producing;
         if now < self.began + self.plan.interval_ns {
             while self.in_flight < self.plan.in_flight && self.next_due() <= now {
-                self.produce(wish);
+                self.produce(action);
             }
             if self.in_flight == 0 {
                 self.phase = Phase::Pacing;
-                wish.wake_at(self.next_due());
+                action.wake_at(self.next_due());
             }
         } else if self.in_flight == 0 {
             self.phase = Phase::Ending;
             self.ending = now;
-            self.end(wish);
+            self.end(action);
         }
     }
 
@@ -207,14 +207,14 @@ impl Producer {
         self.began + self.sent * self.plan.pace_ns
     }
 
-    fn ended(&mut self, answer: &[u8], now: u64, wish: &mut Wish) -> Result<()> {
+    fn ended(&mut self, answer: &[u8], now: u64, action: &mut Action) -> Result<()> {
         let mut answer = Answer::new(answer);
         answer.take(1)?; // tags of the header
         answer.i32()?;
         match answer.i16()? {
             0 => {}
             CONCURRENT_TRANSACTIONS => {
-                self.try_again(now, wish);
+                self.try_again(now, action);
                 return Ok(());
             }
             code => bail!("{}: EndTxn: error {code}", self.transactional_id),
@@ -226,52 +226,52 @@ impl Producer {
         totals.commit.record(now - self.ending);
         totals.whole.record(now - self.began);
         drop(totals);
-        self.go_on(now, wish);
+        self.go_on(now, action);
         Ok(())
     }
 
-    fn go_on(&mut self, now: u64, wish: &mut Wish) {
+    fn go_on(&mut self, now: u64, action: &mut Action) {
         self.due = match self.plan.period_ns {
             0 => now,
             period_ns => self.due + period_ns,
         };
         if self.due >= self.deadline {
-            wish.done();
+            action.done();
         } else if self.due <= now {
-            self.begin(self.due, wish);
+            self.begin(self.due, action);
         } else {
             self.phase = Phase::Waiting;
-            wish.wake_at(self.due);
+            action.wake_at(self.due);
         }
     }
 }
 
 impl Client for Producer {
-    fn start(&mut self, now: u64, wish: &mut Wish) -> Result<()> {
+    fn start(&mut self, now: u64, action: &mut Action) -> Result<()> {
         self.deadline = now + (self.plan.seconds * 1e9) as u64;
         // Producers of a fixed rate take turns.
         self.due = now + (self.plan.period_ns as f64 * self.turn) as u64;
         self.phase = Phase::Waiting;
-        wish.wake_at(self.due);
+        action.wake_at(self.due);
         Ok(())
     }
 
-    fn answered(&mut self, answer: &[u8], now: u64, wish: &mut Wish) -> Result<()> {
+    fn answered(&mut self, answer: &[u8], now: u64, action: &mut Action) -> Result<()> {
         match self.phase {
-            Phase::Ending => self.ended(answer, now, wish),
+            Phase::Ending => self.ended(answer, now, action),
             Phase::Waiting | Phase::Beginning | Phase::Producing | Phase::Pacing => {
-                self.produced(answer, now, wish)
+                self.produced(answer, now, action)
             }
         }
     }
 
-    fn woken(&mut self, now: u64, wish: &mut Wish) -> Result<()> {
+    fn woken(&mut self, now: u64, action: &mut Action) -> Result<()> {
         match self.phase {
-            Phase::Ending => self.end(wish),
-            Phase::Waiting => self.begin(self.due, wish),
-            Phase::Pacing => self.go_on_producing(now, wish),
-            // It began when it was wanted.
-            Phase::Beginning | Phase::Producing => self.begin(self.began, wish),
+            Phase::Ending => self.end(action),
+            Phase::Waiting => self.begin(self.due, action),
+            Phase::Pacing => self.go_on_producing(now, action),
+            // A retry keeps the start time of the first attempt.
+            Phase::Beginning | Phase::Producing => self.begin(self.began, action),
         }
         Ok(())
     }
@@ -304,7 +304,7 @@ fn init_producer_id(stream: &mut TcpStream, transactional_id: &str) -> Result<(i
         answer.i32()?;
         match answer.i16()? {
             0 => return Ok((wire::read_i64(answer.take(8)?, 0), answer.i16()?)),
-            code if COMING.contains(&code) && start.elapsed() < PATIENCE => {
+            code if RETRIABLE_ERRORS.contains(&code) && start.elapsed() < PATIENCE => {
                 thread::sleep(Duration::from_millis(5));
             }
             code => bail!("InitProducerId of {transactional_id}: error {code}"),

@@ -104,7 +104,7 @@ impl Consumer {
         }
     }
 
-    /// Sends the next Fetch if none is out; whether the socket is full.
+    /// Sends the next Fetch if none is in flight. Returns true if the socket is full.
     pub fn pump(&mut self, mut stream: &TcpStream, plan: &Plan) -> Result<bool> {
         if !self.waits {
             if plan.from_earliest {
@@ -150,7 +150,7 @@ impl Consumer {
             self.buffer.copy_within(self.at..self.filled, 0);
             self.filled -= self.at;
             self.at = 0;
-            // Not far beyond the next header: what follows it is dropped without a copy.
+            // The read stops soon after the next header, so that the records can be dropped without a copy.
             let end = (self.filled + DROP_FROM).min(self.buffer.len());
             match stream.read(&mut self.buffer[self.filled..end]) {
                 Ok(0) => bail!("the broker closed a consumer's connection"),
@@ -171,7 +171,7 @@ impl Consumer {
         Some(&self.buffer[self.at - count..self.at])
     }
 
-    /// Goes over what has been read as far as it goes.
+    /// Parses the buffered bytes.
     fn look(&mut self, plan: &Plan, timings: &mut Timings) -> Result<()> {
         loop {
             let step = match self.step {

@@ -14,9 +14,9 @@ use crate::wire::{self, CORRELATION_AT};
 pub struct Load {
     pub batch: Vec<u8>,
     pub requests: u64,
-    /// Before the batch, for every partition.
+    /// For each partition, the bytes of a request that precede the batch.
     heads: Vec<Vec<u8>>,
-    /// The same with acks=1: ends a run with acks=0, so that its last answer tells that all before was taken.
+    /// The same with acks=1. A run with acks=0 ends with one, whose answer proves that all was received.
     last_heads: Vec<Vec<u8>>,
     handed_out: u64,
     /// Nanoseconds between requests; 0 in a closed loop.
@@ -56,7 +56,7 @@ impl Load {
             .then(|| self.start + (self.handed_out as f64 * self.interval) as u64)
     }
 
-    /// Takes the due request; its number.
+    /// Takes the due request and returns its number.
     pub fn take_due(&mut self) -> u64 {
         self.handed_out += 1;
         self.handed_out - 1
@@ -143,7 +143,7 @@ impl Producer {
         })
     }
 
-    /// Sends until nothing may be sent or the socket is full; whether it is full.
+    /// Sends all that may be in flight. Returns true if the socket is full.
     pub fn pump(&mut self, mut stream: &TcpStream, plan: &Plan, load: &mut Load) -> Result<bool> {
         loop {
             if self.sending.is_none() {
