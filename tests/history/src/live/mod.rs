@@ -91,7 +91,12 @@ impl Workload {
 
     /// Stretches the time that a consumer waits for records, because idle polling costs processor time too.
     fn poll_timeout(&self, ms: u64) -> Duration {
-        Duration::from_millis((ms * self.slowdown).min(500))
+        let slowdown = if self.recorder.is_stopping() {
+            1
+        } else {
+            self.slowdown
+        };
+        Duration::from_millis((ms * slowdown).min(500))
     }
 
     fn topic(&self, topic: u16) -> String {
