@@ -67,8 +67,7 @@ impl ControllerState {
             features: features.collect(),
             ..RegisterControllerRecord::default()
         };
-        let mut response = ControllerRegistrationResponse::default();
-        response.error_message = None;
+        let response = ControllerRegistrationResponse::default();
         Ok(Outcome::atomic(vec![(record.into(), 0)], response))
     }
 }
