@@ -70,6 +70,14 @@ impl ControllerState {
                 Err(message) => return Outcome::atomic(Vec::new(), refusal(&message)),
             }
         }
+        // Raft writes its records at once, so this comes after every other check.
+        if let Some(&level) = proposed.get(KRAFT_VERSION)
+            && level > inputs.kraft_version
+            && let Err(error) = (inputs.upgrade_kraft_version)(level, request.validate_only)
+        {
+            let response = refusal(error.message_or_default()).with_error_code(error.code.code());
+            return Outcome::atomic(Vec::new(), response);
+        }
         let mut response = UpdateFeaturesResponse::default();
         response.error_message = None;
         if api_version < WITHOUT_RESULTS {
@@ -265,10 +273,7 @@ fn update_kraft_version(
 ) -> Result<Vec<VersionedRecord>, String> {
     match upgrade_type {
         // Kafka writes a record so that the answer waits for what raft has written.
-        UpgradeType::Upgrade if level == current => Ok(vec![(NoOpRecord::default().into(), 0)]),
-        UpgradeType::Upgrade => Err(format!(
-            "Invalid upgrade of {KRAFT_VERSION} from version {current} to {level}"
-        )),
+        UpgradeType::Upgrade => Ok(vec![(NoOpRecord::default().into(), 0)]),
         _ if level == current => Ok(Vec::new()),
         _ => Err(format!(
             "Invalid update version {level} for feature {KRAFT_VERSION}. Can't downgrade the version of this feature."

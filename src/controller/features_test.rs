@@ -177,7 +177,7 @@ fn metadata_version_goes_back_only_where_nothing_would_be_lost() {
 }
 
 #[test]
-fn kraft_version_is_confirmed_or_refused() {
+fn kraft_version_is_raised_but_never_lowered() {
     let mut fixture = Fixture::with_brokers(1);
     assert_eq!(
         update(&mut fixture, &[("kraft.version", 1, UPGRADE)]),
@@ -197,10 +197,19 @@ fn kraft_version_is_confirmed_or_refused() {
         );
     }
     fixture.kraft_version = 0;
+    assert!(
+        update(
+            &mut fixture,
+            &[("kraft.version", 1, UPGRADE), ("metadata.version", 34, UPGRADE)]
+        )
+        .is_err()
+    );
+    assert_eq!(fixture.kraft_version, 0);
     assert_eq!(
         update(&mut fixture, &[("kraft.version", 1, UPGRADE)]),
-        Err("Invalid upgrade of kraft.version from version 0 to 1".to_owned())
+        Ok(Vec::new())
     );
+    assert_eq!(fixture.kraft_version, 1);
 }
 
 #[test]

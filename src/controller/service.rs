@@ -49,6 +49,7 @@ pub trait ControllerLog: Send + Sync + 'static {
     fn append(&self, epoch: i32, records: Vec<VersionedRecord>) -> Result<i64, RaftError>;
     fn log_end_offset(&self) -> i64;
     fn kraft_version(&self) -> i16;
+    fn upgrade_kraft_version(&self, epoch: i32, level: i16, validate_only: bool) -> Result<(), ApiError>;
     fn resign(&self, epoch: i32);
 }
 
@@ -63,6 +64,10 @@ impl ControllerLog for RaftClient {
 
     fn kraft_version(&self) -> i16 {
         RaftClient::kraft_version(self)
+    }
+
+    fn upgrade_kraft_version(&self, epoch: i32, level: i16, validate_only: bool) -> Result<(), ApiError> {
+        RaftClient::upgrade_kraft_version(self, epoch, level, validate_only)
     }
 
     fn resign(&self, epoch: i32) {

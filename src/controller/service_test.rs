@@ -168,6 +168,10 @@ impl ControllerLog for MemoryRaft {
         1
     }
 
+    fn upgrade_kraft_version(&self, _: i32, _: i16, _: bool) -> Result<(), crate::protocol::ApiError> {
+        unreachable!("the level is already the highest")
+    }
+
     fn resign(&self, epoch: i32) {
         self.state.lock().unwrap().resigned.push(epoch);
     }

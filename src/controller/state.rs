@@ -39,6 +39,8 @@ pub struct Inputs<'a> {
     /// The offset that the first record of this decision will have.
     pub next_write_offset: i64,
     pub kraft_version: i16,
+    /// Asks raft to raise `kraft.version` to a level, or only to check that if the flag is set.
+    pub upgrade_kraft_version: &'a dyn Fn(i16, bool) -> Result<(), ApiError>,
     pub random: &'a mut dyn ControllerRandom,
 }
 

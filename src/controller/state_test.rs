@@ -5,6 +5,7 @@ use crate::metadata::{MetadataImage, MetadataProvenance};
 
 fn write_uncommitted(fixture: &mut Fixture, name: &str) {
     let mut inputs = Inputs {
+        upgrade_kraft_version: &|_, _| Ok(()),
         now_ms: 0,
         next_write_offset: fixture.next_offset(),
         kraft_version: 1,

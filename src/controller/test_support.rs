@@ -144,13 +144,21 @@ impl Fixture {
         &mut self,
         decide: impl FnOnce(&ControllerState, &mut Inputs<'_>, &ControllerContext) -> Result<Outcome<T>, ApiError>,
     ) -> Result<(Vec<VersionedRecord>, T), ApiError> {
+        let kraft_version = std::cell::Cell::new(self.kraft_version);
         let mut inputs = Inputs {
+            upgrade_kraft_version: &|level, validate_only| {
+                if !validate_only {
+                    kraft_version.set(level);
+                }
+                Ok(())
+            },
             now_ms: self.now_ms,
             next_write_offset: self.state.latest_offset() + 1,
             kraft_version: self.kraft_version,
             random: &mut self.random,
         };
         let outcome = decide(&self.state, &mut inputs, &self.context)?;
+        self.kraft_version = kraft_version.get();
         self.write(&outcome.records);
         let end_offset = self.state.latest_offset();
         self.state.apply_effects(outcome.effects, end_offset);

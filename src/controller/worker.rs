@@ -314,14 +314,17 @@ impl ControllerWorker {
             return;
         }
         self.counters.operations_started += 1;
-        if self.epoch.is_none() {
+        let Some(epoch) = self.epoch else {
             (operation.decide)(Err(self.not_controller()));
             return;
-        }
+        };
         let mut inputs = Inputs {
             now_ms,
             next_write_offset: self.next_write_offset(),
             kraft_version: self.log.kraft_version(),
+            upgrade_kraft_version: &|level, validate_only| {
+                self.log.upgrade_kraft_version(epoch, level, validate_only)
+            },
             random: &mut self.random,
         };
         let Some(outcome) = (operation.decide)(Ok((&self.state, &mut inputs))) else {
