@@ -36,3 +36,6 @@ pub mod config;
 pub mod metrics;
 pub mod telemetry;
 pub mod timeline;
+
+#[cfg(test)]
+mod sim;

@@ -1,0 +1,159 @@
+//! One random run: load and faults for a while, then a healthy phase in which the quorum must make progress.
+
+use std::io::ErrorKind;
+
+use fastrand::Rng;
+
+use super::invariants::progress;
+use super::quorum::{Milestone, QuorumEvent, QuorumShape, SimQuorum};
+use crate::io::sim_disk::SimOperation;
+use crate::raft::PlantedBug;
+use crate::sim::network::LinkFaults;
+
+const ACTIONS: usize = 60;
+
+pub fn run(seed: u64, planted_bug: Option<PlantedBug>) -> SimQuorum {
+    let mut random = Rng::with_seed(seed);
+    let shape = QuorumShape {
+        voters: [3, 3, 3, 5][random.usize(..4)],
+        spare_controllers: random.i32(0..=1),
+        is_static: random.u32(..3) == 0,
+    };
+    let fetch_max_bytes = [1, 300, 100_000][random.usize(..3)];
+    let auto_join = random.u32(..4) == 0;
+    let mut quorum = SimQuorum::start(random.u64(..), shape, |config| {
+        config.election_timeout_ms = 250;
+        config.fetch_timeout_ms = 600;
+        config.request_timeout_ms = 600;
+        config.retry_backoff_ms = 100;
+        config.fetch_max_bytes = fetch_max_bytes;
+        config.fetch_snapshot_max_bytes = 200;
+        config.metadata_max_retention_bytes = 0;
+        config.retention_check_interval_ms = 500;
+        config.auto_join = auto_join;
+        config.planted_bug = planted_bug;
+    });
+    quorum.network.faults = LinkFaults::random(&mut random);
+    quorum.trace(format_args!("{shape:?} {:?}", quorum.network.faults));
+    // Each run has its own mix, because frequent faults of one kind hide what the other kinds can cause.
+    let fault_percent = [5, 15, 35][random.usize(..3)];
+    let strike_percents = [40, 60, 15].map(|percent| if random.bool() { percent } else { 0 });
+    for _ in 0..ACTIONS {
+        let limit_ms = quorum.scheduler.now_ms() + random.i64(0..200);
+        while quorum.step(limit_ms) {
+            for milestone in std::mem::take(&mut quorum.milestones) {
+                strike_after(&mut quorum, milestone, strike_percents);
+            }
+        }
+        if random.u32(..100) < fault_percent {
+            inject_fault(&mut quorum);
+        } else {
+            do_work(&mut quorum);
+        }
+    }
+    progress::heal_and_check(&mut quorum);
+    quorum
+}
+
+fn any_node(quorum: &mut SimQuorum) -> i32 {
+    quorum.random.i32(1..=quorum.replicas.len() as i32)
+}
+
+fn restart_within(quorum: &mut SimQuorum, id: i32, max_ms: i64) {
+    quorum
+        .scheduler
+        .after(quorum.random.i64(1..=max_ms), QuorumEvent::Start(id));
+}
+
+fn do_work(quorum: &mut SimQuorum) {
+    let id = any_node(quorum);
+    match (quorum.random.u32(..20), quorum.leader()) {
+        (0..=1, _) => quorum.replica(id).take_snapshot(),
+        (2..=3, Some(leader)) => quorum.replica(leader).take_snapshot(),
+        (4..=6, Some(leader)) if quorum.replicas[&id].config.is_controller => {
+            drop(quorum.toggle_voter(leader, id))
+        }
+        (7, Some(leader)) => {
+            let client = &quorum.process(leader).unwrap().client;
+            // The leader refuses until all voters have reported their directories.
+            let _ = client.upgrade_kraft_version(client.leader_and_epoch().epoch, 1, false);
+            quorum.wake(leader);
+        }
+        (8..=9, _) => quorum.network.mend_cuts(),
+        // Deposed leaders append too.
+        _ => {
+            for id in quorum.ids() {
+                quorum.append(id);
+            }
+        }
+    }
+}
+
+fn inject_fault(quorum: &mut SimQuorum) {
+    let other = any_node(quorum);
+    let id = quorum
+        .leader()
+        .filter(|_| quorum.random.bool())
+        .unwrap_or_else(|| any_node(quorum));
+    let (kind, amount) = (quorum.random.u32(..10), quorum.random.u64(..100));
+    quorum.trace(format_args!("fault {kind} of size {amount} strikes node {id}"));
+    let now_ms = quorum.scheduler.now_ms();
+    let replica = quorum.replica(id);
+    let Some(process) = &mut replica.process else {
+        return restart_within(quorum, id, 1);
+    };
+    match kind {
+        0 => quorum.kill(id),
+        1 => quorum.cut_power(id),
+        2 => quorum.isolate(id),
+        3 => quorum.network.cut(id, other),
+        4 => quorum.network.cut(other, id),
+        5 => {
+            process.paused_until_ms = now_ms + 15 * amount as i64;
+            process.next_turn_ms = i64::MAX;
+        }
+        6 if amount < 50 => process.client.shutdown(),
+        6 => process.client.resign(process.client.leader_and_epoch().epoch),
+        7 => {
+            replica.is_disk_doomed = true;
+            replica
+                .disk
+                .tear_write(amount % 3, amount as usize, ErrorKind::Other);
+        }
+        // The node dies in the middle of a turn.
+        _ => {
+            replica.is_disk_doomed = true;
+            replica
+                .disk
+                .fail_from(SimOperation::AnyChange, amount / 4, ErrorKind::Other);
+        }
+    }
+    quorum.wake(id);
+    restart_within(quorum, id, 1500);
+}
+
+fn strike_after(quorum: &mut SimQuorum, milestone: Milestone, [voted, elected, committed]: [u32; 3]) {
+    let roll = quorum.random.u32(..100);
+    match milestone {
+        Milestone::Voted(id) if roll < voted => {
+            quorum.cut_power(id);
+            restart_within(quorum, id, 5);
+        }
+        Milestone::Elected(id) if roll < elected => {
+            quorum.kill(id);
+            restart_within(quorum, id, 600);
+        }
+        Milestone::Committed(id) if roll < committed => {
+            let victims = if roll < committed / 3 {
+                quorum.ids()
+            } else {
+                vec![id, any_node(quorum)]
+            };
+            for id in victims {
+                quorum.cut_power(id);
+                restart_within(quorum, id, 400);
+            }
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,23 @@
+//! Every listener reaches the same state at the same offset, from the log or from a snapshot, on any node and
+//! after any crash.
+
+use std::collections::BTreeMap;
+
+use crate::raft::OffsetAndEpoch;
+use crate::sim::raft::replica::AppliedState;
+
+#[derive(Default)]
+pub struct CommittedNeverChanges(BTreeMap<i64, AppliedState>);
+
+impl CommittedNeverChanges {
+    pub fn check(&mut self, id: i32, state: AppliedState) {
+        if let Some((_, known)) = self.0.range(state.end.offset..).next() {
+            assert_eq!(state, *known, "node {id} has committed other records");
+        }
+        self.0.insert(state.end.offset, state);
+    }
+
+    pub fn end(&self) -> Option<OffsetAndEpoch> {
+        self.0.last_key_value().map(|(_, state)| state.end)
+    }
+}

@@ -1,0 +1,50 @@
+//! What must hold in every run, one invariant in each file. A violation panics.
+
+mod committed_never_changes;
+mod leader_completeness;
+mod log_matching;
+mod one_leader_per_epoch;
+mod one_vote_per_epoch;
+pub mod progress;
+
+use super::quorum::Milestone;
+use super::replica::{AppliedState, SimReplica};
+
+#[derive(Default)]
+pub struct RaftInvariants {
+    pub votes: one_vote_per_epoch::OneVotePerEpoch,
+    leaders: one_leader_per_epoch::OneLeaderPerEpoch,
+    committed: committed_never_changes::CommittedNeverChanges,
+    logs: log_matching::LogMatching,
+    completeness: leader_completeness::LeaderCompleteness,
+}
+
+impl RaftInvariants {
+    /// `states` are those that the node's listener has reached in the turn.
+    pub fn check_turn(
+        &mut self,
+        replica: &SimReplica,
+        has_survived: bool,
+        states: &[AppliedState],
+        milestones: &mut Vec<Milestone>,
+    ) {
+        let (id, process) = (replica.config.node_id, replica.process.as_ref().unwrap());
+        let committed_before = self.committed.end();
+        for state in states {
+            self.committed.check(id, *state);
+        }
+        if self.leaders.check(process.client.leader_and_epoch()) {
+            milestones.push(Milestone::Elected(id));
+        }
+        if has_survived {
+            self.logs.check(id, &process.log);
+            self.completeness.observe(replica.key(), process);
+        } else {
+            self.completeness.forget(id);
+        }
+        if let Some(end) = self.committed.end().filter(|end| Some(*end) != committed_before) {
+            self.completeness.check(end);
+            milestones.push(Milestone::Committed(id));
+        }
+    }
+}

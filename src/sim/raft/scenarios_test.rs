@@ -1,0 +1,229 @@
+//! Single situations with Kafka's default timeouts. The time limits are in simulated time.
+
+use std::io::ErrorKind;
+
+use super::invariants::progress::heal_and_check;
+use super::quorum::{QuorumEvent, QuorumShape, SimQuorum};
+use super::replica::{SimReplica, directory_id};
+use crate::io::sim_disk::SimOperation;
+use crate::protocol::ErrorCode;
+use crate::raft::storage::BootstrapCheckpoint;
+use crate::raft::{Endpoint, RaftClient};
+use crate::sim::clock::DriftingClock;
+
+const THREE: QuorumShape = QuorumShape {
+    voters: 3,
+    spare_controllers: 0,
+    is_static: false,
+};
+
+/// True if all running nodes know the same running leader and have applied its whole log.
+fn is_settled(quorum: &SimQuorum) -> bool {
+    quorum
+        .leader()
+        .map(|id| client(quorum, id))
+        .is_some_and(|leader| {
+            quorum.processes().all(|process| {
+                process.client.leader_and_epoch() == leader.leader_and_epoch()
+                    && process.applied.end.offset == leader.log_end_offset()
+            })
+        })
+}
+
+fn client(quorum: &SimQuorum, id: i32) -> &RaftClient {
+    &quorum.process(id).unwrap().client
+}
+
+fn voter_ids(quorum: &SimQuorum, id: i32) -> Vec<i32> {
+    client(quorum, id).voters().ids().collect()
+}
+
+/// Returns the quorum and its leader.
+fn settled(seed: u64, shape: QuorumShape) -> (SimQuorum, i32) {
+    let mut quorum = SimQuorum::start(seed, shape, |config| config.metadata_max_retention_bytes = 0);
+    assert!(quorum.reaches(250, is_settled), "seed {seed}");
+    quorum.run_for(1000);
+    let leader = quorum.leader().unwrap();
+    (quorum, leader)
+}
+
+#[test]
+fn killed_leader_is_replaced_long_before_the_fetch_timeout() {
+    for seed in 0..40 {
+        let (mut quorum, leader) = settled(
+            seed,
+            QuorumShape {
+                voters: [3, 5][seed as usize % 2],
+                ..THREE
+            },
+        );
+        // The voter that stands first may have the shorter log.
+        quorum.append(leader);
+        quorum.run_for(seed as i64 % 5);
+        quorum.append(leader);
+        quorum.run_for(3);
+        quorum.kill(leader);
+        assert!(quorum.reaches(300, is_settled), "seed {seed}");
+    }
+}
+
+#[test]
+fn leader_that_shuts_down_hands_over_at_once() {
+    let (mut quorum, leader) = settled(0, THREE);
+    client(&quorum, leader).shutdown();
+    quorum.wake(leader);
+    assert!(quorum.reaches(20, |quorum| quorum.leader().is_some_and(|id| id != leader)));
+    assert!(quorum.process(leader).is_none());
+}
+
+#[test]
+fn commit_reaches_all_nodes_without_waiting_for_a_fetch_to_expire() {
+    let (mut quorum, leader) = settled(0, THREE);
+    quorum.append(leader);
+    assert!(quorum.reaches(20, is_settled));
+}
+
+#[test]
+fn voter_that_restarts_or_cannot_reach_the_leader_does_not_unseat_it() {
+    let (mut quorum, leader) = settled(0, THREE);
+    let before = client(&quorum, leader).leader_and_epoch();
+    let follower = leader % 3 + 1;
+    quorum.network.isolate(follower, [leader]);
+    quorum.run_for(20_000);
+    quorum.kill(follower);
+    heal_and_check(&mut quorum);
+    assert_eq!(client(&quorum, follower).leader_and_epoch(), before);
+}
+
+#[test]
+fn isolated_leader_resigns_and_takes_back_its_uncommitted_voter_change() {
+    let (mut quorum, leader) = settled(0, THREE);
+    quorum.isolate(leader);
+    let mut first = quorum.toggle_voter(leader, leader % 3 + 1);
+    let mut second = quorum.toggle_voter(leader, leader);
+    quorum.run_for(10);
+    assert_eq!(second.try_recv().unwrap().error(), ErrorCode::RequestTimedOut);
+    assert_eq!(voter_ids(&quorum, leader).len(), 2);
+    quorum.run_for(3600);
+    assert_eq!(first.try_recv().unwrap().error(), ErrorCode::RequestTimedOut);
+    assert_eq!(client(&quorum, leader).leader_and_epoch().leader_id, None);
+    heal_and_check(&mut quorum);
+    assert_eq!(voter_ids(&quorum, leader), [1, 2, 3]);
+}
+
+#[test]
+fn static_quorum_is_upgraded_and_then_replaces_its_leader_by_a_new_voter() {
+    let (mut quorum, leader) = settled(
+        0,
+        QuorumShape {
+            is_static: true,
+            spare_controllers: 1,
+            ..THREE
+        },
+    );
+    let toggle = |quorum: &mut SimQuorum, id| {
+        let mut answer = quorum.toggle_voter(leader, id);
+        quorum.run_for(300);
+        answer.try_recv().unwrap().error()
+    };
+    assert_eq!(toggle(&mut quorum, 4), ErrorCode::UnsupportedVersion);
+    let epoch = client(&quorum, leader).leader_and_epoch().epoch;
+    for (validate_only, version) in [(true, 0), (false, 1)] {
+        client(&quorum, leader)
+            .upgrade_kraft_version(epoch, 1, validate_only)
+            .unwrap();
+        quorum.run_for(1000);
+        assert_eq!(client(&quorum, 5).kraft_version(), version);
+    }
+    assert_eq!(toggle(&mut quorum, 4), ErrorCode::None);
+    assert_eq!(toggle(&mut quorum, leader), ErrorCode::None);
+    assert!(is_settled(&quorum));
+    assert_ne!(quorum.leader(), Some(leader));
+    assert_eq!(
+        voter_ids(&quorum, 5),
+        Vec::from_iter((1..=4).filter(|id| *id != leader))
+    );
+}
+
+#[test]
+fn upgrade_is_refused_while_a_voter_has_not_reported_to_this_leader() {
+    let (mut quorum, leader) = settled(
+        0,
+        QuorumShape {
+            is_static: true,
+            ..THREE
+        },
+    );
+    quorum.kill(leader);
+    quorum.run_for(2000);
+    let leader = client(&quorum, quorum.leader().unwrap());
+    let result = leader.upgrade_kraft_version(leader.leader_and_epoch().epoch, 1, false);
+    assert_eq!(result.unwrap_err().code, ErrorCode::InvalidUpdateVersion);
+}
+
+#[test]
+fn one_of_two_voters_that_dies_while_it_removes_itself_finishes_the_removal() {
+    let (mut quorum, leader) = settled(0, QuorumShape { voters: 2, ..THREE });
+    quorum.isolate(leader);
+    drop(quorum.toggle_voter(leader, leader));
+    quorum.run_for(10);
+    quorum.kill(leader);
+    heal_and_check(&mut quorum);
+    assert_eq!(voter_ids(&quorum, 3), [3 - leader]);
+}
+
+#[test]
+fn voter_with_a_new_disk_downloads_a_snapshot_and_joins_again() {
+    let (mut quorum, leader) = settled(0, THREE);
+    let id = leader % 3 + 1;
+    quorum.replica(leader).take_snapshot();
+    quorum.kill(id);
+    let mut config = quorum.replica(id).config.clone();
+    config.directory_id = directory_id(99);
+    config.auto_join = true;
+    config.fetch_snapshot_max_bytes = 50;
+    *quorum.replica(id) =
+        SimReplica::formatted(config, &BootstrapCheckpoint::default(), DriftingClock::new(100));
+    quorum.scheduler.after(1000, QuorumEvent::Start(id));
+    let key = quorum.replica(id).key();
+    assert!(quorum.reaches(3000, |quorum| client(quorum, 4).voters().is_voter(&key)));
+    assert!(quorum.process(id).unwrap().log.log_start_offset() > 0);
+}
+
+#[test]
+fn voter_with_a_new_listener_updates_its_entry() {
+    let (mut quorum, leader) = settled(0, THREE);
+    let id = leader % 3 + 1;
+    quorum.kill(id);
+    quorum
+        .replica(id)
+        .config
+        .listeners
+        .push(Endpoint::new("SECOND", "simulated", 99));
+    heal_and_check(&mut quorum);
+    assert!(quorum.reaches(1000, |quorum| client(quorum, 4).voters().endpoints(id).len() == 2));
+}
+
+#[test]
+fn follower_with_a_full_disk_catches_up_when_there_is_room() {
+    let (mut quorum, leader) = settled(0, THREE);
+    let disk = quorum.replica(leader % 3 + 1).disk.clone();
+    disk.fail_from(SimOperation::Write, 0, ErrorKind::StorageFull);
+    let end_offset = quorum.append(leader);
+    assert!(!quorum.reaches(5000, is_settled));
+    assert_eq!(client(&quorum, leader).high_watermark(), end_offset);
+    disk.heal();
+    assert!(quorum.reaches(1000, is_settled));
+}
+
+#[test]
+fn leader_with_a_full_disk_hands_over() {
+    let (mut quorum, leader) = settled(0, THREE);
+    let disk = quorum.replica(leader).disk.clone();
+    disk.fail_from(SimOperation::Write, 0, ErrorKind::StorageFull);
+    quorum.append(leader);
+    assert!(quorum.reaches(5, |quorum| quorum.leader().is_none()));
+    disk.heal();
+    assert!(quorum.reaches(200, is_settled));
+    assert_ne!(quorum.leader(), Some(leader));
+}
