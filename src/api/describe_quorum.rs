@@ -1,7 +1,7 @@
-//! DescribeQuorum (key 55), versions 0-2: voters and observers of the metadata log with their progress; only the leader knows.
+//! DescribeQuorum (key 55), versions 0-2: the leader lists the voters and observers with their progress.
 //!
-//! - 1: times of the last fetch and of the last time caught up (KIP-836). 2: directories, error messages, the voters'
-//!   listeners (KIP-853).
+//! - 1: when each replica last fetched and was last caught up (KIP-836).
+//! - 2: directory ids, error messages and the voters' listeners (KIP-853).
 
 use super::quorum_messages::metadata_partition;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};

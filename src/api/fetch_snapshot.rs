@@ -1,8 +1,6 @@
-//! FetchSnapshot (key 59), versions 0-1: a piece of a checkpoint file of the metadata log (KIP-630).
+//! FetchSnapshot (key 59), versions 0-1: reads any slice of a snapshot file of the metadata log (KIP-630).
 //!
-//! - 1: the replica's directory, and where the leader listens (KIP-853).
-//!
-//! The bytes are any slice of the file, not whole batches. The formatting checkpoint 0-0 is never served.
+//! - 1: the replica's directory id and the leader's endpoint (KIP-853).
 
 use super::quorum_messages::node_endpoints;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
@@ -52,7 +50,7 @@ pub async fn handle(
     Ok(Reply::Value(response(context, &name, &leader, partition)))
 }
 
-/// `None`: nothing of the metadata partition.
+/// Returns `None` if the request does not name the metadata partition.
 fn snapshot_fetch(request: &FetchSnapshotRequest) -> Option<SnapshotFetch> {
     let topic = request
         .topics

@@ -1,9 +1,9 @@
-//! Fetch (key 1) of `__cluster_metadata` on the controller listener: how observers and followers replicate the metadata log.
+//! Fetch (key 1) on the controller listener, by which followers and observers replicate the metadata log.
 //!
-//! - 13: topics by id, which this needs: no older version can name the topic. 15: replica id in ReplicaState (KIP-903).
-//! - 17: the replica's directory, and where the leader listens (KIP-853). 18: the replica's high watermark (KIP-1166).
-//!
-//! No sessions, one topic, one partition. Waits for an append or for the high watermark. Called by the Fetch handler.
+//! - 13: topic ids. Older versions cannot name the metadata topic.
+//! - 15: the replica id moves into ReplicaState (KIP-903).
+//! - 17: the replica's directory id and the leader's endpoint (KIP-853).
+//! - 18: the replica's high watermark (KIP-1166).
 
 use bytes::Bytes;
 
@@ -18,7 +18,6 @@ use crate::protocol::messages::{FetchRequest, FetchResponse};
 use crate::raft::rpc::{FetchAnswer, FetchContent, MetadataFetch, RaftRequest, RaftResponse};
 use crate::raft::{CLUSTER_METADATA_TOPIC_ID, ReplicaKey, metadata_topic_name};
 
-/// The first version that has room for the leader's endpoint.
 const FIRST_VERSION_WITH_ENDPOINTS: i16 = 17;
 
 pub async fn handle(
@@ -34,7 +33,7 @@ pub async fn handle(
     }
 }
 
-/// `None`: not one fetch of the metadata partition.
+/// Returns `None` unless the request is for exactly the metadata partition.
 fn metadata_fetch(request: &FetchRequest) -> Option<MetadataFetch> {
     let [topic] = request.topics.as_slice() else {
         return None;

@@ -1,7 +1,7 @@
 //! The handle to raft that the rest of the node holds. It is cheap to clone, and any thread may call it.
 //!
-//! [`RaftClient::append`] assigns offsets and encodes on the calling thread. The raft thread writes, syncs and
-//! commits. The two locks are never held together or during I/O.
+//! [`RaftClient::append`] assigns offsets and encodes on the calling thread. The raft thread writes, syncs
+//! and commits. The two locks are never held together or during I/O.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SendError, SyncSender};
@@ -171,7 +171,7 @@ impl RaftClient {
         self.shared.status.lock().named_leader.clone()
     }
 
-    /// `None` until this node knows it (a leader: until its LeaderChange record is committed).
+    /// It is `None` from the start until a leader has committed a record of its epoch.
     pub fn high_watermark(&self) -> Option<i64> {
         self.shared.status.lock().high_watermark
     }
@@ -188,7 +188,6 @@ impl RaftClient {
         status.write_metrics(self.shared.log.end_offset(), page);
     }
 
-    /// `kraft.version` as the log has it.
     pub fn kraft_version(&self) -> i16 {
         self.quorum().last_kraft_version()
     }
@@ -209,7 +208,7 @@ impl RaftClient {
             .filter(|id| *id != BOOTSTRAP_SNAPSHOT_ID)
     }
 
-    /// The listener is called from the raft thread, first with the latest snapshot and all that is committed.
+    /// The listener first gets the latest snapshot and every committed batch after it.
     pub fn register(&self, listener: Box<dyn RaftListener>) {
         let sent = self.shared.commands.send(RaftCommand::Register(listener));
         if let Err(SendError(RaftCommand::Register(mut listener))) = sent {
@@ -218,8 +217,8 @@ impl RaftClient {
         }
     }
 
-    /// Writes a snapshot of all up to `id.offset` (exclusive) on the calling thread. `false`: there is one already, or the log
-    /// starts behind it.
+    /// Writes a snapshot on the calling thread. Returns false if it exists already or lies below the log
+    /// start.
     pub fn create_snapshot(
         &self,
         id: OffsetAndEpoch,
@@ -261,7 +260,8 @@ impl RaftClient {
         let _ = self.shared.commands.send(RaftCommand::Resign { epoch });
     }
 
-    /// Ends the raft thread after all that was appended is committed and handed over, and waits for it.
+    /// Stops the raft thread and waits for it. A sole voter first commits the accepted batches, and a leader
+    /// with other voters resigns.
     pub fn shutdown(&self) {
         let _ = self.shared.commands.send(RaftCommand::Shutdown);
         if let Some(handle) = self.thread.handle.lock().take() {

@@ -395,7 +395,8 @@ impl Clock for CountingClock {
     }
 }
 
-/// The time of the next try stayed in the past, and the thread woke without a pause until something was written.
+/// The time of the next try stayed in the past, and the thread woke without a pause until something was
+/// written.
 #[test]
 fn leader_that_resigns_on_a_full_disk_sleeps_until_it_is_elected_again() {
     let (sim, disk, log_dir) = simulated();
@@ -466,7 +467,8 @@ fn quorum_state_that_cannot_be_written_makes_no_leader() {
     assert_eq!(client.high_watermark(), None);
 }
 
-/// Runs until the disk dies at some change, loses power, and looks whether all that a listener got is still there.
+/// Runs until the disk dies at some change, loses power, and looks whether all that a listener got is still
+/// there.
 #[test]
 fn committed_records_survive_power_loss_at_any_change() {
     let mut committed_in_all = 0;

@@ -1,4 +1,4 @@
-//! How raft runs on this node, from the node's settings.
+//! The settings of raft on this node.
 
 use std::sync::Arc;
 
@@ -8,14 +8,13 @@ use super::Endpoint;
 use crate::config::KafkaConfig;
 use crate::log::LogConfig;
 
-/// Names are those of the properties.
 #[derive(Debug, Clone)]
 pub struct RaftConfig {
     pub node_id: i32,
     /// `directory.id` of the metadata log dir.
     pub directory_id: Uuid,
     pub cluster_id: String,
-    /// Advertised controller listeners; empty on a node that is a broker only.
+    /// The advertised controller listeners. A node that is only a broker has none.
     pub listeners: Vec<Endpoint>,
     /// `controller.quorum.voters`; empty with a dynamic quorum.
     pub static_voters: Vec<(i32, Endpoint)>,
@@ -51,7 +50,7 @@ pub enum PlantedBug {
 }
 
 impl RaftConfig {
-    /// Kafka's defaults for all but who this node is.
+    /// Uses Kafka's default settings.
     pub fn new(node_id: i32, directory_id: Uuid, cluster_id: impl Into<String>) -> Self {
         Self {
             node_id,
@@ -81,7 +80,7 @@ impl RaftConfig {
 
     /// `directory_id` is that of `metadata_log_dir`.
     pub fn from_config(config: &KafkaConfig, directory_id: Uuid, cluster_id: impl Into<String>) -> Self {
-        // Static voters have no listener names of their own: the quorum's listener is the first controller listener.
+        // Static voters and bootstrap servers are addresses of the first controller listener.
         let quorum_listener = config.controller_listener_name();
         let listeners = config
             .advertised_controller_listeners
@@ -118,7 +117,7 @@ impl RaftConfig {
     }
 }
 
-/// Settings of the metadata log itself: never cleaned by time or size, only behind a snapshot.
+/// The log's own retention is off, because only a snapshot allows records to be deleted.
 pub fn metadata_log_config(config: &KafkaConfig) -> LogConfig {
     LogConfig {
         max_message_bytes: config.internal_metadata_max_batch_size_in_bytes,

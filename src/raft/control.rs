@@ -1,6 +1,7 @@
 //! The control records of the metadata log and of snapshots, as values and as bytes. Pure.
 //!
-//! A value's first field is its own version, so its bytes need no further prefix. Kafka 4.4 writes version 0 of all of them.
+//! A value's first field is its own version, so its bytes need no further prefix. Kafka 4.4 writes version 0
+//! of all of them.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::leader_change_message::Voter as LeaderChangeVoter;
@@ -27,11 +28,10 @@ pub enum ControlRecord {
     SnapshotFooter,
     KRaftVersion(i16),
     KRaftVoters(VoterSet),
-    /// Transaction markers have no place here, and later types mean nothing to us: skipped.
+    /// A type that means nothing to raft. It is skipped.
     Other(i16),
 }
 
-/// Why bytes are not a control record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("control record of type {control_type}: {reason}")]
 pub struct ControlRecordError {
@@ -98,7 +98,7 @@ impl ControlRecord {
             return Err(failed("value is shorter than its version".to_owned()));
         };
         let mut buffer = value.clone();
-        // Fields are only ever added: what we do not know of a later version trails and is left alone.
+        // Later versions only add fields at the end, so the known fields can still be read.
         let record = match control_type {
             ControlRecordType::LeaderChange => LeaderChangeMessage::decode(&mut buffer, version.clamp(0, 1))
                 .map(|message| Self::LeaderChange {

@@ -4,9 +4,9 @@
 //! One turn: commands -> timers -> write -> one fsync -> requests to other nodes -> listeners. Appends that
 //! arrive during an fsync share the next one, so nothing needs to linger.
 //!
-//! After a disk error nothing is written or committed any more, because a failed fsync may have lost pages that
-//! a later one would report as saved. A full disk is not such an error: a sole voter keeps its batches until
-//! there is room, a leader with other voters resigns, and a follower fetches again later.
+//! After a disk error nothing is written or committed any more, because a failed fsync may have lost pages
+//! that a later one would report as saved. A full disk is not such an error: a sole voter keeps its batches
+//! until there is room, a leader with other voters resigns, and a follower fetches again later.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -320,8 +320,9 @@ impl RaftDriver {
         Ok(())
     }
 
-    /// Reads the bytes in the same step in which the state machine has checked the fetch. After a truncation in
-    /// between, the follower would get a tail that does not continue its log, and no later check would notice.
+    /// Reads the bytes in the same step in which the state machine has checked the fetch. After a truncation
+    /// in between, the follower would get a tail that does not continue its log, and no later check would
+    /// notice.
     fn answer(&mut self, token: Token, mut response: RaftResponse) {
         let Some((request, sender)) = self.unanswered.remove(&token) else {
             return;
@@ -391,7 +392,8 @@ impl RaftDriver {
             .map_err(|error| RaftError::InvalidFetchedData(error.to_string()))?;
         download.publish()?;
         log.note_snapshot(id)?;
-        // The log no longer fits the latest snapshot, so even a full disk is fatal. The next start finishes this.
+        // The log no longer fits the latest snapshot, so even a full disk is fatal. The next start finishes
+        // this.
         retry_on_full_disk(log, || log.restart_at_snapshot(id))
             .map_err(|error| RaftError::Log(error.to_string()))?;
         tracing::info!(
@@ -489,7 +491,7 @@ fn static_voters(voters: &[(i32, Endpoint)]) -> VoterSet {
     }))
 }
 
-/// Once more without the reserve, then a few times.
+/// Deletes the reserve file to make room. If there is none, waits and tries again a few times.
 fn retry_on_full_disk(
     log: &MetadataLog,
     mut write: impl FnMut() -> Result<(), RaftError>,
@@ -508,7 +510,7 @@ fn retry_on_full_disk(
     }
 }
 
-/// Batches joined for as few writes as can be, none larger than a segment may be.
+/// Joins batches into as few writes as possible, each of at most `max_bytes`.
 fn grouped(pending: Vec<(Bytes, i64)>, max_bytes: usize) -> Vec<(Bytes, i64)> {
     let mut groups: Vec<(Bytes, i64)> = Vec::new();
     let mut joined = BytesMut::new();

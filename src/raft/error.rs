@@ -1,4 +1,4 @@
-//! What can go wrong in raft. Answers to remote requests are codes in the answers, not errors.
+//! The local errors of raft. Errors that other nodes see are codes in the responses.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ pub enum RaftError {
     NotLeader { epoch: i32, current_epoch: i32 },
     #[error("the append of {size} bytes exceeds the {max} bytes of a batch")]
     RecordBatchTooLarge { size: usize, max: usize },
-    #[error("{pending} bytes wait to be written already")]
+    #[error("{pending} bytes are already waiting to be written")]
     BufferFull { pending: usize },
     #[error("an append needs records")]
     EmptyBatch,
@@ -26,19 +26,19 @@ pub enum RaftError {
     CommittedRecordsDiverge { offset: i64, committed: i64 },
     #[error("raft is shut down")]
     ShutDown,
-    #[error("{operation} of {} failed: {source}", path.display())]
+    #[error("{operation} {} failed: {source}", path.display())]
     Io {
         operation: &'static str,
         path: PathBuf,
         #[source]
         source: std::sync::Arc<io::Error>,
     },
-    #[error("{} is not what it should be: {reason}", path.display())]
+    #[error("{} is corrupt: {reason}", path.display())]
     Corrupt { path: PathBuf, reason: String },
     #[error("the metadata log failed: {0}")]
     Log(String),
-    /// Nothing was written; the same succeeds when there is room.
-    #[error("the metadata log found no room: {0}")]
+    /// Nothing was written, and the write can be repeated when there is room.
+    #[error("the disk of the metadata log is full: {0}")]
     NoSpace(String),
 }
 

@@ -1,9 +1,11 @@
-//! What a leader knows of the others, and how the high watermark follows from it. Pure.
+//! The leader's record of each replica's progress, from which it computes the high watermark. Pure.
 //!
-//! The high watermark is the largest offset that a majority of voters have on disk, once it lies above the epoch's start
-//! (so that a record of this epoch is among them: Raft's commitment rule). A follower's fetch at offset n says that
-//! it has flushed all below n. For this node counts what it has flushed, not what it has written: the JVM leader
-//! counts the latter, and with one voter thereby acknowledges what is not on disk.
+//! The high watermark is the largest offset that a majority of the voters has on disk. It counts only once it
+//! lies above the start of the epoch: a later leader could still overwrite a record of an older epoch that a
+//! majority holds.
+//!
+//! The leader counts itself with what it has synced. Kafka's leader counts what it has written, so as a sole
+//! voter it acknowledges records that a power loss can take.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,14 +28,13 @@ pub struct LeaderState {
     voters_changed_ms: i64,
     pub high_watermark: Option<i64>,
     local: ReplicaKey,
-    /// What this node has on disk.
     flushed_end_offset: Option<i64>,
     log_end_offset: i64,
     voters: BTreeMap<i32, ReplicaProgress>,
     observers: BTreeMap<ReplicaKey, ReplicaProgress>,
 }
 
-/// A replica's progress. Times are wall-clock, as DescribeQuorum shows them; -1: never.
+/// The timestamps are wall-clock times, as DescribeQuorum shows them. -1 means never.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ReplicaProgress {
     key: ReplicaKey,
@@ -57,7 +58,7 @@ impl ReplicaProgress {
         }
     }
 
-    /// A replica that reaches what was the log end at its previous fetch was caught up then.
+    /// A replica that has reached the log end of its previous fetch was caught up at that time.
     fn fetched(&mut self, wall_ms: i64, fetch_offset: i64, leader_log_end_offset: i64) {
         if fetch_offset >= leader_log_end_offset {
             self.last_caught_up_timestamp = self.last_caught_up_timestamp.max(wall_ms);
@@ -159,7 +160,7 @@ impl LeaderState {
         self.observers.len()
     }
 
-    /// Takes over a new voter set: who joins or leaves keeps its progress.
+    /// A replica keeps its progress when it becomes a voter or an observer.
     pub fn update_voters(&mut self, voters: &VoterSet, now_ms: i64) {
         self.voters_changed_ms = now_ms;
         let mut old = std::mem::take(&mut self.voters);
@@ -198,7 +199,7 @@ impl LeaderState {
         self.maybe_update_high_watermark()
     }
 
-    /// A valid fetch of another replica. Returns whether the high watermark moved.
+    /// Records a fetch that continues the leader's log. Returns whether the high watermark moved.
     pub fn replica_fetched(&mut self, replica: ReplicaKey, wall_ms: i64, fetch_offset: i64) -> bool {
         let log_end_offset = self.log_end_offset;
         match self.voters.get_mut(&replica.id) {

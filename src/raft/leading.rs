@@ -1,4 +1,5 @@
-//! What the leader does: it opens its epoch, commits, and answers Fetch, FetchSnapshot and DescribeQuorum. Pure.
+//! What the leader does: it opens its epoch, commits, and answers Fetch, FetchSnapshot and DescribeQuorum.
+//! Pure.
 
 use std::sync::Arc;
 
@@ -88,8 +89,8 @@ impl RaftNode {
         });
     }
 
-    /// With kraft.version 1, a new leader writes the voters if its own entry is out of date, or if they are only
-    /// in the bootstrap checkpoint, which is never replicated.
+    /// With kraft.version 1, a new leader writes the voters if its own entry is out of date, or if they are
+    /// only in the bootstrap checkpoint, which is never replicated.
     fn voters_to_write(&self) -> Option<VoterSet> {
         let is_unwritten = self.quorum.last_voters_offset() == Some(-1);
         (self.quorum.last_kraft_version() >= 1

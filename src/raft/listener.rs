@@ -2,9 +2,8 @@
 
 use super::{LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftError};
 
-/// One committed batch of the metadata log, or one batch of a snapshot.
-///
-/// A control batch (leader change, voters) comes with empty `records`: it moves the offset all the same.
+/// One committed batch of the metadata log, or one batch of a snapshot. A control batch has no `records`, but
+/// it still advances the offset.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CommittedBatch {
     pub base_offset: i64,
@@ -15,22 +14,21 @@ pub struct CommittedBatch {
     pub records: Vec<MetadataRecord>,
 }
 
-/// Called on the raft thread, never at the same time, and must be quick: hand over to a channel.
+/// The raft thread makes these calls, so they must be quick and should only hand over to a channel.
 ///
-/// Order: `handle_load_snapshot` (if there is one) before the batches that follow it; a change to *this node is the leader*
-/// only after all that was committed before its epoch (up to its LeaderChange record) was handed over, any other
-/// change at once.
+/// A listener learns that this node leads only after it has received every batch of the earlier epochs. It
+/// learns of any other leader change at once. A snapshot replaces everything that it has received before.
 pub trait RaftListener: Send + 'static {
     fn handle_commit(&mut self, batches: Vec<CommittedBatch>);
     fn handle_load_snapshot(&mut self, snapshot: SnapshotContents);
     fn handle_leader_change(&mut self, leader: LeaderAndEpoch);
-    /// Raft stops because the disk failed or holds nonsense: nothing will be committed any more. The node must end.
+    /// Raft has stopped because its disk failed or holds invalid data. The node must end.
     fn handle_fatal_error(&mut self, error: &RaftError);
-    /// Raft was shut down in order; no call follows.
+    /// Raft has shut down cleanly. No call follows.
     fn begin_shutdown(&mut self) {}
 }
 
-/// A snapshot being read, batch by batch (it may be larger than memory should hold).
+/// Reads a snapshot batch by batch, so that it is never in memory as a whole.
 pub struct SnapshotContents {
     pub snapshot_id: OffsetAndEpoch,
     /// Append time of the last record that the snapshot covers.
@@ -39,7 +37,7 @@ pub struct SnapshotContents {
 }
 
 impl SnapshotContents {
-    /// The iterator yields data batches only. Tests of listeners may make their own.
+    /// `batches` must yield only data batches.
     pub fn new(
         snapshot_id: OffsetAndEpoch,
         last_contained_log_timestamp: i64,
@@ -52,7 +50,6 @@ impl SnapshotContents {
         }
     }
 
-    /// The offset of the last record that the snapshot covers.
     pub fn last_contained_log_offset(&self) -> i64 {
         self.snapshot_id.offset - 1
     }

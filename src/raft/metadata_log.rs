@@ -1,12 +1,10 @@
-//! The log of `__cluster_metadata-0` with the snapshots beside it: what the raft thread writes, the metadata loader
-//! snapshots and request handlers read.
+//! The log of `__cluster_metadata-0` and the snapshots beside it.
 //!
 //! ```text
-//! earliest snapshot <= ... <= latest snapshot <= high watermark <= flushed <= log end
-//! log start = 0, or the end offset of the earliest snapshot
+//! log start <= earliest snapshot <= latest snapshot <= high watermark <= log end
 //! ```
-//! A snapshot is dropped only if a later one exists, and then the log starts where the next one ends. Only the raft thread appends,
-//! flushes and moves offsets; snapshots may be made by one other thread.
+//! A snapshot is deleted only if a later one exists, and the log then starts where the next one ends. Only
+//! the raft thread changes the log. One other thread may write snapshots.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -34,9 +32,9 @@ const FILE_DELETE_DELAY_MS: i64 = 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// `metadata.max.retention.bytes`; negative: no limit.
+    /// `metadata.max.retention.bytes`. A negative value means no limit.
     pub max_bytes: i64,
-    /// `metadata.max.retention.ms`; negative: no limit.
+    /// `metadata.max.retention.ms`. A negative value means no limit.
     pub max_ms: i64,
 }
 
@@ -51,7 +49,7 @@ pub struct MetadataLog {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     snapshots: Mutex<BTreeMap<OffsetAndEpoch, SnapshotFile>>,
-    /// `.deleted` files and when they go.
+    /// The `.deleted` files, each with the time of its removal.
     forgotten: Mutex<Vec<(PathBuf, i64)>>,
 }
 
@@ -64,7 +62,8 @@ fn log_error(error: LogError) -> RaftError {
 }
 
 impl MetadataLog {
-    /// Takes stock of the snapshots, removes what a crash left half made, and empties a log that a downloaded snapshot overtook.
+    /// Finds the snapshots and removes unfinished ones. Empties the log if a crash came between the download
+    /// of a snapshot and the replacement of the log.
     pub fn open(log: Arc<UnifiedLog>, disk: Arc<dyn Disk>) -> Result<Self, RaftError> {
         log.assign_topic_id(CLUSTER_METADATA_TOPIC_ID)
             .map_err(log_error)?;
@@ -154,7 +153,7 @@ impl MetadataLog {
         self.log.truncate_to(end_offset).map(drop).map_err(log_error)
     }
 
-    /// Enters a snapshot file that has its final name.
+    /// Registers a snapshot file that has its final name.
     pub fn note_snapshot(&self, id: OffsetAndEpoch) -> Result<(), RaftError> {
         let path = snapshot_path(&self.dir, id);
         let size = self
@@ -183,7 +182,7 @@ impl MetadataLog {
         self.snapshots.lock().contains_key(&id)
     }
 
-    /// The latest snapshot that is more than the formatting checkpoint.
+    /// The bootstrap checkpoint does not count as a snapshot here.
     pub fn open_latest_snapshot(&self) -> Result<Option<SnapshotContents>, RaftError> {
         match self.latest_snapshot_id() {
             Some(id) if id != BOOTSTRAP_SNAPSHOT_ID => {
@@ -224,7 +223,7 @@ impl MetadataLog {
         })
     }
 
-    /// Control records along snapshot and log: voters and kraft.version. Reads the whole log once.
+    /// Reads the voter sets and kraft.version from the latest snapshot and the log after it.
     pub fn load_quorum_history(&self, history: &mut QuorumHistory) -> Result<(), RaftError> {
         let mut next_offset = self.log.log_start_offset();
         if let Some(id) = self.latest_snapshot_id() {
@@ -249,7 +248,8 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// The batches from `offset` on that a chunk of the log holds whole: at least one. The end of a chunk may cut one.
+    /// Returns the chunk's batches from `offset` on, without a last one that is cut off. Fails if there is
+    /// none.
     fn whole_batches(&self, chunk: &Bytes, offset: i64) -> Result<Vec<(BatchHeader, Bytes)>, RaftError> {
         let mut whole = Vec::new();
         for batch in Batches::of_bytes(chunk) {
@@ -270,14 +270,14 @@ impl MetadataLog {
         RaftError::corrupt(&self.dir, reason.to_string())
     }
 
-    /// Batches from the one that holds `offset` on, up to the log end.
+    /// Reads from the batch that holds `offset`. The first batch is whole even if it exceeds `max_bytes`.
     pub fn read(&self, offset: i64, max_bytes: usize) -> Result<Bytes, RaftError> {
         self.log
             .read_bytes(offset, max_bytes, FetchIsolation::LogEnd, true)
             .map_err(log_error)
     }
 
-    /// The decoded batches in [offset, end), or the first part of them: at least one, if there is one.
+    /// Decodes one chunk of the batches between `offset` and `end`.
     pub fn read_batches(&self, offset: i64, end: i64) -> Result<Vec<CommittedBatch>, RaftError> {
         if offset >= end {
             return Ok(Vec::new());
@@ -294,7 +294,8 @@ impl MetadataLog {
             .collect()
     }
 
-    /// Writes; durable after [`MetadataLog::flush`]. On a full disk the reserve is given up for it.
+    /// The batches are durable after [`MetadataLog::flush`]. On a full disk the reserve file is deleted to
+    /// make room.
     pub fn append(&self, batches: &Bytes) -> Result<(), RaftError> {
         let appended = match self.log.append_prepared(batches) {
             Err(error) if error.is_no_space() && self.log.give_up_reserve() => {
@@ -305,7 +306,7 @@ impl MetadataLog {
         appended.map(drop).map_err(log_error)
     }
 
-    /// False when there is nothing to give up.
+    /// Returns false if there is no reserve file left.
     pub fn give_up_reserve(&self) -> bool {
         self.log.give_up_reserve()
     }
@@ -318,7 +319,7 @@ impl MetadataLog {
         self.log.update_high_watermark(high_watermark);
     }
 
-    /// May a snapshot of this id be made? `Ok(false)`: there is one, or the log starts behind it.
+    /// Returns false if the snapshot exists already or lies below the log start.
     pub fn validate_new_snapshot(
         &self,
         id: OffsetAndEpoch,
@@ -343,8 +344,8 @@ impl MetadataLog {
         Ok(true)
     }
 
-    /// Retention by size, then by time: drops the oldest snapshot and the log before the next one, as long as the limits are
-    /// exceeded and one is left. Also removes files that were forgotten a minute ago. Returns whether the log start moved.
+    /// While a retention limit is exceeded, deletes the oldest snapshot and the log up to the next one. The
+    /// latest snapshot always stays. Returns whether anything was deleted.
     pub fn clean(&self, now_ms: i64, retention: Retention) -> Result<bool, RaftError> {
         self.remove_forgotten(now_ms)?;
         let mut cleaned = false;
@@ -393,7 +394,7 @@ impl MetadataLog {
             let (from, to) = (snapshot_path(&self.dir, old), deleted_path(&self.dir, old));
             match self.disk.rename(&from, &to) {
                 Ok(()) => {}
-                // A longer name can need room too. Who reads the file has it open.
+                // Even a rename can need room. Removing the file is safe, because its readers have it open.
                 Err(error) if is_no_space(&error) => {
                     self.disk
                         .remove_file(&from)
@@ -427,7 +428,7 @@ impl MetadataLog {
     }
 }
 
-/// How much of the log is decoded and handed to a listener at a time. Little in tests, so that they meet chunks that cut batches.
+/// How much of the log a listener gets at a time. Tests use a small size so that chunks end inside batches.
 const READ_CHUNK_BYTES: usize = if cfg!(test) { 700 } else { 1024 * 1024 };
 
 /// The most bytes that a Fetch or FetchSnapshot with this limit gets.
@@ -450,7 +451,7 @@ impl LogView for MetadataLog {
 
     fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch {
         match (self.log.end_offset_for_epoch(epoch), self.earliest_snapshot_id()) {
-            // Smaller than every epoch in the log: the snapshot at its start speaks for what came before.
+            // The epoch is older than every epoch in the log, so the earliest snapshot says where it ends.
             (Some((found, offset)), Some(earliest)) if offset == earliest.offset && found == epoch => {
                 earliest
             }

@@ -936,7 +936,8 @@ fn begin_quorum_epoch_that_cannot_be_is_answered_without_harm() {
             begin(-1, 1, Vec::new()),
             quorum_epoch_answer(ErrorCode::InvalidRequest, leader_of(1)),
         ),
-        // A second leader of our own epoch; ourselves in an epoch that we know nothing of; a leader nobody can reach.
+        // A second leader of our own epoch; ourselves in an epoch that we know nothing of; a leader nobody
+        // can reach.
         (
             begin(2, 1, vec![endpoint(1)]),
             Output::Answer(TOKEN, RaftResponse::Failed(ErrorCode::UnknownServerError)),

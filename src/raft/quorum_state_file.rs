@@ -1,8 +1,7 @@
-//! `quorum-state`: one JSON line with the epoch, its leader and this node's vote. Replaced atomically and durably before anything
-//! follows from it.
+//! The file `quorum-state`: one line of JSON with the epoch, its leader and this node's vote.
 //!
-//! data_version 0 goes with kraft.version 0 (it names the voters), 1 with kraft.version 1 (it names the voted directory). Either is
-//! read. A file that says the same as what is to be written is left alone: no fsync.
+//! With kraft.version 0 it has data_version 0 and lists the voters. With kraft.version 1 it has data_version
+//! 1 and names the directory that got the vote. It is replaced atomically, and only if its content changes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,7 +36,7 @@ impl QuorumStateFile {
         }
     }
 
-    /// `None`: there is no file yet.
+    /// Returns `None` if there is no file yet.
     pub fn read(&mut self) -> Result<Option<ElectionState>, RaftError> {
         if !self.disk.exists(&self.path) {
             return Ok(None);
@@ -62,7 +61,7 @@ impl QuorumStateFile {
         if self.content.as_ref() == Some(&content) {
             return Ok(());
         }
-        // Whatever a failed write left behind, it is not what we believe to be there.
+        // After a failed write the content is unknown.
         self.content = None;
         self.disk
             .write_atomically(&self.path, &content)
@@ -76,7 +75,7 @@ fn encode(state: &ElectionState, kraft_version: i16, voter_ids: &[i32]) -> Vec<u
     let leader_id = state.leader_id.unwrap_or(-1);
     let epoch = state.epoch;
     let voted_id = state.voted.map_or(-1, |voted| voted.id);
-    // Fields in the order in which Kafka writes them.
+    // The fields are in Kafka's order.
     let line = if kraft_version >= 1 {
         let directory = state
             .voted

@@ -1,7 +1,7 @@
-//! Batches of the metadata log and of snapshots: their bytes from records and back. Pure.
+//! Encodes and decodes the batches of the metadata log and of snapshots. Pure.
 //!
-//! Magic 2, never compressed, no producer, one time stamp for the whole batch, one kind of record in a batch: framed metadata
-//! records without keys, or control records.
+//! A batch is uncompressed, has no producer and has one timestamp. It holds either metadata records without
+//! keys, or control records.
 
 use bytes::{Bytes, BytesMut};
 
@@ -14,7 +14,7 @@ use crate::record::{
 /// Kafka's `MAX_BATCH_SIZE_BYTES`.
 pub const MAX_BATCH_SIZE_BYTES: usize = 8 * 1024 * 1024;
 
-/// What is wrong with a batch, in words: whoever knows the file adds its name.
+/// Says what is wrong with a batch. The caller adds the name of the file.
 pub type BatchError = String;
 
 fn builder(base_offset: i64, epoch: i32, is_control: bool) -> BatchBuilder {
@@ -79,7 +79,7 @@ impl DecodedBatch {
     }
 }
 
-/// Checks the CRC and decodes every record. Data records must be as the raft writer makes them.
+/// Checks the CRC and decodes every record. Like Kafka, it refuses data records with keys or headers.
 pub fn decode_batch(header: BatchHeader, batch: &Bytes) -> Result<DecodedBatch, BatchError> {
     if !crc_is_valid(batch) {
         return Err(format!(

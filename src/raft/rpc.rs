@@ -65,10 +65,9 @@ pub enum SendFailure {
 
 pub type SendResult = Result<RaftResponse, SendFailure>;
 
-/// What names the receiver in Vote, BeginQuorumEpoch and EndQuorumEpoch; `None` in old versions: anybody.
+/// The replica that a request is meant for. Old versions do not name it.
 pub type VoterKey = Option<ReplicaKey>;
 
-/// Fetch of the metadata partition (the topic has been checked).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetadataFetch {
     pub cluster_id: Option<String>,
@@ -78,11 +77,10 @@ pub struct MetadataFetch {
     pub current_leader_epoch: i32,
     pub fetch_offset: i64,
     pub last_fetched_epoch: i32,
-    /// From version 18 (KIP-1166): what the replica knows, -1 if nothing; `i64::MAX` in older versions.
+    /// The high watermark that the replica knows, or -1 (KIP-1166). It is `i64::MAX` below version 18.
     pub high_watermark: i64,
 }
 
-/// FetchSnapshot of the metadata partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotFetch {
     pub cluster_id: Option<String>,
@@ -110,7 +108,7 @@ pub struct BeginEpoch {
     pub voter: VoterKey,
     pub leader_id: i32,
     pub leader_epoch: i32,
-    /// Empty in version 0: then the voter set knows.
+    /// Version 0 has none, and the receiver looks in its voter set.
     pub leader_endpoints: Vec<Endpoint>,
 }
 
@@ -145,12 +143,12 @@ pub struct UpdateVoter {
     pub voter: VoterNode,
 }
 
-/// Who leads, as every partition-level answer says it.
+/// The leader and the epoch, as a response names them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CurrentLeader {
     pub leader_id: Option<i32>,
     pub epoch: i32,
-    /// All its listeners; the answer carries the one that the request came in by, if there is one.
+    /// A response carries only the endpoint of the listener on which the request arrived.
     pub endpoints: Vec<Endpoint>,
 }
 
@@ -228,7 +226,7 @@ impl RaftResponse {
 pub struct FetchAnswer {
     pub error: ErrorCode,
     pub leader: CurrentLeader,
-    /// -1: unknown, or there is an error.
+    /// It is -1 if it is unknown or the fetch has failed.
     pub high_watermark: i64,
     pub log_start_offset: i64,
     pub content: FetchContent,
@@ -241,7 +239,7 @@ pub enum FetchContent {
     RecordsFrom(i64),
     /// The batches may be uncommitted, and the last one may be cut off.
     Records(Bytes),
-    /// The replica has what the log never had: truncate to this.
+    /// The replica has records that the leader lacks. This is where the epoch ends on the leader.
     Diverging(OffsetAndEpoch),
     /// Fetch this snapshot instead.
     Snapshot(OffsetAndEpoch),
@@ -277,7 +275,7 @@ pub struct QuorumDescription {
 pub struct ReplicaStatus {
     pub replica_id: i32,
     pub replica_directory_id: Uuid,
-    /// -1: it has not fetched in this epoch.
+    /// It is -1 until the replica has fetched in this epoch.
     pub log_end_offset: i64,
     pub last_fetch_timestamp: i64,
     pub last_caught_up_timestamp: i64,

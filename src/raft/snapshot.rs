@@ -1,13 +1,13 @@
-//! Checkpoint files: snapshots of the metadata log (KIP-630), and the file that formatting leaves.
+//! Checkpoint files: the snapshots of the metadata log (KIP-630) and the bootstrap checkpoint.
 //!
 //! ```text
-//! <20-digit end offset>-<10-digit epoch>.checkpoint         a snapshot, read-only
-//! <...>-<random>.checkpoint.part                            being written; removed at start
-//! <...>.checkpoint.deleted                                  forgotten; removed a minute later or at start
+//! <20-digit end offset>-<10-digit epoch>.checkpoint    complete, synced and read-only
+//! <...>-<number>.checkpoint.part                       being written; removed at the next start
+//! <...>.checkpoint.deleted                             removed a minute later or at the next start
 //! ```
-//! A file is a plain row of batches whose offsets start at 0: a control batch (SnapshotHeader, then KRaftVersion and
-//! KRaftVoters from kraft.version 1 on), data batches of up to 1024 records, a control batch with SnapshotFooter.
-//! It is complete and on disk before it gets its name.
+//! A file is a sequence of batches whose offsets start at 0. The first holds SnapshotHeader and, with
+//! kraft.version 1, KRaftVersion and KRaftVoters. Data batches follow, and the last batch holds
+//! SnapshotFooter. As in Kafka, a local file is loaded without a look at its footer.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -42,7 +42,6 @@ pub fn deleted_path(dir: &Path, id: OffsetAndEpoch) -> PathBuf {
     dir.join(stem(id) + DELETED_SUFFIX)
 }
 
-/// A file name of one of the three kinds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotFileName {
     pub id: OffsetAndEpoch,
@@ -51,7 +50,6 @@ pub struct SnapshotFileName {
 }
 
 impl SnapshotFileName {
-    /// `None`: not a checkpoint's name.
     pub fn parse(name: &str) -> Option<Self> {
         let partial = name.ends_with(PARTIAL_SUFFIX);
         let deleted = name.ends_with(DELETED_SUFFIX);
@@ -199,7 +197,7 @@ impl SnapshotWriter {
         Ok(writer)
     }
 
-    /// One data batch (more, if it would be too large for one).
+    /// Writes one data batch, or several if the records are too large for one.
     pub fn append(&mut self, records: &[VersionedRecord], now_ms: i64) -> Result<(), RaftError> {
         if records.is_empty() {
             return Ok(());
@@ -301,7 +299,7 @@ impl SnapshotReader {
         Ok(())
     }
 
-    /// The data batches with what the header says; control batches are left out.
+    /// Reads the header and returns an iterator over the data batches.
     pub fn into_contents(mut self) -> Result<SnapshotContents, RaftError> {
         let header = self.next_batch()?;
         let timestamp = header
@@ -322,7 +320,7 @@ impl SnapshotReader {
                     Ok(Some(batch)) => return Some(Ok(batch.into_committed())),
                     Ok(None) => return None,
                     Err(error) => {
-                        // Nothing sensible can follow.
+                        // The iterator ends after an error.
                         self.position = self.size;
                         return Some(Err(error));
                     }

@@ -1,7 +1,7 @@
-//! What `kavka format` writes for raft, and where a controller finds its bootstrap records.
+//! The bootstrap checkpoint, which `kavka format` writes and a controller reads to fill an empty log.
 //!
-//! Kafka 4.1 and later keep them in the checkpoint 0-0 beside the metadata log (KIP-1170), older ones in `bootstrap.checkpoint` in the
-//! metadata log dir. The former's control records count as voters and kraft.version at offset -1.
+//! Kafka 4.4 keeps the bootstrap records in the checkpoint 0-0 beside the metadata log (KIP-1170). Older
+//! releases keep them in `bootstrap.checkpoint`, and use the checkpoint 0-0 only for the first voters.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +17,6 @@ use crate::io::disk::Disk;
 use crate::protocol::records::metadata::MetadataRecord;
 use crate::record::{BatchHeader, records_of};
 
-/// The file of Kafka before 4.1.
 const LEGACY_BOOTSTRAP_FILE_NAME: &str = "bootstrap.checkpoint";
 
 /// `__cluster_metadata-0` in a metadata log dir.
@@ -40,12 +39,11 @@ pub struct BootstrapCheckpoint {
     pub kraft_version: i16,
     /// `None` with static voters and with `--no-initial-controllers`.
     pub voters: Option<Vec<BootstrapVoter>>,
-    /// Feature levels (metadata.version first), SCRAM users.
+    /// The feature levels, with metadata.version first, and the SCRAM users.
     pub records: Vec<VersionedRecord>,
 }
 
-/// Writes `<metadata_log_dir>/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint` (mode 0400). All of it is on disk when
-/// this returns.
+/// Writes and syncs the checkpoint 0-0.
 pub fn write_bootstrap_checkpoint(
     disk: &Arc<dyn Disk>,
     metadata_log_dir: &Path,
@@ -77,8 +75,7 @@ pub fn write_bootstrap_checkpoint(
     writer.freeze(now_ms).map(drop)
 }
 
-/// The records with which a controller fills an empty metadata log: those of the 0-0 checkpoint (4.1 and later), else of
-/// `bootstrap.checkpoint`, else none (then: the latest production metadata.version).
+/// Returns the records with which a controller fills an empty metadata log, if a checkpoint has any.
 pub fn read_bootstrap_records(
     disk: &dyn Disk,
     metadata_log_dir: &Path,
@@ -93,7 +90,7 @@ pub fn read_bootstrap_records(
     }
 }
 
-/// All data records of a checkpoint file with their versions; its name does not matter.
+/// Reads all data records of a checkpoint file, with their versions.
 fn read_records(disk: &dyn Disk, path: &Path) -> Result<Vec<VersionedRecord>, RaftError> {
     let mut reader = SnapshotReader::open(disk, path, BOOTSTRAP_SNAPSHOT_ID)?;
     let mut records = Vec::new();

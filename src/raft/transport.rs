@@ -1,7 +1,7 @@
 //! Carries raft's requests to other nodes and brings the answers back to the raft thread.
 //!
-//! Each request is a task with a connection to itself, so a vote never waits behind a fetch. The state machine
-//! bounds the number of requests in flight, and it decides about retries.
+//! Each request is a task with a connection to itself, so a vote never waits behind a fetch. The state
+//! machine bounds the number of requests in flight, and it decides about retries.
 
 use std::collections::HashMap;
 use std::sync::Arc;

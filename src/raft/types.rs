@@ -8,10 +8,10 @@ use uuid::Uuid;
 
 use super::MetadataRecord;
 
-/// The topic that holds the cluster's metadata; one partition, 0.
+/// The topic that holds the cluster's metadata. It has one partition.
 pub const CLUSTER_METADATA_TOPIC_NAME: &str = "__cluster_metadata";
 
-/// Its id, reserved by Kafka (AAAAAAAAAAAAAAAAAAAAAQ).
+/// Kafka reserves this topic id and prints it as AAAAAAAAAAAAAAAAAAAAAQ.
 pub const CLUSTER_METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 
 /// A metadata record and the record version it is written in.
@@ -35,7 +35,8 @@ impl LeaderAndEpoch {
     }
 }
 
-/// A snapshot's id, or the end of an epoch in a log: `offset` is exclusive, `epoch` is that of the record before it.
+/// A snapshot's id, or the end of an epoch in a log: `offset` is exclusive, `epoch` is that of the record
+/// before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct OffsetAndEpoch {
     pub offset: i64,
@@ -48,7 +49,7 @@ impl OffsetAndEpoch {
     }
 }
 
-/// Epoch first, as Kafka's `OffsetAndEpoch`: "more up to date" in the election rules.
+/// The epoch is compared first. In an election, the greater log end is the more up to date one.
 impl Ord for OffsetAndEpoch {
     fn cmp(&self, other: &Self) -> Ordering {
         (self.epoch, self.offset).cmp(&(other.epoch, other.offset))
@@ -71,10 +72,10 @@ impl fmt::Display for OffsetAndEpoch {
     }
 }
 
-/// The checkpoint that formatting leaves: bootstrap records and voters. It is never replicated or served.
+/// The id of the bootstrap checkpoint, which is never replicated.
 pub const BOOTSTRAP_SNAPSHOT_ID: OffsetAndEpoch = OffsetAndEpoch::new(0, 0);
 
-/// The `kraft.version`s that this node speaks.
+/// The range of `kraft.version` that this node supports.
 pub const MIN_KRAFT_VERSION: i16 = 0;
 pub const MAX_KRAFT_VERSION: i16 = 1;
 

@@ -1,8 +1,8 @@
 //! Changes of the voter set (KIP-853): AddRaftVoter, RemoveRaftVoter, UpdateRaftVoter and auto join. Pure.
 //!
-//! The newest voter set in the log counts at once, committed or not. That is safe only while the majorities of
-//! any two sets in use overlap. So the leader changes one voter at a time, and only after it has committed both
-//! the previous change and a record of its own epoch. The error messages are Kafka's.
+//! The newest voter set in the log counts at once, committed or not. That is safe only while the majorities
+//! of any two sets in use overlap. So the leader changes one voter at a time, and only after it has committed
+//! both the previous change and a record of its own epoch. The error messages are Kafka's.
 
 use std::sync::Arc;
 

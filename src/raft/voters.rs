@@ -1,7 +1,8 @@
-//! Who votes: replica keys, voter sets, and how they and `kraft.version` changed along the log. Pure.
+//! Replica keys, voter sets, and the history of the voters and of `kraft.version` along the log. Pure.
 //!
-//! A voter set comes from `controller.quorum.voters` (kraft.version 0: fixed, no directory ids) or from KRaftVoters
-//! records (kraft.version 1). The latest one in the log counts at once, committed or not. Records of the formatting checkpoint 0-0 lie at offset -1.
+//! With kraft.version 0 the voters are those of `controller.quorum.voters`, and have no directory ids. With
+//! kraft.version 1 they come from the latest KRaftVoters record, committed or not. The records of the
+//! bootstrap checkpoint count as offset -1.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +14,7 @@ use uuid::Uuid;
 use super::control::ControlRecord;
 use super::{Endpoint, OffsetAndEpoch};
 
-/// A node and the disk of its metadata log. `None` matches any disk (static voters, requests of old versions).
+/// A node and the directory of its metadata log. Static voters and old request versions name no directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
     pub id: i32,
@@ -21,7 +22,7 @@ pub struct ReplicaKey {
 }
 
 impl ReplicaKey {
-    /// On the wire and on disk "none" is the zero uuid.
+    /// On the wire and on disk, the zero UUID stands for no directory.
     pub fn new(id: i32, directory_id: Uuid) -> Self {
         Self {
             id,
@@ -33,7 +34,7 @@ impl ReplicaKey {
         self.directory_id.unwrap_or(Uuid::nil())
     }
 
-    /// Is `other` this replica? A key without a directory speaks for every directory of its node.
+    /// A key without a directory matches every directory of its node.
     pub fn matches(&self, other: &ReplicaKey) -> bool {
         self.id == other.id && (self.directory_id.is_none() || self.directory_id == other.directory_id)
     }
@@ -126,12 +127,12 @@ impl VoterSet {
         })
     }
 
-    /// Where a voter listens; empty if it is none.
+    /// The result is empty if `id` is not a voter.
     pub fn endpoints(&self, id: i32) -> &[Endpoint] {
         self.voters.get(&id).map_or(&[], |voter| &voter.endpoints)
     }
 
-    /// This set with the voter of the same key replaced.
+    /// Returns this set with the voter added, or replaced if its id is already there.
     pub fn with_updated(&self, node: VoterNode) -> Self {
         let mut voters = self.voters.clone();
         voters.insert(node.key.id, node);
@@ -139,13 +140,13 @@ impl VoterSet {
     }
 }
 
-/// Values along the log: what holds from an offset on.
+/// Values, each with the offset from which it holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct History<T> {
+struct OffsetHistory<T> {
     entries: Vec<(i64, T)>,
 }
 
-impl<T: Clone> History<T> {
+impl<T: Clone> OffsetHistory<T> {
     fn add_at(&mut self, offset: i64, value: T) {
         // Two records of one snapshot or batch may repeat an offset: the later one wins.
         self.entries.retain(|(at, _)| *at < offset);
@@ -166,8 +167,8 @@ impl<T: Clone> History<T> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QuorumHistory {
     static_voters: VoterSet,
-    voters: History<VoterSet>,
-    kraft_versions: History<i16>,
+    voters: OffsetHistory<VoterSet>,
+    kraft_versions: OffsetHistory<i16>,
 }
 
 impl QuorumHistory {
@@ -223,7 +224,7 @@ impl QuorumHistory {
             .map_or(&self.static_voters, |(_, voters)| voters)
     }
 
-    /// -1: from the formatting checkpoint; `None`: static voters.
+    /// It is -1 for the voters of the bootstrap checkpoint, and `None` for static voters.
     pub fn last_voters_offset(&self) -> Option<i64> {
         self.voters.last().map(|(offset, _)| *offset)
     }
