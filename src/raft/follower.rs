@@ -161,8 +161,9 @@ impl RaftNode {
         }
     }
 
-    pub(super) fn on_snapshot_installed(&mut self, id: OffsetAndEpoch, header: Vec<ControlRecord>) {
+    pub(super) fn on_snapshot_downloaded(&mut self, id: OffsetAndEpoch, header: Vec<ControlRecord>) {
         Arc::make_mut(&mut self.quorum).restart_from_snapshot(id, header);
+        self.output(Output::RestartAtSnapshot(id));
         self.advance_high_watermark(id.offset);
     }
 

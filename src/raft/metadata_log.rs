@@ -252,10 +252,20 @@ impl MetadataLog {
     /// none.
     fn whole_batches(&self, chunk: &Bytes, offset: i64) -> Result<Vec<(BatchHeader, Bytes)>, RaftError> {
         let mut whole = Vec::new();
+        let mut next_offset = offset;
         for batch in Batches::of_bytes(chunk) {
             match batch {
                 Ok((header, _)) if header.base_offset < offset => {}
-                Ok(batch) => whole.push(batch),
+                Ok((header, _)) if header.base_offset != next_offset => {
+                    let last_offset = header.base_offset - 1;
+                    return Err(
+                        self.corrupt(format!("the offsets {next_offset} to {last_offset} are missing"))
+                    );
+                }
+                Ok((header, batch)) => {
+                    next_offset = header.next_offset();
+                    whole.push((header, batch));
+                }
                 Err(RecordError::Torn { .. }) if !whole.is_empty() => break,
                 Err(error) => return Err(self.corrupt(error)),
             }

@@ -68,8 +68,8 @@ pub enum Input {
     Replicated {
         leader_high_watermark: i64,
     },
-    /// A downloaded snapshot has replaced the log.
-    SnapshotInstalled {
+    /// A download is complete, verified and on disk.
+    SnapshotDownloaded {
         id: OffsetAndEpoch,
         header: Vec<ControlRecord>,
     },
@@ -102,8 +102,10 @@ pub enum Output {
     Truncate {
         end_offset: i64,
     },
-    /// Add a slice to the download. After the last slice, replace the log with the snapshot.
+    /// Add a slice to the download. `Input::SnapshotDownloaded` follows the last one.
     WriteSnapshotSlice(SnapshotSlice),
+    /// Empty the log, so that it starts where this snapshot ends.
+    RestartAtSnapshot(OffsetAndEpoch),
     /// Sync the log before the next `Input::SendRequests`.
     Flush,
     HighWatermark(i64),
@@ -186,7 +188,7 @@ impl RaftNode {
             Input::Replicated {
                 leader_high_watermark,
             } => self.on_replicated(leader_high_watermark, log),
-            Input::SnapshotInstalled { id, header } => self.on_snapshot_installed(id, header),
+            Input::SnapshotDownloaded { id, header } => self.on_snapshot_downloaded(id, header),
             Input::ReplicationFailed => self.on_replication_failed(),
             Input::Resign { epoch } if epoch == self.epoch => self.resign(log),
             Input::Resign { .. } => {}

@@ -84,10 +84,13 @@ pub fn read_bootstrap_records(
         snapshot_path(&metadata_partition_dir(metadata_log_dir), BOOTSTRAP_SNAPSHOT_ID),
         metadata_log_dir.join(LEGACY_BOOTSTRAP_FILE_NAME),
     ];
-    match paths.iter().find(|path| disk.exists(path)) {
-        Some(path) => read_records(disk, path).map(Some),
-        None => Ok(None),
+    for path in paths.iter().filter(|path| disk.exists(path)) {
+        let records = read_records(disk, path)?;
+        if !records.is_empty() {
+            return Ok(Some(records));
+        }
     }
+    Ok(None)
 }
 
 /// Reads all data records of a checkpoint file, with their versions.

@@ -149,3 +149,20 @@ fn bootstrap_checkpoint_of_static_voters_names_none() {
         Some(checkpoint.records)
     );
 }
+
+/// Kafka 3.9 and 4.0 format a dynamic quorum in this way.
+#[test]
+fn legacy_file_is_read_if_the_checkpoint_has_no_records() {
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+    let dir = Path::new("/data");
+    let records = vec![(MetadataRecord::NoOp(Default::default()), 0)];
+    let legacy = BootstrapCheckpoint {
+        records: records.clone(),
+        ..Default::default()
+    };
+    write_bootstrap_checkpoint(&disk, dir, &legacy, 0).unwrap();
+    let path = snapshot_path(&metadata_partition_dir(dir), BOOTSTRAP_SNAPSHOT_ID);
+    disk.rename(&path, &dir.join(LEGACY_BOOTSTRAP_FILE_NAME)).unwrap();
+    write_bootstrap_checkpoint(&disk, dir, &BootstrapCheckpoint::default(), 0).unwrap();
+    assert_eq!(read_bootstrap_records(&*disk, dir).unwrap(), Some(records));
+}

@@ -95,7 +95,7 @@ fn inject_fault(quorum: &mut SimQuorum) {
         .leader()
         .filter(|_| quorum.random.bool())
         .unwrap_or_else(|| any_node(quorum));
-    let (kind, amount) = (quorum.random.u32(..10), quorum.random.u64(..100));
+    let (kind, amount) = (quorum.random.u32(..11), quorum.random.u64(..100));
     quorum.trace(format_args!("fault {kind} of size {amount} strikes node {id}"));
     let now_ms = quorum.scheduler.now_ms();
     let replica = quorum.replica(id);
@@ -119,6 +119,14 @@ fn inject_fault(quorum: &mut SimQuorum) {
             replica
                 .disk
                 .tear_write(amount % 3, amount as usize, ErrorKind::Other);
+        }
+        8 => {
+            replica
+                .disk
+                .fail_from(SimOperation::Write, amount % 4, ErrorKind::StorageFull);
+            quorum
+                .scheduler
+                .after(15 * amount as i64, QuorumEvent::MakeRoom(id));
         }
         // The node dies in the middle of a turn.
         _ => {

@@ -5,10 +5,12 @@ use std::io::ErrorKind;
 
 use fastrand::Rng;
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::invariants::RaftInvariants;
 use super::replica::{RaftProcess, SimReplica, directory_id, endpoint, record_of};
 use crate::io::sim_disk::SimOperation;
+use crate::protocol::ErrorCode;
 use crate::raft::RaftConfig;
 use crate::raft::rpc::{
     AddVoter, RaftRequest, RaftResponse, RemoveVoter, RequestId, SendFailure, SendResult,
@@ -42,6 +44,7 @@ pub enum QuorumEvent {
     Answer(Call, SendResult),
     Turn(i32),
     Start(i32),
+    MakeRoom(i32),
 }
 
 /// A moment right after which a crash is most likely to do harm.
@@ -173,6 +176,7 @@ impl SimQuorum {
                 self.wake(id);
             }
             QuorumEvent::Start(_) => {}
+            QuorumEvent::MakeRoom(id) => self.replica(id).disk.heal(),
         }
         true
     }
@@ -225,10 +229,13 @@ impl SimQuorum {
         let (mut requests, mut answers) = (Vec::new(), Vec::new());
         let result = process.driver.turn(&mut |request| requests.push(request));
         process.open_calls.retain_mut(|(call, receiver)| {
-            receiver
-                .try_recv()
-                .map(|response| answers.push((*call, response)))
-                .is_err()
+            let response = match receiver.try_recv() {
+                Ok(response) => response,
+                Err(TryRecvError::Closed) => RaftResponse::Failed(ErrorCode::BrokerNotAvailable),
+                Err(TryRecvError::Empty) => return true,
+            };
+            answers.push((*call, response));
+            false
         });
         let states = std::mem::take(&mut *process.unchecked.lock());
         process.applied = states.last().copied().unwrap_or(process.applied);

@@ -199,7 +199,10 @@ impl SimReplica {
             let result = process
                 .client
                 .create_snapshot(end, 0, &mut std::iter::once(record_of(digest)));
-            assert!(result.is_ok() || self.is_disk_doomed, "{result:?}");
+            assert!(
+                result.as_ref().err().is_none_or(RaftError::is_no_space) || self.is_disk_doomed,
+                "{result:?}"
+            );
         }
     }
 }

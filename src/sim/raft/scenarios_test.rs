@@ -212,8 +212,11 @@ fn follower_with_a_full_disk_catches_up_when_there_is_room() {
     let end_offset = quorum.append(leader);
     assert!(!quorum.reaches(5000, is_settled));
     assert_eq!(client(&quorum, leader).high_watermark(), end_offset);
+    let active_controller = client(&quorum, leader % 3 + 1).active_controller();
+    assert!(active_controller.borrow().is_none());
     disk.heal();
     assert!(quorum.reaches(1000, is_settled));
+    assert!(active_controller.borrow().is_some());
 }
 
 #[test]
@@ -222,8 +225,10 @@ fn leader_with_a_full_disk_hands_over() {
     let disk = quorum.replica(leader).disk.clone();
     disk.fail_from(SimOperation::Write, 0, ErrorKind::StorageFull);
     quorum.append(leader);
-    assert!(quorum.reaches(5, |quorum| quorum.leader().is_none()));
+    assert!(quorum.reaches(100, |quorum| quorum.leader().is_some_and(|id| id != leader)));
+    // It cannot even store the new epoch, and waits.
+    quorum.run_for(20_000);
+    assert_eq!(client(&quorum, leader).leader_and_epoch().leader_id, None);
     disk.heal();
-    assert!(quorum.reaches(200, is_settled));
-    assert_ne!(quorum.leader(), Some(leader));
+    assert!(quorum.reaches(500, is_settled));
 }
