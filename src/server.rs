@@ -1,41 +1,41 @@
-//! Builds and wires every component by `process.roles`; start and stop order.
+//! Runs a node: creates its threads, builds its parts by `process.roles`, and waits for a signal.
 //!
-//! ```text
-//! start   meta.properties -> listeners bound -> log dirs locked -> raft -> loader, controller -> registration
-//!         -> first image published (logs loaded, partitions lead) -> unfenced -> requests are served
-//! stop    controlled shutdown -> listeners closed -> coordinators, partitions -> logs flushed, checkpoints -> raft
-//! ```
-//!
-//! The control plane (raft, loader, controller, heartbeats, timers) has threads of its own; requests run on the data plane's, so that
-//! neither load nor a slow disk there delays a heartbeat. Bulky requests have a thread to themselves.
+//! The control plane (raft, loader, controller, heartbeats) has threads of its own, so that neither clients
+//! nor a slow disk delay a heartbeat.
 
 pub(crate) mod cluster_checks;
-mod components;
+mod control_plane;
 mod dynamic_config;
 mod fatal;
+mod listeners;
 mod log_tasks;
+mod node;
 mod registration;
+mod services;
 mod signals;
+mod storage;
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
+use uuid::Uuid;
 
+use crate::client::Connector;
 use crate::config::{ConfigError, KafkaConfig};
-use crate::io::clock::SystemClock;
-use crate::io::disk::SystemDisk;
+use crate::io::clock::{Clock, SystemClock};
+use crate::io::disk::{Disk, SystemDisk};
 use crate::log::LogError;
 use crate::log::meta_properties::MetaPropertiesError;
 use crate::network::NetworkError;
 use crate::network::descriptors::{self, DescriptorBudget};
 use crate::raft::RaftError;
 
-use components::{Components, Runtimes};
 use fatal::Fatal;
+use node::Node;
 
-/// Why a node does not start or ends by itself. Each is one line.
+/// The reason why a node does not start or ends by itself.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
     #[error(transparent)]
@@ -58,60 +58,75 @@ pub enum ServerError {
     Fatal(String),
 }
 
-/// Threads of the control plane: few, they only ever wait or decide.
+impl ServerError {
+    fn system(action: &'static str) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::System { action, source }
+    }
+}
+
 const CONTROL_THREADS: usize = 3;
-/// Requests of thousands of elements take turns on it, so that they hold no others up.
+/// Bulky requests take turns on one thread. A stalled disk can hold it, because `replica::disk_gate` protects
+/// only the data workers.
 const BULK_THREADS: usize = 1;
-/// Threads for work that may hang in a file, made when needed and ended when idle. `replica::disk_gate` takes up to 16 of
-/// them for a directory whose disk stalls.
+/// These threads do work that may hang in a file. `replica::disk_gate` takes up to 16 for each stalled disk.
 const BLOCKING_THREADS_MAX: usize = 128;
 
-/// Runs a formatted node until a signal stops it; returns when it has shut down cleanly.
+/// The things from which every part of the node is built.
+struct NodeEnvironment {
+    config: Arc<KafkaConfig>,
+    descriptors: DescriptorBudget,
+    disk: Arc<dyn Disk>,
+    clock: Arc<dyn Clock>,
+    connector: Connector,
+    control: Handle,
+    data: Handle,
+    bulk: Handle,
+    fatal: Fatal,
+    broker_incarnation: Uuid,
+}
+
+/// Runs a formatted node until a signal stops it or it fails.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
     let descriptors = DescriptorBudget::of(descriptors::raise_soft_limit());
     let control = runtime("control", CONTROL_THREADS)?;
     let data = runtime("data", data_threads())?;
     let bulk = runtime("bulk", BULK_THREADS)?;
-    let runtimes = Runtimes {
-        control: &control,
-        data: &data,
-        bulk: &bulk,
-    };
-    let outcome = control.block_on(run_until_stopped(config, descriptors, runtimes));
+    let connect_timeout = millis(config.socket_connection_setup_timeout_ms);
+    let outcome = control.block_on(run_until_stopped(NodeEnvironment {
+        connector: Connector::new(config.node_id.to_string(), connect_timeout),
+        config: Arc::new(config),
+        descriptors,
+        disk: Arc::new(SystemDisk::new()),
+        clock: Arc::new(SystemClock::new()),
+        control: control.handle().clone(),
+        data: data.handle().clone(),
+        bulk: bulk.handle().clone(),
+        fatal: Fatal::new(),
+        broker_incarnation: Uuid::from_u128(fastrand::u128(..)),
+    }));
     bulk.shutdown_background();
     data.shutdown_timeout(Duration::from_secs(5));
     control.shutdown_timeout(Duration::from_secs(5));
     outcome
 }
 
-async fn run_until_stopped(
-    config: KafkaConfig,
-    descriptors: DescriptorBudget,
-    runtimes: Runtimes<'_>,
-) -> Result<(), ServerError> {
-    // Before anything else: a signal that comes during the start must not be lost.
-    let system = |action| move |source| ServerError::System { action, source };
-    let mut stop = signals::StopSignals::listen().map_err(system("listen for signals"))?;
-    let fatal = Fatal::new();
-    let disk = Arc::new(SystemDisk::new());
-    let clock = Arc::new(SystemClock::new());
-    let components = Components::build(Arc::new(config), descriptors, disk, clock, runtimes, &fatal)?;
-    let started = tokio::select! {
-        outcome = components.start() => outcome,
-        reason = fatal.reason() => Err(ServerError::Fatal(reason)),
-        () = stop.received() => return components.stop().await,
+async fn run_until_stopped(environment: NodeEnvironment) -> Result<(), ServerError> {
+    // This comes first, because a signal during the start must not be lost.
+    let mut stop = signals::StopSignals::listen().map_err(ServerError::system("listen for signals"))?;
+    let fatal = environment.fatal.clone();
+    let mut node = Node::build(environment)?;
+    // After a successful start the first branch is disabled, and the other two keep waiting.
+    let error = tokio::select! {
+        Err(error) = node.start() => error,
+        reason = fatal.reason() => ServerError::Fatal(reason),
+        () = stop.received() => return node.stop().await,
     };
-    if let Err(error) = started {
-        components.stop_after_failure().await;
-        return Err(error);
-    }
-    tokio::select! {
-        reason = fatal.reason() => {
-            components.stop_after_failure().await;
-            Err(ServerError::Fatal(reason))
-        }
-        () = stop.received() => components.stop().await,
-    }
+    node.stop_after_failure().await;
+    Err(error)
+}
+
+fn millis(setting: impl Into<i64>) -> Duration {
+    Duration::from_millis(setting.into().unsigned_abs())
 }
 
 fn runtime(name: &'static str, threads: usize) -> Result<Runtime, ServerError> {
@@ -122,13 +137,10 @@ fn runtime(name: &'static str, threads: usize) -> Result<Runtime, ServerError> {
         .thread_name(format!("kavka-{name}"))
         .enable_all()
         .build()
-        .map_err(|source| ServerError::System {
-            action: "start its threads",
-            source,
-        })
+        .map_err(ServerError::system("start its threads"))
 }
 
-/// One data worker a processor, and one that is never in a file (`replica::disk_gate`).
+/// There is one worker for each processor, and one more that never waits for a disk (`replica::disk_gate`).
 fn data_threads() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from) + 1
 }

@@ -21,9 +21,7 @@ use super::state::{ControllerState, Inputs, Outcome};
 use super::worker::{ControllerEvent, ControllerOperation, ControllerWorker};
 use crate::config::KafkaConfig;
 use crate::io::clock::Clock;
-use crate::metadata::ControllerChannel;
 use crate::metadata::MetadataImage;
-use crate::metadata::broker_lifecycle_manager::ChannelFuture;
 use crate::protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AssignReplicasToDirsRequest,
     AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
@@ -378,37 +376,6 @@ impl ControllerService {
             state.alter_configs(&alterations, validate_only)
         })
         .await
-    }
-}
-
-/// The broker of this process talks to it without a socket.
-impl ControllerChannel for ControllerService {
-    fn ready(&self) -> ChannelFuture<'_, ()> {
-        let mut active_epoch = self.active_epoch.clone();
-        Box::pin(async move {
-            // An error means that the task has ended; the next request says so.
-            let _ = active_epoch.wait_for(Option::is_some).await;
-        })
-    }
-
-    fn register(
-        &self,
-        request: BrokerRegistrationRequest,
-    ) -> ChannelFuture<'_, Result<BrokerRegistrationResponse, ApiError>> {
-        Box::pin(async move {
-            self.register_broker(&ControllerContext::internal(), request)
-                .await
-        })
-    }
-
-    fn heartbeat(
-        &self,
-        request: BrokerHeartbeatRequest,
-    ) -> ChannelFuture<'_, Result<BrokerHeartbeatResponse, ApiError>> {
-        Box::pin(async move {
-            self.broker_heartbeat(&ControllerContext::internal(), request, &OnceLock::new())
-                .await
-        })
     }
 }
 

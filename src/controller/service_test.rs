@@ -14,16 +14,18 @@ use crate::controller::state::{ControllerState, Inputs, Outcome};
 use crate::controller::test_support::*;
 use crate::io::clock::SystemClock;
 use crate::metadata::broker_lifecycle_manager::BrokerLifecycleManager;
+use crate::metadata::broker_lifecycle_manager::ChannelFuture;
 use crate::metadata::{
     BrokerLifecycleConfig, BrokerState, MetadataCache, MetadataLoader, MetadataLoaderConfig,
 };
-use crate::protocol::ErrorCode;
 use crate::protocol::messages::update_features_request::FeatureUpdateKey;
 use crate::protocol::messages::{
-    AllocateProducerIdsRequest, BrokerId, ControllerRegistrationRequest, CreateTopicsRequest,
-    UpdateFeaturesRequest,
+    AllocateProducerIdsRequest, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId,
+    BrokerRegistrationRequest, BrokerRegistrationResponse, ControllerRegistrationRequest,
+    CreateTopicsRequest, UpdateFeaturesRequest,
 };
 use crate::protocol::records::metadata::MetadataRecord;
+use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::{CommittedBatch, LeaderAndEpoch, OffsetAndEpoch, RaftError, RaftListener, VersionedRecord};
 
 const NODE: i32 = 1;
@@ -1056,4 +1058,28 @@ fn restarted_broker_need_not_wait_for_its_old_session() {
         assert_eq!(error_of(other_disk).await, duplicate);
         assert_eq!(error_of(registration(2, 22)).await, None);
     });
+}
+
+/// Lets a broker talk to the service directly, without a router.
+impl crate::metadata::LifecycleChannel for ControllerService {
+    fn register(
+        &self,
+        request: BrokerRegistrationRequest,
+    ) -> ChannelFuture<'_, Result<BrokerRegistrationResponse, ApiError>> {
+        Box::pin(async move {
+            self.active_epoch().wait_for(Option::is_some).await.unwrap();
+            self.register_broker(&ControllerContext::internal(), request)
+                .await
+        })
+    }
+
+    fn heartbeat(
+        &self,
+        request: BrokerHeartbeatRequest,
+    ) -> ChannelFuture<'_, Result<BrokerHeartbeatResponse, ApiError>> {
+        Box::pin(async move {
+            self.broker_heartbeat(&ControllerContext::internal(), request, &OnceLock::new())
+                .await
+        })
+    }
 }

@@ -21,9 +21,7 @@ const ORDERS_MAX: usize = 64;
 pub type ChannelFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The way to the active controller, in this process or elsewhere.
-pub trait ControllerChannel: Send + Sync + 'static {
-    /// Until there is a controller to talk to, as far as one can know.
-    fn ready(&self) -> ChannelFuture<'_, ()>;
+pub trait LifecycleChannel: Send + Sync + 'static {
     fn register(
         &self,
         request: BrokerRegistrationRequest,
@@ -68,7 +66,7 @@ impl BrokerLifecycleManager {
     /// Starts to register. `published_offset` comes from the metadata loader.
     pub fn start(
         config: BrokerLifecycleConfig,
-        channel: Arc<dyn ControllerChannel>,
+        channel: Arc<dyn LifecycleChannel>,
         published_offset: watch::Receiver<i64>,
         clock: Arc<dyn Clock>,
         runtime: &tokio::runtime::Handle,
@@ -165,7 +163,7 @@ fn status_of(lifecycle: &BrokerLifecycle, has_given_up: bool) -> BrokerLifecycle
 
 struct Task {
     lifecycle: BrokerLifecycle,
-    channel: Arc<dyn ControllerChannel>,
+    channel: Arc<dyn LifecycleChannel>,
     published_offset: watch::Receiver<i64>,
     clock: Arc<dyn Clock>,
     status: watch::Sender<BrokerLifecycleStatus>,
@@ -278,8 +276,7 @@ async fn answer_of(in_flight: &mut Option<ChannelFuture<'_, ControllerResponse>>
     }
 }
 
-async fn register(channel: &dyn ControllerChannel, request: BrokerRegistrationRequest) -> ControllerResponse {
-    channel.ready().await;
+async fn register(channel: &dyn LifecycleChannel, request: BrokerRegistrationRequest) -> ControllerResponse {
     let answer = channel.register(request).await;
     ControllerResponse::Registration(answer.and_then(|response| {
         ApiError::check(response.error_code)?;
@@ -287,8 +284,7 @@ async fn register(channel: &dyn ControllerChannel, request: BrokerRegistrationRe
     }))
 }
 
-async fn heartbeat(channel: &dyn ControllerChannel, request: BrokerHeartbeatRequest) -> ControllerResponse {
-    channel.ready().await;
+async fn heartbeat(channel: &dyn LifecycleChannel, request: BrokerHeartbeatRequest) -> ControllerResponse {
     let answer = channel.heartbeat(request).await;
     ControllerResponse::Heartbeat(answer.and_then(|response| {
         ApiError::check(response.error_code)?;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::broker_lifecycle_manager::{self, ChannelFuture};
+use super::broker_lifecycle_manager::{ChannelFuture, LifecycleChannel};
 use crate::client::ControllerChannel;
 use crate::protocol::ApiError;
 use crate::protocol::messages::{
@@ -15,11 +15,7 @@ pub struct HeartbeatChannel {
     pub request_timeout: Duration,
 }
 
-impl broker_lifecycle_manager::ControllerChannel for HeartbeatChannel {
-    fn ready(&self) -> ChannelFuture<'_, ()> {
-        Box::pin(async {})
-    }
-
+impl LifecycleChannel for HeartbeatChannel {
     fn register(
         &self,
         mut request: BrokerRegistrationRequest,

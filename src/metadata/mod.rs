@@ -31,7 +31,7 @@ pub mod shared_map;
 pub mod topics;
 
 pub use broker_lifecycle::{BrokerLifecycleConfig, BrokerState};
-pub use broker_lifecycle_manager::{BrokerLifecycleManager, ControllerChannel};
+pub use broker_lifecycle_manager::{BrokerLifecycleManager, LifecycleChannel};
 pub use cache::MetadataCache;
 pub use cluster::{BrokerRegistration, ClusterImage, ControllerRegistration, Endpoint, VersionRange};
 pub use configs::{ConfigResource, ConfigResourceType, ConfigsImage};

@@ -1,8 +1,6 @@
-//! Acts on changes of the node's own configs in the metadata log (Kafka's `DynamicConfigPublisher` and `BrokerConfigHandler`).
+//! Applies the dynamic configs of this node from the metadata log (Kafka's `DynamicConfigPublisher`).
 //!
-//! What kavka acts on while it runs: the defaults of topics, the limits of connections, the cleaner's settings, the expiry of
-//! producer ids, the verification of transactions, the interval between assignments. Sizes of pools are accepted: kavka's threads
-//! are as many as there are processors.
+//! Changed sizes of thread pools have no effect, because kavka sizes its pools by the number of processors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,9 @@
-//! The one way in which a component ends the node: it says why, once.
+//! Lets any part of the node end the whole node and say why.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// A handle to the node's end; clones are the same end.
 #[derive(Debug, Clone)]
 pub(super) struct Fatal {
     reason: Arc<watch::Sender<Option<String>>>,
@@ -17,7 +16,7 @@ impl Fatal {
         }
     }
 
-    /// The first reason stays.
+    /// Only the first reason is kept.
     pub(super) fn end(&self, reason: &str) {
         tracing::error!(reason, "the node ends");
         self.reason.send_if_modified(|current| {
@@ -29,7 +28,12 @@ impl Fatal {
         });
     }
 
-    /// Waits for an end.
+    pub(super) fn callback(&self) -> Box<dyn Fn(&str) + Send + Sync> {
+        let fatal = self.clone();
+        Box::new(move |reason| fatal.end(reason))
+    }
+
+    /// Waits until a part ends the node.
     pub(super) async fn reason(&self) -> String {
         let mut reason = self.reason.subscribe();
         match reason.wait_for(Option::is_some).await {

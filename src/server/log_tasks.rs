@@ -1,5 +1,4 @@
-//! The clockwork of the logs: a thread a directory (retention, flushes, checkpoints, removal of deleted files), the
-//! cleaner's threads (compaction), the scrub's, and a task on blocking threads: a look at how much room there is.
+//! Starts the periodic work on the logs: retention, checkpoints, cleaner, scrub and the check of free space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +11,9 @@ use crate::config::KafkaConfig;
 use crate::log::{BackgroundIntervals, LogCleanerConfig, LogManager, LogScrubConfig};
 use crate::replica::ReplicaManager;
 
-/// How often the directories are looked at for room. Appends to a full one look by themselves too.
 const ROOM_CHECK: Duration = Duration::from_secs(1);
 
-/// The running tasks; they end with this.
+/// Dropping it ends the check of free space. The threads end when the log manager shuts down.
 #[derive(Debug)]
 pub(super) struct LogTasks {
     room_check: JoinHandle<()>,
@@ -78,7 +76,7 @@ pub(super) fn log_cleaner_config(config: &KafkaConfig) -> LogCleanerConfig {
     }
 }
 
-/// The floor of free bytes, the reserve, and logs that could not be made.
+/// Checks the free space, and creates the logs for which there was none before.
 async fn check_room(logs: Arc<LogManager>, replicas: Arc<ReplicaManager>) {
     let mut ticks = tokio::time::interval(ROOM_CHECK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -90,7 +88,7 @@ async fn check_room(logs: Arc<LogManager>, replicas: Arc<ReplicaManager>) {
             replicas.retry_log_creation();
         };
         if let Err(error) = tokio::task::spawn_blocking(look).await {
-            tracing::error!(%error, "the look for room panicked; it is tried again");
+            tracing::error!(%error, "the check of free space panicked and is tried again");
         }
     }
 }

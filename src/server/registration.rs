@@ -1,4 +1,4 @@
-//! What this node says of itself when it registers as a broker and as a controller.
+//! Builds the registrations of this node as a broker and as a controller.
 
 use uuid::Uuid;
 
@@ -13,7 +13,7 @@ use crate::protocol::messages::{
     ControllerRegistrationRequest, broker_registration_request, controller_registration_request,
 };
 
-/// Advertised addresses with the ports that the system picked where the configuration says 0.
+/// Fills in the host name where none is given, and the port that the system picked where it is 0.
 pub(super) fn resolve(advertised: &[Endpoint], bound: &[BoundListener]) -> Vec<Endpoint> {
     let port_of = |name: &str| {
         bound
@@ -26,7 +26,6 @@ pub(super) fn resolve(advertised: &[Endpoint], bound: &[BoundListener]) -> Vec<E
     listeners::resolve_advertised(advertised, port_of, &host.unwrap_or_default())
 }
 
-/// `PLAINTEXT://localhost:9092, ...`
 pub(super) fn text_of(endpoints: &[Endpoint]) -> String {
     endpoints
         .iter()
@@ -43,8 +42,8 @@ pub(super) fn raft_endpoint(endpoint: &Endpoint) -> crate::raft::Endpoint {
     }
 }
 
-/// Feature ranges to register: what kavka serves, and each finalized level beyond that, since a controller accepts no broker whose
-/// ranges leave one out. Features of a taken-over cluster thus stay as they were found.
+/// Returns the served ranges, widened to each finalized level, because a controller refuses a broker whose
+/// ranges leave one out. `cluster_checks` has decided before whether the broker may start under them.
 fn features(image: &MetadataImage) -> Vec<(StrBytes, i16, i16)> {
     let mut features: Vec<_> = SUPPORTED_FEATURES
         .iter()
@@ -61,7 +60,6 @@ fn features(image: &MetadataImage) -> Vec<(StrBytes, i16, i16)> {
     features
 }
 
-/// The broker's registration (BrokerRegistration and its heartbeats).
 pub(super) fn of_broker(
     config: &KafkaConfig,
     identities: &LogDirIdentities,
@@ -104,7 +102,7 @@ pub(super) fn of_broker(
     }
 }
 
-/// The controller's registration (KIP-919). It claims what kavka serves; finalized levels beyond are kept, not controlled.
+/// A controller claims only the served ranges (KIP-919), so that no unserved feature can be switched on.
 pub(super) fn of_controller(
     node_id: i32,
     incarnation_id: Uuid,

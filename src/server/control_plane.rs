@@ -1,0 +1,128 @@
+//! Starts raft, the metadata loader and, on a node of that role, the controller.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::storage::Storage;
+use super::{NodeEnvironment, ServerError, cluster_checks, millis, registration};
+use crate::client::ControllerChannel;
+use crate::config::{Endpoint, KafkaConfig};
+use crate::controller::{ControllerService, ControllerServiceConfig};
+use crate::metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig};
+use crate::raft::{self, RaftClient, RaftConfig};
+
+pub(super) struct ControlPlane {
+    pub raft: RaftClient,
+    pub loader: MetadataLoader,
+    pub controller: Option<ControllerService>,
+    pub channel: ControllerChannel,
+}
+
+impl ControlPlane {
+    pub(super) fn start(
+        node: &NodeEnvironment,
+        storage: &Storage,
+        advertised: &[Endpoint],
+    ) -> Result<Self, ServerError> {
+        let NodeEnvironment {
+            config,
+            disk,
+            clock,
+            connector,
+            control,
+            ..
+        } = node;
+        let Storage { identities, logs, .. } = storage;
+        let cluster_id = identities.cluster_id.clone();
+        let log = logs.open_metadata_log(&config.metadata_log_dir, raft::metadata_log_config(config))?;
+        let settings = RaftConfig {
+            listeners: advertised.iter().map(registration::raft_endpoint).collect(),
+            ..RaftConfig::from_config(config, identities.metadata_directory_id, cluster_id.clone())
+        };
+        let raft = RaftClient::start(settings, log, disk.clone(), clock.clone(), connector, control)?;
+        let channel = ControllerChannel::new(config.node_id, connector.clone(), raft.active_controller());
+        let loader = start_loader(node, &raft)?;
+        raft.register(loader.listener());
+        let mut controller = None;
+        if config.is_controller() {
+            let bootstrap_records = raft::storage::read_bootstrap_records(&**disk, &config.metadata_log_dir)?;
+            let incarnation = Uuid::from_u128(fastrand::u128(..));
+            let settings = ControllerServiceConfig {
+                config: config.clone(),
+                cluster_id,
+                bootstrap_records: bootstrap_records.unwrap_or_default(),
+                own_broker_incarnation: config.is_broker().then_some(node.broker_incarnation),
+                own_registration: Some(registration::of_controller(
+                    config.node_id,
+                    incarnation,
+                    advertised,
+                )),
+                on_fatal: node.fatal.callback(),
+            };
+            let service = ControllerService::start(settings, raft.clone(), clock.clone(), control);
+            control.spawn(service.clone().keep_registered(channel.with_own_connection()));
+            controller = Some(service);
+        }
+        Ok(Self {
+            raft,
+            loader,
+            controller,
+            channel,
+        })
+    }
+
+    /// The broker needs the metadata before it registers, because it must claim each finalized feature level.
+    pub(super) async fn wait_for_first_image(&self, config: &KafkaConfig) -> Result<(), ServerError> {
+        let timeout = millis(config.initial_broker_registration_timeout_ms);
+        let mut published = self.loader.published_offset();
+        let mut log_end_offset = self.raft.log_end_offset();
+        while tokio::time::timeout(timeout, published.wait_for(|offset| *offset >= 0))
+            .await
+            .is_err()
+        {
+            // A broker that is still copying a long metadata log has found the quorum.
+            if std::mem::replace(&mut log_end_offset, self.raft.log_end_offset()) == log_end_offset {
+                return Err(ServerError::Fatal(cluster_checks::no_quorum(config)));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_features(&self, config: &KafkaConfig) -> Result<(), ServerError> {
+        let unserved = cluster_checks::unserved_features(&self.loader.cache().load().features.finalized);
+        match unserved.filter(|_| !config.kavka_unserved_features_allowed) {
+            // The only controller must start, or nobody could switch the features off.
+            Some(advice) if config.is_controller() && self.raft.voters().ids().eq([config.node_id]) => {
+                tracing::warn!("{advice}")
+            }
+            Some(advice) => return Err(ServerError::Unsupported(advice)),
+            None => {}
+        }
+        Ok(())
+    }
+
+    pub(super) async fn wait_until_unfencing_is_published(&self, config: &KafkaConfig, broker_epoch: i64) {
+        let mut published = self.loader.published_offset();
+        let is_published = |offset: &i64| {
+            let image = self.loader.cache().load();
+            *offset >= image.offset()
+                && image.cluster.is_active(config.node_id)
+                && image.cluster.broker_epoch(config.node_id) == Some(broker_epoch)
+        };
+        let _ = published.wait_for(is_published).await;
+    }
+}
+
+fn start_loader(node: &NodeEnvironment, raft: &RaftClient) -> Result<MetadataLoader, ServerError> {
+    let max_bytes = node.config.metadata_log_max_record_bytes_between_snapshots;
+    let settings = MetadataLoaderConfig {
+        max_bytes_between_snapshots: usize::try_from(max_bytes).unwrap_or(usize::MAX),
+        max_snapshot_interval_ms: node.config.metadata_log_max_snapshot_interval_ms,
+        faults_are_fatal: node.config.is_controller(),
+        on_fatal: node.fatal.callback(),
+    };
+    let cache = MetadataCache::default();
+    MetadataLoader::start(settings, Arc::new(raft.clone()), node.clock.clone(), cache)
+        .map_err(ServerError::system("start the metadata loader"))
+}

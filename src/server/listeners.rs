@@ -1,0 +1,58 @@
+//! Binds the ports of the node. That happens early, so that a port in use is reported at once.
+
+use std::io;
+use std::net::TcpListener;
+
+use super::{ServerError, registration};
+use crate::api::ListenerScope;
+use crate::config::{ConfigError, Endpoint, KafkaConfig};
+use crate::metrics;
+use crate::network::{BoundListener, NetworkConfig};
+
+/// The sockets wait here until the node is ready to serve them.
+pub(super) struct NodeListeners {
+    pub broker: Vec<BoundListener>,
+    pub controller: Vec<BoundListener>,
+    pub metrics: Option<TcpListener>,
+    pub advertised_broker: Vec<Endpoint>,
+    pub advertised_controller: Vec<Endpoint>,
+}
+
+impl NodeListeners {
+    pub(super) fn bind(config: &KafkaConfig) -> Result<Self, ServerError> {
+        // The metrics come first, so that they can be reached as soon as the node can.
+        let address = config.kavka_metrics_listener.as_deref();
+        let metrics = address
+            .filter(|text| !text.is_empty())
+            .map(bind_metrics)
+            .transpose()?;
+        let network = &NetworkConfig::from(config);
+        let bind = |scope| move |endpoint| BoundListener::bind(endpoint, scope, network);
+        let broker = config.broker_listeners().map(bind(ListenerScope::Broker));
+        let broker = broker.collect::<Result<Vec<_>, _>>()?;
+        let controller = config.controller_listeners().map(bind(ListenerScope::Controller));
+        let controller = controller.collect::<Result<Vec<_>, _>>()?;
+        Ok(Self {
+            advertised_broker: registration::resolve(&config.advertised_broker_listeners, &broker),
+            advertised_controller: registration::resolve(
+                &config.advertised_controller_listeners,
+                &controller,
+            ),
+            broker,
+            controller,
+            metrics,
+        })
+    }
+}
+
+fn bind_metrics(address: &str) -> Result<TcpListener, ServerError> {
+    metrics::bind(address).map_err(|source| match source.kind() {
+        io::ErrorKind::InvalidInput => {
+            ConfigError::invalid("kavka.metrics.listener", address, "host:port").into()
+        }
+        _ => ServerError::Metrics {
+            address: address.to_owned(),
+            source,
+        },
+    })
+}

@@ -1,0 +1,255 @@
+//! Starts and stops the parts of a node in the right order.
+//!
+//! ```text
+//! start   log directories -> ports -> raft, loader, controller -> controller listeners
+//!         -> broker registers -> logs are loaded -> replication -> unfenced -> broker listeners
+//! stop    controlled shutdown -> listeners -> coordinators, partitions -> loader -> raft -> logs are flushed
+//! ```
+
+use std::mem::take;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::control_plane::ControlPlane;
+use super::dynamic_config::DynamicConfigPublisher;
+use super::listeners::NodeListeners;
+use super::log_tasks::LogTasks;
+use super::storage::Storage;
+use super::{NodeEnvironment, ServerError, cluster_checks, millis, registration, services};
+use crate::api::{Broker, InProcessController, Router};
+use crate::client::LocalController;
+use crate::metadata::BrokerLifecycleManager;
+use crate::metadata::heartbeat_channel::HeartbeatChannel;
+use crate::metrics::{MetricsServer, Registry};
+use crate::network::{NetworkConfig, SocketServer};
+use crate::replica::ClusterLinks;
+
+/// Kafka's broker waits as long for its controlled shutdown.
+const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(300);
+/// At shutdown, connections get this long to finish their current request.
+const CONNECTIONS_GRACE: Duration = Duration::from_secs(5);
+
+pub(super) struct Node {
+    environment: NodeEnvironment,
+    storage: Storage,
+    listeners: NodeListeners,
+    plane: ControlPlane,
+    broker: Arc<Broker>,
+    sockets: SocketServer,
+    /// The channels refer to it weakly, because it holds the services that hold the channels.
+    _local_controller: Option<Arc<dyn LocalController>>,
+    lifecycle: Option<BrokerLifecycleManager>,
+    log_tasks: Option<LogTasks>,
+    metrics: Option<MetricsServer>,
+    began: Instant,
+}
+
+impl Node {
+    /// Opens the directories, binds the ports and starts the control plane. Nothing is served yet.
+    pub(super) fn build(environment: NodeEnvironment) -> Result<Self, ServerError> {
+        let began = Instant::now();
+        let config = &*environment.config;
+        let storage = Storage::open(&environment)?;
+        let listeners = NodeListeners::bind(config)?;
+        let plane = ControlPlane::start(&environment, &storage, &listeners.advertised_controller)?;
+        let broker = Arc::new(services::build(&environment, &storage, &plane));
+        storage.handle_failures(&environment, &broker.replica_manager);
+        let router = Arc::new(Router::new(broker.clone(), environment.bulk.clone()));
+        let local_controller = plane.controller.clone().map(|service| {
+            let local = InProcessController::new(router.clone(), service, config.controller_listener_name());
+            let local: Arc<dyn LocalController> = Arc::new(local);
+            plane.channel.set_local_controller(Arc::downgrade(&local));
+            local
+        });
+        let network = NetworkConfig {
+            open_connections_max: environment.descriptors.connections,
+            ..config.into()
+        };
+        Ok(Self {
+            sockets: SocketServer::new(network, router, environment.clock.clone())?,
+            environment,
+            storage,
+            listeners,
+            plane,
+            broker,
+            _local_controller: local_controller,
+            lifecycle: None,
+            log_tasks: None,
+            metrics: None,
+            began,
+        })
+    }
+
+    /// A signal may cancel the start at any point, and [`Self::stop`] then stops what has been started.
+    pub(super) async fn start(&mut self) -> Result<(), ServerError> {
+        let control = &self.environment.control.clone();
+        if let Some(listener) = self.listeners.metrics.take() {
+            let server = MetricsServer::start(listener, Arc::new(self.metrics_registry()), control);
+            self.metrics = Some(server.map_err(ServerError::system("serve its metrics"))?);
+        }
+        self.sockets
+            .start(take(&mut self.listeners.controller), control)?;
+        let advertised = if self.broker.config.is_broker() {
+            self.start_broker().await?;
+            &self.listeners.advertised_broker
+        } else {
+            self.plane.loader.install_publishers(vec![self.dynamic_config()]);
+            &self.listeners.advertised_controller
+        };
+        let (config, replicas) = (self.broker.current_config.load(), &self.broker.replica_manager);
+        self.log_tasks = Some(LogTasks::start(&config, &self.storage.logs, replicas, control));
+        tracing::info!(
+            node_id = self.broker.node_id,
+            cluster_id = self.broker.cluster_id,
+            listeners = %registration::text_of(advertised),
+            milliseconds = self.began.elapsed().as_millis() as u64,
+            "kavka started"
+        );
+        Ok(())
+    }
+
+    async fn start_broker(&mut self) -> Result<(), ServerError> {
+        let (broker, plane, config) = (&self.broker, &self.plane, &self.environment.config);
+        let refused = |what| ServerError::Fatal(format!("the controller did not {what} this broker"));
+        plane.wait_for_first_image(config).await?;
+        plane.check_features(config)?;
+        let lifecycle = self.register();
+        self.lifecycle = Some(lifecycle.clone());
+        if !lifecycle.caught_up().await {
+            return Err(refused("register"));
+        }
+        self.storage.report_failures(&self.environment, lifecycle.clone());
+        let assignments = broker.replica_manager.directory_assignments().clone();
+        let reports = assignments.run(
+            Arc::new(plane.channel.with_own_connection()),
+            broker.metadata.clone(),
+        );
+        self.environment.control.spawn(reports);
+        // The configuration comes first, because the other publishers act by it.
+        plane.loader.install_publishers(vec![
+            self.dynamic_config(),
+            broker.replica_manager.clone(),
+            broker.group_coordinator.clone(),
+            broker.transaction_coordinator.clone(),
+            Arc::new(lifecycle.clone()),
+        ]);
+        broker.replica_manager.wait_until_started().await?;
+        self.start_replication(lifecycle.clone());
+        lifecycle.set_ready_to_unfence().await;
+        if !lifecycle.unfenced().await {
+            return Err(refused("unfence"));
+        }
+        // The unfencing elects leaders. Until the broker has seen that, its partitions are followers, which
+        // would answer with the high watermark of the last checkpoint.
+        plane
+            .wait_until_unfencing_is_published(config, lifecycle.broker_epoch())
+            .await;
+        for warning in cluster_checks::replication_factor_warnings(config, &broker.metadata.load()) {
+            tracing::warn!("{warning}");
+        }
+        let listeners = take(&mut self.listeners.broker);
+        Ok(self.sockets.start(listeners, &self.environment.data)?)
+    }
+
+    fn register(&self) -> BrokerLifecycleManager {
+        let node = &self.environment;
+        let settings = registration::of_broker(
+            &node.config,
+            &self.storage.identities,
+            node.broker_incarnation,
+            &self.listeners.advertised_broker,
+            &self.broker.metadata.load(),
+            self.storage.logs.previous_broker_epoch(),
+        );
+        let channel = Arc::new(HeartbeatChannel {
+            channel: self.plane.channel.with_own_connection(),
+            request_timeout: millis(node.config.broker_session_timeout_ms) / 2,
+        });
+        let published = self.plane.loader.published_offset();
+        BrokerLifecycleManager::start(settings, channel, published, node.clock.clone(), &node.control)
+    }
+
+    fn start_replication(&self, lifecycle: BrokerLifecycleManager) {
+        let node = &self.environment;
+        let links = ClusterLinks {
+            connector: node.connector.clone(),
+            controller: self.plane.channel.with_own_connection(),
+            listener_name: node.config.inter_broker_listener_name.clone(),
+            socket_timeout: millis(node.config.replica_socket_timeout_ms),
+            broker_epoch: Box::new(move || lifecycle.broker_epoch()),
+        };
+        let (replicas, fatal) = (self.broker.replica_manager.clone(), node.fatal.clone());
+        let replication = node.data.spawn(replicas.replicate(links));
+        node.control.spawn(async move {
+            if let Err(error) = replication.await
+                && error.is_panic()
+            {
+                fatal.end(&format!("replication has stopped: {error}"));
+            }
+        });
+    }
+
+    fn dynamic_config(&self) -> Arc<DynamicConfigPublisher> {
+        Arc::new(DynamicConfigPublisher {
+            current: self.broker.current_config.clone(),
+            replica_manager: self.broker.replica_manager.clone(),
+            log_manager: self.storage.logs.clone(),
+            connection_limits: self.sockets.connection_limits(),
+            group_coordinator: self.broker.group_coordinator.clone(),
+        })
+    }
+
+    fn metrics_registry(&self) -> Registry {
+        let (broker, requests) = (self.broker.clone(), self.sockets.request_metrics());
+        let mut registry = Registry::default();
+        registry.add(move |page| {
+            requests.collect_metrics(page);
+            broker.raft.write_metrics(page);
+            if let Some(controller) = &broker.controller {
+                controller.collect_metrics(page);
+            }
+            if broker.config.is_broker() {
+                broker.replica_manager.log_manager().collect_metrics(page);
+                broker.replica_manager.collect_metrics(page);
+            }
+        });
+        registry
+    }
+
+    /// Shuts down cleanly, so that the next start has nothing to recover.
+    pub(super) async fn stop(self) -> Result<(), ServerError> {
+        tracing::info!("shutting down");
+        let began = Instant::now();
+        self.storage.logs.stop_loading();
+        if let Some(lifecycle) = &self.lifecycle {
+            let handover = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, lifecycle.controlled_shutdown());
+            if self.broker.config.controlled_shutdown_enable && handover.await.is_err() {
+                tracing::warn!("the controlled shutdown timed out, so the broker stops without it");
+            }
+            lifecycle.shutdown().await;
+        }
+        drop((self.metrics, self.log_tasks, self.listeners));
+        self.sockets.shutdown(CONNECTIONS_GRACE).await;
+        self.broker.transaction_coordinator.shutdown();
+        self.broker.group_coordinator.shutdown();
+        self.broker.replica_manager.shutdown();
+        // The loader and raft write to the logs, so they must end before the logs are closed.
+        self.plane.loader.shutdown();
+        self.plane.loader.wait_until_ended();
+        self.plane.raft.shutdown();
+        let broker_epoch = self.lifecycle.map_or(-1, |lifecycle| lifecycle.broker_epoch());
+        self.storage.logs.shutdown(broker_epoch)?;
+        tracing::info!(milliseconds = began.elapsed().as_millis() as u64, "shut down");
+        Ok(())
+    }
+
+    /// Stops without marking the logs as clean, so that the next start recovers them.
+    pub(super) async fn stop_after_failure(self) {
+        self.sockets.shutdown(CONNECTIONS_GRACE).await;
+        if let Some(lifecycle) = &self.lifecycle {
+            lifecycle.shutdown().await;
+        }
+        self.plane.loader.shutdown();
+        self.plane.raft.shutdown();
+    }
+}

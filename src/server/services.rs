@@ -1,0 +1,119 @@
+//! Builds the services that request handlers use. They stay idle until the loader publishes metadata to them.
+
+use std::sync::Arc;
+
+use super::NodeEnvironment;
+use super::control_plane::ControlPlane;
+use super::storage::Storage;
+use crate::api::Broker;
+use crate::config::{CurrentConfig, LogConfig};
+use crate::coordinator::group::{GroupConfig, GroupCoordinatorService};
+use crate::coordinator::runtime::ReplicaLog;
+use crate::coordinator::transaction::{
+    BrokerDirectory, LocalMarkerWriter, MarkerRouter, TransactionConfig, TransactionCoordinatorParts,
+    TransactionCoordinatorService, TransactionVerifier,
+};
+use crate::metadata::MetadataCache;
+use crate::replica::{
+    ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
+};
+
+pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Broker {
+    let NodeEnvironment { config, clock, .. } = node;
+    let cache = plane.loader.cache().clone();
+    let current_config = Arc::new(CurrentConfig::new(config.clone()));
+    let replica_manager = build_replica_manager(node, storage, current_config.clone(), cache.clone());
+    let coordinator_log = Arc::new(ReplicaLog::new(replica_manager.clone()));
+    let group_coordinator = GroupCoordinatorService::new(
+        config.node_id,
+        GroupConfig::new(config),
+        coordinator_log.clone(),
+        clock.clone(),
+        cache.clone(),
+        node.data.clone(),
+    );
+    let allocator = ControllerProducerIdAllocator {
+        controller: plane.channel.with_own_connection(),
+        metadata: cache.clone(),
+        node_id: config.node_id,
+    };
+    let producer_ids = ProducerIdManager::new(Arc::new(allocator), clock.clone());
+    let markers = Arc::new(LocalMarkerWriter::new(
+        replica_manager.clone(),
+        group_coordinator.clone(),
+        clock.clone(),
+        u64::try_from(config.request_timeout_ms).unwrap_or(0),
+    ));
+    let brokers = BrokerDirectory::new(config, cache.clone(), node.connector.clone());
+    let transaction_coordinator = TransactionCoordinatorService::new(TransactionCoordinatorParts {
+        node_id: config.node_id,
+        config: TransactionConfig::new(config),
+        log: coordinator_log,
+        clock: clock.clone(),
+        metadata: cache.clone(),
+        producer_ids: producer_ids.clone(),
+        marker_writer: Arc::new(MarkerRouter::new(markers.clone(), brokers.clone())),
+        executor: node.data.clone(),
+    });
+    Broker {
+        node_id: config.node_id,
+        cluster_id: storage.identities.cluster_id.clone(),
+        config: config.clone(),
+        current_config,
+        clock: clock.clone(),
+        metadata: cache,
+        raft: plane.raft.clone(),
+        controller: plane.controller.clone(),
+        controller_channel: plane.channel.with_own_connection(),
+        replica_manager: replica_manager.clone(),
+        published_offset: plane.loader.published_offset(),
+        auto_topic_creation: Default::default(),
+        group_coordinator,
+        producer_ids,
+        transaction_verifier: TransactionVerifier::new(
+            replica_manager.clone(),
+            transaction_coordinator.clone(),
+            brokers,
+            config,
+        ),
+        transaction_coordinator,
+        markers,
+    }
+}
+
+fn build_replica_manager(
+    node: &NodeEnvironment,
+    storage: &Storage,
+    current: Arc<CurrentConfig>,
+    cache: MetadataCache,
+) -> Arc<ReplicaManager> {
+    let config = &node.config;
+    let settings = ReplicaManagerConfig {
+        node_id: config.node_id,
+        replica_lag_time_max_ms: config.replica_lag_time_max_ms,
+        replication: (&**config).into(),
+        directory_ids: storage.identities.directory_ids.iter().cloned().collect(),
+        alter_log_dirs_threads: config
+            .num_replica_alter_log_dirs_threads
+            .and_then(|threads| usize::try_from(threads).ok())
+            .unwrap_or(config.log_dirs.len()),
+        max_incremental_fetch_session_cache_slots: usize::try_from(
+            config.max_incremental_fetch_session_cache_slots,
+        )
+        .unwrap_or(0),
+        data_workers: super::data_threads(),
+        transaction_partition_verification_enable: config.transaction_partition_verification_enable,
+    };
+    ReplicaManager::new(
+        settings,
+        storage.logs.clone(),
+        cache,
+        Arc::new(move |overrides| {
+            LogConfig::from_overrides(&current.load(), overrides).unwrap_or_else(|error| {
+                tracing::error!(%error, "the configs of a topic are invalid, so the defaults are used");
+                current.load().log_config.clone()
+            })
+        }),
+        node.clock.clone(),
+    )
+}

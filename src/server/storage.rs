@@ -1,0 +1,111 @@
+//! Opens the log directories of the node and reacts when one of them fails.
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::Notify;
+
+use super::{NodeEnvironment, ServerError, millis};
+use crate::log::meta_properties::{self, LogDirIdentities};
+use crate::log::{LogDirFailureListener, LogManager, LogManagerConfig, Reserve};
+use crate::metadata::BrokerLifecycleManager;
+use crate::replica::ReplicaManager;
+
+pub(super) struct Storage {
+    pub identities: LogDirIdentities,
+    pub logs: Arc<LogManager>,
+    /// It is set later, because the replica manager is built on top of the log manager.
+    on_failure: Arc<OnceLock<LogDirFailureListener>>,
+    failed: Arc<Notify>,
+}
+
+impl Storage {
+    /// Checks and locks the directories. The logs are loaded later, when the broker has the metadata.
+    pub(super) fn open(node: &NodeEnvironment) -> Result<Self, ServerError> {
+        let NodeEnvironment { config, disk, .. } = node;
+        let reserve_bytes = config.kavka_metadata_log_reserve_bytes.unsigned_abs();
+        let reserve = Reserve::new(disk.clone(), &config.metadata_log_dir, reserve_bytes);
+        reserve.give_up_if_needed();
+        let identities = meta_properties::open(
+            &**disk,
+            &config.log_dirs,
+            &config.metadata_log_dir,
+            config.node_id,
+            || fastrand::u128(..),
+        )?;
+        for (dir, reason) in &identities.failed {
+            tracing::error!(dir = %dir.display(), reason, "a log directory cannot be read; the node goes on without it");
+        }
+        let on_failure = Arc::<OnceLock<LogDirFailureListener>>::default();
+        let listener = on_failure.clone();
+        let settings = LogManagerConfig {
+            max_open_files: node.descriptors.log_files,
+            recovery_threads_per_data_dir: usize::try_from(config.num_recovery_threads_per_data_dir)
+                .unwrap_or(1),
+            max_transaction_timeout_ms: config.transaction_max_timeout_ms,
+            producer_id_expiration_ms: config.producer_id_expiration_ms,
+            on_log_dir_failure: Arc::new(move |dir, error| {
+                tracing::error!(dir = %dir.display(), %error, "a log directory failed and is offline");
+                if let Some(listener) = listener.get() {
+                    listener(dir, error);
+                }
+            }),
+            ..LogManagerConfig::new(config.log_dirs.clone())
+        };
+        let logs = Arc::new(LogManager::open(settings, disk.clone(), node.clock.clone())?);
+        logs.set_reserve(reserve);
+        logs.set_min_free_bytes(config.kavka_log_min_free_bytes.unsigned_abs());
+        Ok(Self {
+            identities,
+            logs,
+            on_failure,
+            failed: Arc::default(),
+        })
+    }
+
+    /// Takes the partitions of a failed directory offline. The node ends if it has lost its metadata log or
+    /// its last directory.
+    pub(super) fn handle_failures(&self, node: &NodeEnvironment, replicas: &Arc<ReplicaManager>) {
+        let (config, fatal, failed) = (node.config.clone(), node.fatal.clone(), self.failed.clone());
+        let replicas = Arc::downgrade(replicas);
+        let _ = self.on_failure.set(Arc::new(move |dir: &Path, error| {
+            let Some(replicas) = replicas.upgrade() else {
+                return;
+            };
+            replicas.on_log_dir_failure(dir);
+            failed.notify_one();
+            let name = dir.display();
+            if dir == config.metadata_log_dir {
+                fatal.end(&format!("the metadata log directory {name} failed: {error}"));
+            } else if replicas.log_manager().live_log_dirs().is_empty() {
+                fatal.end(&format!("all log directories failed, {name} last: {error}"));
+            }
+        }));
+    }
+
+    /// Reports failed directories in the heartbeats. If the controller does not hear of one in time, the node
+    /// ends, because only its fencing can then give those partitions new leaders (KIP-858).
+    pub(super) fn report_failures(&self, node: &NodeEnvironment, lifecycle: BrokerLifecycleManager) {
+        let (logs, fatal, failed) = (self.logs.clone(), node.fatal.clone(), self.failed.clone());
+        let mut dirs = self.identities.directory_ids.clone();
+        dirs.retain(|(dir, _)| node.config.log_dirs.contains(dir));
+        let timeout = millis(node.config.log_dir_failure_timeout_ms);
+        node.control.spawn(async move {
+            let mut status = lifecycle.status();
+            loop {
+                let mut offline = 0;
+                for (dir, id) in &dirs {
+                    if !logs.is_log_dir_online(dir) {
+                        lifecycle.add_offline_log_dir(*id).await;
+                        offline += 1;
+                    }
+                }
+                let reported = status.wait_for(|status| status.reported_offline_dirs >= offline);
+                if tokio::time::timeout(timeout, reported).await.is_err() {
+                    fatal.end("no controller heard of a failed directory within log.dir.failure.timeout.ms");
+                }
+                failed.notified().await;
+            }
+        });
+    }
+}
