@@ -1,14 +1,15 @@
 //! The disk door: every call that `log` and `raft` make on files, so that tests can lose, tear and fail them.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
 use rustix::io::ReadWriteFlags;
 
@@ -125,6 +126,14 @@ pub fn is_no_space(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
+/// True if one file is missing or may not be opened. Unlike other errors, this says nothing about the device.
+pub fn is_inaccessible(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied
     )
 }
 
@@ -362,7 +371,7 @@ fn syncfs_tells_of_errors() -> bool {
 
 /// POSIX record locks (what Java's `FileChannel.tryLock` takes) do not hold against the process that has them, and
 /// closing any descriptor of the file frees them: so a process keeps its own list, and never opens a file on it again.
-static LOCKED_BY_THIS_PROCESS: Mutex<Option<HashSet<(u64, u64)>>> = Mutex::new(None);
+static LOCKED_BY_THIS_PROCESS: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet::new());
 
 #[derive(Debug)]
 struct SystemLock {
@@ -372,10 +381,8 @@ struct SystemLock {
 
 impl SystemLock {
     fn try_lock(path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
-        let mut locked = LOCKED_BY_THIS_PROCESS
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let locked = locked.get_or_insert_with(HashSet::new);
+        let mut locked = LOCKED_BY_THIS_PROCESS.lock();
+
         if let Ok(metadata) = fs::metadata(path)
             && locked.contains(&(metadata.dev(), metadata.ino()))
         {
@@ -406,12 +413,7 @@ impl DiskLock for SystemLock {}
 
 impl Drop for SystemLock {
     fn drop(&mut self) {
-        let mut locked = LOCKED_BY_THIS_PROCESS
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if let Some(locked) = locked.as_mut() {
-            locked.remove(&self.device_and_inode);
-        }
+        LOCKED_BY_THIS_PROCESS.lock().remove(&self.device_and_inode);
     }
 }
 

@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskFile, DiskLock, DiskSpace, OpenMode};
 
@@ -53,7 +55,7 @@ struct FileContent {
 type Inode = u64;
 
 #[derive(Debug, Default)]
-struct State {
+struct SimFileSystem {
     files: BTreeMap<Inode, FileContent>,
     next_inode: Inode,
     /// The names a process sees.
@@ -75,14 +77,14 @@ struct State {
 /// The disk. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub struct SimDisk {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<SimFileSystem>>,
 }
 
 fn not_found(path: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, path.display().to_string())
 }
 
-impl State {
+impl SimFileSystem {
     /// Counts a call; an error when it is one that must fail, with the share of a write's bytes that got through.
     fn check(&mut self, operation: SimOperation, is_change: bool) -> Result<(), (io::Error, usize)> {
         self.changes += u64::from(is_change);
@@ -261,10 +263,6 @@ impl SimDisk {
         Self::default()
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The `n`-th call of this kind from now on (0: the next) fails, once.
     pub fn fail_nth(&self, operation: SimOperation, n: u64, kind: io::ErrorKind) {
         self.push_failure(operation, n, false, kind, 0);
@@ -282,16 +280,16 @@ impl SimDisk {
 
     /// The room for the bytes of all files; `None`: without an end.
     pub fn set_capacity(&self, capacity: Option<u64>) {
-        self.state().capacity = capacity;
+        self.state.lock().capacity = capacity;
     }
 
     /// Bytes of all files that have a name.
     pub fn used(&self) -> u64 {
-        self.state().used()
+        self.state.lock().used()
     }
 
     pub fn heal(&self) {
-        self.state().failures.clear();
+        self.state.lock().failures.clear();
     }
 
     fn push_failure(
@@ -302,7 +300,7 @@ impl SimDisk {
         kind: io::ErrorKind,
         torn_percent: usize,
     ) {
-        self.state().failures.push(Failure {
+        self.state.lock().failures.push(Failure {
             operation,
             remaining,
             forever,
@@ -315,7 +313,7 @@ impl SimDisk {
     /// still open belong to the dead process: they must not be used any more.
     pub fn lose_power(&self, seed: u64) {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // A name that was not synced may have come through all the same (with the file's bytes not).
         let mut names = state.durable_names.clone();
         for (path, inode) in &state.names {
@@ -333,7 +331,7 @@ impl SimDisk {
             .files
             .iter()
             .map(|(inode, content)| {
-                let bytes = State::bytes_after_power_loss(content, &mut random);
+                let bytes = SimFileSystem::bytes_after_power_loss(content, &mut random);
                 (
                     *inode,
                     FileContent {
@@ -354,12 +352,12 @@ impl SimDisk {
 
     /// The process is killed: all that was written stays, locks are free again.
     pub fn crash_process(&self) {
-        self.state().locked.clear();
+        self.state.lock().locked.clear();
     }
 
     /// Flips one bit of a file (on the device too).
     pub fn flip_bit(&self, path: &Path, bit: u64) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let inode = state.inode(path)?;
         let content = state.content(inode);
         let index = (bit / 8) as usize;
@@ -373,17 +371,17 @@ impl SimDisk {
     }
 
     pub fn set_now_ms(&self, now_ms: i64) {
-        self.state().now_ms = now_ms;
+        self.state.lock().now_ms = now_ms;
     }
 
     /// Calls of sync_data and sync_dir so far.
     pub fn syncs(&self) -> u64 {
-        self.state().syncs
+        self.state.lock().syncs
     }
 
     /// Calls that wrote to a file so far.
     pub fn writes(&self) -> u64 {
-        self.state().writes
+        self.state.lock().writes
     }
 
     fn give_back(&self, temporary: &Path) {
@@ -392,7 +390,7 @@ impl SimDisk {
 
     /// Calls that changed something so far (`SimOperation::AnyChange`).
     pub fn changes(&self) -> u64 {
-        self.state().changes
+        self.state.lock().changes
     }
 
     /// A copy of a real directory, as if it had always been there.
@@ -407,7 +405,7 @@ impl SimDisk {
                 self.write_atomically(&target, &std::fs::read(entry.path())?)?;
             }
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for path in at.ancestors() {
             state.durable_directories.insert(path.to_path_buf());
         }
@@ -418,7 +416,7 @@ impl SimDisk {
 
 impl Disk for SimDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .check(SimOperation::Open, false)
             .map_err(|(error, _)| error)?;
@@ -439,7 +437,7 @@ impl Disk for SimDisk {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .check(SimOperation::Read, false)
             .map_err(|(error, _)| error)?;
@@ -470,7 +468,7 @@ impl Disk for SimDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .check(SimOperation::Rename, true)
             .map_err(|(error, _)| error)?;
@@ -478,7 +476,7 @@ impl Disk for SimDisk {
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .check(SimOperation::Remove, true)
             .map_err(|(error, _)| error)?;
@@ -490,7 +488,7 @@ impl Disk for SimDisk {
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .check(SimOperation::Remove, true)
             .map_err(|(error, _)| error)?;
@@ -505,7 +503,7 @@ impl Disk for SimDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .check(SimOperation::AnyChange, true)
             .map_err(|(error, _)| error)?;
@@ -520,7 +518,7 @@ impl Disk for SimDisk {
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .check(SimOperation::Read, false)
             .map_err(|(error, _)| error)?;
@@ -546,12 +544,12 @@ impl Disk for SimDisk {
     }
 
     fn exists(&self, path: &Path) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         state.names.contains_key(path) || state.directories.contains(path)
     }
 
     fn sync_file_system(&self, _path: &Path) -> io::Result<bool> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .check(SimOperation::Sync, true)
             .map_err(|(error, _)| error)?;
@@ -565,7 +563,7 @@ impl Disk for SimDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state
             .check(SimOperation::Sync, true)
             .map_err(|(error, _)| error)?;
@@ -578,7 +576,7 @@ impl Disk for SimDisk {
     }
 
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
-        let state = self.state();
+        let state = self.state.lock();
         let total_bytes = state.capacity.ok_or(io::ErrorKind::Unsupported)?;
         Ok(DiskSpace {
             total_bytes,
@@ -588,7 +586,7 @@ impl Disk for SimDisk {
 
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>> {
         self.open(path, OpenMode::Create)?;
-        let taken = !self.state().locked.insert(path.to_path_buf());
+        let taken = !self.state.lock().locked.insert(path.to_path_buf());
         if taken {
             return Ok(None);
         }
@@ -609,7 +607,7 @@ impl DiskLock for SimLock {}
 
 impl Drop for SimLock {
     fn drop(&mut self) {
-        self.disk.state().locked.remove(&self.path);
+        self.disk.state.lock().locked.remove(&self.path);
     }
 }
 
@@ -632,7 +630,7 @@ impl SimFile {
 
 impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        let mut state = self.disk.state();
+        let mut state = self.disk.state.lock();
         state
             .check(SimOperation::Read, false)
             .map_err(|(error, _)| error)?;
@@ -645,7 +643,7 @@ impl DiskFile for SimFile {
 
     fn write_all_at(&self, data: &[u8], position: u64) -> io::Result<()> {
         self.changeable()?;
-        let mut state = self.disk.state();
+        let mut state = self.disk.state.lock();
         state.writes += 1;
         let position = position as usize;
         if let Err((error, torn_percent)) = state.check(SimOperation::Write, true) {
@@ -666,12 +664,12 @@ impl DiskFile for SimFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.disk.state().content(self.inode).bytes.len() as u64)
+        Ok(self.disk.state.lock().content(self.inode).bytes.len() as u64)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.changeable()?;
-        let mut state = self.disk.state();
+        let mut state = self.disk.state.lock();
         state
             .check(SimOperation::SetLen, true)
             .map_err(|(error, _)| error)?;
@@ -680,7 +678,7 @@ impl DiskFile for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let mut state = self.disk.state();
+        let mut state = self.disk.state.lock();
         state
             .check(SimOperation::Sync, true)
             .map_err(|(error, _)| error)?;
@@ -691,11 +689,11 @@ impl DiskFile for SimFile {
     }
 
     fn modified_ms(&self) -> io::Result<i64> {
-        Ok(self.disk.state().content(self.inode).modified_ms)
+        Ok(self.disk.state.lock().content(self.inode).modified_ms)
     }
 
     fn set_modified_ms(&self, modified_ms: i64) -> io::Result<()> {
-        self.disk.state().content(self.inode).modified_ms = modified_ms;
+        self.disk.state.lock().content(self.inode).modified_ms = modified_ms;
         Ok(())
     }
 

@@ -4,7 +4,9 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex};
 
 use super::disk::{Disk, DiskFile, DiskLock, DiskSpace, OpenMode};
 
@@ -18,7 +20,7 @@ pub enum StallingCall {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct StallState {
     stalled: Option<(PathBuf, StallingCall)>,
     hanging: usize,
     syncs: usize,
@@ -26,11 +28,11 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Stall {
-    state: Mutex<State>,
+    state: Mutex<StallState>,
     changed: Condvar,
 }
 
-impl State {
+impl StallState {
     fn hangs(&self, path: &Path, call: StallingCall) -> bool {
         let stalled = self.stalled.as_ref();
         stalled.is_some_and(|(prefix, stalls)| *stalls == call && path.starts_with(prefix))
@@ -39,19 +41,15 @@ impl State {
 
 impl Stall {
     fn stalls(&self, path: &Path, call: StallingCall) -> bool {
-        self.state().hangs(path, call)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().hangs(path, call)
     }
 
     fn pass(&self, path: &Path, call: StallingCall) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.syncs += usize::from(call == StallingCall::Sync);
         state.hanging += 1;
         while state.hangs(path, call) {
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
         state.hanging -= 1;
     }
@@ -74,22 +72,22 @@ impl StallingDisk {
 
     /// From now on these calls on files under `prefix` hang.
     pub fn stall(&self, prefix: &Path, call: StallingCall) {
-        self.stall.state().stalled = Some((prefix.to_path_buf(), call));
+        self.stall.state.lock().stalled = Some((prefix.to_path_buf(), call));
     }
 
     pub fn release(&self) {
-        self.stall.state().stalled = None;
+        self.stall.state.lock().stalled = None;
         self.stall.changed.notify_all();
     }
 
     /// Calls that hang now.
     pub fn hanging(&self) -> usize {
-        self.stall.state().hanging
+        self.stall.state.lock().hanging
     }
 
     /// Syncs of files that were begun.
     pub fn syncs(&self) -> usize {
-        self.stall.state().syncs
+        self.stall.state.lock().syncs
     }
 }
 

@@ -6,8 +6,6 @@
 //! writes one when it makes the directory). Pure but for the calls on `Disk` at the end.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,7 +13,6 @@ use uuid::Uuid;
 
 use super::TopicPartition;
 use super::leader_epoch_cache::EpochEntry;
-use crate::io::disk::Disk;
 
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 pub const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
@@ -28,6 +25,9 @@ pub const PARTITION_METADATA_LENGTH: usize = 43;
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 const CURRENT_VERSION: i32 = 0;
+
+/// The content of an offset checkpoint.
+pub type PartitionOffsets = BTreeMap<TopicPartition, i64>;
 
 /// What is wrong with one of these files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -82,7 +82,7 @@ fn format_entries<'a>(count: usize, lines: impl Iterator<Item = String> + 'a) ->
 }
 
 /// `<topic> <partition> <offset>` a line.
-pub fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, CheckpointError> {
+pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, CheckpointError> {
     let entries = parse_entries(text, |line| {
         let mut words = line.split_whitespace();
         let topic = words.next()?;
@@ -96,7 +96,7 @@ pub fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, Checkp
     Ok(entries.into_iter().collect())
 }
 
-pub fn format_offsets(offsets: &BTreeMap<TopicPartition, i64>) -> String {
+pub fn format_offsets(offsets: &PartitionOffsets) -> String {
     format_entries(
         offsets.len(),
         offsets
@@ -182,15 +182,6 @@ pub fn parse_clean_shutdown(text: &str) -> i64 {
         .ok()
         .and_then(|json| json.get("brokerEpoch").and_then(serde_json::Value::as_i64))
         .unwrap_or(-1)
-}
-
-/// A text file's content; `None` when there is none.
-pub(crate) fn read_text(disk: &dyn Disk, path: &Path) -> io::Result<Option<String>> {
-    match disk.read(path) {
-        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! producer state), the log directory failed (`Storage`, `DirectoryOffline`), the log is gone (`Closed`).
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -139,17 +139,15 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// An I/O error on `path`, which lies in the log directory `dir`.
-    pub(crate) fn storage(dir: &Path, path: &Path, operation: &'static str, source: io::Error) -> Self {
-        LogError::Storage {
-            dir: dir.to_path_buf(),
-            path: path.to_path_buf(),
-            operation,
-            source: Arc::new(source),
-        }
-    }
-
     pub fn is_no_space(&self) -> bool {
         matches!(self, LogError::NoSpace { .. })
+    }
+}
+
+/// Tolerates a full disk. Returns whether the operation succeeded, and passes every other error on.
+pub(crate) fn unless_disk_full(result: Result<(), LogError>) -> Result<bool, LogError> {
+    match result {
+        Err(error) if error.is_no_space() => Ok(false),
+        result => result.map(|()| true),
     }
 }

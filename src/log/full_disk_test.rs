@@ -226,17 +226,14 @@ fn deletion_needs_no_room_for_other_names() {
         node.append(&batch(10, 60, NOW), 0).unwrap();
     }
     let end = node.log.log_end_offset();
-    let held = Arc::clone(&node.log.segments.load()[0]);
+    let held = Arc::clone(&node.log.segments()[0]);
     node.disk
         .fail_from(SimOperation::Rename, 0, io::ErrorKind::StorageFull);
     node.log.maybe_increment_log_start_offset(end).unwrap();
     assert!(node.log.delete_old_segments(NOW).unwrap() > 3);
     assert!(!node.disk.exists(Path::new("/d/t-0/00000000000000000000.log")));
     // Who is at it reads on.
-    let read = held
-        .read(0, 0, 1 << 20, Some(held.size()), true)
-        .unwrap()
-        .unwrap();
+    let read = held.read(0, 1 << 20, held.size(), true).unwrap().unwrap();
     assert!(read.size_in_bytes() > 0);
     let mut bytes = vec![0; read.size_in_bytes()];
     assert_eq!(read.slices[0].file.read_at(&mut bytes, 0).unwrap(), bytes.len());
@@ -310,7 +307,7 @@ fn aborted_transaction_whose_index_entry_finds_no_room_stays_aborted() {
         assert_eq!(aborted.len(), 1, "{restart}");
         assert_eq!((aborted[0].producer_id, aborted[0].first_offset), (7, 0));
         node.append(&producer_batch(1, 1, false), 0).unwrap();
-        assert_eq!(node.log.segments.load()[0].txn_index.all().unwrap().len(), 1);
+        assert_eq!(node.log.segments()[0].txn_index.all().unwrap().len(), 1);
     }
 }
 
@@ -340,8 +337,8 @@ fn index_that_a_start_on_a_full_disk_could_not_build_is_built_by_the_next_one() 
     node.disk.crash_process();
 
     let node = open(&node.disk, &node.clock).unwrap();
-    let first = Arc::clone(&node.log.segments.load()[0]);
-    assert!(first.read_max_timestamp_so_far().unwrap().timestamp >= NOW);
+    let first = Arc::clone(&node.log.segments()[0]);
+    assert!(first.max_timestamp().unwrap().timestamp >= NOW);
     node.check();
     node.log.flush().unwrap();
     assert_eq!(node.log.recovery_point(), node.log.log_end_offset());
@@ -367,7 +364,7 @@ fn index_that_was_built_anew_below_the_recovery_point_survives_a_power_loss() {
         node.disk.lose_power(seed);
 
         let node = open(&node.disk, &node.clock).unwrap();
-        let first = Arc::clone(&node.log.segments.load()[0]);
+        let first = Arc::clone(&node.log.segments()[0]);
         assert!(first.offset_index.last_offset().unwrap() > 0, "{seed}: empty");
     }
 }
@@ -656,13 +653,13 @@ fn room_that_is_set_aside_comes_back_when_the_dir_is_full_and_when_the_log_is_id
         for _ in 0..30 {
             append().unwrap();
         }
-        assert!(log.active_segment().has_room_set_aside());
+        assert!(log.active_segment().has_preallocated_space());
     };
     let assert_given_back = || {
         let active = log.active_segment();
-        assert!(!active.has_room_set_aside());
+        assert!(!active.has_preallocated_space());
         assert_eq!(active.file().unwrap().len().unwrap(), active.size());
-        let metadata = std::fs::metadata(active.log_handle().path()).unwrap();
+        let metadata = std::fs::metadata(active.path()).unwrap();
         let taken = metadata.blocks() * 512;
         assert!(taken < active.size() + 200_000, "{taken} for {}", active.size());
     };
@@ -678,7 +675,10 @@ fn room_that_is_set_aside_comes_back_when_the_dir_is_full_and_when_the_log_is_id
     manager.check_room();
     grow();
     manager.run_retention(NOW);
-    assert!(log.active_segment().has_room_set_aside(), "it is not idle yet");
+    assert!(
+        log.active_segment().has_preallocated_space(),
+        "it is not idle yet"
+    );
     manager.run_retention(NOW);
     assert_given_back();
     assert_eq!(append().unwrap(), 609);
@@ -696,8 +696,8 @@ fn file_that_is_only_recovered_stays_as_old_as_it_is() {
     let segment = log.active_segment();
     for _ in 0..2 {
         segment.set_modified_ms(1_000_000).unwrap();
-        segment.start_recovery().unwrap();
-        segment.on_recovered().unwrap();
+        segment.start_recovery(false).unwrap();
+        segment.seal().unwrap();
         assert_eq!(segment.modified_ms().unwrap(), 1_000_000, "{}", segment.size());
         for _ in 0..2 {
             log.append_as_leader(&batch(100, 9_000, NOW), 0, AppendOrigin::Client, NOW)

@@ -174,19 +174,17 @@ fn time_indexes_that_kafka_wrote_are_believed() {
     for name in ["single", "old-3.9", "old-formats"] {
         let opened = open(name);
         for log in opened.manager.all_logs() {
-            for segment in log.segments.load_full().iter() {
+            for segment in log.segments().iter() {
                 segments_seen += 1;
                 segment.largest_timestamp().unwrap();
-                let path = segment.log_handle().path();
-                assert!(!segment.has_bad_index(), "{}", path.display());
+                let path = segment.path();
+                assert!(!segment.has_unusable_indexes(), "{}", path.display());
                 let entries = segment.time_index.all().unwrap();
                 for entry in entries {
-                    let found = segment
-                        .find_offset_by_timestamp(entry.timestamp, 0, |_| None)
-                        .unwrap();
+                    let found = segment.find_offset_by_timestamp(entry.timestamp, 0).unwrap();
                     assert_eq!(found.unwrap().timestamp, entry.timestamp, "{}", path.display());
                 }
-                assert!(!segment.has_bad_index(), "{}", path.display());
+                assert!(!segment.has_unusable_indexes(), "{}", path.display());
             }
         }
     }

@@ -43,7 +43,7 @@ pub use dirs::reserve::Reserve;
 pub use error::LogError;
 pub use manager::background::BackgroundIntervals;
 pub use manager::description::{LogDescription, LogDirContent, LogDirDescription};
-pub use manager::scrub::{LogScrubConfig, ScrubStats};
+pub use manager::scrub::LogScrubConfig;
 pub use manager::{LogDirFailureListener, LogManager, LogManagerConfig};
 pub use producer_state::verification::{TransactionCheck, VerificationGuard, VerificationRequest};
 pub use types::{
@@ -51,6 +51,7 @@ pub use types::{
     ProducerStateSummary, TimestampAndOffset, UNKNOWN_FILE_POSITION,
 };
 pub use unified_log::UnifiedLog;
+pub use unified_log::scrub::ScrubStats;
 
 /// A topic's name and a partition's index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

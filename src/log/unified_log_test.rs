@@ -1,11 +1,13 @@
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
+
 use super::log_manager_test::{TestClock, batch, config_with, open_manager};
 use super::*;
 use crate::io::sim_disk::SimDisk;
+use crate::io::stalling_disk::{StallingCall, StallingDisk};
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
 use crate::record::{BatchBuilder, BatchOptions, Batches, records_of};
-use bytes::Bytes;
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -585,7 +587,6 @@ fn topic_id_is_written_once_and_another_is_refused() {
 
 #[test]
 fn one_sync_serves_all_appends_that_wait_for_it() {
-    use crate::io::stalling_disk::{StallingCall, StallingDisk};
     let disk = Arc::new(StallingDisk::new(Arc::new(SimDisk::new())));
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &[PathBuf::from("/d")]);
     manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
@@ -629,7 +630,6 @@ fn one_sync_serves_all_appends_that_wait_for_it() {
 
 #[test]
 fn segment_that_is_rolled_during_a_flush_is_recovered_until_its_indexes_are_durable_too() {
-    use crate::io::stalling_disk::{StallingCall, StallingDisk};
     for seed in 0..20 {
         let sim = Arc::new(SimDisk::new());
         let disk = Arc::new(StallingDisk::new(sim.clone()));
@@ -682,7 +682,6 @@ fn segment_that_is_rolled_during_a_flush_is_recovered_until_its_indexes_are_dura
 
 #[test]
 fn flush_that_a_roll_overtook_leaves_the_rest_to_the_flush_of_the_roll() {
-    use crate::io::stalling_disk::{StallingCall, StallingDisk};
     let disk = Arc::new(StallingDisk::new(Arc::new(SimDisk::new())));
     let manager = open_manager(disk.clone(), TestClock::at(NOW), &[PathBuf::from("/d")]);
     manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
@@ -702,10 +701,10 @@ fn flush_that_a_roll_overtook_leaves_the_rest_to_the_flush_of_the_roll() {
         flush.join().unwrap().unwrap();
     });
     assert_eq!(log.recovery_point(), 0);
-    assert!(log.segments.load()[0].has_dirty_indexes());
+    assert!(log.segments()[0].has_unsynced_indexes());
     manager.run_roll_flushes();
     assert_eq!(log.recovery_point(), 3);
-    assert!(!log.segments.load()[0].has_dirty_indexes());
+    assert!(!log.segments()[0].has_unsynced_indexes());
 }
 
 #[test]
@@ -725,7 +724,7 @@ fn room_that_was_set_aside_for_a_segment_is_given_back_when_it_is_closed() {
         }
         let path = log.dir().join(format!("{base_offset:020}.log"));
         let metadata = std::fs::metadata(&path).unwrap();
-        assert_eq!(metadata.len(), log.segments.load().last().unwrap().size());
+        assert_eq!(metadata.len(), log.segments().last().unwrap().size());
         path
     };
     let room_behind = |path: &Path| {

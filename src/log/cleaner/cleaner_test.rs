@@ -2,16 +2,19 @@
 //! The random operations and crashes are in `model_test.rs`.
 
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use base64::Engine;
 use bytes::Bytes;
 use serde_json::Value;
 
 use super::*;
+use crate::io::clock::Clock;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::{SimDisk, SimOperation};
+use crate::log::cleaner::throttle::THROTTLE_PIECE;
 use crate::log::log_manager_test::{TestClock, config_with, open_manager};
-use crate::log::{AppendOrigin, FetchIsolation, LogConfig};
+use crate::log::{AppendOrigin, FetchIsolation, LogConfig, UnifiedLog};
 use crate::record::{BatchBuilder, BatchOptions, Batches, Compression, records_of};
 
 pub(crate) const NOW: i64 = 1_700_000_000_000;
@@ -570,10 +573,7 @@ fn cleaning_of_a_log_that_is_truncated_or_deleted_meanwhile_is_dropped() {
         }
         fixture.log.roll().unwrap();
         let manager = &fixture.manager.cleaner.manager;
-        let target = manager
-            .grab_filthiest([&fixture.log].into_iter(), NOW)
-            .unwrap()
-            .unwrap();
+        let target = manager.grab_filthiest([&fixture.log].into_iter(), NOW).unwrap();
         let settings = PassSettings {
             read_bytes: 1,
             ..LogCleanerConfig::default().pass_settings()
@@ -698,16 +698,16 @@ fn threads_clean_by_themselves_and_end_with_the_manager() {
         thread::yield_now();
     }
     manager.shutdown(1).unwrap();
-    assert!(lock(&manager.cleaner.threads).is_empty());
+    assert!(manager.cleaner.threads.lock().is_empty());
 }
 
 #[test]
 fn throttle_waits_for_what_was_charged_above_the_rate() {
-    let throttle = Throttle::new(1000.0);
+    let throttle = IoThrottle::new(1000.0);
     assert_eq!(throttle.charge(500, 10_000), Duration::from_millis(500));
     assert_eq!(throttle.charge(500, 10_000), Duration::from_millis(1000));
     assert_eq!(throttle.charge(100, 20_000), Duration::from_millis(100));
-    assert_eq!(Throttle::new(f64::MAX).charge(u64::MAX, 0), Duration::ZERO);
+    assert_eq!(IoThrottle::new(f64::MAX).charge(u64::MAX, 0), Duration::ZERO);
 }
 
 // ---- the internal topics
@@ -731,7 +731,7 @@ fn cleanings_take_as_long_as_their_common_rate_says() {
         log.update_high_watermark(log.log_end_offset());
         log.roll().unwrap();
     }
-    let throttle = Throttle::new(1000.0);
+    let throttle = IoThrottle::new(1000.0);
     let config = LogCleanerConfig {
         io_buffer_size: 0,
         ..LogCleanerConfig::default()
@@ -751,7 +751,7 @@ fn cleanings_take_as_long_as_their_common_rate_says() {
     for _ in 0..2 {
         let logs = fixture.manager.logs.load_full();
         let grabbed = fixture.manager.cleaner.manager.grab_filthiest(logs.values(), NOW);
-        let target = grabbed.unwrap().unwrap();
+        let target = grabbed.unwrap();
         let mut pass = CleanerPass::new(&target, config.pass_settings(), NOW, &gate);
         pass.run().unwrap();
         let stats = pass.stats;
@@ -775,7 +775,7 @@ fn cleanings_take_as_long_as_their_common_rate_says() {
 
 #[test]
 fn throttled_cleaning_ends_when_the_cleaner_does() {
-    let throttle = Throttle::new(1.0);
+    let throttle = IoThrottle::new(1.0);
     let clock = TestClock::at(NOW);
     let mut sleeps = 0;
     assert!(!throttle.pace(1_000_000, &*clock, |_| {

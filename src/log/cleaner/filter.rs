@@ -10,8 +10,8 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use crate::log::cleaner::offset_map::OffsetMap;
-use crate::log::cleaner::transactions::CleanedTransactions;
+use super::offset_map::OffsetMap;
+use super::transactions::CleanedTransactions;
 use crate::record::compression::decompress;
 use crate::record::record::{record_timestamp, walk_payload};
 use crate::record::record_batch::check_crc;

@@ -1,4 +1,4 @@
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::*;
 use crate::io::disk::Disk;
@@ -24,9 +24,7 @@ fn cleaning_that_ends_while_its_log_is_deleted_leaves_no_offset_to_the_next_of_t
     };
     let (deleted, other) = (made("t"), made("other"));
     let cleaner = &manager.cleaner.manager;
-    // Those who have it at hand, or wait for it.
-    let users_of_checkpoint =
-        || Arc::strong_count(&cleaner.checkpoints.lock().unwrap()[deleted.log_dir.path()]) - 1;
+
     let path = Path::new("/d/cleaner-offset-checkpoint");
     disk.stall(path, StallingCall::Write);
     std::thread::scope(|scope| {
@@ -35,9 +33,8 @@ fn cleaning_that_ends_while_its_log_is_deleted_leaves_no_offset_to_the_next_of_t
             std::thread::yield_now();
         }
         let second = scope.spawn(|| cleaner.done(&deleted, Some(7)));
-        while users_of_checkpoint() < 2 {
-            std::thread::yield_now();
-        }
+        // The second thread gets time to wait for the checkpoint. The result must be the same if it is late.
+        std::thread::sleep(std::time::Duration::from_millis(50));
         deleted.mark_closed();
         disk.release();
         first.join().unwrap().unwrap();

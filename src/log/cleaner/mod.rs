@@ -15,25 +15,25 @@ pub(super) mod filter;
 pub(super) mod manager;
 pub(super) mod offset_map;
 pub(super) mod pass;
+pub(super) mod throttle;
 pub(super) mod transactions;
 
-use std::io;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{io, thread};
 
-use crate::io::clock::Clock;
-use crate::log::cleaner::manager::LogCleanerManager;
-use crate::log::cleaner::offset_map::OffsetMap;
-use crate::log::cleaner::pass::{CleanError, CleanerPass, LogToClean, PassSettings, PassStats};
-use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
+use parking_lot::{Condvar, Mutex};
+
+use self::manager::LogCleanerManager;
+use self::offset_map::OffsetMap;
+use self::pass::{CleanError, CleanerPass, LogToClean, PassSettings, PassStats};
+use self::throttle::IoThrottle;
+use super::{LogError, LogManager, ScrubStats, TopicPartition};
 
 /// A full disk is looked at again after this long at the earliest.
 const NO_SPACE_BACKOFF_MS: i64 = 60_000;
-
-/// The longest sleep of a throttled cleaning before it looks whether it may go on.
-const THROTTLE_PIECE: Duration = Duration::from_millis(100);
 
 /// The smallest read, however small `log.cleaner.io.buffer.size` is.
 const READ_BYTES_MIN: usize = 4 * 1024;
@@ -77,47 +77,6 @@ impl LogCleanerConfig {
     }
 }
 
-/// Spreads reads and writes so that all threads together stay below a rate.
-#[derive(Debug)]
-pub(crate) struct Throttle {
-    bytes_per_second: f64,
-    /// When what was charged so far is paid for.
-    free_at_ms: Mutex<f64>,
-}
-
-impl Throttle {
-    pub fn new(bytes_per_second: f64) -> Self {
-        Self {
-            bytes_per_second,
-            free_at_ms: Mutex::new(0.0),
-        }
-    }
-
-    /// How long to wait after these bytes.
-    pub fn charge(&self, bytes: u64, now_ms: i64) -> Duration {
-        let cost_ms = bytes as f64 / self.bytes_per_second * 1000.0;
-        let mut free_at_ms = self.free_at_ms.lock().unwrap_or_else(PoisonError::into_inner);
-        *free_at_ms = free_at_ms.max(now_ms as f64) + cost_ms;
-        Duration::from_secs_f64(((*free_at_ms - now_ms as f64) / 1000.0).clamp(0.0, 86_400.0))
-    }
-
-    /// Sleeps by pieces until the bytes are paid for; false as soon as `sleep` says so.
-    pub fn pace(&self, bytes: u64, clock: &dyn Clock, mut sleep: impl FnMut(Duration) -> bool) -> bool {
-        let began_ms = clock.monotonic_ms();
-        let wait_ms = self.charge(bytes, began_ms).as_millis() as i64;
-        loop {
-            let left_ms = (began_ms + wait_ms - clock.monotonic_ms()).max(0);
-            let left = Duration::from_millis(left_ms.unsigned_abs());
-            if !sleep(left.min(THROTTLE_PIECE)) {
-                return false;
-            }
-            if left_ms == 0 || clock.monotonic_ms() >= began_ms + wait_ms {
-                return true;
-            }
-        }
-    }
-}
-
 /// What the manager of the logs holds of the cleaner.
 #[derive(Debug, Default)]
 pub(crate) struct Cleaner {
@@ -135,46 +94,33 @@ pub(crate) struct Cleaner {
 #[derive(Debug, Clone)]
 struct CleanerSettings {
     config: LogCleanerConfig,
-    throttle: Arc<Throttle>,
+    throttle: Arc<IoThrottle>,
 }
 
 impl CleanerSettings {
     fn new(config: LogCleanerConfig) -> Self {
         Self {
             config,
-            throttle: Arc::new(Throttle::new(config.io_max_bytes_per_second)),
+            throttle: Arc::new(IoThrottle::new(config.io_max_bytes_per_second)),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Cleaner {
-    /// Sleeps; false when the cleaner is to stop.
+    /// Sleeps for `duration`. Returns false as soon as the cleaner is stopped.
     pub fn wait(&self, duration: Duration) -> bool {
-        let is_stopping = lock(&self.is_stopping);
-        if *is_stopping || duration.is_zero() {
-            return !*is_stopping;
+        let mut is_stopping = self.is_stopping.lock();
+        if !*is_stopping && !duration.is_zero() {
+            self.stopping.wait_for(&mut is_stopping, duration);
         }
-        let (is_stopping, _) = self
-            .stopping
-            .wait_timeout_while(is_stopping, duration, |is_stopping| !*is_stopping)
-            .unwrap_or_else(PoisonError::into_inner);
         !*is_stopping
-    }
-
-    /// A thread of the same kind, which ends when `wait` says so.
-    pub fn adopt(&self, thread: thread::JoinHandle<()>) {
-        lock(&self.threads).push(thread);
     }
 
     /// Ends the cleanings and the threads.
     pub fn stop(&self) {
-        *lock(&self.is_stopping) = true;
+        *self.is_stopping.lock() = true;
         self.stopping.notify_all();
-        for thread in std::mem::take(&mut *lock(&self.threads)) {
+        for thread in std::mem::take(&mut *self.threads.lock()) {
             // What panicked there was said when it happened.
             let _ = thread.join();
         }
@@ -184,14 +130,14 @@ impl Cleaner {
 impl LogManager {
     /// Starts `log.cleaner.threads` threads; `shutdown` ends them.
     pub fn start_cleaner(self: &Arc<Self>, config: LogCleanerConfig) -> io::Result<()> {
-        *lock(&self.cleaner.settings) = Some(CleanerSettings::new(config));
+        *self.cleaner.settings.lock() = Some(CleanerSettings::new(config));
         self.start_cleaner_threads(0..config.threads)
     }
 
     /// Other settings, from the next cleaning on. Without threads that were started nothing happens.
     pub fn update_cleaner(self: &Arc<Self>, config: LogCleanerConfig) -> io::Result<()> {
         let running = {
-            let mut settings = lock(&self.cleaner.settings);
+            let mut settings = self.cleaner.settings.lock();
             match &mut *settings {
                 Some(settings) if settings.config != config => {
                     let running = settings.config.threads;
@@ -205,40 +151,42 @@ impl LogManager {
         self.start_cleaner_threads(running..config.threads)
     }
 
-    fn start_cleaner_threads(self: &Arc<Self>, indexes: std::ops::Range<usize>) -> io::Result<()> {
+    fn start_cleaner_threads(self: &Arc<Self>, indexes: Range<usize>) -> io::Result<()> {
         for index in indexes {
-            let weak = Arc::downgrade(self);
-            let cleaner = Arc::clone(&self.cleaner);
-            let run = move || {
-                loop {
-                    let Some(manager) = Weak::upgrade(&weak) else {
-                        return;
-                    };
-                    let Some(CleanerSettings { config, throttle }) = lock(&cleaner.settings).clone() else {
-                        return;
-                    };
-                    if index >= config.threads {
-                        return;
-                    }
-                    let cleaned = manager.clean_filthiest(&config, &throttle);
-                    drop(manager);
-                    let backoff = Duration::from_millis(config.backoff_ms);
-                    let pause = if cleaned { Duration::ZERO } else { backoff };
-                    if !cleaner.wait(pause) {
-                        return;
-                    }
-                }
-            };
-            let name = format!("log-cleaner-{index}");
-            let thread = thread::Builder::new().name(name).spawn(run)?;
-            lock(&self.cleaner.threads).push(thread);
+            self.spawn_rounds(&format!("log-cleaner-{index}"), Duration::ZERO, move |manager| {
+                let CleanerSettings { config, throttle } = manager.cleaner.settings.lock().clone()?;
+                (index < config.threads).then(|| match manager.clean_filthiest(&config, &throttle) {
+                    true => Duration::ZERO,
+                    false => Duration::from_millis(config.backoff_ms),
+                })
+            })?;
         }
+        Ok(())
+    }
+
+    /// Starts a thread that calls `round` until the cleaner stops. Each round returns the pause before the next
+    /// one, or `None` to end the thread.
+    pub(super) fn spawn_rounds(
+        self: &Arc<Self>,
+        name: &str,
+        mut pause: Duration,
+        round: impl Fn(&Self) -> Option<Duration> + Send + 'static,
+    ) -> io::Result<()> {
+        let (manager, cleaner) = (Arc::downgrade(self), Arc::clone(&self.cleaner));
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            while cleaner.wait(pause)
+                && let Some(next) = manager.upgrade().and_then(|manager| round(&manager))
+            {
+                pause = next;
+            }
+        })?;
+        self.cleaner.threads.lock().push(thread);
         Ok(())
     }
 
     /// Cleans what is dirty now, on this thread: tests and tools.
     pub fn clean_all(&self, config: &LogCleanerConfig) -> usize {
-        let throttle = Throttle::new(config.io_max_bytes_per_second);
+        let throttle = IoThrottle::new(config.io_max_bytes_per_second);
         let mut count = 0;
         while self.clean_filthiest(config, &throttle) {
             count += 1;
@@ -253,60 +201,49 @@ impl LogManager {
 
     /// Bytes read and written by the last cleaning.
     pub fn last_cleaning(&self) -> (u64, u64) {
-        let stats = *lock(&self.cleaner.last_stats);
+        let stats = *self.cleaner.last_stats.lock();
         (stats.bytes_read, stats.bytes_written)
     }
 
     /// One cleaning; false when there is nothing to do at once.
-    fn clean_filthiest(&self, config: &LogCleanerConfig, throttle: &Throttle) -> bool {
+    fn clean_filthiest(&self, config: &LogCleanerConfig, throttle: &IoThrottle) -> bool {
         let cleaner = &self.cleaner;
-        if *lock(&cleaner.is_stopping) || self.context.clock.now_ms() < *lock(&cleaner.no_space_until_ms) {
+        if *cleaner.is_stopping.lock() || self.context.clock.now_ms() < *cleaner.no_space_until_ms.lock() {
             return false;
         }
         let logs = self.logs.load_full();
-        let grabbed = cleaner
-            .manager
-            .grab_filthiest(logs.values(), self.context.clock.now_ms());
-        let target = match grabbed {
-            Ok(Some(target)) => target,
-            Ok(None) => return false,
-            Err(uncleanable) => {
-                self.give_up(&uncleanable.log, &uncleanable.error.to_string());
-                return true;
-            }
+        let now_ms = self.context.clock.now_ms();
+        let Some(target) = cleaner.manager.grab_filthiest(logs.values(), now_ms) else {
+            return false;
         };
         let cleaned_to = self.clean(&target, config, throttle);
         if let Err(error) = cleaner.manager.done(&target.log, cleaned_to) {
             tracing::warn!("{}: {error}", target.log.topic_partition());
         }
-        cleaned_to.is_some() || cleaner.manager.is_uncleanable(target.log.topic_partition())
-    }
-
-    fn give_up(&self, log: &UnifiedLog, why: &str) {
-        tracing::warn!(
-            "{}: cleaning failed, it is not cleaned any more: {why}",
-            log.topic_partition()
-        );
-        self.cleaner.manager.mark_uncleanable(log);
+        cleaned_to.is_some()
+            || cleaner
+                .manager
+                .uncleanable()
+                .contains(target.log.topic_partition())
     }
 
     /// The offset up to which it is clean now; `None` when the cleaning did not end well.
-    fn clean(&self, target: &LogToClean, config: &LogCleanerConfig, throttle: &Throttle) -> Option<i64> {
+    fn clean(&self, target: &LogToClean, config: &LogCleanerConfig, throttle: &IoThrottle) -> Option<i64> {
         let clock = &self.context.clock;
-        let gate = |bytes: u64| {
+        let pace = |bytes: u64| {
             // Whoever moves the log to another directory waits for the end of its cleaning.
             throttle.pace(bytes, &**clock, |piece| {
                 !self.cleaner.manager.is_paused(target.log.topic_partition()) && self.cleaner.wait(piece)
             })
         };
         let began_ms = clock.monotonic_ms();
-        let mut pass = CleanerPass::new(target, config.pass_settings(), clock.now_ms(), &gate);
+        let mut pass = CleanerPass::new(target, config.pass_settings(), clock.now_ms(), &pace);
         let result = catch_unwind(AssertUnwindSafe(|| pass.run()));
         let topic_partition = target.log.topic_partition();
         match result {
             Ok(Ok(end_offset)) => {
                 report(target, end_offset, &pass.stats, clock.monotonic_ms() - began_ms);
-                *lock(&self.cleaner.last_stats) = pass.stats;
+                *self.cleaner.last_stats.lock() = pass.stats;
                 return Some(end_offset);
             }
             Ok(Err(CleanError::Aborted)) => {
@@ -314,18 +251,19 @@ impl LogManager {
             }
             Ok(Err(CleanError::NoSpace(error))) => {
                 tracing::warn!("{topic_partition}: no room to clean in: {error}; it is tried again later");
-                *lock(&self.cleaner.no_space_until_ms) = clock.now_ms().saturating_add(NO_SPACE_BACKOFF_MS);
+                *self.cleaner.no_space_until_ms.lock() = clock.now_ms().saturating_add(NO_SPACE_BACKOFF_MS);
             }
-            // The directory went offline, which was said; its logs are left alone.
-            Ok(Err(CleanError::Failed(_))) if !target.log.log_dir.is_online() => {}
+
             Ok(Err(CleanError::Failed(error))) => {
-                self.give_up(&target.log, &error.to_string());
+                self.cleaner
+                    .manager
+                    .mark_uncleanable(&target.log, &error.to_string());
                 if matches!(error, LogError::CorruptRecord { .. }) {
                     // Where, and what is to be done about it.
-                    target.log.scrub(0, &gate, &mut crate::log::ScrubStats::default());
+                    target.log.scrub(0, &pace, &mut ScrubStats::default());
                 }
             }
-            Err(_) => self.give_up(&target.log, "it panicked"),
+            Err(_) => self.cleaner.manager.mark_uncleanable(&target.log, "it panicked"),
         }
         None
     }

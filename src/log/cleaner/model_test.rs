@@ -15,6 +15,7 @@ use super::cleaner_test::{NOW, all_bytes, compacted, tp};
 use super::*;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::{SimDisk, SimOperation};
+use crate::log::cleaner::manager::first_dirty_offset_of;
 use crate::log::log_manager_test::{TestClock, open_manager};
 use crate::log::{AppendOrigin, FetchIsolation, UnifiedLog};
 use crate::record::control_record::{
@@ -274,7 +275,7 @@ impl Model {
     }
 
     fn check_cleaned(&self) {
-        let cleaned_to = self.manager.cleaner.manager.first_dirty_offset_of(&self.log);
+        let cleaned_to = first_dirty_offset_of(&self.log).unwrap();
         let mut seen: HashMap<String, i64> = HashMap::new();
         for batch in all_bytes(&self.log) {
             let header = BatchHeader::parse(&batch).unwrap();

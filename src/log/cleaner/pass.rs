@@ -17,13 +17,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::cleaner::filter::{BatchFilter, FilterStats, LastRecord, Retained};
-use crate::log::cleaner::offset_map::OffsetMap;
-use crate::log::cleaner::transactions::CleanedTransactions;
-use crate::log::segment::LogSegment;
-use crate::log::segment::batch_scanner::{BatchScanner, ScanError};
-use crate::log::unified_log::Segments;
-use crate::log::unified_log::read::floor_segment;
+use super::filter::{BatchFilter, FilterStats, LastRecord, Retained};
+use super::offset_map::OffsetMap;
+use super::throttle::Pace;
+use super::transactions::CleanedTransactions;
+use crate::io::disk::is_no_space;
+use crate::log::dirs::partition_files::CLEANED_SUFFIX;
+use crate::log::segment::batch_scanner::ScanError;
+use crate::log::segment::transaction_index::collect_aborted;
+use crate::log::segment::{LogSegment, Segments, floor_segment};
 use crate::log::{LogError, UnifiedLog};
 use crate::record::compression::decompress;
 use crate::record::record::walk_payload;
@@ -49,12 +51,12 @@ pub(crate) struct LogToClean {
 }
 
 impl LogToClean {
-    pub fn total_bytes(&self) -> u64 {
-        self.clean_bytes + self.cleanable_bytes
+    fn is_outdated(&self) -> bool {
+        self.log.is_closed() || self.log.truncations() != self.truncations
     }
 
     pub fn cleanable_ratio(&self) -> f64 {
-        self.cleanable_bytes as f64 / self.total_bytes() as f64
+        self.cleanable_bytes as f64 / (self.clean_bytes + self.cleanable_bytes) as f64
     }
 }
 
@@ -84,25 +86,22 @@ pub(crate) enum CleanError {
     Failed(LogError),
 }
 
-/// Told of every byte that was read or written; may wait, and says whether to go on.
-pub(crate) type Gate<'a> = &'a dyn Fn(u64) -> bool;
-
 pub(crate) struct CleanerPass<'a> {
     target: &'a LogToClean,
     settings: PassSettings,
     now_ms: i64,
-    gate: Gate<'a>,
+    pace: Pace<'a>,
     uncharged: std::cell::Cell<u64>,
     pub stats: PassStats,
 }
 
 impl<'a> CleanerPass<'a> {
-    pub fn new(target: &'a LogToClean, settings: PassSettings, now_ms: i64, gate: Gate<'a>) -> Self {
+    pub fn new(target: &'a LogToClean, settings: PassSettings, now_ms: i64, pace: Pace<'a>) -> Self {
         Self {
             target,
             settings,
             now_ms,
-            gate,
+            pace,
             uncharged: std::cell::Cell::new(0),
             stats: PassStats::default(),
         }
@@ -135,43 +134,16 @@ impl<'a> CleanerPass<'a> {
         Ok(end_offset)
     }
 
-    // ---- errors and the gate
-
-    fn io_error(&self, segment: &LogSegment, operation: &'static str, error: io::Error) -> CleanError {
-        let log = &self.target.log;
-        // The files of a log that is deleted or was truncated may be elsewhere, gone, or shorter.
-        if log.is_closed() || log.truncations() != self.target.truncations || !self.is_in_list(segment) {
-            return CleanError::Aborted;
-        }
-        match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => CleanError::NoSpace(error),
-            io::ErrorKind::InvalidData => {
-                let path = segment.log_handle().path();
-                CleanError::Failed(log.log_dir.scan_error(&path, operation, error.into()))
-            }
-            _ => CleanError::Failed(log.log_dir.fail(&segment.log_handle().path(), operation, error)),
-        }
-    }
-
-    /// Old segments that retention took are none of ours any more; new ones were never in the list.
-    fn is_in_list(&self, segment: &LogSegment) -> bool {
-        let was = |segments: &Segments| segments.iter().any(|known| std::ptr::eq(&**known, segment));
-        !was(&self.target.segments) || was(&self.target.log.segments.load())
-    }
-
-    fn scan_error(&self, segment: &LogSegment, error: ScanError) -> CleanError {
-        match error {
-            ScanError::Io(error) => self.io_error(segment, "cleaning", error),
-            ScanError::Record(error) => self.record_error(segment, &error),
-        }
-    }
-
-    fn record_error(&self, segment: &LogSegment, error: &RecordError) -> CleanError {
-        match self.io_error(segment, "cleaning", io::ErrorKind::StorageFull.into()) {
-            CleanError::Aborted => CleanError::Aborted,
-            _ => CleanError::Failed(LogError::CorruptRecord {
-                reason: format!("{error} in {}", segment.log_handle().path().display()),
-            }),
+    /// For `map_err`: decides what an error while reading or writing `segment` means for the cleaning.
+    fn failed<E: Into<ScanError>>(&self, segment: &LogSegment) -> impl Fn(E) -> CleanError {
+        move |error| match error.into() {
+            _ if self.target.is_outdated() => CleanError::Aborted,
+            ScanError::Io(error) if is_no_space(&error) => CleanError::NoSpace(error),
+            error => match self.target.log.read_error(segment, error) {
+                // Retention has deleted the segment meanwhile.
+                LogError::Closed { .. } => CleanError::Aborted,
+                error => CleanError::Failed(error),
+            },
         }
     }
 
@@ -183,8 +155,7 @@ impl<'a> CleanerPass<'a> {
             return Ok(());
         }
         self.uncharged.set(0);
-        let log = &self.target.log;
-        if !(self.gate)(uncharged) || log.is_closed() || log.truncations() != self.target.truncations {
+        if !(self.pace)(uncharged) || self.target.is_outdated() {
             return Err(CleanError::Aborted);
         }
         Ok(())
@@ -197,40 +168,25 @@ impl<'a> CleanerPass<'a> {
         position: u64,
         mut visit: impl FnMut(&BatchHeader, Bytes) -> Result<bool, CleanError>,
     ) -> Result<(), CleanError> {
-        let file = segment
-            .file()
-            .map_err(|error| self.io_error(segment, "opening", error))?;
-        let end = segment.size();
-        let mut scanner = BatchScanner::with_read_size(file, position, end, self.settings.read_bytes);
-        let mut seen = position;
-        let mut next_offset = segment.base_offset();
-        let later = self.target.segments.iter().map(|other| other.base_offset());
-        let limit = later.filter(|base| *base > next_offset).min().unwrap_or(i64::MAX);
-        while let Some((batch, bytes)) = scanner.next_batch().map_err(|e| self.scan_error(segment, e))? {
-            seen = batch.end();
-            // No checksum is over the offset: one that a flipped bit made large would take all that is behind it for older.
-            if !(next_offset..limit).contains(&batch.header.last_offset()) {
-                let error = RecordError::InvalidBatch("offsets that do not follow those before them");
-                return Err(self.record_error(segment, &error));
+        let scanner = segment.scan_from(position, self.settings.read_bytes);
+        let mut scanner = scanner.map_err(self.failed(segment))?;
+        let end_offset = self.target.log.end_offset_of(segment);
+        let mut offsets = segment.base_offset()..end_offset.ok_or(CleanError::Aborted)?;
+        while let Some((batch, bytes)) = scanner.next_batch().map_err(self.failed(segment))? {
+            // No checksum covers the offset. One that damage has raised would make newer records look obsolete.
+            if !offsets.contains(&batch.header.last_offset()) {
+                return Err(self.failed(segment)(RecordError::InvalidBatch(
+                    "offsets out of order",
+                )));
             }
-            next_offset = batch.header.next_offset();
+            offsets.start = batch.header.next_offset();
             self.charge(bytes.len() as u64)?;
             if !visit(&batch.header, bytes)? {
-                return Ok(());
+                break;
             }
-        }
-        if seen < end {
-            let torn = RecordError::Torn {
-                position: seen as usize,
-                needed: (end - seen) as usize,
-                available: 0,
-            };
-            return Err(self.record_error(segment, &torn));
         }
         Ok(())
     }
-
-    // ---- the map
 
     fn build_offset_map(&mut self) -> Result<OffsetMap, CleanError> {
         let target = self.target;
@@ -246,8 +202,8 @@ impl<'a> CleanerPass<'a> {
             .collect();
         let mut transactions = CleanedTransactions::default();
         if let Some(segment) = dirty.first() {
-            let aborted = target.log.collect_aborted(&target.segments[first..], start, end);
-            transactions.add_aborted(aborted.map_err(|error| self.io_error(segment, "reading", error))?);
+            let aborted = collect_aborted(&target.segments[first..], start..end);
+            transactions.add_aborted(aborted.map_err(self.failed(segment))?);
         }
         for (index, segment) in dirty.iter().enumerate() {
             if self.map_segment(segment, &mut map, &mut transactions)? {
@@ -269,15 +225,15 @@ impl<'a> CleanerPass<'a> {
     ) -> Result<bool, CleanError> {
         let start = self.target.first_dirty_offset;
         let position = segment
-            .headers_towards(start)
-            .map_err(|error| self.scan_error(segment, error))?
+            .scan_towards(start)
+            .map_err(self.failed(segment))?
             .position();
         let mut is_full = false;
+
         let mut bytes_read = 0;
         self.for_each_batch(segment, position, |header, batch| {
             bytes_read += batch.len() as u64;
-            is_full = map_batch(header, &batch, start, map, transactions)
-                .map_err(|error| self.record_error(segment, &error))?;
+            is_full = map_batch(header, &batch, start, map, transactions).map_err(self.failed(segment))?;
             Ok(!is_full)
         })?;
         self.stats.map_bytes_read += bytes_read;
@@ -293,15 +249,11 @@ impl<'a> CleanerPass<'a> {
         match clean.last() {
             None => Ok(0),
             Some(segment) => {
-                let modified_ms = segment
-                    .modified_ms()
-                    .map_err(|e| self.io_error(segment, "reading", e))?;
+                let modified_ms = segment.modified_ms().map_err(self.failed(segment))?;
                 Ok(modified_ms - target.log.config().delete_retention_ms)
             }
         }
     }
-
-    // ---- copying
 
     /// Neighbours that fit into one segment by size, indexes and offsets, as ranges of the first `count` segments.
     fn group_segments(&self, count: usize) -> Result<Vec<std::ops::Range<usize>>, CleanError> {
@@ -311,14 +263,8 @@ impl<'a> CleanerPass<'a> {
         let segments = &self.target.segments[..count];
         let mut sizes = Vec::with_capacity(count);
         for segment in segments {
-            let entries = segment.offset_index.file().entries();
-            let time_entries = segment.time_index.file().entries();
-            match (entries, time_entries) {
-                (Ok(entries), Ok(time_entries)) => {
-                    sizes.push((segment.size(), entries * 8, time_entries * 12))
-                }
-                (Err(error), _) | (_, Err(error)) => return Err(self.io_error(segment, "reading", error)),
-            }
+            let (index, time_index) = segment.index_sizes().map_err(self.failed(segment))?;
+            sizes.push((segment.size(), index, time_index));
         }
         let last_offset_of = |index: usize| {
             let next = segments.get(index + 1).map(|next| next.base_offset());
@@ -360,49 +306,41 @@ impl<'a> CleanerPass<'a> {
         transactions: &mut CleanedTransactions,
     ) -> Result<(), CleanError> {
         let target = self.target;
+        let config = target.log.config();
         let old = &target.segments[group.clone()];
         let Some((first, last)) = old.first().zip(old.last()) else {
             return Ok(());
         };
-        let cleaned = target
-            .log
-            .create_cleaned_segment(first.base_offset())
-            .map_err(|error| self.io_error(first, "making a cleaned segment of", error))?;
+        let cleaned = LogSegment::create(target.log.files(), first.base_offset(), &config, CLEANED_SUFFIX)
+            .map_err(self.failed(first))?;
         let mut copy = || -> Result<bool, CleanError> {
             for index in group.clone() {
                 let segment = &target.segments[index];
-                let failed = |error: io::Error| self.io_error(segment, "cleaning", error);
+                let failed = |error| self.failed::<io::Error>(segment)(error);
                 let modified_ms = segment.modified_ms().map_err(failed)?;
                 let upper_bound = match target.segments.get(index + 1).filter(|_| index + 1 < group.end) {
                     Some(next) => next.base_offset(),
-                    None => segment
-                        .read_next_offset()
-                        .map_err(|e| self.scan_error(segment, e))?,
+                    None => segment.read_next_offset().map_err(self.failed(segment))?,
                 };
-                let aborted =
-                    target
-                        .log
-                        .collect_aborted(&target.segments[index..], segment.base_offset(), upper_bound);
+                let aborted = collect_aborted(&target.segments[index..], segment.base_offset()..upper_bound);
                 transactions.add_aborted(aborted.map_err(failed)?);
                 let filter = BatchFilter {
                     map,
                     now_ms: self.now_ms,
-                    delete_retention_ms: target.log.config().delete_retention_ms,
+                    delete_retention_ms: config.delete_retention_ms,
                     retain_legacy_deletes: modified_ms > legacy_delete_horizon_ms,
                     last_records,
                     upper_bound_offset: target.first_uncleanable_offset,
                 };
                 self.clean_into(segment, &cleaned, &filter, transactions)?;
             }
-            let failed = |error: io::Error| self.io_error(&cleaned, "writing", error);
-            cleaned.on_become_inactive().map_err(failed)?;
-            cleaned.flush_log().map_err(failed)?;
-            cleaned.mark_indexes_dirty();
-            cleaned.flush_indexes().map_err(failed)?;
-            let modified_ms = last
-                .modified_ms()
-                .map_err(|e| self.io_error(last, "reading", e))?;
-            cleaned.set_modified_ms(modified_ms).map_err(failed)?;
+            let modified_ms = last.modified_ms().map_err(self.failed(last))?;
+            cleaned
+                .seal()
+                .and_then(|()| cleaned.flush_log())
+                .and_then(|()| cleaned.flush_indexes())
+                .and_then(|()| cleaned.set_modified_ms(modified_ms))
+                .map_err(self.failed(&cleaned))?;
             target
                 .log
                 .replace_segments(&cleaned, old, target.truncations)
@@ -414,13 +352,10 @@ impl<'a> CleanerPass<'a> {
             Err(error) => error,
         };
         // Where the directory failed the replacement may have begun: then the new files are all that is left of the records.
-        if target.log.log_dir.is_online()
+        if target.log.log_dir().is_online()
             && let Err(error) = cleaned.remove_files()
         {
-            tracing::debug!(
-                "{}: {error}; a start removes it",
-                cleaned.log_handle().path().display()
-            );
+            tracing::debug!("{}: {error}; a start removes it", cleaned.path().display());
         }
         Err(result)
     }
@@ -432,18 +367,18 @@ impl<'a> CleanerPass<'a> {
         filter: &BatchFilter<'_>,
         transactions: &mut CleanedTransactions,
     ) -> Result<(), CleanError> {
-        let mut output = Output::default();
+        let mut output = WriteBuffer::default();
         let mut stats = self.stats;
         self.for_each_batch(segment, 0, |header, batch| {
             stats.bytes_read += batch.len() as u64;
             let retained = filter
                 .filter(header, &batch, transactions, &mut stats.filter)
-                .map_err(|error| self.record_error(segment, &error))?;
+                .map_err(self.failed(segment))?;
             match retained {
                 Retained::Nothing => {}
                 Retained::AsItIs => output.push(*header, batch),
                 Retained::Rewritten(bytes) => {
-                    let header = BatchHeader::parse(&bytes).map_err(|e| self.record_error(segment, &e))?;
+                    let header = BatchHeader::parse(&bytes).map_err(self.failed(segment))?;
                     output.push(header, bytes);
                 }
             }
@@ -455,55 +390,38 @@ impl<'a> CleanerPass<'a> {
         stats.bytes_written += self.write(cleaned, &mut output)?;
         for txn in transactions.take_retained() {
             let appended = cleaned.txn_index.append(&txn);
-            appended.map_err(|error| self.io_error(cleaned, "writing the index of", error))?;
+            appended.map_err(self.failed(cleaned))?;
         }
         self.stats = stats;
         Ok(())
     }
 
-    fn write(&self, cleaned: &LogSegment, output: &mut Output) -> Result<u64, CleanError> {
-        if output.batches.is_empty() {
+    fn write(&self, cleaned: &LogSegment, output: &mut WriteBuffer) -> Result<u64, CleanError> {
+        let WriteBuffer { batches, bytes } = std::mem::take(output);
+        let Some((last, _)) = batches.last() else {
             return Ok(0);
+        };
+        if !cleaned.fits(last.last_offset()) {
+            return Err(self.failed(cleaned)(RecordError::InvalidBatch("offset overflow")));
         }
-        if let Some(last) = output
-            .headers
-            .last()
-            .filter(|last| !cleaned.fits(last.last_offset()))
-        {
-            return Err(CleanError::Failed(LogError::CorruptRecord {
-                reason: format!(
-                    "offset {} does not fit into {}",
-                    last.last_offset(),
-                    cleaned.log_handle().path().display()
-                ),
-            }));
-        }
-        let parts: Vec<&[u8]> = output.batches.iter().map(|batch| &batch[..]).collect();
-        cleaned
-            .append(&output.headers, &parts)
-            .map_err(|error| self.io_error(cleaned, "writing", error))?;
-        let written = output.bytes as u64;
-        output.headers.clear();
-        output.batches.clear();
-        output.bytes = 0;
-        self.charge(written)?;
-        Ok(written)
+        let parts: Vec<&[u8]> = batches.iter().map(|(_, batch)| &batch[..]).collect();
+        cleaned.append(&batches, &parts).map_err(self.failed(cleaned))?;
+        self.charge(bytes as u64)?;
+        Ok(bytes as u64)
     }
 }
 
 /// Batches that wait to be written.
 #[derive(Debug, Default)]
-struct Output {
-    headers: Vec<BatchHeader>,
-    batches: Vec<Bytes>,
+struct WriteBuffer {
+    batches: Vec<(BatchHeader, Bytes)>,
     bytes: usize,
 }
 
-impl Output {
+impl WriteBuffer {
     fn push(&mut self, header: BatchHeader, batch: Bytes) {
         self.bytes += batch.len();
-        self.headers.push(header);
-        self.batches.push(batch);
+        self.batches.push((header, batch));
     }
 }
 
@@ -516,7 +434,7 @@ fn map_batch(
     transactions: &mut CleanedTransactions,
 ) -> Result<bool, RecordError> {
     check_crc(batch)?;
-    let goes = if header.is_control() {
+    let has_no_live_keys = if header.is_control() {
         transactions.on_control_batch(header, batch)?;
         true
     } else {
@@ -528,7 +446,7 @@ fn map_batch(
             is_full = key.is_some_and(|key| !map.put(key, offset));
         }
     };
-    if goes || header.last_offset() < start_offset {
+    if has_no_live_keys || header.last_offset() < start_offset {
         // Nothing in it is the latest of its key.
     } else if header.magic < 2 {
         for record in records_of(batch)? {

@@ -6,19 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
 
+use bytes::Bytes;
+
 use crate::log::segment::transaction_index::AbortedTxn;
 use crate::record::control_record::{ControlRecordType, control_type_of};
 use crate::record::{BatchHeader, RecordError};
-use bytes::Bytes;
-
-/// An aborted transaction in the order of its first offset.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Upcoming {
-    first_offset: i64,
-    producer_id: i64,
-    last_offset: i64,
-    last_stable_offset: i64,
-}
 
 #[derive(Debug, Clone, Copy)]
 struct OngoingAborted {
@@ -28,7 +20,7 @@ struct OngoingAborted {
 
 #[derive(Debug, Default)]
 pub(crate) struct CleanedTransactions {
-    upcoming: BinaryHeap<Reverse<Upcoming>>,
+    upcoming: BinaryHeap<Reverse<AbortedTxn>>,
     ongoing_aborted: HashMap<i64, OngoingAborted>,
     ongoing_committed: HashSet<i64>,
     /// Markers that stay, for the transaction index of the cleaned segment.
@@ -36,34 +28,21 @@ pub(crate) struct CleanedTransactions {
 }
 
 impl CleanedTransactions {
-    /// What the transaction indexes say of the segment that is walked next.
+    /// What the transaction indexes say of the segment that is walked txn.
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
-        let added: BTreeSet<Upcoming> = aborted
-            .into_iter()
-            .map(|txn| Upcoming {
-                first_offset: txn.first_offset,
-                producer_id: txn.producer_id,
-                last_offset: txn.last_offset,
-                last_stable_offset: txn.last_stable_offset,
-            })
-            .collect();
+        let added: BTreeSet<AbortedTxn> = aborted.into_iter().collect();
         self.upcoming.extend(added.into_iter().map(Reverse));
     }
 
     fn begin_up_to(&mut self, offset: i64) {
-        while let Some(Reverse(next)) = self.upcoming.peek().copied() {
-            if next.first_offset > offset {
+        while let Some(Reverse(txn)) = self.upcoming.peek().copied() {
+            if txn.first_offset > offset {
                 break;
             }
             self.upcoming.pop();
-            let txn = AbortedTxn {
-                producer_id: next.producer_id,
-                first_offset: next.first_offset,
-                last_offset: next.last_offset,
-                last_stable_offset: next.last_stable_offset,
-            };
+
             self.ongoing_aborted
-                .entry(next.producer_id)
+                .entry(txn.producer_id)
                 .or_insert(OngoingAborted {
                     txn,
                     saw_batch: false,

@@ -1,124 +1,36 @@
-//! Which of the logs' files are open: opened when needed, closed again when there are too many.
+//! Bounds the number of open segment files. A file is opened when it is needed, and one that was not used
+//! lately is closed when there are too many. A file that a reader still holds stays open beyond the bound.
 //!
-//! Owns the bound on descriptors (common machines give a process 20,000, and connections need theirs). A file that
-//! somebody uses at the moment stays open until he is done, so the bound may be passed by as many.
-//! Invariants: a handle's path follows its partition's folder and its own suffix, so that a file can be opened again
-//! after a rename; no lock is taken while a file is open already; no lock that others need is held while the disk works
-//! (one that stalls would stall them).
+//! Invariants: a handle's path follows renames, so that its file can always be opened again. The cache's
+//! lock is never held during I/O, because one stalled disk would then stall all the others.
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
 
-use crate::io::disk::{Disk, DiskFile, OpenMode};
-use crate::log::dirs::unsynced::Unsynced;
+use super::partition_files::{FileKind, PartitionDir, file_name, remove_if_exists};
+use crate::io::disk::{Disk, DiskFile, OpenMode, is_inaccessible};
 
-/// The folder of a partition. It is renamed when the log is deleted, found stray, or moved between log dirs.
-#[derive(Debug)]
-pub(crate) struct PartitionDir {
-    path: ArcSwap<PathBuf>,
-    /// Files were made, renamed or removed since the folder was last synced.
-    unsynced: Unsynced,
-    /// Held between the folder's rename and the change of `path`.
-    moving: Mutex<()>,
-}
-
-impl PartitionDir {
-    pub fn new(path: PathBuf) -> Arc<Self> {
-        Arc::new(Self {
-            path: ArcSwap::from_pointee(path),
-            unsynced: Unsynced::default(),
-            moving: Mutex::new(()),
-        })
-    }
-
-    pub fn path(&self) -> Arc<PathBuf> {
-        self.path.load_full()
-    }
-
-    /// Gives the folder another name. Who finds nothing by the old one meanwhile waits for the new one.
-    pub fn rename(&self, disk: &dyn Disk, to: PathBuf) -> io::Result<()> {
-        let _moving = self.lock_moving();
-        disk.rename(&self.path.load(), &to)?;
-        self.path.store(Arc::new(to));
-        Ok(())
-    }
-
-    fn lock_moving(&self) -> MutexGuard<'_, ()> {
-        self.moving.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub fn mark_dirty(&self) {
-        self.unsynced.mark();
-    }
-
-    pub fn is_dirty(&self) -> bool {
-        self.unsynced.is_marked()
-    }
-
-    pub fn sync_if_dirty(&self, disk: &dyn Disk) -> io::Result<()> {
-        self.unsynced.sync(|| disk.sync_dir(&self.path.load()))
-    }
-}
-
-/// What a file of a segment is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum FileKind {
-    Log,
-    OffsetIndex,
-    TimeIndex,
-    TransactionIndex,
-    ProducerSnapshot,
-}
-
-impl FileKind {
-    pub fn extension(self) -> &'static str {
-        match self {
-            FileKind::Log => ".log",
-            FileKind::OffsetIndex => ".index",
-            FileKind::TimeIndex => ".timeindex",
-            FileKind::TransactionIndex => ".txnindex",
-            FileKind::ProducerSnapshot => ".snapshot",
-        }
-    }
-}
-
-pub(crate) const DELETED_SUFFIX: &str = ".deleted";
-pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
-pub(crate) const SWAP_SUFFIX: &str = ".swap";
-/// Of an offset index that is built anew, until all indexes of its segment are durable. Not the cleaner's: that may clean the
-/// segment meanwhile, and a start takes what it finds of its names for an interrupted cleaning. Kafka leaves unknown names alone.
-pub(crate) const REBUILT_SUFFIX: &str = ".rebuilt";
-
-/// `<20 digits><extension>`.
-pub(crate) fn file_name(base_offset: i64, kind: FileKind) -> String {
-    format!("{base_offset:020}{}", kind.extension())
-}
-
-const SUFFIXES: [&str; 5] = ["", DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX, REBUILT_SUFFIX];
-
-fn suffix_index(suffix: &str) -> u8 {
-    SUFFIXES.iter().position(|known| *known == suffix).unwrap_or(0) as u8
-}
-
-/// One file of a segment, open or not.
+/// One file of a segment, whether it is open or not.
 #[derive(Debug)]
 pub(crate) struct FileHandle {
     cache: Arc<OpenFileCache>,
     dir: Arc<PartitionDir>,
     base_offset: i64,
     kind: FileKind,
-    suffix: AtomicU8,
+    suffix: Mutex<&'static str>,
     open: ArcSwapOption<Arc<dyn DiskFile>>,
+    /// True if the file was used since the cache last considered closing it.
     used: AtomicBool,
     /// Held while the file is opened or renamed.
     opening: Mutex<()>,
-    /// The file has no name any more: it stays open as long as somebody may read it.
-    is_nameless: AtomicBool,
+    /// True after `unlink`. The cache must not close the file, because it could not be opened again.
+    is_unlinked: AtomicBool,
 }
 
 impl FileHandle {
@@ -133,29 +45,19 @@ impl FileHandle {
             dir: Arc::clone(dir),
             base_offset,
             kind,
-            suffix: AtomicU8::new(0),
+            suffix: Mutex::new(""),
             open: ArcSwapOption::empty(),
             used: AtomicBool::new(false),
             opening: Mutex::new(()),
-            is_nameless: AtomicBool::new(false),
+            is_unlinked: AtomicBool::new(false),
         })
     }
 
-    /// The same for a file whose name has this suffix from the start.
-    pub fn with_suffix(
-        cache: &Arc<OpenFileCache>,
-        dir: &Arc<PartitionDir>,
-        base_offset: i64,
-        kind: FileKind,
-        suffix: &'static str,
-    ) -> Arc<Self> {
-        let handle = Self::new(cache, dir, base_offset, kind);
-        handle.suffix.store(suffix_index(suffix), Ordering::Release);
-        handle
+    pub fn path(&self) -> PathBuf {
+        self.path_with(*self.suffix.lock())
     }
 
-    pub fn path(&self) -> PathBuf {
-        let suffix = SUFFIXES[usize::from(self.suffix.load(Ordering::Acquire)) % SUFFIXES.len()];
+    fn path_with(&self, suffix: &str) -> PathBuf {
         self.dir
             .path()
             .join(file_name(self.base_offset, self.kind) + suffix)
@@ -165,138 +67,130 @@ impl FileHandle {
         &*self.cache.disk
     }
 
-    /// Of the open file, else by its name: what is looked at once need not be opened.
+    /// Returns the file's length without opening it.
     pub fn file_len(&self) -> io::Result<u64> {
         match &*self.open.load() {
             Some(file) => file.len(),
-            None => match self.disk().file_len(&self.path()) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    drop(self.dir.lock_moving());
-                    self.disk().file_len(&self.path())
-                }
-                result => result,
-            },
+            None => self.len_at_path(),
         }
     }
 
-    /// The open file; opens one that exists.
+    /// The length of the file that has this handle's name now, which need not be the open one.
+    pub fn len_at_path(&self) -> io::Result<u64> {
+        let _opening = self.opening.lock();
+        self.dir.despite_rename(|| self.disk().file_len(&self.path()))
+    }
+
+    /// Returns the open file, opening it if necessary.
     pub fn get(self: &Arc<Self>) -> io::Result<Arc<dyn DiskFile>> {
-        self.get_or_open(OpenMode::ReadWrite)
-    }
-
-    /// The open file; makes it if it is not there.
-    pub fn get_or_create(self: &Arc<Self>) -> io::Result<Arc<dyn DiskFile>> {
-        self.get_or_open(OpenMode::Create)
-    }
-
-    fn get_or_open(self: &Arc<Self>, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = &*self.open.load() {
             if !self.used.load(Ordering::Relaxed) {
                 self.used.store(true, Ordering::Relaxed);
             }
             return Ok(Arc::clone(file));
         }
-        self.cache.open(self, mode)
+        self.open_as(OpenMode::ReadWrite)
     }
 
-    /// Makes the file, empty.
+    fn open_as(self: &Arc<Self>, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        let opening = self.opening.lock();
+        if mode != OpenMode::CreateTruncate
+            && let Some(file) = &*self.open.load()
+        {
+            return Ok(Arc::clone(file));
+        }
+        let file = self.dir.despite_rename(|| self.disk().open(&self.path(), mode))?;
+        self.open.store(Some(Arc::new(Arc::clone(&file))));
+        self.used.store(true, Ordering::Relaxed);
+        drop(opening);
+        self.cache.add(self);
+        Ok(file)
+    }
+
+    /// Creates the file, or empties it if it exists.
     pub fn create(self: &Arc<Self>) -> io::Result<()> {
+        self.open_as(OpenMode::CreateTruncate)?;
         self.dir.mark_dirty();
-        self.close();
-        self.cache.open(self, OpenMode::CreateTruncate).map(|_| ())
+        Ok(())
+    }
+
+    /// Empties the file. One that is missing or inaccessible is replaced by a new one.
+    pub fn clear(self: &Arc<Self>) -> io::Result<()> {
+        match self.get() {
+            Err(error) if is_inaccessible(&error) => self.remove().and_then(|()| self.create()),
+            opened => opened?.set_len(0),
+        }
+    }
+
+    pub fn write(self: &Arc<Self>, parts: &[&[u8]], position: u64) -> io::Result<()> {
+        self.get()?.write_all_vectored_at(parts, position)
+    }
+
+    pub fn sync(self: &Arc<Self>) -> io::Result<()> {
+        self.get()?.sync_data()
     }
 
     pub fn close(&self) {
         self.open.store(None);
     }
 
-    #[cfg(test)]
-    pub fn exists(&self) -> bool {
-        self.disk().exists(&self.path())
-    }
-
-    /// Makes the names in the file's folder durable.
     pub fn sync_folder(&self) -> io::Result<()> {
         self.dir.sync_if_dirty(self.disk())
     }
 
-    /// The file, which is not there, will be made with this suffix.
-    pub fn call_it(&self, suffix: &'static str) {
-        self.close();
-        self.suffix.store(suffix_index(suffix), Ordering::Release);
+    /// Sets the suffix of a file that does not exist yet.
+    pub fn set_suffix(&self, suffix: &'static str) {
+        *self.suffix.lock() = suffix;
     }
 
-    /// Renames the file to one with this suffix; a file that is not there (a transaction index) is left so.
+    /// Renames the file. A missing file, such as an unneeded transaction index, is no error.
     pub fn change_suffix(&self, suffix: &'static str) -> io::Result<()> {
-        // Nobody may look for the file between its rename and the change of our path.
-        let _opening = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
+        let _opening = self.opening.lock();
         self.rename_to(suffix)
     }
 
-    /// The same if it has the suffix `from`.
-    pub fn change_suffix_of(&self, from: &'static str, suffix: &'static str) -> io::Result<()> {
-        let _opening = self.opening.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.suffix.load(Ordering::Acquire) == suffix_index(from) {
-            self.rename_to(suffix)
-        } else {
-            Ok(())
+    /// Gives the file its plain name if it still ends in `suffix`. Retention may have renamed it meanwhile.
+    pub fn remove_suffix(&self, suffix: &str) -> io::Result<()> {
+        let _opening = self.opening.lock();
+        if *self.suffix.lock() == suffix {
+            self.rename_to("")?;
         }
+        Ok(())
     }
 
     fn rename_to(&self, suffix: &'static str) -> io::Result<()> {
-        let from = self.path();
-        let to = self
-            .dir
-            .path()
-            .join(file_name(self.base_offset, self.kind) + suffix);
-        self.dir.mark_dirty();
-        match self.disk().rename(&from, &to) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => {
-                self.suffix.store(suffix_index(suffix), Ordering::Release);
-                Ok(())
-            }
+        match self.disk().rename(&self.path(), &self.path_with(suffix)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => self.set_suffix(suffix),
         }
+        self.dir.mark_dirty();
+        Ok(())
     }
 
-    /// Removes the file's name at once; who has the handle can read on until `remove`. For a full disk, which may not have
-    /// the room for another name.
-    pub fn remove_name(self: &Arc<Self>) -> io::Result<()> {
+    /// Removes the file's name but keeps it readable until `remove`. Unlike a rename, this needs no space.
+    pub fn unlink(self: &Arc<Self>) -> io::Result<()> {
+        self.is_unlinked.store(true, Ordering::Release);
         match self.get() {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            opened => drop(opened?),
+            Err(error) if !is_inaccessible(&error) => Err(error),
+            _ => remove_if_exists(self.disk(), &self.path()).inspect(|()| self.dir.mark_dirty()),
         }
-        // From here on it is not closed to make room.
-        self.is_nameless.store(true, Ordering::Release);
-        self.get()?;
-        self.dir.mark_dirty();
-        remove_if_exists(self.disk(), &self.path())
     }
 
     pub fn remove(&self) -> io::Result<()> {
         self.close();
-        if self.is_nameless.load(Ordering::Acquire) {
+        if self.is_unlinked.load(Ordering::Acquire) {
             return Ok(());
         }
-        self.dir.mark_dirty();
-        remove_if_exists(self.disk(), &self.path())
+        remove_if_exists(self.disk(), &self.path()).inspect(|()| self.dir.mark_dirty())
     }
 }
 
-pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {
-    match disk.remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// The bound, and a ring of the handles that are open (second chance: a handle that was used since is passed over).
 #[derive(Debug)]
 pub(crate) struct OpenFileCache {
     disk: Arc<dyn Disk>,
     max_open_files: usize,
+    /// The open files, in the order in which they are considered for closing.
     ring: Mutex<VecDeque<Weak<FileHandle>>>,
-    opened: AtomicUsize,
 }
 
 impl OpenFileCache {
@@ -304,62 +198,34 @@ impl OpenFileCache {
         Arc::new(Self {
             disk,
             max_open_files: max_open_files.max(1),
-            ring: Mutex::new(VecDeque::new()),
-            opened: AtomicUsize::new(0),
+            ring: Mutex::default(),
         })
     }
 
-    /// How often a file was opened, for tests and metrics.
-    #[cfg(test)]
-    pub fn opened(&self) -> usize {
-        self.opened.load(Ordering::Relaxed)
+    fn add(&self, opened: &Arc<FileHandle>) {
+        while let Some(surplus) = self.take_surplus() {
+            surplus.close();
+        }
+        self.ring.lock().push_back(Arc::downgrade(opened));
     }
 
-    fn open(&self, handle: &Arc<FileHandle>, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let _opening = handle.opening.lock().unwrap_or_else(PoisonError::into_inner);
-        if mode != OpenMode::CreateTruncate
-            && let Some(file) = &*handle.open.load()
-        {
-            return Ok(Arc::clone(file));
-        }
-        let file = match self.disk.open(&handle.path(), mode) {
-            // The folder or the file was just renamed: the path is another now, or is about to be.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                drop(handle.dir.lock_moving());
-                self.disk.open(&handle.path(), mode)?
+    /// Picks a file to close if the cache is full. A file that was used lately gets a second chance.
+    fn take_surplus(&self) -> Option<Arc<FileHandle>> {
+        let mut ring = self.ring.lock();
+        for _ in 0..2 * ring.len() {
+            if ring.len() < self.max_open_files {
+                break;
             }
-            result => result?,
-        };
-        self.opened.fetch_add(1, Ordering::Relaxed);
-        let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
-        self.make_room(&mut ring);
-        handle.open.store(Some(Arc::new(Arc::clone(&file))));
-        handle.used.store(true, Ordering::Relaxed);
-        ring.push_back(Arc::downgrade(handle));
-        Ok(file)
-    }
-
-    fn make_room(&self, ring: &mut VecDeque<Weak<FileHandle>>) {
-        let mut looked_at = 0;
-        let limit = ring.len() * 2;
-        while ring.len() >= self.max_open_files && looked_at <= limit {
-            looked_at += 1;
-            let Some(weak) = ring.pop_front() else {
-                return;
-            };
-            let Some(handle) = weak.upgrade() else {
+            let weak = ring.pop_front()?;
+            let Some(handle) = weak.upgrade().filter(|handle| handle.open.load().is_some()) else {
                 continue;
             };
-            if handle.open.load().is_none() {
-                continue;
+            if !handle.used.swap(false, Ordering::Relaxed) && !handle.is_unlinked.load(Ordering::Acquire) {
+                return Some(handle);
             }
-            let is_nameless = handle.is_nameless.load(Ordering::Acquire);
-            if handle.used.swap(false, Ordering::Relaxed) || is_nameless {
-                ring.push_back(weak);
-            } else {
-                handle.close();
-            }
+            ring.push_back(weak);
         }
+        None
     }
 }
 

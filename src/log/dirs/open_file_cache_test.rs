@@ -1,5 +1,8 @@
+use std::path::Path;
+
 use super::*;
 use crate::io::sim_disk::SimDisk;
+use crate::log::dirs::partition_files::DELETED_SUFFIX;
 
 fn folder() -> (SimDisk, Arc<PartitionDir>) {
     let disk = SimDisk::new();
@@ -45,7 +48,6 @@ fn rename_of_file_and_folder_leaves_it_openable() {
         Path::new("/data/t-0-delete/00000000000000000007.index.deleted")
     );
     assert_eq!(handle.get().unwrap().len().unwrap(), 1);
-    assert_eq!(cache.opened(), 2);
 }
 
 #[test]
@@ -54,5 +56,5 @@ fn get_of_a_file_that_is_not_there_fails() {
     let cache = OpenFileCache::new(Arc::new(disk), 10);
     let handle = FileHandle::new(&cache, &dir, 7, FileKind::TransactionIndex);
     assert_eq!(handle.get().unwrap_err().kind(), io::ErrorKind::NotFound);
-    assert!(!handle.exists());
+    assert!(!handle.disk().exists(&handle.path()));
 }

@@ -8,8 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::partition_files::remove_if_exists;
 use crate::io::disk::{Disk, OpenMode};
-use crate::log::dirs::open_file_cache::remove_if_exists;
 
 const FILE_NAME: &str = ".kavka_reserve";
 const CHUNK_BYTES: usize = 64 * 1024;

@@ -3,7 +3,8 @@
 //! Invariant: who is told that all is durable is told so after the sync that made it so has ended.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 #[derive(Debug, Default)]
 pub(crate) struct Unsynced {
@@ -28,7 +29,7 @@ impl Unsynced {
         if !self.is_marked() {
             return Ok(());
         }
-        let _one_at_a_time = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = self.syncing.lock();
         if !self.is_marked() {
             return Ok(());
         }

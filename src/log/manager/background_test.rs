@@ -1,10 +1,13 @@
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::thread;
 
 use super::*;
 use crate::io::clock::SystemClock;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
 use crate::io::stalling_disk::{StallingCall, StallingDisk};
+use crate::log::cleaner::manager::first_dirty_offset_of;
 use crate::log::log_manager_test::{batch, config_with, open_manager};
 use crate::log::{AppendOrigin, LogConfig, TopicPartition};
 
@@ -18,22 +21,35 @@ fn passes_come_due_after_the_delay_and_their_interval_and_again() {
         log_start_offset_checkpoint_ms: 60,
         high_watermark_checkpoint_ms: 1000,
     };
-    let mut schedule = Schedule::new(&intervals, 1000);
+    let mut schedule = TaskSchedule::new(&intervals, 1000);
     assert_eq!(schedule.next_ms(), 1010);
     assert_eq!(schedule.take_due(1009), []);
-    assert_eq!(schedule.take_due(1010), [Pass::Retention, Pass::HighWatermarks]);
+    assert_eq!(
+        schedule.take_due(1010),
+        [LogTask::Retention, LogTask::Checkpoint(HIGH_WATERMARK_CHECKPOINT)]
+    );
     assert_eq!(schedule.next_ms(), 1070);
     assert_eq!(
         schedule.take_due(1070),
-        [Pass::RecoveryPoints, Pass::LogStartOffsets]
+        [
+            LogTask::Checkpoint(RECOVERY_POINT_CHECKPOINT),
+            LogTask::Checkpoint(LOG_START_OFFSET_CHECKPOINT)
+        ]
     );
     assert_eq!(
         schedule.take_due(1200),
-        [Pass::Retention, Pass::RecoveryPoints, Pass::LogStartOffsets]
+        [
+            LogTask::Retention,
+            LogTask::Checkpoint(RECOVERY_POINT_CHECKPOINT),
+            LogTask::Checkpoint(LOG_START_OFFSET_CHECKPOINT)
+        ]
     );
     assert_eq!(
         schedule.take_due(1260),
-        [Pass::RecoveryPoints, Pass::LogStartOffsets]
+        [
+            LogTask::Checkpoint(RECOVERY_POINT_CHECKPOINT),
+            LogTask::Checkpoint(LOG_START_OFFSET_CHECKPOINT)
+        ]
     );
 }
 
@@ -126,7 +142,7 @@ fn passes_of_a_directory_go_on_while_another_one_stalls() {
         dirs.slow.log_start_offset() == 4
     });
     dirs.manager.shutdown(1).unwrap();
-    assert!(lock(&dirs.manager.background).is_empty());
+    assert!(dirs.manager.background.lock().is_empty());
 }
 
 #[test]
@@ -140,7 +156,7 @@ fn scrub_of_a_directory_goes_on_while_another_one_stalls() {
     };
     dirs.manager.start_scrub(config).unwrap();
     let is_read = |log: &UnifiedLog| {
-        let segments = log.segments.load();
+        let segments = log.segments();
         segments[..2]
             .iter()
             .all(|segment| segment.scrubbed_ms.load(Ordering::Relaxed) != i64::MIN)
@@ -172,7 +188,7 @@ fn cleaner_goes_on_in_a_directory_while_another_ones_checkpoint_stalls() {
     dirs.manager.start_cleaner(config).unwrap();
     wait_until("the slow directory hangs", || dirs.disk.hanging() > 0);
     wait_until("the fast directory's log is clean", || {
-        dirs.manager.cleaner.manager.first_dirty_offset_of(&dirs.fast) == 4
+        first_dirty_offset_of(&dirs.fast).unwrap() == 4
     });
     // Nor does a deletion there wait.
     dirs.manager.async_delete(&TopicPartition::new("f", 0)).unwrap();

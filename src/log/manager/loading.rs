@@ -2,7 +2,24 @@
 //!
 //! Invariant: a log is in the map only when all of every directory that is online is loaded.
 
-use super::*;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::{Logs, METADATA_TOPIC, ManagedDir, in_parallel};
+use crate::log::checkpoint::{
+    CLEAN_SHUTDOWN, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT,
+    PartitionOffsets, RECOVERY_POINT_CHECKPOINT,
+};
+use crate::log::dirs::deferred::Deletion;
+use crate::log::dirs::folder::{Folder, FolderKind};
+use crate::log::dirs::partition_files::{PartitionDir, PartitionFiles, remove_if_exists};
+use crate::log::recovery::{CheckpointedOffsets, LogLoader};
+use crate::log::{LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
 
 impl LogManager {
     /// Loads all logs, recovering where the last shutdown was not clean; the metadata log's folder is left alone.
@@ -16,36 +33,30 @@ impl LogManager {
         config_of: &(dyn Fn(&str) -> LogConfig + Sync),
         is_stray: &(dyn Fn(&UnifiedLog) -> bool + Sync),
     ) -> Result<(), LogError> {
-        let _loading = lock(&self.loading);
+        let _loading = self.loading.lock();
         if self.is_stopping.load(Ordering::Acquire) {
             return Err(LogError::ShuttingDown);
         }
-        let loaded = Mutex::new(Loaded::default());
-        let whole = Mutex::new(Vec::new());
-        let fatal = Mutex::new(None);
-        thread::scope(|scope| {
-            for dir in self.dirs.iter().filter(|dir| dir.dir.is_online()) {
-                let (loaded, whole, fatal) = (&loaded, &whole, &fatal);
-                scope.spawn(move || match self.load_dir(dir, config_of, is_stray, loaded) {
-                    Ok(checkpointed) => lock(whole).push((dir, checkpointed)),
-                    Err(error) if dir.dir.is_online() => {
-                        lock(fatal).get_or_insert(error);
-                    }
-                    Err(_) => {}
-                });
+        let loaded = Mutex::new(FoundLogs::default());
+        let loaded_dirs = Mutex::new(Vec::new());
+        let dirs: Vec<_> = self.online_dirs().cloned().collect();
+        in_parallel(&dirs, dirs.len(), |dir| {
+            match self.load_dir(dir, config_of, is_stray, &loaded) {
+                Ok(checkpointed) => loaded_dirs.lock().push((Arc::clone(dir), checkpointed)),
+                Err(error) if dir.dir.is_online() => return Err(error),
+                // The node goes on without a directory that has failed.
+                Err(_) => {}
             }
-        });
-        if let Some(error) = lock(&fatal).take() {
-            return Err(error);
-        }
-        let Loaded { logs, futures } = std::mem::take(&mut *lock(&loaded));
+            Ok(())
+        })?;
+        let FoundLogs { logs, futures } = loaded.into_inner();
         let chosen = futures.into_iter().filter_map(|(topic_partition, found)| {
             let future = self.choose_future(&found, logs.get(&topic_partition))?;
             Some((topic_partition, future))
         });
         let future_logs: Logs = chosen.collect();
-        lock(&self.is_assigned).take();
-        for (dir, checkpointed) in lock(&whole).iter() {
+        self.is_assigned.lock().take();
+        for (dir, checkpointed) in loaded_dirs.lock().iter() {
             // Their logs were set aside, or a kill came between their deletion and the checkpoint.
             if checkpointed.iter().any(|tp| !dir.has(&logs, tp)) {
                 dir.remember_deletion();
@@ -56,7 +67,7 @@ impl LogManager {
             self.cleaner.manager.pause(topic_partition);
         }
         self.future_logs.store(Arc::new(future_logs));
-        for (dir, _) in lock(&whole).iter() {
+        for (dir, _) in loaded_dirs.lock().iter() {
             dir.loaded.store(true, Ordering::Release);
         }
         Ok(())
@@ -73,69 +84,47 @@ impl LogManager {
         dir: &Arc<ManagedDir>,
         config_of: &(dyn Fn(&str) -> LogConfig + Sync),
         is_stray: &(dyn Fn(&UnifiedLog) -> bool + Sync),
-        loaded: &Mutex<Loaded>,
+        loaded: &Mutex<FoundLogs>,
     ) -> Result<Vec<TopicPartition>, LogError> {
         let disk = self.disk();
         let clean_shutdown = dir.path().join(CLEAN_SHUTDOWN);
         if dir.had_clean_shutdown {
             // From here on a crash must be seen as one.
-            crate::log::dirs::open_file_cache::remove_if_exists(disk, &clean_shutdown)
+            remove_if_exists(disk, &clean_shutdown)
                 .and_then(|()| disk.sync_dir(dir.path()))
                 .map_err(|error| dir.dir.fail(&clean_shutdown, "deleting", error))?;
         }
-        let recovery_points = dir.read_checkpoint(RECOVERY_POINT_CHECKPOINT, disk)?;
-        let log_start_offsets = dir.read_checkpoint(LOG_START_OFFSET_CHECKPOINT, disk)?;
-        let high_watermarks = dir.read_checkpoint(HIGH_WATERMARK_CHECKPOINT, disk)?;
+        let recovery_points = dir.dir.read_checkpoint(RECOVERY_POINT_CHECKPOINT)?;
+        let log_start_offsets = dir.dir.read_checkpoint(LOG_START_OFFSET_CHECKPOINT)?;
+        let high_watermarks = dir.dir.read_checkpoint(HIGH_WATERMARK_CHECKPOINT)?;
         let names = disk
             .list(dir.path())
             .map_err(|error| dir.dir.fail(dir.path(), "listing", error))?;
-        let folders: VecDeque<Folder> = names
+        let folders: Vec<Folder> = names
             .iter()
             .filter(|(_, is_directory)| *is_directory)
             .filter_map(|(name, _)| Folder::parse(name.to_str()?))
             .filter(|folder| &*folder.topic_partition.topic != METADATA_TOPIC)
             .collect();
-        let queue = Mutex::new(folders);
-        let failed = Mutex::new(None);
-        let work = || {
-            while dir.dir.is_online() && lock(&failed).is_none() {
-                let Some(folder) = lock(&queue).pop_front() else {
-                    break;
-                };
-                if self.is_stopping.load(Ordering::Acquire) {
-                    lock(&failed).get_or_insert(LogError::ShuttingDown);
-                    break;
-                }
-                let tp = &folder.topic_partition;
-                // What they say is of the log, never of a copy that is to take its place.
-                let is_current = folder.kind == FolderKind::Current;
-                let offset_in = |offsets: &Offsets| match offsets.get(tp) {
-                    Some(offset) if is_current => *offset,
-                    _ => 0,
-                };
-                let offsets = CheckpointedOffsets {
-                    recovery_point: offset_in(&recovery_points),
-                    log_start_offset: offset_in(&log_start_offsets),
-                    high_watermark: offset_in(&high_watermarks),
-                };
-                if let Err(error) =
-                    self.load_folder(dir, &folder, offsets, config_of(&tp.topic), is_stray, loaded)
-                {
-                    lock(&failed).get_or_insert(error);
-                }
+        in_parallel(&folders, self.config.recovery_threads_per_data_dir, |folder| {
+            dir.dir.check_online()?;
+            if self.is_stopping.load(Ordering::Acquire) {
+                return Err(LogError::ShuttingDown);
             }
-        };
-        let threads = self.config.recovery_threads_per_data_dir.max(1);
-        thread::scope(|scope| {
-            for _ in 1..threads {
-                scope.spawn(work);
-            }
-            work();
-        });
-        if let Some(error) = lock(&failed).take() {
-            return Err(error);
-        }
-        let mut checkpointed = self.cleaner.manager.checkpointed(&dir.dir, disk)?;
+            let tp = &folder.topic_partition;
+            // The checkpoints describe the current log, never a future one.
+            let offset_in = |offsets: &PartitionOffsets| match offsets.get(tp) {
+                Some(offset) if folder.kind == FolderKind::Current => *offset,
+                _ => 0,
+            };
+            let offsets = CheckpointedOffsets {
+                recovery_point: offset_in(&recovery_points),
+                log_start_offset: offset_in(&log_start_offsets),
+                high_watermark: offset_in(&high_watermarks),
+            };
+            self.load_folder(dir, folder, offsets, config_of(&tp.topic), is_stray, loaded)
+        })?;
+        let mut checkpointed: Vec<_> = dir.dir.read_checkpoint(CLEANER_CHECKPOINT)?.into_keys().collect();
         checkpointed.extend(recovery_points.into_keys());
         checkpointed.extend(log_start_offsets.into_keys());
         checkpointed.extend(high_watermarks.into_keys());
@@ -149,7 +138,7 @@ impl LogManager {
         offsets: CheckpointedOffsets,
         config: LogConfig,
         is_stray: &(dyn Fn(&UnifiedLog) -> bool + Sync),
-        loaded: &Mutex<Loaded>,
+        loaded: &Mutex<FoundLogs>,
     ) -> Result<(), LogError> {
         let path = dir.path().join(&folder.name);
         match folder.kind {
@@ -159,7 +148,7 @@ impl LogManager {
                     .clock
                     .now_ms()
                     .saturating_add(config.file_delete_delay_ms);
-                dir.dir.deferred.delete_at(due_ms, Deletion::Folder { path });
+                dir.dir.deferred.delete_at(due_ms, Deletion::Folder(path));
                 return Ok(());
             }
             FolderKind::Stray => {
@@ -168,19 +157,8 @@ impl LogManager {
             }
             FolderKind::Current | FolderKind::Future => {}
         }
-        let log = LogLoader {
-            context: &self.context,
-            log_dir: &dir.dir,
-            topic_partition: folder.topic_partition.clone(),
-            path,
-            config,
-            had_clean_shutdown: dir.had_clean_shutdown,
-            log_start_offset: offsets.log_start_offset,
-            recovery_point: offsets.recovery_point,
-            high_watermark: offsets.high_watermark,
-            new_topic_id: None,
-        }
-        .load()?;
+        let (files, partition) = (self.files_at(dir, path), folder.topic_partition.clone());
+        let log = LogLoader::new(files, partition, config, offsets).load(dir.had_clean_shutdown)?;
         if is_stray(&log) {
             let folder = log.dir();
             let renamed = self.rename_to_stray(&log)?;
@@ -192,7 +170,7 @@ impl LogManager {
             );
             return Ok(());
         }
-        let mut loaded = lock(loaded);
+        let mut loaded = loaded.lock();
         if folder.kind == FolderKind::Future {
             loaded
                 .futures
@@ -229,26 +207,20 @@ impl LogManager {
         }
     }
 
-    pub(in crate::log) fn rename_to_stray(&self, log: &UnifiedLog) -> Result<PathBuf, LogError> {
-        let name = Folder::stray_name(&log.topic_partition, Uuid::from_u128(self.random_id()));
-        self.rename_folder(log, &name)
+    pub(super) fn rename_to_stray(&self, log: &UnifiedLog) -> Result<PathBuf, LogError> {
+        let name = Folder::stray_name(log.topic_partition(), self.random_id());
+        log.mark_closed();
+        self.move_folder(log, &name)
     }
 
     /// Opens or makes `__cluster_metadata-0` in a log directory, which may be none of `log.dirs`. All of it is checked, as
     /// Kafka does: it is small, and nothing else on the node matters as much.
     pub fn open_metadata_log(&self, log_dir: &Path, config: LogConfig) -> Result<Arc<UnifiedLog>, LogError> {
-        let dir = match self.dirs.iter().find(|dir| dir.path() == log_dir) {
-            Some(dir) => Arc::clone(dir),
+        let dir = match self.all_dirs().into_iter().find(|dir| dir.path() == log_dir) {
+            Some(dir) => dir,
             None => {
-                let mut metadata_dir = lock(&self.metadata_dir);
-                match &*metadata_dir {
-                    Some(dir) => Arc::clone(dir),
-                    None => {
-                        let dir = Arc::new(ManagedDir::open(log_dir, &self.config, self.disk())?);
-                        *metadata_dir = Some(Arc::clone(&dir));
-                        dir
-                    }
-                }
+                let dir = ManagedDir::open(log_dir, &self.config, &self.context.disk)?;
+                Arc::clone(self.metadata_dir.lock().insert(Arc::new(dir)))
             }
         };
         dir.dir.check_online()?;
@@ -259,7 +231,7 @@ impl LogManager {
         self.open_log(&dir, &name, topic_partition, Some(topic_id), config, false)
     }
 
-    pub(in crate::log) fn open_log(
+    pub(super) fn open_log(
         &self,
         dir: &ManagedDir,
         folder: &str,
@@ -277,33 +249,27 @@ impl LogManager {
                 .map_err(|error| dir.dir.write_failed(&path, "creating", error))?;
             dir.dir.mark_dirty();
         }
-        LogLoader {
-            context: &self.context,
-            log_dir: &dir.dir,
-            topic_partition,
-            path,
-            config,
-            had_clean_shutdown: is_new,
-            log_start_offset: 0,
-            recovery_point: 0,
-            high_watermark: 0,
-            new_topic_id: topic_id,
+        let (files, offsets) = (self.files_at(dir, path), CheckpointedOffsets::default());
+        let log = LogLoader::new(files, topic_partition, config, offsets).load(is_new)?;
+        if let (None, Some(topic_id)) = (log.topic_id(), topic_id) {
+            log.assign_topic_id(topic_id)?;
         }
-        .load()
+        Ok(log)
+    }
+
+    fn files_at(&self, dir: &ManagedDir, folder: PathBuf) -> PartitionFiles {
+        PartitionFiles {
+            context: Arc::clone(&self.context),
+            log_dir: Arc::clone(&dir.dir),
+            dir: PartitionDir::new(folder),
+        }
     }
 }
 
 /// What the directories hold.
 #[derive(Debug, Default)]
-struct Loaded {
+struct FoundLogs {
     logs: Logs,
     /// On their way from another directory.
     futures: HashMap<TopicPartition, Vec<Arc<UnifiedLog>>>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct CheckpointedOffsets {
-    recovery_point: i64,
-    log_start_offset: i64,
-    high_watermark: i64,
 }

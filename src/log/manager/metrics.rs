@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::log::cleaner::manager::examine_for_cleaning;
 use crate::log::{LogManager, UnifiedLog};
 use crate::metrics::Page;
 
@@ -41,19 +42,24 @@ impl LogManager {
         by_dir("kafka.log", CLEANER_MANAGER, "uncleanable-bytes", &|dir| {
             let logs = logs_in(dir);
             let logs = logs.iter().filter(|log| is_uncleanable(log));
-            logs.map(|log| self.cleaner.manager.cleanable_bytes(log, now_ms) as f64)
-                .sum()
+            logs.map(|log| {
+                examine_for_cleaning(log, now_ms).map_or(0.0, |found| found.cleanable_bytes as f64)
+            })
+            .sum()
         });
         by_dir("kafka.log", MANAGER, "LogDirectoryOffline", &|dir| {
             f64::from(u8::from(!self.is_log_dir_online(dir)))
         });
         by_dir("kavka.log", "KnownBad", "ranges", &|dir| {
-            logs_in(dir).iter().map(|log| log.known_bad.len() as f64).sum()
+            logs_in(dir)
+                .iter()
+                .map(|log| log.damaged_ranges().len() as f64)
+                .sum()
         });
 
         let offline = dirs.iter().filter(|dir| !self.is_log_dir_online(dir)).count();
         let (read, written) = self.last_cleaning();
-        let (max_dirty_percent, last_run_ms) = self.cleaner.manager.last_look();
+        let (max_dirty_percent, last_run_ms) = self.cleaner.manager.last_run();
         let mut whole = |kind, name, value: f64| page.gauge(("kafka.log", kind, name), [(&[][..], value)]);
         whole(MANAGER, "OfflineLogDirectoryCount", offline as f64);
         whole(CLEANER_MANAGER, "max-dirty-percent", f64::from(max_dirty_percent));

@@ -7,40 +7,36 @@
 //! `.kafka_cleanshutdown` is there only while nobody uses the directory, and only if all its logs were loaded and closed.
 
 pub(super) mod background;
+mod checkpoints;
 pub(super) mod description;
 mod loading;
 pub(super) mod metrics;
 pub(super) mod moves;
 pub(super) mod scrub;
+mod shutdown;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::fmt;
-use std::io;
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread;
+use std::sync::{Arc, OnceLock};
+use std::{fmt, io, thread};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use uuid::Uuid;
 
+use self::checkpoints::new_checkpointer;
+use self::moves::IsAssigned;
+use super::checkpoint::CLEAN_SHUTDOWN;
+use super::cleaner::Cleaner;
+use super::dirs::LogDir;
+use super::dirs::context::LogContext;
+use super::{LogConfig, LogError, Reserve, TopicPartition, UnifiedLog, checkpoint};
 use crate::io::clock::Clock;
 use crate::io::disk::{Disk, DiskLock, is_no_space};
-use crate::log::checkpoint::{
-    self, CLEAN_SHUTDOWN, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
-};
-use crate::log::cleaner::Cleaner;
-use crate::log::dirs::folder::{Folder, FolderKind};
-use crate::log::dirs::{Deletion, LogContext, LogDir, ProducerStateConfig, RecoveryPointCheckpointer};
-use crate::log::manager::moves::IsAssigned;
-use crate::log::recovery::LogLoader;
-use crate::log::{LogConfig, LogError, Reserve, TopicPartition, UnifiedLog};
 
 /// Called once for a log directory that went offline, from whatever thread met the error; must be quick.
 pub type LogDirFailureListener = Arc<dyn Fn(&Path, &LogError) + Send + Sync>;
-
-/// From so many logs on with something to sync at the end, the file system is synced as a whole.
-const SYNCED_TOGETHER_MIN: usize = 16;
 
 const LOCK_FILE: &str = ".lock";
 
@@ -85,12 +81,10 @@ impl fmt::Debug for LogManagerConfig {
     }
 }
 
-type Offsets = BTreeMap<TopicPartition, i64>;
-
 /// One of the directories, with what was found in it at start.
 #[derive(Debug)]
-pub(in crate::log) struct ManagedDir {
-    pub(in crate::log) dir: Arc<LogDir>,
+pub(super) struct ManagedDir {
+    pub(super) dir: Arc<LogDir>,
     lock: Mutex<Option<Box<dyn DiskLock>>>,
     had_clean_shutdown: bool,
     /// -1 without a clean shutdown.
@@ -105,37 +99,37 @@ pub(in crate::log) struct ManagedDir {
     checkpointing: Mutex<()>,
 }
 
-pub(in crate::log) type Logs = HashMap<TopicPartition, Arc<UnifiedLog>>;
+pub(super) type Logs = HashMap<TopicPartition, Arc<UnifiedLog>>;
 
 /// All logs of a node. The metadata log is opened through it, but is raft's.
 #[derive(Debug)]
 pub struct LogManager {
     config: LogManagerConfig,
-    pub(in crate::log) context: Arc<LogContext>,
-    pub(in crate::log) dirs: Vec<Arc<ManagedDir>>,
+    pub(super) context: Arc<LogContext>,
+    pub(super) dirs: Vec<Arc<ManagedDir>>,
     /// The metadata log's directory if it is none of `log.dirs`.
     metadata_dir: Mutex<Option<Arc<ManagedDir>>>,
-    pub(in crate::log) logs: Arc<ArcSwap<Logs>>,
+    pub(super) logs: Arc<ArcSwap<Logs>>,
     /// Logs on their way from another directory (`-future`): loaded, not served.
-    pub(in crate::log) future_logs: ArcSwap<Logs>,
+    pub(super) future_logs: ArcSwap<Logs>,
     /// Wishes of AlterReplicaLogDirs for partitions that are not here yet.
-    pub(in crate::log) preferred_dirs: Mutex<HashMap<TopicPartition, PathBuf>>,
+    preferred_dirs: Mutex<HashMap<TopicPartition, PathBuf>>,
     /// Whether a log is where the metadata says: which of two is meant.
-    pub(in crate::log) is_assigned: Mutex<Option<IsAssigned>>,
+    is_assigned: Mutex<Option<IsAssigned>>,
     /// Held while logs are made, removed or moved.
     changes: Mutex<()>,
     /// Held from the beginning of loading to its end.
     loading: Mutex<()>,
     /// The node shuts down: loading ends with the logs that it is at.
-    pub(in crate::log) is_stopping: AtomicBool,
+    pub(super) is_stopping: AtomicBool,
     /// One for each directory.
-    pub(in crate::log) background: Mutex<Vec<thread::JoinHandle<()>>>,
-    pub(in crate::log) cleaner: Arc<Cleaner>,
+    background: Mutex<Vec<thread::JoinHandle<()>>>,
+    pub(super) cleaner: Arc<Cleaner>,
 }
 
 impl ManagedDir {
-    fn open(path: &Path, config: &LogManagerConfig, disk: &dyn Disk) -> Result<Self, LogError> {
-        let dir = LogDir::new(path, Arc::clone(&config.on_log_dir_failure));
+    fn open(path: &Path, config: &LogManagerConfig, disk: &Arc<dyn Disk>) -> Result<Self, LogError> {
+        let dir = LogDir::new(path, Arc::clone(disk), Arc::clone(&config.on_log_dir_failure));
         let prepared = || -> io::Result<Option<Box<dyn DiskLock>>> {
             if !disk.exists(path) {
                 disk.create_dir_all(path)?;
@@ -155,9 +149,7 @@ impl ManagedDir {
             }
             Err(error) => return Err(dir.fail(path, "opening", error)),
         };
-        let clean_shutdown = path.join(CLEAN_SHUTDOWN);
-        let text = checkpoint::read_text(disk, &clean_shutdown)
-            .map_err(|error| dir.fail(&clean_shutdown, "reading", error))?;
+        let text = dir.read_text(&path.join(CLEAN_SHUTDOWN))?;
         Ok(Self {
             dir,
             lock: Mutex::new(Some(lock)),
@@ -170,41 +162,21 @@ impl ManagedDir {
         })
     }
 
-    pub(in crate::log) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.dir.path()
     }
 
     /// After a log left the map, before its folder has another name.
-    pub(in crate::log) fn remember_deletion(&self) {
+    fn remember_deletion(&self) {
         self.deletions.fetch_add(1, Ordering::AcqRel);
     }
 
+    fn holds(&self, log: &UnifiedLog) -> bool {
+        Arc::ptr_eq(log.log_dir(), &self.dir)
+    }
+
     fn has(&self, logs: &Logs, topic_partition: &TopicPartition) -> bool {
-        logs.get(topic_partition)
-            .is_some_and(|log| *log.parent_dir() == *self.path())
-    }
-
-    /// A checkpoint that cannot be read counts as empty, as in Kafka: a start then does more than it had to.
-    fn read_checkpoint(&self, name: &str, disk: &dyn Disk) -> Result<Offsets, LogError> {
-        let path = self.path().join(name);
-        let text =
-            checkpoint::read_text(disk, &path).map_err(|error| self.dir.fail(&path, "reading", error))?;
-        Ok(
-            match checkpoint::parse_offsets(text.as_deref().unwrap_or_default()) {
-                Ok(offsets) => offsets,
-                Err(error) => {
-                    tracing::warn!("{}: {error}; taken as empty", path.display());
-                    Offsets::new()
-                }
-            },
-        )
-    }
-
-    fn write_checkpoint(&self, name: &str, offsets: &Offsets, disk: &dyn Disk) -> Result<(), LogError> {
-        self.dir.check_online()?;
-        let path = self.path().join(name);
-        disk.write_atomically(&path, checkpoint::format_offsets(offsets).as_bytes())
-            .map_err(|error| self.dir.write_failed(&path, "writing", error))
+        logs.get(topic_partition).is_some_and(|log| self.holds(log))
     }
 }
 
@@ -219,7 +191,7 @@ impl LogManager {
         let mut dirs = Vec::new();
         let mut first_error = None;
         for path in &config.log_dirs {
-            match ManagedDir::open(path, &config, &*disk) {
+            match ManagedDir::open(path, &config, &disk) {
                 Ok(dir) => dirs.push(Arc::new(dir)),
                 Err(error @ LogError::LockHeld { .. }) => return Err(error),
                 Err(error) => {
@@ -230,13 +202,8 @@ impl LogManager {
         if dirs.is_empty() {
             return Err(first_error.unwrap_or(LogError::NoLogDirectory));
         }
-        let producer_state = ProducerStateConfig {
-            max_transaction_timeout_ms: config.max_transaction_timeout_ms,
-            producer_id_expiration_ms: config.producer_id_expiration_ms,
-        };
-        let context = LogContext::new(disk, clock, config.max_open_files, producer_state);
         let logs = Arc::new(ArcSwap::<Logs>::default());
-        context.set_checkpointer(recovery_point_checkpointer(&logs, &dirs, &context));
+        let context = LogContext::new(disk, clock, &config, new_checkpointer(&logs, &dirs));
         Ok(Self {
             config,
             context,
@@ -254,21 +221,19 @@ impl LogManager {
         })
     }
 
-    pub(in crate::log) fn disk(&self) -> &dyn Disk {
+    fn disk(&self) -> &dyn Disk {
         &*self.context.disk
     }
 
     /// `log.dirs`, and the metadata log's directory if it is none of them.
-    pub(in crate::log) fn all_dirs(&self) -> Vec<Arc<ManagedDir>> {
+    fn all_dirs(&self) -> Vec<Arc<ManagedDir>> {
         let dirs = self.dirs.iter().cloned();
-        dirs.chain(lock(&self.metadata_dir).clone()).collect()
+        dirs.chain(self.metadata_dir.lock().clone()).collect()
     }
 
-    pub(in crate::log) fn lock_changes(&self) -> MutexGuard<'_, ()> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn online_dirs(&self) -> impl Iterator<Item = &Arc<ManagedDir>> {
+        self.dirs.iter().filter(|dir| dir.dir.is_online())
     }
-
-    // ---- the logs
 
     pub fn get(&self, topic_partition: &TopicPartition) -> Option<Arc<UnifiedLog>> {
         self.logs.load().get(topic_partition).cloned()
@@ -295,11 +260,11 @@ impl LogManager {
         if let Some(log) = self.get(topic_partition) {
             return Ok(log);
         }
-        let _changes = self.lock_changes();
+        let _changes = self.changes.lock();
         if let Some(log) = self.get(topic_partition) {
             return Ok(log);
         }
-        let preferred = lock(&self.preferred_dirs).remove(topic_partition);
+        let preferred = self.preferred_dirs.lock().remove(topic_partition);
         let dir = match preferred.as_deref().or(log_dir) {
             None => self.next_dir()?,
             Some(wanted) => {
@@ -315,30 +280,15 @@ impl LogManager {
         self.prepare_for_new_log(&dir)?;
         let name = topic_partition.to_string();
         let log = self.open_log(&dir, &name, topic_partition.clone(), topic_id, config, true)?;
-        self.logs.rcu(|logs| {
-            let mut logs = Logs::clone(logs);
-            logs.insert(topic_partition.clone(), Arc::clone(&log));
-            logs
-        });
+        set_log(&self.logs, topic_partition, Some(&log));
         Ok(log)
     }
 
-    /// The directory that is online and has the fewest logs; the first of those in the order of `log.dirs`.
+    /// The online directory with the fewest logs. On a tie, the first one in `log.dirs` wins.
     fn next_dir(&self) -> Result<Arc<ManagedDir>, LogError> {
-        let mut online = self.dirs.iter().filter(|dir| dir.dir.is_online());
-        if self.dirs.len() == 1 {
-            return online.next().cloned().ok_or(LogError::NoLogDirectory);
-        }
-        let logs = self.logs.load();
-        let count = |dir: &ManagedDir| {
-            logs.values()
-                .filter(|log| *log.parent_dir() == *dir.path())
-                .count()
-        };
-        online
-            .min_by_key(|dir| count(dir))
-            .cloned()
-            .ok_or(LogError::NoLogDirectory)
+        let count = |dir: &ManagedDir| self.logs.load().values().filter(|log| dir.holds(log)).count();
+        let emptiest = self.online_dirs().min_by(|a, b| count(a).cmp(&count(b)));
+        emptiest.cloned().ok_or(LogError::NoLogDirectory)
     }
 
     pub fn all_logs(&self) -> Vec<Arc<UnifiedLog>> {
@@ -349,16 +299,11 @@ impl LogManager {
     /// out of reach: it is only forgotten, and once they are not, a start takes them for a stray.
     /// [`Self::forget_deletions`] comes after one or many of it.
     pub fn async_delete(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
-        let _changes = self.lock_changes();
-        let mut removed = None;
-        self.logs.rcu(|logs| {
-            let mut logs = Logs::clone(logs);
-            removed = logs.remove(topic_partition);
-            logs
-        });
+        let _changes = self.changes.lock();
+        let removed = set_log(&self.logs, topic_partition, None);
         let mut result = Ok(());
         let all = removed.into_iter().chain(self.take_future(topic_partition));
-        for log in all.filter(|log| log.log_dir.is_online()) {
+        for log in all.filter(|log| log.log_dir().is_online()) {
             if let Ok(dir) = self.managed_dir(&log.parent_dir()) {
                 dir.remember_deletion();
             }
@@ -369,78 +314,35 @@ impl LogManager {
         result
     }
 
-    /// Takes logs that were deleted out of the checkpoints of their directories. Until then no log is made there, and what a kill leaves
-    /// of it the next start makes up for.
-    pub fn forget_deletions(&self) -> Result<(), LogError> {
-        let mut result = Ok(());
-        // One that an error takes offline keeps nothing of the others from being done.
-        for dir in self.dirs.iter().filter(|dir| dir.dir.is_online()) {
-            match self.prepare_for_new_log(dir) {
-                // That keeps nobody from deleting: it is made up for before a log is made there again.
-                Err(error) if error.is_no_space() => {}
-                forgotten => result = result.and(forgotten),
-            }
-        }
-        result
-    }
-
-    /// A log must not begin with what the checkpoints say of another by its name.
-    pub(in crate::log) fn prepare_for_new_log(&self, dir: &ManagedDir) -> Result<(), LogError> {
-        if dir.forgotten.load(Ordering::Acquire) < dir.deletions.load(Ordering::Acquire) {
-            self.forget_deleted(dir)?;
-        }
-        Ok(())
-    }
-
-    pub(in crate::log) fn forget_deleted(&self, dir: &ManagedDir) -> Result<(), LogError> {
-        // First: what is deleted from here on may not be in what is written.
-        let deletions = dir.deletions.load(Ordering::Acquire);
-        if !dir.loaded.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        let cleaner = &self.cleaner.manager;
-        cleaner.retain(&dir.dir, |tp| dir.has(&self.logs.load(), tp), self.disk())?;
-        self.write_checkpoints(dir)?;
-        dir.forgotten.fetch_max(deletions, Ordering::AcqRel);
-        Ok(())
-    }
-
-    pub(in crate::log) fn random_id(&self) -> u128 {
-        (u128::from(self.context.jitter()) << 64) | u128::from(self.context.jitter())
-    }
-
-    /// Closes a log for appends and gives its folder another name. Readers that have it go on.
-    pub(in crate::log) fn rename_folder(&self, log: &UnifiedLog, name: &str) -> Result<PathBuf, LogError> {
-        log.mark_closed();
-        self.move_folder(log, name)
+    fn random_id(&self) -> Uuid {
+        Uuid::from_u64_pair(self.context.random(), self.context.random())
     }
 
     /// Gives the folder another name, the log goes on.
-    pub(in crate::log) fn move_folder(&self, log: &UnifiedLog, name: &str) -> Result<PathBuf, LogError> {
-        let moved = self.move_folder_if_there_is_room(log, name)?;
+    fn move_folder(&self, log: &UnifiedLog, name: &str) -> Result<PathBuf, LogError> {
+        let moved = self.try_move_folder(log, name)?;
         moved.ok_or_else(|| {
-            log.log_dir
+            log.log_dir()
                 .fail(&log.dir(), "renaming", io::ErrorKind::StorageFull.into())
         })
     }
 
     /// `None`: a full disk does not take the other name, and nothing is changed.
-    pub(in crate::log) fn move_folder_if_there_is_room(
-        &self,
-        log: &UnifiedLog,
-        name: &str,
-    ) -> Result<Option<PathBuf>, LogError> {
+    fn try_move_folder(&self, log: &UnifiedLog, name: &str) -> Result<Option<PathBuf>, LogError> {
         let from = log.dir();
         let to = log.parent_dir().join(name);
-        match log.dir.rename(self.disk(), to.clone()) {
+        match log.files().dir.rename(self.disk(), to.clone()) {
             Ok(()) => {}
             Err(error) if is_no_space(&error) => return Ok(None),
-            Err(error) => return Err(log.log_dir.fail(&from, "renaming", error)),
+            Err(error) => return Err(log.log_dir().fail(&from, "renaming", error)),
         }
-        self.disk()
-            .sync_dir(&log.parent_dir())
-            .map_err(|error| log.log_dir.fail(&log.parent_dir(), "flushing", error))?;
-        tracing::info!("{}: the folder is {} now", log.topic_partition, to.display());
+        log.log_dir().mark_dirty();
+        log.log_dir().sync_if_dirty()?;
+        tracing::info!(
+            "{}: renamed its folder to {}",
+            log.topic_partition(),
+            to.display()
+        );
         Ok(Some(to))
     }
 
@@ -449,7 +351,7 @@ impl LogManager {
         let logs = self.logs.load_full();
         let mut by_topic: HashMap<&str, LogConfig> = HashMap::new();
         for log in logs.values() {
-            let topic = &*log.topic_partition.topic;
+            let topic = &*log.topic_partition().topic;
             let config = by_topic.entry(topic).or_insert_with(|| config_of(topic));
             log.update_config(config.clone());
         }
@@ -458,60 +360,17 @@ impl LogManager {
     /// `producer.id.expiration.ms`, from the next look at the producers on.
     pub fn set_producer_id_expiration_ms(&self, producer_id_expiration_ms: i32) {
         self.context
-            .set_producer_id_expiration_ms(producer_id_expiration_ms);
+            .producer_id_expiration_ms
+            .store(producer_id_expiration_ms, Ordering::Relaxed);
     }
 
     pub fn update_topic_config(&self, topic: &str, config: LogConfig) {
         let (logs, futures) = (self.logs.load(), self.future_logs.load());
         let all = logs.values().chain(futures.values());
-        for log in all.filter(|log| &*log.topic_partition.topic == topic) {
+        for log in all.filter(|log| &*log.topic_partition().topic == topic) {
             log.update_config(config.clone());
         }
     }
-
-    // ---- checkpoints
-
-    /// `replication-offset-checkpoint` of every dir, from the logs' own high watermarks.
-    pub fn checkpoint_high_watermarks(&self) -> Result<(), LogError> {
-        self.checkpoint_all(HIGH_WATERMARK_CHECKPOINT)
-    }
-
-    pub fn checkpoint_recovery_points(&self) -> Result<(), LogError> {
-        self.checkpoint_all(RECOVERY_POINT_CHECKPOINT)
-    }
-
-    pub fn checkpoint_log_start_offsets(&self) -> Result<(), LogError> {
-        self.checkpoint_all(LOG_START_OFFSET_CHECKPOINT)
-    }
-
-    /// Every directory is tried; the first error is given.
-    fn checkpoint_all(&self, name: &str) -> Result<(), LogError> {
-        let online = self.dirs.iter().filter(|dir| dir.dir.is_online());
-        online
-            .map(|dir| self.checkpoint_dir(dir, name))
-            .fold(Ok(()), Result::and)
-    }
-
-    pub(in crate::log) fn checkpoint_dir(&self, dir: &ManagedDir, name: &str) -> Result<(), LogError> {
-        // Before the logs are loaded the files say more than we know.
-        if !dir.loaded.load(Ordering::Acquire) {
-            return Ok(());
-        }
-        write_checkpoint_of(dir, name, &self.logs, self.disk())
-    }
-
-    /// All that a start reads of a directory's logs.
-    pub(in crate::log) fn write_checkpoints(&self, dir: &ManagedDir) -> Result<(), LogError> {
-        [
-            RECOVERY_POINT_CHECKPOINT,
-            LOG_START_OFFSET_CHECKPOINT,
-            HIGH_WATERMARK_CHECKPOINT,
-        ]
-        .iter()
-        .try_for_each(|name| self.checkpoint_dir(dir, name))
-    }
-
-    // ---- directories
 
     /// `log.dirs`, those that are offline too.
     pub fn log_dirs(&self) -> &[PathBuf] {
@@ -519,7 +378,7 @@ impl LogManager {
     }
 
     /// Logs that are served, and those on their way from another directory (true).
-    pub(in crate::log) fn all_and_future_logs(&self) -> Vec<(Arc<UnifiedLog>, bool)> {
+    fn all_and_future_logs(&self) -> Vec<(Arc<UnifiedLog>, bool)> {
         let (logs, future_logs) = (self.logs.load(), self.future_logs.load());
         let all = logs.values().map(|log| (log.clone(), false));
         all.chain(future_logs.values().map(|log| (log.clone(), true)))
@@ -529,7 +388,7 @@ impl LogManager {
     /// What the metadata log may give up on a full disk.
     pub fn set_reserve(&self, reserve: Reserve) {
         for dir in &self.dirs {
-            dir.dir.set_reserve(&reserve, self.disk());
+            dir.dir.set_reserve(&reserve);
         }
         // A node has one.
         let _ = self.context.reserve.set(reserve);
@@ -545,18 +404,17 @@ impl LogManager {
     /// Looks how much room there is in every directory: to be called now and then, appends only look at what it found. In one
     /// that is full nothing stays set aside.
     pub fn check_room(&self) {
-        for dir in self.dirs.iter().filter(|dir| dir.dir.is_online()) {
-            dir.dir.probe_room(self.disk());
-            if !dir.dir.is_full() {
-                continue;
-            }
-            let mut given_back = 0;
-            for (log, _) in self.all_and_future_logs() {
-                let is_here = Arc::ptr_eq(&log.log_dir, &dir.dir);
-                given_back += usize::from(is_here && log.give_back_room());
-            }
-            if given_back > 0 {
-                dir.dir.probe_room(self.disk());
+        for dir in self.online_dirs() {
+            dir.dir.probe_space();
+            if dir.dir.is_full() {
+                for (log, _) in self
+                    .all_and_future_logs()
+                    .iter()
+                    .filter(|(log, _)| dir.holds(log))
+                {
+                    log.release_preallocated_space();
+                }
+                dir.dir.probe_space();
             }
         }
         if let Some(reserve) = self.context.reserve.get() {
@@ -565,14 +423,11 @@ impl LogManager {
     }
 
     pub fn live_log_dirs(&self) -> Vec<PathBuf> {
-        let online = self.dirs.iter().filter(|dir| dir.dir.is_online());
-        online.map(|dir| dir.path().to_path_buf()).collect()
+        self.online_dirs().map(|dir| dir.path().to_path_buf()).collect()
     }
 
     pub fn is_log_dir_online(&self, log_dir: &Path) -> bool {
-        self.dirs
-            .iter()
-            .any(|dir| dir.path() == log_dir && dir.dir.is_online())
+        self.online_dirs().any(|dir| dir.path() == log_dir)
     }
 
     /// The broker epoch of the last clean shutdown, if every directory had the same (else -1): BrokerRegistration.
@@ -588,162 +443,43 @@ impl LogManager {
             -1
         }
     }
-
-    // ---- the end
-
-    /// Flushes and closes all logs, writes checkpoints and `.kafka_cleanshutdown`, frees the locks. Waits for a loading that goes
-    /// on to give up: nobody may be at a directory that is not locked any more.
-    pub fn shutdown(&self, broker_epoch: i64) -> Result<(), LogError> {
-        self.stop_loading();
-        let _loading = lock(&self.loading);
-        self.cleaner.stop();
-        self.all_dirs().iter().for_each(|dir| dir.dir.deferred.stop());
-        for background in std::mem::take(&mut *lock(&self.background)) {
-            // A panic there was reported when it happened, and holds nothing that is needed here.
-            let _ = background.join();
-        }
-        let _changes = self.lock_changes();
-        let result = thread::scope(|scope| {
-            let threads: Vec<_> = self
-                .dirs
-                .iter()
-                .map(|dir| scope.spawn(|| self.shutdown_dir(dir, broker_epoch)))
-                .collect();
-            threads
-                .into_iter()
-                .map(|thread| thread.join().unwrap_or(Err(LogError::NoLogDirectory)))
-                .fold(Ok(()), Result::and)
-        });
-        for dir in self.all_dirs() {
-            lock(&dir.lock).take();
-        }
-        result
-    }
-
-    /// Many logs that have something to sync are synced by the file system as a whole, twice: the content before new files
-    /// take the names of old ones, then the names.
-    fn close_logs(&self, dir: &ManagedDir, logs: &[Arc<UnifiedLog>]) -> Result<(), LogError> {
-        let threads = self.config.recovery_threads_per_data_dir;
-        let unsynced = AtomicUsize::new(0);
-        for_each_log(logs, threads, &|log| {
-            unsynced.fetch_add(usize::from(log.finish_writing()?), Ordering::Relaxed);
-            Ok(())
-        })?;
-        let sync_all = || match self.disk().sync_file_system(dir.path()) {
-            Ok(is_synced) => is_synced,
-            Err(error) => {
-                // It may be of a file that is not ours: file by file we know.
-                tracing::warn!("{}: syncing the file system: {error}", dir.path().display());
-                false
-            }
-        };
-        let is_synced = unsynced.into_inner() >= SYNCED_TOGETHER_MIN && sync_all();
-        for_each_log(logs, threads, &|log| log.finish_closing(is_synced))?;
-        if is_synced && !sync_all() {
-            for_each_log(logs, threads, &UnifiedLog::sync_names)?;
-        }
-        Ok(())
-    }
-
-    fn shutdown_dir(&self, dir: &ManagedDir, broker_epoch: i64) -> Result<(), LogError> {
-        dir.dir.check_online()?;
-        // First, and once: what was loaded after the look at the map would not be closed.
-        let is_loaded = dir.loaded.load(Ordering::Acquire);
-        let logs = self.logs.load_full();
-        let future_logs = self.future_logs.load_full();
-        let here: Vec<Arc<UnifiedLog>> = logs
-            .values()
-            .chain(future_logs.values())
-            .filter(|log| *log.parent_dir() == *dir.path())
-            .cloned()
-            .collect();
-        self.close_logs(dir, &here)?;
-        if !is_loaded {
-            return Ok(());
-        }
-        self.write_checkpoints(dir)?;
-        let path = dir.path().join(CLEAN_SHUTDOWN);
-        self.disk()
-            .write_atomically(&path, checkpoint::format_clean_shutdown(broker_epoch).as_bytes())
-            .map_err(|error| dir.dir.write_failed(&path, "writing", error))
-    }
 }
 
-/// Calls `work` for each log on as many threads; the first error.
-fn for_each_log(
-    logs: &[Arc<UnifiedLog>],
+/// Calls `work` for every item on up to `threads` threads, and returns the first error.
+fn in_parallel<T: Sync>(
+    items: &[T],
     threads: usize,
-    work: &(dyn Fn(&UnifiedLog) -> Result<(), LogError> + Sync),
+    work: impl Fn(&T) -> Result<(), LogError> + Sync,
 ) -> Result<(), LogError> {
     let next = AtomicUsize::new(0);
-    let failed = Mutex::new(None);
+    let failed = OnceLock::new();
     let run = || {
-        while let Some(log) = logs.get(next.fetch_add(1, Ordering::Relaxed)) {
-            if let Err(error) = work(log)
-                && !matches!(error, LogError::Closed { .. })
-            {
-                lock(&failed).get_or_insert(error);
+        while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
+            if let Err(error) = work(item) {
+                failed.get_or_init(|| error);
             }
         }
     };
     thread::scope(|scope| {
-        for _ in 1..threads.max(1) {
+        for _ in 1..threads.min(items.len()) {
             scope.spawn(run);
         }
         run();
     });
-    lock(&failed).take().map_or(Ok(()), Err)
+    failed.into_inner().map_or(Ok(()), Err)
 }
 
-/// The entries of one of the checkpoints for the logs of a directory.
-fn write_checkpoint_of(
-    dir: &ManagedDir,
-    name: &str,
+/// Sets or removes a partition's log, and returns the previous one. The caller holds `changes`.
+fn set_log(
     logs: &ArcSwap<Logs>,
-    disk: &dyn Disk,
-) -> Result<(), LogError> {
-    let _one_at_a_time = lock(&dir.checkpointing);
-    // Looked at under the lock: else what was deleted or made since an earlier look would be there again, or be lost.
-    let logs = logs.load();
-    let offset_of = |log: &UnifiedLog| match name {
-        RECOVERY_POINT_CHECKPOINT => Some(log.recovery_point()),
-        HIGH_WATERMARK_CHECKPOINT => Some(log.high_watermark()),
-        // What the first segment's name does not say.
-        _ => {
-            let first = log.segment_base_offsets().first().copied().unwrap_or(0);
-            Some(log.log_start_offset()).filter(|offset| *offset > first)
-        }
+    partition: &TopicPartition,
+    log: Option<&Arc<UnifiedLog>>,
+) -> Option<Arc<UnifiedLog>> {
+    let mut changed = Logs::clone(&logs.load());
+    let previous = match log {
+        Some(log) => changed.insert(partition.clone(), Arc::clone(log)),
+        None => changed.remove(partition),
     };
-    let offsets: Offsets = logs
-        .values()
-        .filter(|log| *log.parent_dir() == *dir.path())
-        .filter_map(|log| offset_of(log).map(|offset| (log.topic_partition.clone(), offset)))
-        .collect();
-    dir.write_checkpoint(name, &offsets, disk)
-}
-
-/// For logs whose recovery point goes back. Holds nothing that would keep the logs alive.
-fn recovery_point_checkpointer(
-    logs: &Arc<ArcSwap<Logs>>,
-    dirs: &[Arc<ManagedDir>],
-    context: &Arc<LogContext>,
-) -> RecoveryPointCheckpointer {
-    // Nor the directories' locks: a log may outlive its manager.
-    let dirs: Vec<_> = dirs.iter().map(Arc::downgrade).collect();
-    let logs = Arc::downgrade(logs);
-    let disk = Arc::clone(&context.disk);
-    Box::new(move |log_dir: &LogDir| {
-        let mut dirs = dirs.iter().filter_map(Weak::upgrade);
-        let dir = dirs.find(|dir| dir.path() == &**log_dir.path());
-        match (logs.upgrade(), dir) {
-            (Some(logs), Some(dir)) if dir.loaded.load(Ordering::Acquire) => {
-                write_checkpoint_of(&dir, RECOVERY_POINT_CHECKPOINT, &logs, &*disk)
-            }
-            _ => Ok(()),
-        }
-    })
-}
-
-pub(in crate::log) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    logs.store(Arc::new(changed));
+    previous
 }

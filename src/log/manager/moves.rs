@@ -15,11 +15,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use uuid::Uuid;
-
-use crate::log::dirs::Deletion;
+use super::{ManagedDir, set_log};
+use crate::log::cleaner::manager::checkpoint_cleaned;
+use crate::log::dirs::deferred::Deletion;
 use crate::log::dirs::folder::Folder;
-use crate::log::manager::{Logs, ManagedDir};
 use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
 
 /// Says for a log whether the metadata has it where it is.
@@ -34,7 +33,7 @@ impl fmt::Debug for IsAssigned {
 impl LogManager {
     /// Before the logs are loaded: a crash in the middle of a move leaves two of one partition.
     pub fn set_assigned(&self, is_assigned: impl Fn(&UnifiedLog) -> bool + Send + Sync + 'static) {
-        *crate::log::manager::lock(&self.is_assigned) = Some(IsAssigned(Box::new(is_assigned)));
+        *self.is_assigned.lock() = Some(IsAssigned(Box::new(is_assigned)));
     }
 
     /// The entry of `log.dirs` that is meant by an absolute path.
@@ -66,13 +65,13 @@ impl LogManager {
     /// Where a log is to be made when the partition comes (AlterReplicaLogDirs of one that is not here yet). Not kept over a restart, as in
     /// Kafka.
     pub fn set_preferred_log_dir(&self, topic_partition: &TopicPartition, log_dir: &Path) {
-        let mut preferred = crate::log::manager::lock(&self.preferred_dirs);
+        let mut preferred = self.preferred_dirs.lock();
         if preferred.len() < PREFERRED_MAX || preferred.contains_key(topic_partition) {
             preferred.insert(topic_partition.clone(), log_dir.to_path_buf());
         }
     }
 
-    pub(in crate::log) fn managed_dir(&self, log_dir: &Path) -> Result<Arc<ManagedDir>, LogError> {
+    pub(super) fn managed_dir(&self, log_dir: &Path) -> Result<Arc<ManagedDir>, LogError> {
         let found = self.dirs.iter().find(|dir| dir.path() == log_dir);
         let dir = found.ok_or_else(|| LogError::DirectoryOffline {
             dir: log_dir.to_path_buf(),
@@ -88,7 +87,7 @@ impl LogManager {
         loop {
             // May wait for a cleaning to end, so before the lock.
             self.cleaner.manager.pause(topic_partition);
-            let _changes = self.lock_changes();
+            let _changes = self.changes.lock();
             // Another copy may have ended in between, and with it the pause.
             if self.cleaner.manager.is_paused(topic_partition) {
                 let made = self.make_future(current, log_dir);
@@ -126,7 +125,7 @@ impl LogManager {
         }
         let dir = self.managed_dir(log_dir)?;
         self.prepare_for_new_log(&dir)?;
-        let name = Folder::future_name(topic_partition, Uuid::from_u128(self.random_id()));
+        let name = Folder::future_name(topic_partition, self.random_id());
         let config = (*current.config()).clone();
         let future = self.open_log(
             &dir,
@@ -137,7 +136,7 @@ impl LogManager {
             true,
         )?;
         future.truncate_fully_and_start_at(current.log_start_offset(), None)?;
-        self.future_logs.rcu(|futures| with(futures, &future));
+        set_log(&self.future_logs, topic_partition, Some(&future));
         Ok(future)
     }
 
@@ -150,7 +149,8 @@ impl LogManager {
     ) -> Result<(), LogError> {
         let is_empty = future.log_end_offset() == future.log_start_offset();
         // It may be compacted no longer.
-        let was_compacted = || Ok::<_, LogError>(self.cleaner.manager.cleaned_to(current)?.is_some());
+        let was_compacted =
+            || Ok::<_, LogError>(current.log_dir().cleaned_to(current.topic_partition())?.is_some());
         if is_empty || !(current.config().is_compacted() || was_compacted()?) {
             return Ok(());
         }
@@ -160,43 +160,37 @@ impl LogManager {
     /// Gives up a copy.
     pub fn delete_future(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
         let removed = {
-            let _changes = self.lock_changes();
+            let _changes = self.changes.lock();
             let removed = self.take_future(topic_partition);
             self.resume_cleaning_without_copy(topic_partition);
             removed
         };
         match removed {
-            Some(future) if future.log_dir.is_online() => self.set_aside_for_deletion(&future),
+            Some(future) if future.log_dir().is_online() => self.set_aside_for_deletion(&future),
             _ => Ok(()),
         }
     }
 
-    pub(in crate::log) fn take_future(&self, topic_partition: &TopicPartition) -> Option<Arc<UnifiedLog>> {
-        let mut removed = None;
-        self.future_logs.rcu(|futures| {
-            let mut futures = Logs::clone(futures);
-            removed = futures.remove(topic_partition);
-            futures
-        });
-        removed
+    pub(super) fn take_future(&self, topic_partition: &TopicPartition) -> Option<Arc<UnifiedLog>> {
+        set_log(&self.future_logs, topic_partition, None)
     }
 
     /// Renames the folder to `-delete`; its files go after `file.delete.delay.ms`. At once where a full disk does not take
     /// the name: who still reads is told that the log is closed.
-    pub(in crate::log) fn set_aside_for_deletion(&self, log: &UnifiedLog) -> Result<(), LogError> {
+    pub(super) fn set_aside_for_deletion(&self, log: &UnifiedLog) -> Result<(), LogError> {
         let delay_ms = log.config().file_delete_delay_ms;
-        let name = Folder::deleted_name(&log.topic_partition, Uuid::from_u128(self.random_id()));
+        let name = Folder::deleted_name(log.topic_partition(), self.random_id());
         log.mark_closed();
-        let Some(path) = self.move_folder_if_there_is_room(log, &name)? else {
+        let Some(path) = self.try_move_folder(log, &name)? else {
             let path = log.dir();
-            tracing::info!("{}: no room for another name, removing it", log.topic_partition);
+            tracing::info!("{}: no room for another name, removing it", log.topic_partition());
             return self
                 .disk()
                 .remove_dir_all(&path)
-                .map_err(|error| log.log_dir.fail(&path, "deleting", error));
+                .map_err(|error| log.log_dir().fail(&path, "deleting", error));
         };
         let due_ms = self.context.clock.now_ms().saturating_add(delay_ms);
-        log.log_dir.deferred.delete_at(due_ms, Deletion::Folder { path });
+        log.log_dir().deferred.delete_at(due_ms, Deletion::Folder(path));
         Ok(())
     }
 
@@ -205,7 +199,7 @@ impl LogManager {
         &self,
         topic_partition: &TopicPartition,
     ) -> Result<Arc<UnifiedLog>, LogError> {
-        let _changes = self.lock_changes();
+        let _changes = self.changes.lock();
         let Some(future) = self.future(topic_partition) else {
             return Err(LogError::Closed {
                 topic_partition: topic_partition.clone(),
@@ -224,17 +218,13 @@ impl LogManager {
             future.update_high_watermark(current.high_watermark());
         }
         future.flush()?;
-        {
-            // It goes on being written to, and a flush that a roll asked for looks for its files by their names.
-            let _flushing = future.lock_flushing();
-            self.move_folder(&future, &topic_partition.to_string())?;
-        }
+        future.without_flushes(|| self.move_folder(&future, &topic_partition.to_string()))?;
         // Before the log leaves the map: what a directory's checkpoint has of others is taken out of it.
         let cleaned_to = match &current {
-            Some(current) => self.cleaner.manager.cleaned_to(current),
+            Some(current) => current.log_dir().cleaned_to(current.topic_partition()),
             None => Ok(None),
         };
-        self.logs.rcu(|logs| with(logs, &future));
+        set_log(&self.logs, topic_partition, Some(&future));
         self.take_future(topic_partition);
         self.cleaner.manager.resume(topic_partition);
         // The new log counts: what fails from here on concerns the old directory, or costs the next start some work.
@@ -257,33 +247,31 @@ impl LogManager {
         if let Ok(left) = &left {
             left.remember_deletion();
         }
-        // The copy's own truncations cut nothing that was cleaned, those of the log did.
-        let lost_from = current.take_lowest_truncation();
-        future.take_lowest_truncation();
+
         let moved = match cleaned_to {
-            Ok(Some(offset)) => self.cleaner.manager.checkpoint(future, offset.min(lost_from)),
+            Ok(Some(offset)) => checkpoint_cleaned(future, offset, future.truncations()),
             other => other.map(|_| ()),
         };
         let checkpointed = self.checkpoint_dir_of(future);
-        let forgotten = left.and_then(|left| self.forget_deleted(&left));
+        let forgotten = left.and_then(|left| left.write_checkpoints(&self.logs));
         let deleted = self.set_aside_for_deletion(current);
         moved.and(checkpointed).and(forgotten).and(deleted)
     }
 
     fn checkpoint_dir_of(&self, log: &UnifiedLog) -> Result<(), LogError> {
         let dir = self.managed_dir(&log.parent_dir())?;
-        self.write_checkpoints(&dir)
+        dir.write_checkpoints(&self.logs)
     }
 
     /// Two folders of one partition: the process ended in the middle of a swap, if the one has all that the other has. Gives the one that
     /// lacks nothing, and the other.
-    pub(in crate::log) fn resolve_duplicate(
+    pub(super) fn resolve_duplicate(
         &self,
         one: Arc<UnifiedLog>,
         other: Arc<UnifiedLog>,
     ) -> Option<(Arc<UnifiedLog>, Arc<UnifiedLog>)> {
         // Both lack nothing, as a rule: then the move was as good as done.
-        let rank = |log: &Arc<UnifiedLog>| (log.log_end_offset(), self.is_meant(log));
+        let rank = |log: &Arc<UnifiedLog>| (log.log_end_offset(), self.is_assigned_here(log));
         let (longer, shorter) = if rank(&one) >= rank(&other) {
             (one, other)
         } else {
@@ -295,7 +283,7 @@ impl LogManager {
         let is_prefix = shorter.log_start_offset() > last
             || is_deleted
             || longer.epoch_for_offset(last) == shorter.epoch_for_offset(last);
-        if !one_topic(&longer, &shorter) || !is_prefix {
+        if !have_same_topic_id(&longer, &shorter) || !is_prefix {
             return None;
         }
         take_over_start(&longer, &shorter);
@@ -303,8 +291,8 @@ impl LogManager {
     }
 
     /// Whether the metadata has it where it is.
-    fn is_meant(&self, log: &UnifiedLog) -> bool {
-        let is_assigned = crate::log::manager::lock(&self.is_assigned);
+    fn is_assigned_here(&self, log: &UnifiedLog) -> bool {
+        let is_assigned = self.is_assigned.lock();
         is_assigned
             .as_ref()
             .is_some_and(|is_assigned| (is_assigned.0)(log))
@@ -312,16 +300,16 @@ impl LogManager {
 
     /// The copy of a partition that goes on. Where one could not be set aside when another was begun there are several: none of them has
     /// what the log has not, so that is no reason to end a start.
-    pub(in crate::log) fn choose_future(
+    pub(super) fn choose_future(
         &self,
         found: &[Arc<UnifiedLog>],
         current: Option<&Arc<UnifiedLog>>,
     ) -> Option<Arc<UnifiedLog>> {
         let rank = |future: &&Arc<UnifiedLog>| {
-            let is_of_log = current.is_some_and(|current| one_topic(current, future));
+            let is_of_log = current.is_some_and(|current| have_same_topic_id(current, future));
             // Without the log the copy may be what the controller has accepted in its place.
-            let is_meant = current.is_none() && self.is_meant(future);
-            (is_of_log, is_meant, future.log_end_offset())
+            let is_assigned_here = current.is_none() && self.is_assigned_here(future);
+            (is_of_log, is_assigned_here, future.log_end_offset())
         };
         let kept = found.iter().max_by_key(rank)?;
         for extra in found.iter().filter(|extra| !Arc::ptr_eq(extra, kept)) {
@@ -359,14 +347,8 @@ fn take_over_start(kept: &UnifiedLog, dropped: &UnifiedLog) {
 /// How many partitions may have a wish for their directory before they are made.
 const PREFERRED_MAX: usize = 10_000;
 
-fn one_topic(one: &UnifiedLog, other: &UnifiedLog) -> bool {
+fn have_same_topic_id(one: &UnifiedLog, other: &UnifiedLog) -> bool {
     one.topic_id().is_some() && one.topic_id() == other.topic_id()
-}
-
-fn with(logs: &Arc<Logs>, log: &Arc<UnifiedLog>) -> Logs {
-    let mut logs = Logs::clone(logs);
-    logs.insert(log.topic_partition().clone(), Arc::clone(log));
-    logs
 }
 
 #[cfg(test)]

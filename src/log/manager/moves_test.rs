@@ -2,12 +2,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use uuid::Uuid;
+
 use crate::io::disk::Disk;
 use crate::io::sim_disk::{SimDisk, SimOperation};
 use crate::io::stalling_disk::{StallingCall, StallingDisk};
+use crate::log::cleaner::manager::first_dirty_offset_of;
 use crate::log::log_manager_test::{TestClock, batch, open_manager};
 use crate::log::{AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
-use uuid::Uuid;
 
 const NOW: i64 = 1_700_000_000_000;
 const TOPIC_ID: Uuid = Uuid::from_u128(77);
@@ -288,7 +290,7 @@ fn cleaner_checkpoint_moves_with_the_log() {
     assert_eq!(checkpoint("/a"), "0\n0\n");
     assert_eq!(checkpoint("/b"), "0\n1\nt 0 7\n");
     assert!(!manager.cleaner.manager.is_paused(&tp()));
-    assert_eq!(manager.cleaner.manager.first_dirty_offset_of(&future), 7);
+    assert_eq!(first_dirty_offset_of(&future).unwrap(), 7);
 }
 
 #[test]
@@ -344,7 +346,7 @@ fn log_is_not_cleaned_while_the_second_of_two_copies_is_there() {
     let current = manager
         .get_or_create_in(&tp(), Some(TOPIC_ID), config, Some(Path::new("/a")))
         .unwrap();
-    let changes = manager.lock_changes();
+    let changes = manager.changes.lock();
     std::thread::scope(|scope| {
         let begun = scope.spawn(|| manager.create_future(&current, Path::new("/b")));
         while !manager.cleaner.manager.is_paused(&tp()) {
@@ -462,7 +464,7 @@ fn flush_that_is_overtaken_by_the_renaming_of_the_folder_leaves_the_directory_on
         }
         log.mark_closed();
         // `sync_small_files` has synced the folder, so there must be something to sync again.
-        log.dir.mark_dirty();
+        log.files().dir.mark_dirty();
         sim.rename(Path::new("/a/t-0"), Path::new("/a/t-0.x-delete"))
             .unwrap();
         disk.release();
@@ -499,8 +501,8 @@ fn flush_during_the_swap_finds_the_files_by_their_new_names() {
         let flush = scope.spawn(|| {
             append(&future, 1);
             // Files that have to be opened again.
-            for segment in future.segments.load().iter() {
-                segment.close();
+            for segment in future.segments().iter() {
+                segment.handles().for_each(|handle| handle.close());
             }
             has_appended.store(true, Ordering::Release);
             future.flush()

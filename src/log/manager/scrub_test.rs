@@ -5,7 +5,7 @@ use super::*;
 use crate::io::disk::{Disk, OpenMode};
 use crate::io::sim_disk::SimDisk;
 use crate::log::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::log::{AppendOrigin, FetchIsolation, LogConfig, TopicPartition};
+use crate::log::{AppendOrigin, FetchIsolation, LogConfig, LogError, TopicPartition};
 
 const NOW: i64 = 1_700_000_000_000;
 const LOG: &str = "/data/t-0/00000000000000000000.log";
@@ -222,8 +222,7 @@ fn high_watermark_in_a_damaged_batch_hides_nothing_in_front_of_it() {
     drop(log);
     manager.scrub(1_000, &all);
     let log = manager.get(&tp()).unwrap();
-    log.high_watermark
-        .store(crate::log::LogOffsetMetadata::offset_only(7));
+    log.update_high_watermark(7);
     assert_eq!(read(&log, 0).unwrap() as u64, 3 * batch_size());
     assert!(read(&log, 6).is_err());
 }

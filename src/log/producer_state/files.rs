@@ -1,254 +1,178 @@
-//! The producer state's files: writing and removing `.snapshot` files, and building the state again from one of them and
-//! the batches behind it.
+//! Writes and removes producer snapshots, and rebuilds the producer state from a snapshot and the batches
+//! that follow it.
 //!
-//! Snapshots are written without a sync: one that a crash left torn is told by its CRC, removed, and an older one taken.
+//! Snapshots are written without a sync. One that a crash has torn fails its checksum, and an older one is
+//! used instead.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
-use crate::log::dirs::open_file_cache::{FileKind, PartitionDir, file_name, remove_if_exists};
-use crate::log::dirs::{LogContext, LogDir};
-use crate::log::producer_state::{ProducerState, decode_snapshot, encode_snapshot};
-use crate::log::segment::LogSegment;
-use crate::log::segment::batch_scanner::{HeaderScanner, PlacedBatch, ScanError};
-use crate::log::segment::damage::bad_range;
-use crate::log::unified_log::Segments;
-use crate::log::unified_log::append::marker_of;
-use crate::log::unified_log::read::floor_segment;
-use crate::log::{AppendOrigin, LogError, LogOffsetMetadata};
+use bytes::Bytes;
 
-/// One read when a segment's headers are walked for producers.
-const WALK_READ_BYTES: usize = 64 * 1024;
+use super::snapshot::{decode_snapshot, encode_snapshot};
+use super::{CompletedTxn, MarkerRecord, ProducerState};
+use crate::io::disk::is_inaccessible;
+use crate::log::dirs::partition_files::{FileKind, PartitionFiles};
+use crate::log::error::unless_disk_full;
+use crate::log::segment::batch_scanner::PlacedBatch;
+use crate::log::segment::transaction_index::AbortedTxn;
+use crate::log::segment::{LogSegment, floor_segment};
+use crate::log::{AppendOrigin, LogError};
 
-pub(crate) struct ProducerFiles<'a> {
-    pub context: &'a LogContext,
-    pub log_dir: &'a LogDir,
-    pub dir: &'a PartitionDir,
-}
-
-impl ProducerFiles<'_> {
+impl PartitionFiles {
     /// Writes the state if it is newer than the last snapshot.
     pub fn take_snapshot(&self, state: &mut ProducerState) -> Result<(), LogError> {
-        let Some(offset) = state.snapshot_due() else {
-            return Ok(());
-        };
-        let path = self
-            .dir
-            .path()
-            .join(file_name(offset, FileKind::ProducerSnapshot));
-        self.context
-            .disk
-            .replace(&path, &encode_snapshot(state.entries()))
-            .map_err(|error| self.log_dir.write_failed(&path, "writing", error))?;
-        self.dir.mark_dirty();
-        state.on_snapshot_taken(offset);
+        if let Some(offset) = state.snapshot_due() {
+            let path = self.path_of(offset, FileKind::ProducerSnapshot);
+            self.replace(&path, &encode_snapshot(state.entries()))?;
+            state.on_snapshot_taken(offset);
+        }
         Ok(())
     }
 
-    /// The same where a snapshot only spares later starts some reading: a full disk does without.
-    pub fn take_snapshot_if_there_is_room(&self, state: &mut ProducerState) -> Result<(), LogError> {
-        match self.take_snapshot(state) {
-            Err(error) if error.is_no_space() => Ok(()),
-            result => result,
-        }
-    }
-
     pub fn remove_snapshot(&self, state: &mut ProducerState, offset: i64) -> Result<(), LogError> {
-        state.remove_snapshot(offset);
-        self.dir.mark_dirty();
-        let path = self
-            .dir
-            .path()
-            .join(file_name(offset, FileKind::ProducerSnapshot));
-        remove_if_exists(&*self.context.disk, &path)
-            .map_err(|error| self.log_dir.fail(&path, "deleting", error))
+        if state.remove_snapshot(offset) {
+            self.remove(&self.path_of(offset, FileKind::ProducerSnapshot))?;
+        }
+        Ok(())
     }
 
-    /// The newest snapshot that is whole; without any the state is empty at `log_start_offset`.
+    /// Loads the newest intact snapshot. If there is none, the state is empty at `log_start_offset`.
     fn load_latest_snapshot(&self, state: &mut ProducerState, log_start_offset: i64) -> Result<(), LogError> {
         while let Some(offset) = state.snapshots().last().copied() {
-            let path = self
-                .dir
-                .path()
-                .join(file_name(offset, FileKind::ProducerSnapshot));
-            let bytes = self.context.disk.read(&path);
-            match bytes.map(|bytes| decode_snapshot(&bytes)) {
+            let path = self.path_of(offset, FileKind::ProducerSnapshot);
+            let reason = match self.disk().read(&path).map(|bytes| decode_snapshot(&bytes)) {
                 Ok(Ok(entries)) => {
-                    state.load_snapshot(offset, entries, self.context.clock.now_ms());
+                    state.load_snapshot(offset, entries, self.now_ms());
                     return Ok(());
                 }
-                Ok(Err(corrupt)) => {
-                    tracing::warn!("removing the producer snapshot {}: {corrupt}", path.display());
-                    self.remove_snapshot(state, offset)?;
-                }
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                    state.remove_snapshot(offset);
-                }
+                Ok(Err(corrupt)) => corrupt.to_string(),
+                Err(error) if is_inaccessible(&error) => error.to_string(),
                 Err(error) => return Err(self.log_dir.fail(&path, "reading", error)),
-            }
+            };
+            tracing::warn!("removing the producer snapshot {}: {reason}", path.display());
+            self.remove_snapshot(state, offset)?;
         }
         state.start_empty(log_start_offset);
         Ok(())
     }
 
-    /// Brings the state to `last_offset` (UnifiedLog.rebuildProducerState). Snapshots are kept at the bases of the last two
-    /// segments and at the end, so that a truncation of the recent past finds one. After a clean shutdown without any
-    /// snapshot nothing is read: the log has had no producers.
-    pub fn rebuild(
+    /// Rebuilds the state of a log that holds `offsets` (Kafka's rebuildProducerState). It leaves snapshots at
+    /// the end and at the base offsets of the last two segments, where a later truncation is likely to need one.
+    pub fn rebuild_producers(
         &self,
         state: &mut ProducerState,
-        segments: &Segments,
-        log_start_offset: i64,
-        last_offset: i64,
+        segments: &[Arc<LogSegment>],
+        offsets: Range<i64>,
         after_clean_shutdown: bool,
     ) -> Result<(), LogError> {
-        let last_two = &segments[segments.len().saturating_sub(2)..];
-        let wanted: Vec<i64> = last_two
-            .iter()
-            .map(|segment| segment.base_offset())
-            .chain([last_offset])
-            .collect();
+        // These snapshots only save later reading, so a full disk can do without them.
+        let snapshot_at = |state: &mut ProducerState, offset| {
+            state.update_map_end_offset(offset);
+            unless_disk_full(self.take_snapshot(state)).map(drop)
+        };
+        let second_last = segments.len().saturating_sub(2);
         if state.snapshots().is_empty() && after_clean_shutdown {
-            for offset in wanted {
-                state.update_map_end_offset(offset);
-                self.take_snapshot_if_there_is_room(state)?;
+            // The shutdown would have left a snapshot if the log had any producers.
+            for segment in &segments[second_last..] {
+                snapshot_at(state, segment.base_offset())?;
             }
-            return Ok(());
+            return snapshot_at(state, offsets.end);
         }
-        let was_empty = state.is_empty() && state.map_end_offset() >= last_offset;
+        let had_no_producers = state.is_empty() && state.map_end_offset() >= offsets.end;
         for offset in state.snapshots().clone() {
-            if offset > last_offset || offset <= log_start_offset {
+            if offset > offsets.end || offset <= offsets.start {
                 self.remove_snapshot(state, offset)?;
             }
         }
-        if last_offset != state.map_end_offset() {
-            self.load_latest_snapshot(state, log_start_offset)?;
+        if offsets.end == state.map_end_offset() {
+            state.on_log_start_offset_incremented(offsets.start);
         } else {
-            state.on_log_start_offset_incremented(log_start_offset);
+            self.load_latest_snapshot(state, offsets.start)?;
         }
-        if last_offset > state.map_end_offset() && !was_empty {
-            let first = floor_segment(segments, state.map_end_offset()).unwrap_or(0);
-            for segment in segments[first..]
-                .iter()
-                .take_while(|segment| segment.base_offset() < last_offset)
-            {
-                let start = segment
-                    .base_offset()
-                    .max(state.map_end_offset())
-                    .max(log_start_offset);
-                state.update_map_end_offset(start);
-                if wanted.contains(&segment.base_offset()) {
-                    self.take_snapshot_if_there_is_room(state)?;
-                }
-                self.load_from_segment(state, segment, start, last_offset)?;
+        let first = floor_segment(segments, state.map_end_offset()).unwrap_or(0);
+        for (index, segment) in segments.iter().enumerate().skip(first) {
+            let start = segment.base_offset().max(state.map_end_offset());
+            if had_no_producers || start >= offsets.end {
+                break;
             }
+            if index >= second_last {
+                snapshot_at(state, start)?;
+            }
+            self.replay_segment(state, segment, start..offsets.end)?;
         }
-        state.update_map_end_offset(last_offset);
-        self.take_snapshot_if_there_is_room(state)
+        snapshot_at(state, offsets.end)
     }
 
-    /// The batches of [start, end) in a segment.
-    fn load_from_segment(
-        &self,
-        state: &mut ProducerState,
-        segment: &Arc<LogSegment>,
-        start: i64,
-        end: i64,
-    ) -> Result<(), LogError> {
-        let fail = |error| {
-            self.log_dir
-                .scan_error(&segment.log_handle().path(), "reading", error)
-        };
-        let failed = |error: io::Error| fail(error.into());
-        let file = segment.file().map_err(failed)?;
-        let (mut position, mut next_offset) = match segment.translate_offset(start) {
-            Ok(None) => return Ok(()),
-            Ok(Some(first)) => (first.position, start),
-            Err(ScanError::Record(_)) => (0, segment.base_offset()),
-            Err(error) => return Err(fail(error)),
-        };
-        let scanner_at =
-            |position| HeaderScanner::with_read_size(file.clone(), position, segment.size(), WALK_READ_BYTES);
-        let mut scanner = scanner_at(position);
-        loop {
-            let batch = match scanner.next_batch() {
-                Ok(Some(batch)) => batch,
-                Ok(None) if !scanner.torn => return Ok(()),
-                // What the disk damaged says nothing of producers any more; what is behind it does.
-                damaged @ (Ok(None) | Err(ScanError::Record(_))) => {
-                    let path = segment.log_handle().path();
-                    let error = damaged
-                        .err()
-                        .map_or("the batch is cut off".to_owned(), |error| error.to_string());
-                    tracing::warn!("{} at byte {position}: {error}", path.display());
-                    let bad = bad_range(segment, position, next_offset..end).map_err(failed)?;
-                    (position, next_offset) = (bad.end_position, bad.end_offset);
-                    scanner = scanner_at(position);
-                    continue;
-                }
-                Err(error) => return Err(fail(error)),
-            };
-            position = batch.end();
-            // What only a flipped bit moved behind the end does not end the walk.
-            if !(start..end).contains(&batch.header.last_offset()) {
-                continue;
-            }
-            next_offset = batch.header.next_offset();
-            match self.load_batch(state, segment, &batch) {
-                Err(LoadError::Scan(error @ ScanError::Io(_))) => return Err(fail(error)),
-                Err(LoadError::Scan(ScanError::Record(error))) => {
-                    tracing::warn!("a batch at {}: {error}", batch.header.base_offset);
-                }
-                Err(LoadError::Log(error)) => return Err(error),
-                Ok(()) => {}
-            }
-        }
-    }
-
-    fn load_batch(
+    /// Applies the segment's sound batches within `offsets` to the state.
+    fn replay_segment(
         &self,
         state: &mut ProducerState,
         segment: &LogSegment,
-        batch: &PlacedBatch,
-    ) -> Result<(), LoadError> {
-        let header = &batch.header;
-        if !header.has_producer_id() {
-            return Ok(());
-        }
-        let marker = if header.is_control() {
-            let (_, bytes) = segment.read_batch(batch)?;
-            marker_of(header, &bytes).map_err(ScanError::from)?
-        } else {
-            None
+        offsets: Range<i64>,
+    ) -> Result<(), LogError> {
+        let failed = self.failed("reading", segment);
+        let position = match segment.scan_towards(offsets.start) {
+            Err(error) if is_inaccessible(&error) => {
+                tracing::warn!(
+                    "the producers in {} stay unknown: {error}",
+                    segment.path().display()
+                );
+                return Ok(());
+            }
+            scanner => scanner.map_err(&failed)?.position(),
         };
-        let mut update = state.prepare_update(header.producer_id, AppendOrigin::Replication);
-        let first_offset = LogOffsetMetadata {
-            message_offset: header.base_offset,
-            segment_base_offset: segment.base_offset(),
-            relative_position_in_segment: batch.position as i64,
-        };
-        let completed = update.append(header, marker.as_ref(), first_offset)?;
-        state.update(&update);
-        if let Some(completed) = completed {
-            state.complete_txn(&completed);
+        let mut scanner = segment.check_from(position, i64::MAX).map_err(&failed)?;
+        while let Some((batch, bytes)) = scanner.next_sound().map_err(&failed)? {
+            if offsets.contains(&batch.header.last_offset())
+                && let Some(completed) = replay_batch(state, segment, &batch, &bytes)
+            {
+                state.complete_txn(&completed);
+            }
         }
         Ok(())
     }
 }
 
-enum LoadError {
-    Scan(ScanError),
-    Log(LogError),
+/// Applies a batch that is already in the log to the state. Returns the transaction that the batch ends.
+pub(crate) fn replay_batch(
+    state: &mut ProducerState,
+    segment: &LogSegment,
+    batch: &PlacedBatch,
+    bytes: &Bytes,
+) -> Option<CompletedTxn> {
+    let header = Some(&batch.header).filter(|header| header.has_producer_id())?;
+    let first_offset = segment.offset_at(header.base_offset, batch.position);
+    let mut update = state.prepare_update(header.producer_id, AppendOrigin::Replication);
+    let completed = MarkerRecord::of(header, bytes, 0)
+        .and_then(|marker| update.append(header, marker.as_ref(), first_offset));
+    match &completed {
+        Ok(_) => state.update(&update),
+        // The batch may depend on an earlier one that is damaged.
+        Err(error) => tracing::warn!(
+            "the producer state ignores a batch in {}: {error}",
+            segment.path().display()
+        ),
+    }
+    completed.ok().flatten()
 }
 
-impl From<ScanError> for LoadError {
-    fn from(error: ScanError) -> Self {
-        LoadError::Scan(error)
+/// Ends a transaction in the producer state, and adds an aborted one to the segment's transaction index.
+pub(crate) fn complete_transaction(
+    state: &mut ProducerState,
+    completed: &CompletedTxn,
+    segment: &LogSegment,
+) -> io::Result<()> {
+    if completed.is_aborted {
+        segment.mark_indexes_unsynced();
+        segment.txn_index.append(&AbortedTxn {
+            producer_id: completed.producer_id,
+            first_offset: completed.first_offset,
+            last_offset: completed.last_offset,
+            last_stable_offset: state.last_stable_offset(completed),
+        })?;
     }
-}
-
-impl From<LogError> for LoadError {
-    fn from(error: LogError) -> Self {
-        LoadError::Log(error)
-    }
+    state.complete_txn(completed);
+    Ok(())
 }

@@ -1,7 +1,12 @@
 use super::*;
+use crate::log::producer_state::entry::NUM_BATCHES_TO_RETAIN;
+use crate::log::producer_state::snapshot::{decode_snapshot, encode_snapshot};
+use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
 
 const PID: i64 = 7;
 const NOW: i64 = 1_700_000_000_000;
+
+const HOUR_MS: i64 = 3_600_000;
 
 fn state() -> ProducerState {
     ProducerState::new(TopicPartition::new("t", 0), 900_000, 86_400_000, BTreeSet::new())
@@ -310,7 +315,7 @@ fn stray_snapshots_are_all_off_the_segments_but_the_last_above_them() {
 }
 
 #[test]
-fn idle_producers_keep_their_newest_batch_until_they_expire() {
+fn idle_producers_keep_five_batches_until_they_expire() {
     let mut state = state();
     for batch in 0..5 {
         append(&mut state, &data(0, batch * 10, i64::from(batch) * 10, 10)).unwrap();
@@ -319,13 +324,11 @@ fn idle_producers_keep_their_newest_batch_until_they_expire() {
         let batch = data(0, sequence, 1_000, 10);
         state.entry(PID).and_then(|entry| entry.find_duplicate(&batch))
     };
-    // Where the log ends, and that it ended there an hour ago, is seen by two passes; the next one acts on it.
-    state.remove_expired_producers(NOW);
-    state.remove_expired_producers(NOW + IDLE_PRODUCER_MS - 1);
-    state.remove_expired_producers(NOW + IDLE_PRODUCER_MS);
-    assert_eq!(duplicate_of(&state, 0).map(|batch| batch.last_offset), Some(9));
-    state.remove_expired_producers(NOW + IDLE_PRODUCER_MS + 1);
-    assert_eq!(duplicate_of(&state, 0), None);
+    // A client may retry for as long as `delivery.timeout.ms` allows, which can be days.
+    for hours in 0..24 {
+        state.remove_expired_producers(NOW + hours * HOUR_MS);
+        assert_eq!(duplicate_of(&state, 0).map(|batch| batch.last_offset), Some(9));
+    }
     assert_eq!(duplicate_of(&state, 40).map(|batch| batch.last_offset), Some(49));
     append(&mut state, &data(0, 50, 50, 10)).unwrap();
     assert_eq!(duplicate_of(&state, 40).map(|batch| batch.last_offset), Some(49));
@@ -357,13 +360,13 @@ fn batches_behind_a_truncation_are_not_taken_for_those_that_were_there_before() 
     let mut state = state();
     append(&mut state, &data(0, 0, 1_000, 10)).unwrap();
     state.remove_expired_producers(NOW);
-    state.remove_expired_producers(NOW + IDLE_PRODUCER_MS);
+    state.remove_expired_producers(NOW + HOUR_MS);
     state.truncate_fully_and_start_at(0);
     for batch in 0..5 {
         append(&mut state, &data(0, batch * 10, i64::from(batch) * 10, 10)).unwrap();
     }
-    state.remove_expired_producers(NOW + IDLE_PRODUCER_MS + 1);
-    state.remove_expired_producers(NOW + IDLE_PRODUCER_MS + 2);
+    state.remove_expired_producers(NOW + HOUR_MS + 1);
+    state.remove_expired_producers(NOW + HOUR_MS + 2);
     assert_eq!(state.entry(PID).unwrap().batches().count(), 5);
 }
 
@@ -421,4 +424,21 @@ fn million_idle_producers_take_less_than_150_mb_and_expire_without_a_long_wait()
     assert_eq!(state.entries().count(), 0);
     assert!(longest < std::time::Duration::from_millis(100), "{longest:?}");
     println!("{taken} bytes; the longest turn of the expiration took {longest:?}");
+}
+
+impl ProducerState {
+    /// All at once; see `expire_some`.
+    pub fn remove_expired_producers(&mut self, now_ms: i64) {
+        let mut after = None;
+        loop {
+            after = self.expire_some(after, now_ms);
+            if after.is_none() {
+                break;
+            }
+        }
+    }
+
+    pub fn ongoing_first_offsets(&self) -> Vec<i64> {
+        self.ongoing_txns.keys().copied().collect()
+    }
 }

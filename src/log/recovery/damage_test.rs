@@ -7,8 +7,9 @@ use bytes::Bytes;
 use super::*;
 use crate::io::disk::{Disk, OpenMode};
 use crate::io::sim_disk::SimDisk;
+use crate::log::dirs::partition_files::file_name;
 use crate::log::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::log::{AbortedTransaction, FetchIsolation, LogManager};
+use crate::log::{AbortedTransaction, AppendOrigin, FetchIsolation, LogManager};
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
 use crate::record::{BatchBuilder, BatchHeader, BatchOptions};
 
@@ -241,8 +242,8 @@ fn offset_that_goes_back_ends_a_log_that_was_not_flushed() {
             let (manager, log) = load(&disk);
             let first = number as i64 * 2;
             let moved = first ^ (1_i64 << bit);
-            // Taken for one behind a gap; the next one tells.
-            let is_kept = moved > first && moved < 1 << 31;
+            // Only the last batch of a segment has no successor that contradicts it.
+            let is_kept = number % 10 == 9 && moved > first && moved < 1 << 31;
             let end = if is_kept { moved + 2 } else { first };
             assert_eq!(log.log_end_offset(), end, "{what}");
             assert_eq!(manager.known_bad_ranges(), 0, "{what}");

@@ -5,8 +5,9 @@ use bytes::{Bytes, BytesMut};
 use super::*;
 use crate::io::disk::{Disk, OpenMode};
 use crate::io::sim_disk::{SimDisk, SimOperation};
+use crate::log::dirs::partition_files::file_name;
 use crate::log::log_manager_test::{TestClock, batch, config_with, open_manager};
-use crate::log::{FetchIsolation, LogManager};
+use crate::log::{AppendOrigin, FetchIsolation, LogManager};
 use crate::record::{BatchBuilder, BatchOptions, Batches, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
@@ -165,7 +166,7 @@ fn closed_segment_is_split_by_what_the_next_one_says() {
 
 /// The pieces' indexes are new: no flush would come by below the recovery point.
 #[test]
-fn recovery_point_goes_back_to_the_first_piece_of_what_a_crash_left_to_be_split() {
+fn pieces_below_the_recovery_point_get_durable_indexes() {
     let end: &[i64] = &[3 * BEYOND];
     let (closed, last) = (
         disk_with(&[(0, &OVERFLOWED), (3 * BEYOND, end)]),
@@ -178,10 +179,10 @@ fn recovery_point_goes_back_to_the_first_piece_of_what_a_crash_left_to_be_split(
         disk.write_atomically(path, checkpoint.as_bytes()).unwrap();
         let (_, log) = load(&disk).unwrap();
         assert!(log.segment_base_offsets().len() >= 3);
-        assert_eq!(log.recovery_point(), 0);
+        assert_eq!(log.recovery_point(), BEYOND + 12);
+        let segments = log.segments();
+        assert!(!segments[0].has_unsynced_indexes());
         log.flush().unwrap();
-        let segments = log.segments.load_full();
-        assert!(!segments[0].has_dirty_indexes());
         assert_eq!(log.recovery_point(), log.log_end_offset());
     }
 }

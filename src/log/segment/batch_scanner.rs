@@ -1,27 +1,44 @@
-//! Walks over the batches of a segment's file: by their headers (to find a position), or whole (to read records and to
-//! recover). Never looks past the end it was given, which is what the writer has published.
+//! Walks over the batches of a segment's file, reading either their headers alone or all their bytes.
+//!
+//! A scanner never reads past the end that it was given. It verifies no checksum: `damage` does that.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
+use super::damage::DamagedRange;
 use crate::io::disk::DiskFile;
-use crate::record::{BatchHeader, LOG_OVERHEAD, RECORD_BATCH_OVERHEAD, RecordError};
+use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
 
-/// One read when headers are walked: the distance of index entries, about.
+/// The read size for a short walk over headers. It is about the distance between two index entries.
 pub(crate) const HEADER_READ_BYTES: usize = 4096;
 
-/// Why a walk ended early.
+/// The read size for a walk over a whole file.
+pub(crate) const BULK_READ_BYTES: usize = 1024 * 1024;
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScanError {
     #[error(transparent)]
     Io(#[from] io::Error),
+    /// The bytes are not a batch, or the file ends inside the batch.
     #[error(transparent)]
     Record(#[from] RecordError),
+    /// The wanted offset lies in a range that is already known to be damaged.
+    #[error("offsets {:?} are damaged", .0.offsets)]
+    Damaged(DamagedRange),
 }
 
-/// A batch's header and where it begins.
+/// Turns an error about a file's content into `None`, and passes an I/O error on.
+pub(crate) fn unless_damaged<T>(result: Result<T, ScanError>) -> io::Result<Option<T>> {
+    match result {
+        Err(ScanError::Io(error)) => Err(error),
+        result => Ok(result.ok()),
+    }
+}
+
+/// A batch's header and its position in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PlacedBatch {
     pub header: BatchHeader,
@@ -34,165 +51,87 @@ impl PlacedBatch {
     }
 }
 
-/// The headers of the batches from a position on; ends at a batch that is cut off.
-#[derive(Debug)]
-pub(crate) struct HeaderScanner {
-    file: Arc<dyn DiskFile>,
-    position: u64,
-    end: u64,
-    buffer: Vec<u8>,
-    buffer_position: u64,
-    read_bytes: usize,
-    /// The next batch is cut off by the end.
-    pub torn: bool,
-}
-
-impl HeaderScanner {
-    pub fn new(file: Arc<dyn DiskFile>, position: u64, end: u64) -> Self {
-        Self::with_read_size(file, position, end, HEADER_READ_BYTES)
-    }
-
-    /// For a walk over a whole file.
-    pub fn with_read_size(file: Arc<dyn DiskFile>, position: u64, end: u64, read_bytes: usize) -> Self {
-        Self {
-            file,
-            position,
-            end,
-            buffer: Vec::new(),
-            buffer_position: 0,
-            read_bytes,
-            torn: false,
-        }
-    }
-
-    /// Of the next batch.
-    pub fn position(&self) -> u64 {
-        self.position
-    }
-
-    /// Goes on at a position that is behind the next batch's.
-    pub fn skip_to(&mut self, position: u64) {
-        self.position = position;
-    }
-
-    /// The buffered bytes at the position: at least a header's, if there are as many.
-    fn header_bytes(&mut self) -> io::Result<&[u8]> {
-        let wanted = (RECORD_BATCH_OVERHEAD as u64).min(self.end - self.position);
-        let buffered = self.position >= self.buffer_position
-            && self.position + wanted <= self.buffer_position + self.buffer.len() as u64;
-        if !buffered {
-            let length = (self.read_bytes as u64).min(self.end - self.position) as usize;
-            self.buffer.resize(length, 0);
-            let read = self.file.read_at(&mut self.buffer, self.position)?;
-            self.buffer.truncate(read);
-            self.buffer_position = self.position;
-        }
-        Ok(&self.buffer[(self.position - self.buffer_position) as usize..])
-    }
-
-    /// The base offset of the next batch; `None` when there is no batch here.
-    pub fn peek_base_offset(&mut self) -> io::Result<Option<i64>> {
-        if self.position >= self.end {
-            return Ok(None);
-        }
-        let header = BatchHeader::parse(self.header_bytes()?);
-        Ok(header.ok().map(|header| header.base_offset))
-    }
-
-    pub fn next_batch(&mut self) -> Result<Option<PlacedBatch>, ScanError> {
-        if self.position >= self.end {
-            return Ok(None);
-        }
-        let header = match BatchHeader::parse(self.header_bytes()?) {
-            Ok(header) => header,
-            Err(RecordError::Torn { .. }) => {
-                self.torn = true;
-                return Ok(None);
-            }
-            Err(error) => return Err(error.into()),
-        };
-        let batch = PlacedBatch {
-            header,
-            position: self.position,
-        };
-        if batch.end() > self.end {
-            self.torn = true;
-            return Ok(None);
-        }
-        self.position = batch.end();
-        Ok(Some(batch))
-    }
-}
-
-/// One read when whole batches are walked.
-const BATCH_READ_BYTES: usize = 1024 * 1024;
-
-/// The batches from a position on with all their bytes, read in large pieces; ends at a batch that is cut off.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct BatchScanner {
     file: Arc<dyn DiskFile>,
     position: u64,
     end: u64,
+    /// The bytes from `position` on that were read already.
     buffer: Bytes,
     read_bytes: usize,
 }
 
 impl BatchScanner {
-    pub fn new(file: Arc<dyn DiskFile>, position: u64, end: u64) -> Self {
-        Self::with_read_size(file, position, end, BATCH_READ_BYTES)
-    }
-
-    /// For a look at one or a few batches.
-    pub fn with_read_size(file: Arc<dyn DiskFile>, position: u64, end: u64, read_bytes: usize) -> Self {
+    pub fn new(file: Arc<dyn DiskFile>, range: Range<u64>, read_bytes: usize) -> Self {
         Self {
             file,
-            position,
-            end,
+            position: range.start,
+            end: range.end,
             buffer: Bytes::new(),
             read_bytes,
         }
     }
 
-    /// Makes the buffer hold `length` bytes from the position on, or all there are.
+    /// The position of the next batch.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    pub fn remaining(&self) -> usize {
+        self.end.saturating_sub(self.position) as usize
+    }
+
+    pub fn skip(&mut self, length: usize) {
+        self.buffer.advance(length.min(self.buffer.len()));
+        self.position += length as u64;
+    }
+
+    /// Makes the buffer hold `length` bytes, or all that remain.
     fn fill(&mut self, length: usize) -> io::Result<()> {
-        if self.buffer.len() >= length {
-            return Ok(());
+        if self.buffer.len() < length.min(self.remaining()) {
+            let mut bytes = vec![0u8; length.max(self.read_bytes).min(self.remaining())];
+            let read = self.file.read_at(&mut bytes, self.position)?;
+            bytes.truncate(read);
+            self.buffer = Bytes::from(bytes);
         }
-        let left = (self.end - self.position) as usize;
-        let mut bytes = vec![0u8; length.max(self.read_bytes).min(left)];
-        let read = self.file.read_at(&mut bytes, self.position)?;
-        bytes.truncate(read);
-        self.buffer = Bytes::from(bytes);
         Ok(())
     }
 
-    pub fn next_batch(&mut self) -> Result<Option<(PlacedBatch, Bytes)>, ScanError> {
-        if self.position >= self.end {
+    fn require(&self, needed: usize, available: usize) -> Result<(), RecordError> {
+        if needed <= available {
+            return Ok(());
+        }
+        Err(RecordError::Torn {
+            position: self.position as usize,
+            needed,
+            available,
+        })
+    }
+
+    /// Returns the next batch's header without moving on.
+    pub fn peek(&mut self) -> Result<Option<PlacedBatch>, ScanError> {
+        if self.remaining() == 0 {
             return Ok(None);
         }
         self.fill(RECORD_BATCH_OVERHEAD)?;
-        if self.buffer.len() < LOG_OVERHEAD {
+        let (header, position) = (BatchHeader::parse(&self.buffer)?, self.position);
+        self.require(header.size_in_bytes(), self.remaining())?;
+        Ok(Some(PlacedBatch { header, position }))
+    }
+
+    pub fn next_header(&mut self) -> Result<Option<PlacedBatch>, ScanError> {
+        let batch = self.peek()?;
+        Ok(batch.inspect(|batch| self.skip(batch.header.size_in_bytes())))
+    }
+
+    pub fn next_batch(&mut self) -> Result<Option<(PlacedBatch, Bytes)>, ScanError> {
+        let Some(batch) = self.peek()? else {
             return Ok(None);
-        }
-        let header = match BatchHeader::parse(&self.buffer) {
-            Ok(header) => header,
-            Err(RecordError::Torn { .. }) => return Ok(None),
-            Err(error) => return Err(error.into()),
         };
-        let size = header.size_in_bytes();
-        if size as u64 > self.end - self.position {
-            return Ok(None);
-        }
+        let size = batch.header.size_in_bytes();
         self.fill(size)?;
-        if self.buffer.len() < size {
-            return Ok(None);
-        }
-        let bytes = self.buffer.split_to(size);
-        let batch = PlacedBatch {
-            header,
-            position: self.position,
-        };
+        self.require(size, self.buffer.len())?;
         self.position = batch.end();
-        Ok(Some((batch, bytes)))
+        Ok(Some((batch, self.buffer.split_to(size))))
     }
 }

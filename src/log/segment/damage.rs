@@ -1,153 +1,186 @@
-//! Where a damaged part of a segment ends: what the scrub and a recovery do not have to give up.
+//! Finds the damaged ranges of a segment and remembers them, so that fetches of them can be refused.
 //!
-//! The next whole batch is looked for right behind the damaged one by its own length, and where that makes no sense at every byte. Bytes inside a
-//! record may look like a batch (one log copied into another): so it must have an offset that can be here, a right CRC, and be followed by a
-//! batch's header or the end.
+//! A batch is *sound* if its checksum is right and its offsets lie between those of its neighbours (the
+//! checksum does not cover the base offset). A damaged range reaches from a batch that is not sound to the
+//! next one that is. Nothing here repairs records: the cure for damage is another replica's copy.
+//!
+//! The ranges are kept in memory only, because Apache Kafka would not know a file of ours. After a restart
+//! the scrub finds them again. Damage to a batch's leader epoch goes unnoticed, and so does a base offset
+//! that moved into a gap.
 
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::io::disk::DiskFile;
-use crate::log::segment::LogSegment;
-use crate::log::segment::batch_scanner::{BatchScanner, HeaderScanner, ScanError};
-use crate::log::segment::known_bad::BadRange;
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid, legacy};
+use super::LogSegment;
+use super::batch_scanner::{BULK_READ_BYTES, BatchScanner, PlacedBatch, ScanError, unless_damaged};
+use crate::record::{crc_is_valid, records_of};
 
-/// One read of the search.
-const SEARCH_BYTES: usize = 1024 * 1024;
-/// One read of a batch that may be none.
-const LOOK_BYTES: usize = 64 * 1024;
-/// The most that is inflated to see the first offset of a wrapper.
-const WRAPPER_INFLATED_MAX: usize = 64 * 1024 * 1024;
-
-/// A place in a segment where all is well again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct WholeBatch {
-    position: u64,
-    first_offset: i64,
+#[derive(Debug, Clone)]
+pub(crate) struct DamagedRange {
+    /// Empty if the records were lost without a trace. Reads then skip the offsets, as in Kafka.
+    pub bytes: Range<u64>,
+    /// The offsets between the sound batches before and after the range.
+    pub offsets: Range<i64>,
 }
 
-/// The offset of the first record of a whole batch. The header of a wrapper of older formats has that of the last one, which stands for both where what is
-/// in it makes no sense.
-pub(crate) fn first_offset_of(header: &BatchHeader, batch: &Bytes) -> i64 {
-    if header.magic >= 2 || !header.is_compressed() {
-        return header.base_offset;
-    }
-    let last_offset = header.last_offset();
-    let records = legacy::records(batch, WRAPPER_INFLATED_MAX).unwrap_or_default();
-    match (records.first(), records.last()) {
-        (Some(first), Some(last)) if last.offset == last_offset && first.offset <= last_offset => {
-            first.offset
-        }
-        _ => last_offset,
-    }
+pub(crate) enum Scanned {
+    Sound(PlacedBatch, Bytes),
+    Damaged(DamagedRange),
 }
 
-/// The range from a batch at `position` that is not whole up to the next one that is, else to the segment's end. `offsets`: of what may be in
-/// the rest of the segment.
-pub(crate) fn bad_range(
-    segment: &Arc<LogSegment>,
-    position: u64,
+/// Walks over a segment and checks every batch.
+pub(crate) struct CheckingScanner {
+    scanner: BatchScanner,
+    /// The offsets that the remaining batches may have.
     offsets: Range<i64>,
-) -> io::Result<BadRange> {
-    // The segment may be truncated meanwhile.
-    let end = segment.size().max(position);
-    let found = next_whole_batch(&segment.file()?, position, end, &offsets)?;
-    let (end_position, end_offset) =
-        found.map_or((end, offsets.end), |batch| (batch.position, batch.first_offset));
-    Ok(BadRange {
-        segment: Arc::downgrade(segment),
-        position,
-        end_position,
-        first_offset: offsets.start,
-        end_offset,
-    })
+    /// The length of the file. It is below the segment's size if another program has cut the file.
+    file_length: u64,
 }
 
-/// The first whole batch behind the one at `position` that is not; `None` when there is none up to `end`. `offsets` are those that can follow.
-fn next_whole_batch(
-    file: &Arc<dyn DiskFile>,
-    position: u64,
-    end: u64,
-    offsets: &Range<i64>,
-) -> io::Result<Option<WholeBatch>> {
-    let header = HeaderScanner::new(Arc::clone(file), position, end).next_batch();
-    if let Some(damaged) = none_if_damaged(header)? {
-        if damaged.end() == end {
+impl CheckingScanner {
+    /// Returns the next batch if it is sound. Otherwise the scanner stays where it is.
+    pub fn next_if_sound(&mut self) -> io::Result<Option<(PlacedBatch, Bytes)>> {
+        let Some(PlacedBatch { header, .. }) = unless_damaged(self.scanner.peek())?.flatten() else {
+            return Ok(None);
+        };
+        if !self.offsets.contains(&header.base_offset) || !self.offsets.contains(&header.last_offset()) {
             return Ok(None);
         }
-        if let Some((found, _)) = whole_batch_at(file, damaged.end(), end, offsets)? {
-            return Ok(Some(found));
+        let mut ahead = self.scanner.clone();
+        let batch = unless_damaged(ahead.next_batch())?.flatten();
+        let Some(batch) = batch.filter(|(_, bytes)| crc_is_valid(bytes)) else {
+            return Ok(None);
+        };
+        // Compaction leaves gaps, but the batch after a gap cannot overtake its successor.
+        if header.base_offset > self.offsets.start
+            && let Some(next) = unless_damaged(ahead.peek())?.flatten()
+            && (self.offsets.start + 1..=header.last_offset()).contains(&next.header.base_offset)
+        {
+            return Ok(None);
         }
+        self.scanner = ahead;
+        self.offsets.start = header.next_offset();
+        Ok(Some(batch))
     }
-    let mut from = position + 1;
-    while from + (RECORD_BATCH_OVERHEAD as u64) <= end {
-        let mut window = vec![0u8; SEARCH_BYTES.min((end - from) as usize)];
-        let read = file.read_at(&mut window, from)?;
-        window.truncate(read);
-        let starts = (read + 1).saturating_sub(RECORD_BATCH_OVERHEAD);
-        for start in 0..starts {
-            if may_be_header(&window[start..], end - from - start as u64, offsets)
-                && let Some((found, behind)) = whole_batch_at(file, from + start as u64, end, offsets)?
-                && (behind == end || has_header_at(file, behind, end, &(found.first_offset..offsets.end))?)
-            {
-                return Ok(Some(found));
+
+    /// Returns the next sound batch or damaged range, or `None` at the end of the segment.
+    pub fn scan(&mut self) -> io::Result<Option<Scanned>> {
+        if self.scanner.remaining() == 0 {
+            return Ok(None);
+        }
+        Ok(Some(match self.next_if_sound()? {
+            Some((batch, bytes)) => Scanned::Sound(batch, bytes),
+            None => Scanned::Damaged(self.skip_damage()?),
+        }))
+    }
+
+    /// Returns the next sound batch, skipping any damage before it.
+    pub fn next_sound(&mut self) -> io::Result<Option<(PlacedBatch, Bytes)>> {
+        while let Some(scanned) = self.scan()? {
+            if let Scanned::Sound(batch, bytes) = scanned {
+                return Ok(Some((batch, bytes)));
             }
         }
-        if starts == 0 {
-            break;
+        Ok(None)
+    }
+
+    /// Moves from a batch that is not sound to the next sound one, or to the end of the segment.
+    pub fn skip_damage(&mut self) -> io::Result<DamagedRange> {
+        let start = self.scanner.clone();
+        let position = start.position();
+        // The batch's own length is tried first, because a record's value may itself hold a batch.
+        unless_damaged(self.scanner.next_header())?;
+        let mut end_offset = self.offset_if_damage_ends()?;
+        if end_offset.is_none() {
+            self.scanner = start;
         }
-        from += starts as u64;
+        loop {
+            if let Some(end_offset) = end_offset {
+                return Ok(DamagedRange {
+                    bytes: position..self.scanner.position(),
+                    offsets: self.offsets.start..end_offset,
+                });
+            }
+            self.scanner.skip(1);
+            end_offset = self.offset_if_damage_ends()?;
+        }
     }
-    Ok(None)
-}
 
-fn none_if_damaged<T>(found: Result<Option<T>, ScanError>) -> io::Result<Option<T>> {
-    match found {
-        Ok(found) => Ok(found),
-        Err(ScanError::Record(_)) => Ok(None),
-        Err(ScanError::Io(error)) => Err(error),
+    /// Returns the offset at which the log goes on, if a sound batch or the end of the file comes next.
+    fn offset_if_damage_ends(&mut self) -> io::Result<Option<i64>> {
+        if self.scanner.remaining() == 0 || self.scanner.position() >= self.file_length {
+            self.scanner.skip(self.scanner.remaining());
+            return Ok(Some(self.offsets.end));
+        }
+        let before = (self.scanner.clone(), self.offsets.clone());
+        let Some((PlacedBatch { header, .. }, bytes)) = self.next_if_sound()? else {
+            return Ok(None);
+        };
+        (self.scanner, self.offsets) = before;
+        // The header of a compressed message of the old formats has only the offset of its last record.
+        let first_record = (header.magic < 2).then(|| records_of(&bytes).ok()?.next()?.ok());
+        let first_offset = first_record
+            .flatten()
+            .map_or(header.base_offset, |record| record.offset);
+        Ok(Some(first_offset.clamp(self.offsets.start, header.base_offset)))
     }
 }
 
-fn may_be_header(bytes: &[u8], available: u64, offsets: &Range<i64>) -> bool {
-    BatchHeader::parse(bytes).is_ok_and(|header| {
-        offsets.contains(&header.base_offset)
-            && offsets.contains(&header.last_offset())
-            && header.size_in_bytes() as u64 <= available
-    })
-}
-
-/// With the position behind it.
-fn whole_batch_at(
-    file: &Arc<dyn DiskFile>,
-    position: u64,
-    end: u64,
-    offsets: &Range<i64>,
-) -> io::Result<Option<(WholeBatch, u64)>> {
-    let mut scanner = BatchScanner::with_read_size(Arc::clone(file), position, end, LOOK_BYTES);
-    let Some((batch, bytes)) = none_if_damaged(scanner.next_batch())? else {
-        return Ok(None);
-    };
-    if !crc_is_valid(&bytes) || !offsets.contains(&batch.header.base_offset) {
-        return Ok(None);
+impl LogSegment {
+    /// Starts a checked walk at `position`. A batch that reaches `end_offset` counts as damaged.
+    pub fn check_from(&self, position: u64, end_offset: i64) -> io::Result<CheckingScanner> {
+        let first_unindexable = self.base_offset.saturating_add(1 << 31);
+        Ok(CheckingScanner {
+            scanner: self.scan_from(position, BULK_READ_BYTES)?,
+            offsets: self.base_offset..end_offset.min(first_unindexable),
+            file_length: self.log.file_len()?,
+        })
     }
-    let found = WholeBatch {
-        position,
-        first_offset: first_offset_of(&batch.header, &bytes).max(offsets.start),
-    };
-    Ok(Some((found, batch.end())))
-}
 
-fn has_header_at(
-    file: &Arc<dyn DiskFile>,
-    position: u64,
-    end: u64,
-    offsets: &Range<i64>,
-) -> io::Result<bool> {
-    let next = HeaderScanner::new(Arc::clone(file), position, end).next_batch();
-    Ok(none_if_damaged(next)?.is_some_and(|next| offsets.contains(&next.header.base_offset)))
+    pub fn damaged_ranges(&self) -> Vec<DamagedRange> {
+        self.state.lock().damage.clone()
+    }
+
+    /// Remembers a damaged range and tells the operator. Returns false if the range was known.
+    pub fn report_damage(&self, range: DamagedRange) -> bool {
+        {
+            let damage = &mut self.state.lock().damage;
+            if damage.iter().any(|known| known.bytes == range.bytes) {
+                return false;
+            }
+            damage.push(range.clone());
+        }
+        let DamagedRange { bytes, offsets } = range;
+        let (first, last, path) = (offsets.start, offsets.end - 1, self.path());
+        if bytes.is_empty() {
+            tracing::warn!("offsets {first} to {last} are missing after {}", path.display());
+        } else {
+            tracing::error!(
+                "offsets {first} to {last} in {} (bytes {bytes:?}) are damaged on disk, and fetches of them \
+                 get CORRUPT_MESSAGE. Check the disk. If no other replica has these records, consumers must \
+                 seek to offset {}",
+                path.display(),
+                offsets.end
+            );
+        }
+        true
+    }
+
+    /// The bytes around `offset` that are free of known damage. Fails if the offset itself is damaged.
+    pub(super) fn undamaged_bytes_around(&self, offset: i64) -> Result<Range<u64>, ScanError> {
+        let mut bytes = 0..u64::MAX;
+        let state = self.state.lock();
+        for range in state.damage.iter().filter(|range| !range.bytes.is_empty()) {
+            if range.offsets.end <= offset {
+                bytes.start = bytes.start.max(range.bytes.end);
+            } else if range.offsets.start > offset {
+                bytes.end = bytes.end.min(range.bytes.start);
+            } else {
+                return Err(ScanError::Damaged(range.clone()));
+            }
+        }
+        Ok(bytes)
+    }
 }

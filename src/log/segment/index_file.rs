@@ -9,8 +9,10 @@
 //! takes the file for the index (roll, close, sync).
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::log::dirs::open_file_cache::FileHandle;
 
@@ -30,12 +32,12 @@ pub(crate) struct IndexFile<const N: usize> {
     handle: Arc<FileHandle>,
     entries: AtomicUsize,
     /// Its lock also covers loading.
-    tail: Mutex<Tail<N>>,
+    tail: Mutex<CachedEntries<N>>,
 }
 
 /// The latest entries: at least the last one, if there is any.
 #[derive(Debug, Default)]
-struct Tail<const N: usize> {
+struct CachedEntries<const N: usize> {
     recent: Vec<[u8; N]>,
     /// So many of them, the last ones, are not in the file.
     unwritten: usize,
@@ -46,7 +48,7 @@ struct Tail<const N: usize> {
     cuts: u64,
 }
 
-impl<const N: usize> Tail<N> {
+impl<const N: usize> CachedEntries<N> {
     fn reset_to(&mut self, last: Option<[u8; N]>) {
         self.recent = last.into_iter().collect();
         self.unwritten = 0;
@@ -61,14 +63,14 @@ impl<const N: usize> Tail<N> {
 
 /// The neighbours of what was searched for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Around<const N: usize> {
+pub(crate) struct Neighbours<const N: usize> {
     /// The last entry at or before it, and its slot.
     pub before: Option<(usize, [u8; N])>,
     /// The first entry behind it.
     pub after: Option<[u8; N]>,
 }
 
-impl<const N: usize> Around<N> {
+impl<const N: usize> Neighbours<N> {
     /// In `entries`, which are those from slot `first` on.
     fn of(entries: &[[u8; N]], first: usize, count: usize) -> Self {
         Self {
@@ -87,21 +89,20 @@ impl<const N: usize> IndexFile<N> {
         }
     }
 
-    /// For a file that was just made.
-    pub fn new_empty(handle: Arc<FileHandle>) -> Self {
-        Self {
-            handle,
-            entries: AtomicUsize::new(0),
-            tail: Mutex::default(),
-        }
+    /// Creates the file, or empties it if it exists.
+    pub fn create(&self) -> io::Result<()> {
+        let mut tail = self.tail.lock();
+        self.entries.store(0, Ordering::Release);
+        tail.reset_to(None);
+        self.handle.create()
+    }
+
+    pub fn size(&self) -> io::Result<usize> {
+        Ok(self.entries()? * N)
     }
 
     pub fn handle(&self) -> &Arc<FileHandle> {
         &self.handle
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Tail<N>> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn entries(&self) -> io::Result<usize> {
@@ -115,11 +116,11 @@ impl<const N: usize> IndexFile<N> {
         if self.entries()? == 0 {
             return Ok(None);
         }
-        Ok(self.lock().recent.last().copied())
+        Ok(self.tail.lock().recent.last().copied())
     }
 
     fn load(&self) -> io::Result<usize> {
-        let mut tail = self.lock();
+        let mut tail = self.tail.lock();
         let known = self.entries.load(Ordering::Acquire);
         if known != UNKNOWN {
             return Ok(known);
@@ -153,11 +154,12 @@ impl<const N: usize> IndexFile<N> {
         Ok(entry)
     }
 
+    #[cfg(test)]
     pub fn read_entry(&self, slot: usize) -> io::Result<[u8; N]> {
         // Loads them; the count itself must be as old as the tail.
         self.entries()?;
         {
-            let tail = self.lock();
+            let tail = self.tail.lock();
             let first_recent = self.entries.load(Ordering::Acquire) - tail.recent.len();
             if let Some(index) = slot.checked_sub(first_recent) {
                 let entry = tail.recent.get(index).copied();
@@ -167,12 +169,19 @@ impl<const N: usize> IndexFile<N> {
         self.read_written(slot)
     }
 
-    pub fn append(&self, entry: [u8; N]) -> io::Result<()> {
+    /// Adds an entry in memory only, so that a full disk cannot refuse it. Returns the number of entries.
+    pub fn push(&self, entry: [u8; N]) -> io::Result<usize> {
         let entries = self.entries()? + 1;
-        let mut tail = self.lock();
+        let mut tail = self.tail.lock();
         tail.recent.push(entry);
         tail.unwritten += 1;
         self.entries.store(entries, Ordering::Release);
+        Ok(entries)
+    }
+
+    pub fn append(&self, entry: [u8; N]) -> io::Result<()> {
+        let entries = self.push(entry)?;
+        let mut tail = self.tail.lock();
         if tail.unwritten >= UNWRITTEN_MAX
             && let Err(error) = self.write_out(&mut tail)
         {
@@ -190,7 +199,7 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// The file then has all entries.
-    fn write_out(&self, tail: &mut Tail<N>) -> io::Result<()> {
+    fn write_out(&self, tail: &mut CachedEntries<N>) -> io::Result<()> {
         if tail.unwritten == 0 {
             return Ok(());
         }
@@ -211,34 +220,25 @@ impl<const N: usize> IndexFile<N> {
         Ok(block)
     }
 
-    /// The last slot whose entry `is_at_or_before`; entries for which it holds come first. `None` when there is none.
-    pub fn find_last(
-        &self,
-        guess: impl FnOnce(&[u8; N], usize) -> usize,
-        is_at_or_before: impl Fn(&[u8; N]) -> bool,
-    ) -> io::Result<Option<(usize, [u8; N])>> {
-        Ok(self.find_around(guess, is_at_or_before)?.before)
-    }
-
     /// The same with the entry behind it. `guess` says of the last entry and the number of all where it might be: entries
     /// are mostly spread evenly, and then one read finds it.
     pub fn find_around(
         &self,
         guess: impl FnOnce(&[u8; N], usize) -> usize,
         is_at_or_before: impl Fn(&[u8; N]) -> bool,
-    ) -> io::Result<Around<N>> {
+    ) -> io::Result<Neighbours<N>> {
         let entries = self.entries()?;
         let (mut low, mut high, guess, first_recent, cuts) = {
-            let tail = self.lock();
+            let tail = self.tail.lock();
             let first_recent = self.entries.load(Ordering::Acquire) - tail.recent.len();
             let count = tail.recent.partition_point(&is_at_or_before);
             if count > 0 {
-                return Ok(Around::of(&tail.recent, first_recent, count));
+                return Ok(Neighbours::of(&tail.recent, first_recent, count));
             }
             let (start, searched) = &tail.searched;
             match searched.partition_point(&is_at_or_before) {
                 count if count > 0 && count < searched.len() => {
-                    return Ok(Around::of(searched, *start, count));
+                    return Ok(Neighbours::of(searched, *start, count));
                 }
                 _ => {}
             }
@@ -273,9 +273,9 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// Keeps what was read for the next search, unless it is gone meanwhile.
-    fn searched(&self, start: usize, block: Vec<[u8; N]>, count: usize, cuts: u64) -> Around<N> {
-        let mut around = Around::of(&block, start, count);
-        let mut tail = self.lock();
+    fn searched(&self, start: usize, block: Vec<[u8; N]>, count: usize, cuts: u64) -> Neighbours<N> {
+        let mut around = Neighbours::of(&block, start, count);
+        let mut tail = self.tail.lock();
         if tail.cuts != cuts {
             // Whoever asked reads an older state, in which nothing more is known.
             return around;
@@ -289,10 +289,11 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// Keeps the first `entries` and cuts the file there. Writes nothing: a full disk does not hinder it.
-    pub fn truncate_to_entries(&self, entries: usize) -> io::Result<()> {
+    pub fn retain(&self, is_kept: impl Fn(&[u8; N]) -> bool) -> io::Result<()> {
         let known = self.entries()?;
-        let kept = entries.min(known);
-        let mut tail = self.lock();
+        let last_kept = self.find_around(|_, entries| entries, is_kept)?.before;
+        let kept = last_kept.map_or(0, |(slot, _)| slot + 1);
+        let mut tail = self.tail.lock();
         let written = known - tail.unwritten;
         if kept > written {
             let kept_recent = tail.recent.len() - (known - kept);
@@ -302,8 +303,7 @@ impl<const N: usize> IndexFile<N> {
             self.entries.store(kept, Ordering::Release);
             return Ok(());
         }
-        let last = kept.checked_sub(1).map(|slot| self.read_written(slot));
-        tail.reset_to(last.transpose()?);
+        tail.reset_to(last_kept.map(|(_, entry)| entry));
         self.entries.store(kept, Ordering::Release);
         self.handle.get()?.set_len((kept * N) as u64)
     }
@@ -311,12 +311,12 @@ impl<const N: usize> IndexFile<N> {
     /// Forgets all, makes the file if it is not there. True if there was anything to forget or to make: an empty file is
     /// not even opened.
     pub fn reset(&self) -> io::Result<bool> {
-        let mut tail = self.lock();
+        let mut tail = self.tail.lock();
         self.entries.store(0, Ordering::Release);
         tail.reset_to(None);
         let is_empty = self.handle.file_len().is_ok_and(|length| length == 0);
         if !is_empty {
-            self.handle.get_or_create()?.set_len(0)?;
+            self.handle.clear()?;
         }
         Ok(!is_empty)
     }
@@ -324,7 +324,7 @@ impl<const N: usize> IndexFile<N> {
     /// Writes what waits, and cuts the zeros that Kafka's preallocation left.
     pub fn trim_to_valid_size(&self) -> io::Result<()> {
         let expected = (self.entries()? * N) as u64;
-        self.write_out(&mut self.lock())?;
+        self.write_out(&mut self.tail.lock())?;
         if self.handle.file_len()? != expected {
             self.handle.get()?.set_len(expected)?;
         }
@@ -332,12 +332,12 @@ impl<const N: usize> IndexFile<N> {
     }
 
     /// Writes what waits, which a full disk refuses without harm.
-    pub fn write_waiting(&self) -> io::Result<()> {
-        self.write_out(&mut self.lock())
+    pub fn write_pending(&self) -> io::Result<()> {
+        self.write_out(&mut self.tail.lock())
     }
 
     pub fn sync(&self) -> io::Result<()> {
-        self.write_waiting()?;
+        self.write_pending()?;
         self.handle.get()?.sync_data()
     }
 }

@@ -6,8 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
+use super::index_file::IndexFile;
 use crate::log::dirs::open_file_cache::FileHandle;
-use crate::log::segment::index_file::IndexFile;
 
 const ENTRY_SIZE: usize = 8;
 
@@ -25,26 +25,18 @@ pub(crate) struct OffsetIndex {
     max_entries: usize,
 }
 
-/// The slot at this share of the way.
-fn share_of(way: i64, whole: i64, entries: usize) -> usize {
+/// The slot at this share of the part.
+fn estimate_slot(part: i64, whole: i64, entries: usize) -> usize {
     if whole <= 0 {
         return 0;
     }
-    (way.max(0) as u128 * entries as u128 / whole as u128) as usize
+    (part.max(0) as u128 * entries as u128 / whole as u128) as usize
 }
 
 impl OffsetIndex {
     pub fn open(handle: Arc<FileHandle>, base_offset: i64, max_index_size: usize) -> Self {
         Self {
             file: IndexFile::new(handle),
-            base_offset,
-            max_entries: max_index_size / ENTRY_SIZE,
-        }
-    }
-
-    pub fn new_empty(handle: Arc<FileHandle>, base_offset: i64, max_index_size: usize) -> Self {
-        Self {
-            file: IndexFile::new_empty(handle),
             base_offset,
             max_entries: max_index_size / ENTRY_SIZE,
         }
@@ -82,7 +74,7 @@ impl OffsetIndex {
         }
         let guess = |last: &[u8; ENTRY_SIZE], entries| {
             let last_offset = self.parse(last).offset;
-            share_of(target - self.base_offset, last_offset - self.base_offset, entries)
+            estimate_slot(target - self.base_offset, last_offset - self.base_offset, entries)
         };
         let found = self
             .file
@@ -114,25 +106,14 @@ impl OffsetIndex {
         self.file.append(entry)
     }
 
-    /// The offset of the first entry whose position is at or after this one.
+    /// The offset of the first entry at or after `position`.
     pub fn first_at_or_after_position(&self, position: u64) -> io::Result<Option<i64>> {
-        Ok(self
-            .first_entry_at_or_after_position(position)?
-            .map(|entry| entry.offset))
-    }
-
-    pub fn first_entry_at_or_after_position(&self, position: u64) -> io::Result<Option<OffsetPosition>> {
-        let guess = |last: &[u8; ENTRY_SIZE], entries| {
-            share_of(position as i64, i64::from(self.parse(last).position), entries)
-        };
-        let before = self
-            .file
-            .find_last(guess, |entry| u64::from(self.parse(entry).position) < position)?;
-        let slot = before.map_or(0, |(slot, _)| slot + 1);
-        if slot >= self.file.entries()? {
-            return Ok(None);
-        }
-        Ok(Some(self.parse(&self.file.read_entry(slot)?)))
+        let position_of = |entry: &[u8; ENTRY_SIZE]| i64::from(self.parse(entry).position);
+        let found = self.file.find_around(
+            |last, entries| estimate_slot(position as i64, position_of(last), entries),
+            |entry| position_of(entry) < position as i64,
+        )?;
+        Ok(found.after.map(|entry| self.parse(&entry).offset))
     }
 
     pub fn is_full(&self) -> io::Result<bool> {
@@ -141,11 +122,7 @@ impl OffsetIndex {
 
     /// Removes the entries at and after `offset`.
     pub fn truncate_to(&self, offset: i64) -> io::Result<()> {
-        let kept = self
-            .file
-            .find_last(|_, entries| entries, |entry| self.parse(entry).offset < offset)?
-            .map_or(0, |(slot, _)| slot + 1);
-        self.file.truncate_to_entries(kept)
+        self.file.retain(|entry| self.parse(entry).offset < offset)
     }
 
     #[cfg(test)]
@@ -154,11 +131,6 @@ impl OffsetIndex {
             .map(|slot| self.file.read_entry(slot).map(|entry| self.parse(&entry)))
             .collect()
     }
-}
-
-/// Can the offset be told from the base by an i32?
-pub(crate) fn fits_in_segment(base_offset: i64, offset: i64) -> bool {
-    (0..=i64::from(i32::MAX)).contains(&offset.wrapping_sub(base_offset))
 }
 
 #[cfg(test)]

@@ -3,7 +3,9 @@ use std::path::{Path, PathBuf};
 use super::*;
 use crate::io::disk::{Disk, OpenMode};
 use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::dirs::open_file_cache::{FileKind, OpenFileCache, PartitionDir};
+use crate::log::dirs::open_file_cache::OpenFileCache;
+use crate::log::dirs::partition_files::{FileKind, PartitionDir};
+use crate::log::segment::fits_in_segment;
 
 const PATH: &str = "/d/00000000000000000100.index";
 
@@ -21,7 +23,7 @@ fn handle(disk: &SimDisk) -> Arc<FileHandle> {
 fn new_index(disk: &SimDisk) -> OffsetIndex {
     let handle = handle(disk);
     handle.create().unwrap();
-    OffsetIndex::new_empty(handle, 100, 8 * 1000)
+    OffsetIndex::open(handle, 100, 8 * 1000)
 }
 
 fn at(offset: i64, position: u32) -> OffsetPosition {
@@ -116,7 +118,7 @@ fn lookup_finds_entries_that_are_not_spread_evenly() {
     let disk = SimDisk::new();
     let created = handle(&disk);
     created.create().unwrap();
-    let index = OffsetIndex::new_empty(created, 100, 80_000);
+    let index = OffsetIndex::open(created, 100, 80_000);
     let mut random = fastrand::Rng::with_seed(3);
     let mut offsets = vec![100];
     for entry in 1..5000u32 {
@@ -228,7 +230,7 @@ fn entries_are_read_right_while_others_come() {
     let disk = SimDisk::new();
     let handle = handle(&disk);
     handle.create().unwrap();
-    let index = OffsetIndex::new_empty(handle, 100, 8 * 50_000);
+    let index = OffsetIndex::open(handle, 100, 8 * 50_000);
     index.append(101, 1).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -268,7 +270,7 @@ fn is_full_at_the_configured_size() {
     let disk = SimDisk::new();
     let handle = handle(&disk);
     handle.create().unwrap();
-    let index = OffsetIndex::new_empty(handle, 100, 17);
+    let index = OffsetIndex::open(handle, 100, 17);
     index.append(101, 1).unwrap();
     assert!(!index.is_full().unwrap());
     index.append(102, 2).unwrap();

@@ -1,230 +1,112 @@
-//! Finding batches in a segment: by offset, by position, and the ranges that a fetch sends.
+//! Finds a segment's batches by offset, and the range of the file that a fetch sends.
 //!
-//! Invariant: nothing behind the segment's published size is looked at, and an index entry counts only where a batch bears it out.
+//! An entry of the offset index is used only if a matching batch begins at its position.
 
 use std::io;
-use std::sync::atomic::Ordering;
 
 use super::LogSegment;
+use super::batch_scanner::{BatchScanner, HEADER_READ_BYTES, PlacedBatch, ScanError, unless_damaged};
+use super::offset_index::OffsetPosition;
 use crate::io::disk::FileSlice;
-use crate::log::segment::batch_scanner::{
-    BatchScanner, HEADER_READ_BYTES, HeaderScanner, PlacedBatch, ScanError,
-};
-use crate::log::segment::offset_index::OffsetPosition;
-use crate::log::types::{FetchDataInfo, LogOffsetMetadata};
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
+use crate::log::FetchDataInfo;
+use crate::record::RECORD_BATCH_OVERHEAD;
 
 impl LogSegment {
-    pub fn headers_from(&self, position: u64) -> Result<HeaderScanner, ScanError> {
-        Ok(HeaderScanner::new(self.log.get()?, position, self.size()))
+    pub fn scan_from(&self, position: u64, read_bytes: usize) -> io::Result<BatchScanner> {
+        Ok(BatchScanner::new(self.file()?, position..self.size(), read_bytes))
     }
 
-    /// The first batch whose last offset is at or after `offset`.
+    /// Starts a walk at the last indexed batch at or before `offset`.
+    pub fn scan_towards(&self, offset: i64) -> io::Result<BatchScanner> {
+        let entry = self.with_indexes(|| self.offset_index.lookup(offset))?;
+        self.scan_from_entry(entry, 0)
+    }
+
+    /// Starts a walk at an index entry, or at `min_position` if the entry lies before that or is wrong.
+    fn scan_from_entry(&self, entry: Option<OffsetPosition>, min_position: u64) -> io::Result<BatchScanner> {
+        if let Some(entry) = entry.filter(|entry| u64::from(entry.position) > min_position) {
+            let mut scanner = self.scan_from(entry.position.into(), HEADER_READ_BYTES)?;
+            let batch = unless_damaged(scanner.peek())?.flatten();
+            if batch
+                .is_some_and(|batch| (self.base_offset..=entry.offset).contains(&batch.header.base_offset))
+            {
+                return Ok(scanner);
+            }
+            self.mark_indexes_unusable();
+        }
+        self.scan_from(min_position, HEADER_READ_BYTES)
+    }
+
+    /// Finds the first batch whose last offset is at or above `offset`.
     pub fn translate_offset(&self, offset: i64) -> Result<Option<PlacedBatch>, ScanError> {
-        self.translate_offset_from(offset, 0)
-    }
-
-    /// The same where it is known to begin at or behind `position`.
-    pub fn translate_offset_from(
-        &self,
-        offset: i64,
-        position: u64,
-    ) -> Result<Option<PlacedBatch>, ScanError> {
-        let size = self.size();
-        let (entry, behind) = self.offset_index.lookup_around(offset)?;
-        let from = u64::from(entry.position).max(position);
-        if let Some(behind) = behind
-            && u64::from(behind.position) > from + HEADER_READ_BYTES as u64
-            && let Some(batch) = self.batch_if_holds(offset, u64::from(behind.position))?
+        let min_position = self.undamaged_bytes_around(offset)?.start;
+        let entries = self.with_indexes(|| self.offset_index.lookup_around(offset))?;
+        // If batches are large, each has an entry, and the entry after the offset saves a read.
+        if let Some((before, Some(after))) = entries
+            && u64::from(after.position) > min_position.max(before.position.into()) + HEADER_READ_BYTES as u64
+            && let Ok(Some(batch)) = self
+                .scan_from(after.position.into(), RECORD_BATCH_OVERHEAD)?
+                .peek()
+            && (batch.header.base_offset..=batch.header.last_offset()).contains(&offset)
         {
             return Ok(Some(batch));
         }
-        let (mut scanner, is_sound) = self.headers_at_entry(entry, position)?;
-        while let Some(batch) = scanner.next_batch()? {
+        let mut scanner = self.scan_from_entry(entries.map(|(before, _)| before), min_position)?;
+        while let Some(batch) = scanner.next_header()? {
             if batch.header.last_offset() >= offset {
-                if !is_sound {
-                    self.note_bad_index();
-                }
                 return Ok(Some(batch));
             }
         }
-        self.check_not_torn(&scanner, size)?;
         Ok(None)
     }
 
-    /// Published batches end with the file, unless it is truncated meanwhile: what may be behind the one where a walk ended must not be passed over.
-    pub(super) fn check_not_torn(&self, scanner: &HeaderScanner, size: u64) -> Result<(), ScanError> {
-        if scanner.torn && self.size() >= size {
-            return Err(RecordError::Torn {
-                position: scanner.position() as usize,
-                needed: RECORD_BATCH_OVERHEAD,
-                available: size.saturating_sub(scanner.position()) as usize,
-            }
-            .into());
-        }
-        Ok(())
-    }
-
-    /// The headers from the batch of an index entry on, or from `min_position` on if that is behind it. An index that names a
-    /// place where no such batch begins is not trusted (then false): all from `min_position` on are walked.
-    fn headers_at_entry(
-        &self,
-        entry: OffsetPosition,
-        min_position: u64,
-    ) -> Result<(HeaderScanner, bool), ScanError> {
-        let position = u64::from(entry.position);
-        if position > min_position {
-            let mut scanner = self.headers_from(position)?;
-            let base_offset = scanner.peek_base_offset()?;
-            if base_offset.is_some_and(|base| (self.base_offset..=entry.offset).contains(&base)) {
-                return Ok((scanner, true));
-            }
-        }
-        Ok((self.headers_from(min_position)?, position <= min_position))
-    }
-
-    /// From the last batch that the index has at or before `offset`.
-    pub fn headers_towards(&self, offset: i64) -> Result<HeaderScanner, ScanError> {
-        let entry = self.offset_index.lookup(offset)?;
-        Ok(self.headers_at_entry(entry, 0)?.0)
-    }
-
-    /// The first entry of the offset index at or behind a position, for positions that grow: where the batch at its place bears it out. An index that
-    /// was found to be wrong has none.
-    pub fn entries_by_position(&self) -> impl FnMut(u64) -> Result<Option<OffsetPosition>, ScanError> {
-        let mut known: Option<OffsetPosition> = None;
-        let mut is_borne_out = false;
-        let mut is_past_the_last = false;
-        move |position| {
-            let is_behind = known.is_none_or(|entry| u64::from(entry.position) < position);
-            if is_behind && !is_past_the_last && !self.has_bad_index() {
-                known = self.offset_index.first_entry_at_or_after_position(position)?;
-                is_past_the_last = known.is_none();
-                is_borne_out = known.map_or(Ok(false), |entry| self.bears_out(entry))?;
-            }
-            Ok(known.filter(|_| is_borne_out))
-        }
-    }
-
-    fn bears_out(&self, entry: OffsetPosition) -> Result<bool, ScanError> {
-        match self.headers_from(u64::from(entry.position))?.next_batch() {
-            Ok(batch) => Ok(batch.is_some_and(|PlacedBatch { header, .. }| {
-                header.magic >= 2 && (self.base_offset..=entry.offset).contains(&header.base_offset)
-            })),
-            Err(ScanError::Record(_)) => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn note_bad_index(&self) {
-        if !self.has_bad_index.swap(true, Ordering::AcqRel) {
-            tracing::warn!(
-                "{} names places where no batch begins: it is built anew",
-                self.offset_index.file().handle().path().display()
-            );
-        }
-    }
-
-    /// The offset index was found to be wrong.
-    pub fn has_bad_index(&self) -> bool {
-        self.has_bad_index.load(Ordering::Acquire)
-    }
-
-    /// The same; true once.
-    pub fn take_news_of_bad_index(&self) -> bool {
-        self.has_bad_index() && !self.bad_index_is_told.swap(true, Ordering::AcqRel)
-    }
-
-    /// The batch at a position that an index names, if `offset` is in it. Where batches are large, each has an entry, and this
-    /// spares the walk from the one before.
-    fn batch_if_holds(&self, offset: i64, position: u64) -> Result<Option<PlacedBatch>, ScanError> {
-        let mut bytes = [0; RECORD_BATCH_OVERHEAD];
-        if self.log.get()?.read_at(&mut bytes, position)? < bytes.len() {
-            return Ok(None);
-        }
-        // What is wrong there is the walk's to tell.
-        let Ok(header) = BatchHeader::parse(&bytes) else {
-            return Ok(None);
-        };
-        let batch = PlacedBatch { header, position };
-        // Of older formats the header does not tell the first offset.
-        let holds = header.magic >= 2 && header.base_offset <= offset && offset <= header.last_offset();
-        Ok((holds && batch.end() <= self.size()).then_some(batch))
-    }
-
-    /// The range of the file from the batch of `start_offset` on, which is not before `min_position`, up to `max_position`.
-    /// `None` when this segment ends before the offset.
+    /// Returns the range of the file from the batch of `start_offset` up to `max_position` or to known damage.
+    /// Returns `None` if the segment ends before the offset.
     pub fn read(
         &self,
         start_offset: i64,
-        min_position: u64,
         max_bytes: usize,
-        max_position: Option<u64>,
+        max_position: u64,
         min_one_message: bool,
     ) -> Result<Option<FetchDataInfo>, ScanError> {
-        let Some(first) = self.translate_offset_from(start_offset, min_position)? else {
+        let Some(first) = self.translate_offset(start_offset)? else {
             return Ok(None);
         };
-        let metadata = LogOffsetMetadata {
-            message_offset: start_offset,
-            segment_base_offset: self.base_offset,
-            relative_position_in_segment: first.position as i64,
-        };
         let first_size = first.header.size_in_bytes();
-        let adjusted = if min_one_message {
-            max_bytes.max(first_size)
-        } else {
-            max_bytes
-        };
-        let available = max_position.map_or(0, |max| max.saturating_sub(first.position));
-        let length = available.min(adjusted as u64) as usize;
-        let mut info = FetchDataInfo::empty(metadata);
+        let max_bytes = max_bytes.max(if min_one_message { first_size } else { 0 });
+        let end = max_position.min(self.undamaged_bytes_around(start_offset)?.end);
+        let length = end.saturating_sub(first.position).min(max_bytes as u64) as usize;
+        let mut info = FetchDataInfo::empty(self.offset_at(start_offset, first.position));
         if length > 0 {
             info.slices.push(FileSlice {
-                file: self.log.get()?,
+                file: self.file()?,
                 position: first.position,
                 length,
             });
-            info.first_entry_incomplete = adjusted < first_size;
+            info.first_entry_incomplete = max_bytes < first_size;
         }
         Ok(Some(info))
     }
 
-    /// The offset after the last batch.
-    pub fn read_next_offset(&self) -> Result<i64, ScanError> {
-        Ok(self.read_end()?.0)
+    /// Returns an offset above those of all batches before `position`, if the index has one.
+    pub fn offset_bound_at(&self, position: u64) -> io::Result<Option<i64>> {
+        Ok(self
+            .with_indexes(|| self.offset_index.first_at_or_after_position(position))?
+            .flatten())
     }
 
-    /// The offset after the last batch, and whether the file ends there.
-    pub fn read_end(&self) -> Result<(i64, bool), ScanError> {
+    /// Returns the offset after the last batch. Fails if the file does not end with that batch.
+    pub fn read_next_offset(&self) -> Result<i64, ScanError> {
         let mut next_offset = self.base_offset;
         let mut scanner = match self.size() {
-            0 => return Ok((next_offset, true)),
-            // One read has all of it: the index would cost more.
-            size if size <= HEADER_READ_BYTES as u64 => self.headers_from(0)?,
-            _ => {
-                let entry = self.offset_index.lookup(self.offset_index.last_offset()?)?;
-                let (scanner, is_sound) = self.headers_at_entry(entry, 0)?;
-                if !is_sound {
-                    self.note_bad_index();
-                }
-                scanner
-            }
+            0 => return Ok(next_offset),
+            // One read covers the whole file, which is cheaper than opening the index.
+            size if size <= HEADER_READ_BYTES as u64 => self.scan_from(0, HEADER_READ_BYTES)?,
+            _ => self.scan_towards(i64::MAX)?,
         };
-        while let Some(batch) = scanner.next_batch()? {
+        while let Some(batch) = scanner.next_header()? {
             next_offset = batch.header.next_offset();
         }
-        Ok((next_offset, scanner.position() == self.size()))
-    }
-
-    pub fn read_batch(&self, batch: &PlacedBatch) -> Result<(PlacedBatch, bytes::Bytes), ScanError> {
-        let mut scanner = BatchScanner::with_read_size(
-            self.log.get()?,
-            batch.position,
-            batch.end(),
-            batch.header.size_in_bytes(),
-        );
-        let torn = || io::Error::from(io::ErrorKind::UnexpectedEof);
-        Ok(scanner.next_batch()?.ok_or_else(torn)?)
+        Ok(next_offset)
     }
 }

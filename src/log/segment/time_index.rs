@@ -6,9 +6,9 @@
 use std::io;
 use std::sync::Arc;
 
+use super::index_file::IndexFile;
 use crate::log::dirs::open_file_cache::FileHandle;
-use crate::log::segment::index_file::IndexFile;
-use crate::record::NO_TIMESTAMP;
+use crate::record::{BatchHeader, NO_TIMESTAMP};
 
 const ENTRY_SIZE: usize = 12;
 
@@ -17,6 +17,14 @@ const ENTRY_SIZE: usize = 12;
 pub struct TimestampOffset {
     pub timestamp: i64,
     pub offset: i64,
+}
+
+impl TimestampOffset {
+    pub fn raise_to(&mut self, batch: &BatchHeader) {
+        if batch.max_timestamp > self.timestamp {
+            (self.timestamp, self.offset) = (batch.max_timestamp, batch.last_offset());
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -35,14 +43,6 @@ impl TimeIndex {
         }
     }
 
-    pub fn new_empty(handle: Arc<FileHandle>, base_offset: i64, max_index_size: usize) -> Self {
-        Self {
-            file: IndexFile::new_empty(handle),
-            base_offset,
-            max_entries: max_index_size / ENTRY_SIZE,
-        }
-    }
-
     pub fn file(&self) -> &IndexFile<ENTRY_SIZE> {
         &self.file
     }
@@ -55,7 +55,8 @@ impl TimeIndex {
         }
     }
 
-    fn none(&self) -> TimestampOffset {
+    /// Stands for "no entry": no timestamp, at the base offset.
+    pub fn no_entry(&self) -> TimestampOffset {
         TimestampOffset {
             timestamp: NO_TIMESTAMP,
             offset: self.base_offset,
@@ -67,20 +68,33 @@ impl TimeIndex {
         Ok(self
             .file
             .last()?
-            .map_or_else(|| self.none(), |entry| self.parse(&entry)))
+            .map_or_else(|| self.no_entry(), |entry| self.parse(&entry)))
     }
 
     /// The last entry whose time stamp is at or before `target`.
     pub fn lookup(&self, target: i64) -> io::Result<TimestampOffset> {
-        let found = self.file.find_last(
+        let found = self.file.find_around(
             |_, entries| entries / 2,
             |entry| self.parse(entry).timestamp <= target,
         )?;
-        Ok(found.map_or_else(|| self.none(), |(_, entry)| self.parse(&entry)))
+        Ok(found
+            .before
+            .map_or_else(|| self.no_entry(), |(_, entry)| self.parse(&entry)))
     }
 
     /// An entry if the time stamp is above the last one's.
     pub fn maybe_append(&self, timestamp: i64, offset: i64) -> io::Result<()> {
+        let entry = self.next_entry(timestamp, offset)?;
+        entry.map_or(Ok(()), |entry| self.file.append(entry))
+    }
+
+    /// Adds the segment's largest timestamp. Unlike other entries, this one must survive a full disk.
+    pub fn append_last(&self, max: TimestampOffset) -> io::Result<()> {
+        let entry = self.next_entry(max.timestamp, max.offset)?;
+        entry.map_or(Ok(()), |entry| self.file.push(entry).map(drop))
+    }
+
+    fn next_entry(&self, timestamp: i64, offset: i64) -> io::Result<Option<[u8; ENTRY_SIZE]>> {
         let last = self.last_entry()?;
         if self.file.entries()? > 0 && (offset < last.offset || timestamp < last.timestamp) {
             return Err(io::Error::new(
@@ -89,12 +103,12 @@ impl TimeIndex {
             ));
         }
         if timestamp <= last.timestamp {
-            return Ok(());
+            return Ok(None);
         }
         let mut entry = [0u8; ENTRY_SIZE];
         entry[..8].copy_from_slice(&timestamp.to_be_bytes());
         entry[8..].copy_from_slice(&((offset - self.base_offset) as i32).to_be_bytes());
-        self.file.append(entry)
+        Ok(Some(entry))
     }
 
     /// One entry is kept free for the last one, which a closed segment gets.
@@ -104,11 +118,7 @@ impl TimeIndex {
 
     /// Removes the entries at and after `offset`.
     pub fn truncate_to(&self, offset: i64) -> io::Result<()> {
-        let kept = self
-            .file
-            .find_last(|_, entries| entries, |entry| self.parse(entry).offset < offset)?
-            .map_or(0, |(slot, _)| slot + 1);
-        self.file.truncate_to_entries(kept)
+        self.file.retain(|entry| self.parse(entry).offset < offset)
     }
 
     #[cfg(test)]

@@ -3,7 +3,8 @@ use std::path::{Path, PathBuf};
 use super::*;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
-use crate::log::dirs::open_file_cache::{FileKind, OpenFileCache, PartitionDir};
+use crate::log::dirs::open_file_cache::OpenFileCache;
+use crate::log::dirs::partition_files::{FileKind, PartitionDir};
 
 fn new_index(max_size: usize) -> TimeIndex {
     let disk = SimDisk::new();
@@ -16,7 +17,7 @@ fn new_index(max_size: usize) -> TimeIndex {
         FileKind::TimeIndex,
     );
     handle.create().unwrap();
-    TimeIndex::new_empty(handle, 45, max_size)
+    TimeIndex::open(handle, 45, max_size)
 }
 
 fn at(timestamp: i64, offset: i64) -> TimestampOffset {

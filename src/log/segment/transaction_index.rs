@@ -1,34 +1,39 @@
-//! The transaction index of a segment: the aborted transactions whose marker is in it.
+//! A segment's transaction index: the aborted transactions whose markers lie in the segment.
 //!
-//! Entry (34 bytes): version i16 (0), producer id, first offset, last offset, last stable offset (all i64). The file is made
-//! with the first entry. Entries are in the order of their markers, so last offsets grow; `last_stable_offset` is the one
-//! after the marker: a read that ends below it needs no later entry.
+//! An entry has 34 bytes: the version (i16, 0), then producer id, first offset, last offset and last stable
+//! offset (i64 each). Entries are in the order of their markers. The file is created with the first entry.
 //!
-//! No checksum is over an entry, and one that is believed wrongly hides records from readers, or shows them what was aborted. So entries that cannot be
-//! are not read: the start builds the index anew, and whoever meets them later is told that the log is damaged. (Kafka looks at the version and
-//! whether markers are before the segment.)
+//! No checksum covers an entry, and a wrong one would hide records or expose aborted ones. An index with
+//! impossible entries is therefore never used: reads fail, and the next start rebuilds it.
 //!
-//! Invariant: an entry that a full disk does not take is kept in memory, seen by readers, and written before anything else
-//! is appended to the segment and before the indexes are synced. A crash meanwhile loses it, and the recovery finds it in the batches.
+//! An entry that a full disk refuses waits in memory, where readers see it. It is written before the next
+//! append to the segment. If the process dies first, the recovery finds the marker in the log.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Once};
 
-use arc_swap::ArcSwapOption;
+use bytes::Buf;
+use parking_lot::Mutex;
 
-use crate::io::disk::is_no_space;
+use super::LogSegment;
+use crate::io::disk::{is_inaccessible, is_no_space};
+use crate::log::AbortedTransaction;
 use crate::log::dirs::open_file_cache::FileHandle;
-use crate::log::types::AbortedTransaction;
 
 const ENTRY_SIZE: usize = 34;
+
 const CURRENT_VERSION: i16 = 0;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The derived order is by first offset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AbortedTxn {
-    pub producer_id: i64,
     pub first_offset: i64,
+    pub producer_id: i64,
+    /// The offset of the marker.
     pub last_offset: i64,
+    /// The last stable offset just after the marker. A read that ends below it needs no later entry.
     pub last_stable_offset: i64,
 }
 
@@ -55,66 +60,41 @@ impl AbortedTxn {
         entry
     }
 
-    fn decode(entry: &[u8]) -> io::Result<Self> {
-        let field = |position: usize| {
-            entry
-                .get(position..)
-                .and_then(|rest| rest.first_chunk::<8>())
-                .map(|bytes| i64::from_be_bytes(*bytes))
-        };
-        let version = entry.first_chunk::<2>().map(|bytes| i16::from_be_bytes(*bytes));
-        match (version, field(2), field(10), field(18), field(26)) {
-            (
-                Some(CURRENT_VERSION),
-                Some(producer_id),
-                Some(first_offset),
-                Some(last_offset),
-                Some(last_stable_offset),
-            ) => Ok(Self {
-                producer_id,
-                first_offset,
-                last_offset,
-                last_stable_offset,
-            }),
-            _ => Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "unexpected aborted transaction version",
-            )),
-        }
+    fn decode(mut entry: &[u8]) -> Option<Self> {
+        (entry.len() == ENTRY_SIZE && entry.get_i16() == CURRENT_VERSION).then(|| Self {
+            producer_id: entry.get_i64(),
+            first_offset: entry.get_i64(),
+            last_offset: entry.get_i64(),
+            last_stable_offset: entry.get_i64(),
+        })
     }
 }
 
-/// Entries in the order of their markers, which lie in [base, limit) of the offsets.
-fn can_be(entries: &[AbortedTxn], markers: std::ops::Range<i64>) -> bool {
-    let mut before = AbortedTxn {
-        producer_id: 0,
-        first_offset: 0,
-        last_offset: markers.start - 1,
-        last_stable_offset: 0,
-    };
-    entries.iter().all(|txn| {
-        let can_follow =
-            txn.last_offset > before.last_offset && txn.last_stable_offset >= before.last_stable_offset;
-        before = *txn;
-        can_follow
-            && txn.producer_id >= 0
+/// True if the entries are consistent and in order, and their markers lie in `markers`.
+fn are_possible(entries: &[AbortedTxn], markers: Range<i64>) -> bool {
+    let is_consistent = |txn: &AbortedTxn| {
+        txn.producer_id >= 0
             && (0..txn.last_offset).contains(&txn.first_offset)
-            && txn.last_offset < markers.end
-            && txn.last_stable_offset <= txn.last_offset + 1
-    })
+            && markers.contains(&txn.last_offset)
+            && (0..=txn.last_offset + 1).contains(&txn.last_stable_offset)
+    };
+    entries.iter().all(is_consistent)
+        && entries.is_sorted_by(|a, b| {
+            a.last_offset < b.last_offset && a.last_stable_offset <= b.last_stable_offset
+        })
 }
 
 #[derive(Debug)]
 pub(crate) struct TransactionIndex {
     handle: Arc<FileHandle>,
     base_offset: i64,
-    /// The file is there.
+    /// True if the file exists.
     present: AtomicBool,
-    /// Entries that are not in the file yet.
-    unwritten: ArcSwapOption<Vec<AbortedTxn>>,
-    /// Held while `unwritten` is changed.
+    /// Entries that are not in the file yet. This lock is never held during I/O.
+    pending: Mutex<Vec<AbortedTxn>>,
+    /// Held while pending entries are written or truncated.
     writing: Mutex<()>,
-    damage_is_told: AtomicBool,
+    damage_report: Once,
 }
 
 impl TransactionIndex {
@@ -123,9 +103,9 @@ impl TransactionIndex {
             handle,
             base_offset,
             present: AtomicBool::new(present),
-            unwritten: ArcSwapOption::empty(),
+            pending: Mutex::default(),
             writing: Mutex::default(),
-            damage_is_told: AtomicBool::new(false),
+            damage_report: Once::new(),
         }
     }
 
@@ -137,111 +117,82 @@ impl TransactionIndex {
         self.present.load(Ordering::Acquire)
     }
 
-    fn writing(&self) -> MutexGuard<'_, ()> {
-        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn set_unwritten(&self, unwritten: Vec<AbortedTxn>) {
-        let some = (!unwritten.is_empty()).then(|| Arc::new(unwritten));
-        self.unwritten.store(some);
-    }
-
+    /// Returns all entries. Fails with `InvalidData` if the file is damaged.
     pub fn all(&self) -> io::Result<Vec<AbortedTxn>> {
-        // Before the file: an entry that is written meanwhile is seen twice, not missed.
-        let unwritten = self.unwritten.load_full();
+        // The pending entries come first, so that one that is written meanwhile is not missed.
+        let mut pending = self.pending.lock().clone();
         let mut all = self.written()?;
-        for txn in unwritten.iter().flat_map(|unwritten| unwritten.iter()) {
-            if !all.contains(txn) {
-                all.push(*txn);
-            }
-        }
+        pending.retain(|txn| !all.contains(txn));
+        all.append(&mut pending);
         Ok(all)
     }
 
-    /// An error of the kind `InvalidData` where there are entries that cannot be.
     fn written(&self) -> io::Result<Vec<AbortedTxn>> {
-        let read = self.read_written();
-        let is_damaged = match &read {
-            Ok(entries) => !can_be(entries, self.base_offset..i64::MAX),
-            Err(error) => error.kind() == io::ErrorKind::InvalidData,
-        };
-        if !is_damaged {
-            return read;
-        }
-        if !self.damage_is_told.swap(true, Ordering::Relaxed) {
-            tracing::error!(
-                "{} has entries that cannot be: read_committed fetches that need it answer CORRUPT_MESSAGE. Stop the node and start it: it \
-                 is built anew then",
-                self.handle.path().display()
-            );
-        }
-        Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "entries of aborted transactions that cannot be",
-        ))
+        self.read_file(i64::MAX)?.ok_or_else(|| {
+            self.damage_report.call_once(|| {
+                tracing::error!(
+                    "{} is damaged or unreadable, and read_committed fetches that need it get \
+                     CORRUPT_MESSAGE. Restart the node to rebuild it",
+                    self.handle.path().display()
+                );
+            });
+            io::Error::new(io::ErrorKind::InvalidData, "damaged transaction index")
+        })
     }
 
-    fn read_written(&self) -> io::Result<Vec<AbortedTxn>> {
+    /// Returns `None` if the file is inaccessible or impossible for a segment that ends at `end_offset`.
+    fn read_file(&self, end_offset: i64) -> io::Result<Option<Vec<AbortedTxn>>> {
         if !self.is_present() {
-            return Ok(Vec::new());
+            return Ok(Some(Vec::new()));
         }
-        let file = self.handle.get()?;
+        let file = match self.handle.get() {
+            Err(error) if is_inaccessible(&error) => return Ok(None),
+            opened => opened?,
+        };
         let mut bytes = vec![0u8; file.len()? as usize];
         let read = file.read_at(&mut bytes, 0)?;
-        bytes[..read]
+        let entries: Option<Vec<_>> = bytes[..read]
             .chunks_exact(ENTRY_SIZE)
             .map(AbortedTxn::decode)
-            .collect()
+            .collect();
+        Ok(entries.filter(|entries| are_possible(entries, self.base_offset..end_offset)))
     }
 
-    /// On a full disk the entry waits in memory: its marker is in the log already.
+    /// True if the file holds only whole entries that are possible in a segment that ends at `end_offset`.
+    pub fn sanity_check(&self, end_offset: i64) -> io::Result<bool> {
+        Ok(!self.is_present()
+            || self.read_file(end_offset)?.is_some()
+                && self.handle.file_len()?.is_multiple_of(ENTRY_SIZE as u64))
+    }
+
+    /// Succeeds on a full disk too, because the marker is in the log already.
     pub fn append(&self, txn: &AbortedTxn) -> io::Result<()> {
-        let writing = self.writing();
-        let mut unwritten = self
-            .unwritten
-            .load_full()
-            .map_or_else(Vec::new, |known| known.to_vec());
-        unwritten.push(*txn);
-        match self.write_entries(&writing, unwritten) {
-            Err(error) if !is_no_space(&error) => Err(error),
-            _ => Ok(()),
+        self.pending.lock().push(*txn);
+        match self.write_pending() {
+            Err(error) if is_no_space(&error) => Ok(()),
+            result => result,
         }
     }
 
-    /// Writes what a full disk did not take before.
-    pub fn write_out(&self) -> io::Result<()> {
-        if self.unwritten.load().is_none() {
-            return Ok(());
-        }
-        let writing = self.writing();
-        match self.unwritten.load_full() {
-            Some(unwritten) => self.write_entries(&writing, unwritten.to_vec()),
-            None => Ok(()),
-        }
-    }
-
-    fn write_entries(&self, _writing: &MutexGuard<'_, ()>, mut entries: Vec<AbortedTxn>) -> io::Result<()> {
-        let result = self.write_some(&mut entries);
-        self.set_unwritten(entries);
-        result
-    }
-
-    /// Takes what is in the file out of `entries`.
-    fn write_some(&self, entries: &mut Vec<AbortedTxn>) -> io::Result<()> {
-        while let Some(txn) = entries.first() {
+    pub fn write_pending(&self) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let pending = self.pending.lock().clone();
+        for txn in pending {
             if !self.is_present() {
                 self.handle.create()?;
                 self.present.store(true, Ordering::Release);
             }
-            let file = self.handle.get()?;
-            let length = file.len()?;
-            file.write_all_at(&txn.encode(), length - length % ENTRY_SIZE as u64)?;
-            entries.remove(0);
+            // The entry overwrites what a failed write may have left.
+            let length = self.handle.file_len()?;
+            self.handle
+                .write(&[&txn.encode()], length - length % ENTRY_SIZE as u64)?;
+            self.pending.lock().remove(0);
         }
         Ok(())
     }
 
-    /// The aborted transactions that touch [fetch offset, upper bound); true when later segments hold none of them.
+    /// Returns the aborted transactions that overlap `fetch_offset..upper_bound`, and true if later segments
+    /// cannot hold more of them.
     pub fn collect_aborted_txns(
         &self,
         fetch_offset: i64,
@@ -259,50 +210,53 @@ impl TransactionIndex {
         Ok((found, false))
     }
 
-    /// Removes the transactions whose marker is at or after `offset`.
+    /// Removes the transactions whose markers are at or above `offset`.
     pub fn truncate_to(&self, offset: i64) -> io::Result<()> {
-        let all = self.written()?;
-        let writing = self.writing();
-        if let Some(unwritten) = self.unwritten.load_full() {
-            let kept = unwritten.iter().filter(|txn| txn.last_offset < offset);
-            self.set_unwritten(kept.copied().collect());
-        }
-        drop(writing);
-        let kept = all.iter().take_while(|txn| txn.last_offset < offset).count();
-        if kept < all.len() {
+        let _writing = self.writing.lock();
+        let written = self.written()?;
+        self.pending.lock().retain(|txn| txn.last_offset < offset);
+        let kept = written.partition_point(|txn| txn.last_offset < offset);
+        if kept < written.len() {
             self.handle.get()?.set_len((kept * ENTRY_SIZE) as u64)?;
         }
         Ok(())
     }
 
     pub fn reset(&self) -> io::Result<()> {
-        self.unwritten.store(None);
+        let _writing = self.writing.lock();
+        self.pending.lock().clear();
         if self.is_present() {
-            self.handle.get()?.set_len(0)?;
-        }
-        Ok(())
-    }
-
-    /// Whole entries that can be, with markers in this segment, which ends before `limit`.
-    pub fn sanity_check(&self, limit: i64) -> io::Result<bool> {
-        if !self.is_present() {
-            return Ok(true);
-        }
-        let whole = self.handle.get()?.len()?.is_multiple_of(ENTRY_SIZE as u64);
-        match self.read_written() {
-            Ok(entries) => Ok(whole && can_be(&entries, self.base_offset..limit)),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(false),
-            Err(error) => Err(error),
+            self.handle.clear()
+        } else {
+            Ok(())
         }
     }
 
     pub fn sync(&self) -> io::Result<()> {
         if self.is_present() {
-            self.handle.get()?.sync_data()
+            self.handle.sync()
         } else {
             Ok(())
         }
     }
+}
+
+/// Returns the aborted transactions that overlap `offsets`. The first segment holds the first offset.
+pub(crate) fn collect_aborted(
+    segments: &[Arc<LogSegment>],
+    offsets: Range<i64>,
+) -> io::Result<Vec<AbortedTxn>> {
+    let mut aborted = Vec::new();
+    for segment in segments {
+        let (found, is_complete) = segment
+            .txn_index
+            .collect_aborted_txns(offsets.start, offsets.end)?;
+        aborted.extend(found);
+        if is_complete {
+            break;
+        }
+    }
+    Ok(aborted)
 }
 
 #[cfg(test)]

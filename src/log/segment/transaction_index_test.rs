@@ -3,7 +3,8 @@ use std::path::{Path, PathBuf};
 use super::*;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
-use crate::log::dirs::open_file_cache::{FileKind, OpenFileCache, PartitionDir};
+use crate::log::dirs::open_file_cache::OpenFileCache;
+use crate::log::dirs::partition_files::{FileKind, PartitionDir};
 
 fn index_with(entries: &[(i64, i64, i64, i64)]) -> (SimDisk, TransactionIndex) {
     let disk = SimDisk::new();

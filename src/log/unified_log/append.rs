@@ -7,20 +7,19 @@
 //! lies behind the published end.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::log::producer_state::verification::{TransactionCheck, VerificationGuard, VerificationRequest};
+use super::WriterState;
+use super::roll::RollSnapshot;
+use crate::log::producer_state::files::complete_transaction;
 use crate::log::producer_state::{BatchMetadata, CompletedTxn, MarkerRecord, ProducerAppendInfo};
-use crate::log::segment::transaction_index::AbortedTxn;
-use crate::log::segment::{LogSegment, RollParams};
-use crate::log::unified_log::Writer;
-use crate::log::unified_log::flush::NeedsSnapshot;
-use crate::log::validator::{self, ValidatorConfig};
-use crate::log::{AppendOrigin, LogAppendInfo, LogError, LogOffsetMetadata, UnifiedLog};
-use crate::record::control_record::end_transaction_marker_of;
+use crate::log::segment::LogSegment;
+use crate::log::validator::ValidatorConfig;
+use crate::log::{
+    AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, VerificationGuard,
+    VerificationRequest, validator,
+};
 use crate::record::{
     BatchHeader, Batches, NO_PARTITION_LEADER_EPOCH, NO_TIMESTAMP, RecordError, crc_is_valid,
 };
@@ -29,7 +28,7 @@ use crate::record::{
 const PREFIX_BYTES: usize = 16;
 
 /// One batch of an append: the header as it is stored, and its bytes (whose first 16 may differ).
-type Batch = (BatchHeader, Bytes);
+type AppendedBatch = (BatchHeader, Bytes);
 
 /// What the checks of producers found.
 #[derive(Default)]
@@ -74,8 +73,8 @@ impl UnifiedLog {
             partition_leader_epoch: leader_epoch,
             ..settings.validator.clone()
         };
-        let mut writer = self.lock()?;
-        self.check_room()?;
+        let mut writer = self.lock_open()?;
+        self.log_dir().check_space(&*self.files.context.clock)?;
         let first_offset = self.log_end_offset();
         let validated = validator::validate(records, first_offset, &config, now_ms, origin)?;
         let header = validated.header;
@@ -116,7 +115,7 @@ impl UnifiedLog {
         request: &VerificationRequest,
         now_ms: i64,
     ) -> Result<Option<VerificationGuard>, LogError> {
-        let mut writer = self.lock()?;
+        let mut writer = self.lock_open()?;
         writer.producer_state.start_verification(request, now_ms)
     }
 
@@ -144,19 +143,15 @@ impl UnifiedLog {
         let Some((first, _)) = batches.first() else {
             return Ok(info);
         };
-        let mut writer = self.lock()?;
+        let mut writer = self.lock_open()?;
+        // The metadata log may use the last free space, because nothing can be deleted without it.
         if origin != AppendOrigin::RaftLeader {
-            self.check_room()?;
+            self.log_dir().check_space(&*self.files.context.clock)?;
         }
         let expected = self.log_end_offset();
-        // Older formats have no first offset in the header: there the last one must do.
-        let (first_offset, first_or_last) = (first.base_offset, first.base_offset);
-        let continues = if origin == AppendOrigin::RaftLeader {
-            first_or_last == expected
-        } else {
-            first_or_last >= expected
-        };
-        if !continues {
+        let first_offset = first.base_offset;
+        // A follower accepts a gap, because its leader may have compacted the log.
+        if first_offset < expected || first_offset > expected && origin == AppendOrigin::RaftLeader {
             return Err(LogError::UnexpectedAppendOffset {
                 topic_partition: self.topic_partition.clone(),
                 first_offset,
@@ -164,7 +159,7 @@ impl UnifiedLog {
             });
         }
         let parts = [&records[..info.valid_bytes]];
-        let now_ms = self.context.clock.now_ms();
+        let now_ms = self.files.context.clock.now_ms();
         let origin = (origin, &TransactionCheck::default());
         self.append(&mut writer, &batches, &parts, origin, now_ms, &mut info)?;
         drop(writer);
@@ -178,9 +173,9 @@ impl UnifiedLog {
         &self,
         records: &Bytes,
         epoch_limit: Option<i32>,
-    ) -> Result<(Vec<Batch>, LogAppendInfo), LogError> {
+    ) -> Result<(Vec<AppendedBatch>, LogAppendInfo), LogError> {
         let mut info = self.nothing_appended();
-        let mut batches: Vec<Batch> = Vec::new();
+        let mut batches: Vec<AppendedBatch> = Vec::new();
         for batch in Batches::of_bytes(records) {
             let (header, bytes) = match batch {
                 Ok(batch) => batch,
@@ -227,14 +222,14 @@ impl UnifiedLog {
 
     fn append(
         &self,
-        writer: &mut Writer,
-        batches: &[Batch],
+        writer: &mut WriterState,
+        batches: &[AppendedBatch],
         parts: &[&[u8]],
         origin: (AppendOrigin, &TransactionCheck),
         now_ms: i64,
         info: &mut LogAppendInfo,
     ) -> Result<(), LogError> {
-        self.pay_debts(writer)?;
+        self.rewrite_stale_files(writer)?;
         for (header, _) in batches.iter().filter(|(header, _)| header.magic >= 2) {
             let known = self.latest_epoch();
             if known != Some(header.partition_leader_epoch) {
@@ -243,22 +238,20 @@ impl UnifiedLog {
         }
         let config = self.config();
         let segment_size = config.segment_size().max(0) as usize;
-        if info.valid_bytes > segment_size {
+        // A follower must take whatever its leader has, even after `segment.bytes` was lowered.
+        if info.valid_bytes > segment_size && origin.0 != AppendOrigin::Replication {
             return Err(LogError::RecordBatchTooLarge {
                 topic_partition: self.topic_partition.clone(),
                 size: info.valid_bytes,
                 max: segment_size,
             });
         }
-        let params = RollParams {
-            max_segment_ms: config.segment_ms,
-            max_segment_bytes: segment_size as u64,
-            max_timestamp_in_messages: info.max_timestamp,
-            max_offset_in_messages: info.last_offset,
-            messages_size: info.valid_bytes as u64,
-            now_ms,
-        };
-        let segment = self.maybe_roll(writer, &params, info.first_offset)?;
+        let mut segment = self.active_segment();
+        let should_roll = segment.should_roll(&config, info, now_ms);
+        if should_roll.map_err(self.files.failed("reading", &segment))? {
+            self.roll_at(writer, info.first_offset, RollSnapshot::Required)?;
+            segment = self.active_segment();
+        }
 
         let changes = self.check_producers(writer, batches, origin, &segment)?;
         if let Some(duplicate) = changes.duplicate {
@@ -269,56 +262,19 @@ impl UnifiedLog {
             return Ok(());
         }
 
-        segment.set_room_aside(info.valid_bytes as u64, || {
-            self.log_dir.has_plenty_of_room(&*self.context.disk)
-        });
-        let headers: Vec<BatchHeader> = batches.iter().map(|(header, _)| *header).collect();
-        segment.append(&headers, parts).map_err(|error| {
-            self.log_dir
-                .write_failed(&segment.log_handle().path(), "appending to", error)
-        })?;
+        segment.preallocate(info.valid_bytes as u64, || self.log_dir().has_plenty_of_space());
+        let written = segment.append(batches, parts);
+        written.map_err(self.files.write_failed("appending to", &segment))?;
         info.log_end_offset = info.last_offset + 1;
         self.publish_log_end(info.log_end_offset, &segment);
         self.apply_producers(writer, &changes, info.log_end_offset, &segment)
     }
 
-    /// The metadata log goes on with what little is left: it is small, and without it nothing can be deleted.
-    fn check_room(&self) -> Result<(), LogError> {
-        self.log_dir.check_room(&*self.context.disk, &*self.context.clock)
-    }
-
-    pub(crate) fn publish_log_end(&self, log_end_offset: i64, active: &LogSegment) {
-        self.log_end.store(LogOffsetMetadata {
-            message_offset: log_end_offset,
-            segment_base_offset: active.base_offset(),
-            relative_position_in_segment: active.size() as i64,
-        });
-    }
-
-    /// Starts a new segment if these messages do not belong into the active one.
-    fn maybe_roll(
-        &self,
-        writer: &mut Writer,
-        params: &RollParams,
-        first_offset: i64,
-    ) -> Result<Arc<LogSegment>, LogError> {
-        let active = self.active_segment();
-        let should_roll = active.should_roll(params).map_err(|error| {
-            self.log_dir
-                .scan_error(&active.log_handle().path(), "reading", error)
-        })?;
-        if should_roll {
-            self.roll_segment(writer, Some(first_offset), NeedsSnapshot::Always)
-        } else {
-            Ok(active)
-        }
-    }
-
     /// Duplicates, sequences and epochs of the producers of these batches; where their transactions begin and end.
     fn check_producers(
         &self,
-        writer: &Writer,
-        batches: &[Batch],
+        writer: &WriterState,
+        batches: &[AppendedBatch],
         (origin, check): (AppendOrigin, &TransactionCheck),
         segment: &LogSegment,
     ) -> Result<ProducerChanges, LogError> {
@@ -337,18 +293,8 @@ impl UnifiedLog {
                     });
                 }
                 state.check_verified(header, check)?;
-                let first_offset = LogOffsetMetadata {
-                    message_offset: header.base_offset,
-                    segment_base_offset: segment.base_offset(),
-                    relative_position_in_segment: position as i64,
-                };
-                let marker = marker_of(header, bytes).map_err(|error| LogError::InvalidRecord {
-                    reason: error.to_string(),
-                })?;
-                let marker = marker.map(|marker| MarkerRecord {
-                    transaction_version: check.marker_version,
-                    ..marker
-                });
+                let first_offset = segment.offset_at(header.base_offset, position);
+                let marker = MarkerRecord::of(header, bytes, check.marker_version)?;
                 let completed = changes
                     .updated
                     .entry(header.producer_id)
@@ -363,7 +309,7 @@ impl UnifiedLog {
 
     fn apply_producers(
         &self,
-        writer: &mut Writer,
+        writer: &mut WriterState,
         changes: &ProducerChanges,
         log_end_offset: i64,
         segment: &LogSegment,
@@ -372,10 +318,8 @@ impl UnifiedLog {
             writer.producer_state.update(update);
         }
         for completed in &changes.completed {
-            complete_transaction(&mut writer.producer_state, completed, segment).map_err(|error| {
-                self.log_dir
-                    .fail(&segment.txn_index.handle().path(), "appending to", error)
-            })?;
+            complete_transaction(&mut writer.producer_state, completed, segment)
+                .map_err(self.files.failed("indexing", segment))?;
         }
         writer.producer_state.update_map_end_offset(log_end_offset);
         self.publish_first_unstable(writer);
@@ -384,43 +328,11 @@ impl UnifiedLog {
 
     /// `flush.messages`.
     fn flush_if_due(&self) -> Result<(), LogError> {
-        let unflushed = self.log_end_offset() - self.recovery_point.load(Ordering::Acquire);
+        let unflushed = self.log_end_offset() - self.recovery_point();
         if unflushed >= self.config().flush_messages {
             self.flush()
         } else {
             Ok(())
         }
     }
-}
-
-/// The marker in a control batch of a producer; `None` for data, and for a marker whose record was cleaned.
-pub(crate) fn marker_of(header: &BatchHeader, batch: &Bytes) -> Result<Option<MarkerRecord>, RecordError> {
-    if !header.is_control() {
-        return Ok(None);
-    }
-    let marker = end_transaction_marker_of(batch)?;
-    Ok(marker.map(|marker| MarkerRecord {
-        marker,
-        timestamp: header.max_timestamp,
-        transaction_version: 0,
-    }))
-}
-
-/// Ends a transaction in the producer state; an aborted one goes into the segment's transaction index.
-pub(crate) fn complete_transaction(
-    state: &mut crate::log::producer_state::ProducerState,
-    completed: &CompletedTxn,
-    segment: &LogSegment,
-) -> std::io::Result<()> {
-    if completed.is_aborted {
-        segment.mark_indexes_dirty();
-        segment.txn_index.append(&AbortedTxn {
-            producer_id: completed.producer_id,
-            first_offset: completed.first_offset,
-            last_offset: completed.last_offset,
-            last_stable_offset: state.last_stable_offset(completed),
-        })?;
-    }
-    state.complete_txn(completed);
-    Ok(())
 }

@@ -1,4 +1,4 @@
-//! One partition's log: its offsets, its segments, what producers and leader epochs it has seen (Kafka's UnifiedLog).
+//! One partition's log: its offsets, segments, producers and leader epochs (Kafka's UnifiedLog).
 //!
 //! ```text
 //!  first segment's   log_start      last_stable        high_watermark         log_end
@@ -7,84 +7,84 @@
 //!       v       <=      v       <=      v         <=         v         <=        v
 //!       [ deleted later ][ consumers (read_committed) ][ read_uncommitted ][ replicas ]
 //!
-//!  recovery_point <= log_end: all below is on the device; a start after a crash reads again what is above.
+//!  recovery_point <= log_end: everything below it is durable; a start after a crash checks the rest.
 //! ```
 //!
-//! | offset | moved by |
+//! | offset | raised by (a truncation can lower each of them) |
 //! | --- | --- |
-//! | log_start_offset | DeleteRecords, retention, the leader's answer to a follower (up); truncation to below it (down) |
-//! | last_stable_offset | an open or unreplicated transaction holds it at its first offset, else it is the high watermark |
-//! | high_watermark | the replica layer, when replicas have the records (up); truncation (down) |
-//! | log_end_offset | appends (up); truncation (down) |
-//! | recovery_point | `flush` (up); truncation (down) |
+//! | log_start_offset | DeleteRecords, retention, and the leader's answer to a follower |
+//! | last_stable_offset | the high watermark, unless an open or unreplicated transaction holds it back |
+//! | high_watermark | the replica layer, once the replicas have the records |
+//! | log_end_offset | appends |
+//! | recovery_point | `flush` |
 //!
-//! Concurrency: one lock for all that changes the log (`writer`). What readers need is published: segments, log end, high
-//! watermark, first unstable offset, log start. Readers take none of the writer's locks, and may see a log that is one
-//! append old. Files of segments that were removed stay readable for `file.delete.delay.ms`.
+//! A thread that needs several of the log's locks takes them in this order:
 //!
-//! Never: knows who the leader is, waits for replicas, speaks of error codes.
+//! | lock | held by | guarantees |
+//! | --- | --- | --- |
+//! | 1 `flushing` | flush, index rebuild, rename of the folder | one sync serves all who wait |
+//! | 2 `removal` | retention, cleaner's swap, index rebuild, truncation, close | no segment leaves the list |
+//! | 3 `reading` | reads (shared), truncation (exclusive) | no read sees half of a truncation |
+//! | 4 `writer` | every change of offsets, segments, producers or epochs | one change at a time |
+//!
+//! The log directory's checkpoint locks come after these. `epochs` and the `Published` values are locked
+//! only for a moment, never during I/O. Reads therefore wait for truncations only, and may see a log that
+//! is one append old.
+//!
+//! The log does not know who the leader is, never waits for replicas, and knows no error codes.
 
-pub(super) mod append;
-pub(super) mod flush;
-pub(super) mod published;
-pub(super) mod read;
-pub(super) mod replace;
+mod append;
+mod close;
+pub(super) mod epochs;
+mod flush;
+mod published;
+mod read;
+mod replace;
+mod retention;
+mod roll;
+pub(super) mod scrub;
+mod truncate;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use uuid::Uuid;
 
-use crate::log::checkpoint::{self, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
-use crate::log::dirs::open_file_cache::PartitionDir;
-use crate::log::dirs::{LogContext, LogDir};
-use crate::log::leader_epoch_cache::LeaderEpochCache;
-use crate::log::producer_state::ProducerState;
-use crate::log::segment::known_bad::KnownBad;
-use crate::log::segment::{LogSegment, SegmentConfig, SegmentFiles};
-use crate::log::unified_log::published::Published;
-use crate::log::validator::ValidatorConfig;
-use crate::log::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, Reserve, TopicPartition};
+use self::epochs::EpochFile;
+use self::published::Published;
+use super::checkpoint::{PARTITION_METADATA, format_partition_metadata};
+use super::dirs::LogDir;
+use super::dirs::partition_files::PartitionFiles;
+use super::error::unless_disk_full;
+use super::leader_epoch_cache::LeaderEpochCache;
+use super::producer_state::ProducerState;
+use super::segment::{LogSegment, Segments, floor_segment};
+use super::validator::ValidatorConfig;
+use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, Reserve, TopicPartition};
 use crate::record::{Compression, NO_PARTITION_LEADER_EPOCH, TimestampType};
 
-/// The segments in order of their base offsets; never empty. The last one is active.
-pub(crate) type Segments = Vec<Arc<LogSegment>>;
-
-/// What the writer alone may change.
+/// The state that the `writer` lock guards.
 #[derive(Debug)]
-pub(crate) struct Writer {
-    pub producer_state: ProducerState,
-    /// Closed or deleted: nothing may be appended.
-    pub closed: bool,
-    /// Counts truncations, so that a flush that ran meanwhile does not move the recovery point over what is gone.
-    pub truncations: u64,
-    /// Small files that were replaced without a sync; `flush` makes up for it before the recovery point moves.
-    pub unsynced_epochs: bool,
-    pub unsynced_metadata: bool,
-    /// From this offset on the epochs in memory are not those of the file; `i64::MAX`: they are.
-    pub epochs_behind_from: i64,
-    /// What a full disk did not take and what must be there before anything is appended.
-    pub debts: Debts,
-    /// A full disk did not take the producer snapshot of a roll; retention takes one.
-    pub lacks_snapshot: bool,
+struct WriterState {
+    producer_state: ProducerState,
+    epoch_file: EpochFile,
+    /// `partition.metadata` was written without a sync. The next flush syncs it.
+    is_topic_id_unsynced: bool,
+    /// The directory's checkpoints have higher offsets than the log. They are rewritten before any append.
+    are_checkpoints_stale: bool,
+    /// A full disk refused the producer snapshot of a roll. Retention takes it later.
+    lacks_snapshot: bool,
 }
 
-/// Files that say less, or more, than is true: no harm as long as the log does not grow.
-#[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Debts {
-    /// `leader-epoch-checkpoint` is behind the cache.
-    pub epochs: bool,
-    /// `recovery-point-offset-checkpoint` is above what a truncation left.
-    pub recovery_point: bool,
-}
-
-/// Settings in force, with what is derived from them once.
+/// The topic's configuration, and the part of it that the validator needs.
 #[derive(Debug)]
-pub(crate) struct Settings {
-    pub config: Arc<LogConfig>,
-    pub validator: ValidatorConfig,
+struct Settings {
+    config: Arc<LogConfig>,
+    validator: ValidatorConfig,
 }
 
 impl Settings {
@@ -123,92 +123,91 @@ impl Settings {
     }
 }
 
-/// One partition's log. Shared as `Arc<UnifiedLog>`.
 #[derive(Debug)]
 pub struct UnifiedLog {
-    pub(crate) topic_partition: TopicPartition,
-    pub(crate) context: Arc<LogContext>,
-    pub(crate) log_dir: Arc<LogDir>,
-    pub(crate) dir: Arc<PartitionDir>,
-    pub(crate) settings: ArcSwap<Settings>,
-    pub(crate) topic_id: ArcSwapOption<Uuid>,
-    pub(crate) segments: ArcSwap<Segments>,
-    pub(crate) log_end: Published<LogOffsetMetadata>,
-    pub(crate) high_watermark: Published<LogOffsetMetadata>,
-    pub(crate) first_unstable: Published<Option<LogOffsetMetadata>>,
-    pub(crate) log_start_offset: AtomicI64,
-    pub(crate) recovery_point: AtomicI64,
-    pub(crate) last_flush_ms: AtomicI64,
-    pub(crate) epochs: RwLock<LeaderEpochCache>,
-    pub(crate) writer: Mutex<Writer>,
-    /// The lowest offset that the log was truncated to since the cleaner asked; `i64::MAX`: it was not.
-    pub(crate) lowest_truncation: AtomicI64,
-    /// Held by whoever syncs: those who come meanwhile find that one sync has done it for all of them.
-    pub(crate) flushing: Mutex<()>,
-    /// Held while segments are removed or replaced; taken before `writer`, which appends alone need.
-    pub(crate) removal: Mutex<()>,
-    /// Damage that was found in closed segments.
-    pub(crate) known_bad: KnownBad,
-    pub(crate) weak: Weak<UnifiedLog>,
+    topic_partition: TopicPartition,
+    files: PartitionFiles,
+    settings: ArcSwap<Settings>,
+    topic_id: Published<Option<Uuid>>,
+    /// Never empty.
+    segments: ArcSwap<Segments>,
+    log_end: Published<LogOffsetMetadata>,
+    high_watermark: Published<LogOffsetMetadata>,
+    first_unstable: Published<Option<LogOffsetMetadata>>,
+    log_start_offset: AtomicI64,
+    recovery_point: AtomicI64,
+    last_flush_ms: AtomicI64,
+    epochs: RwLock<LeaderEpochCache>,
+    /// Counts truncations, so that work that runs without a lock can tell whether its result still holds.
+    truncations: Arc<AtomicU64>,
+    is_closed: AtomicBool,
+    /// While this is false, no segment needs to be asked for damaged ranges.
+    has_seen_damage: AtomicBool,
+    flushing: Mutex<()>,
+    removal: Mutex<()>,
+    reading: RwLock<()>,
+    writer: Mutex<WriterState>,
+    weak: Weak<UnifiedLog>,
 }
 
-/// What a start found: everything to build the log from.
+/// The result of loading a partition's folder.
 pub(crate) struct LoadedLog {
     pub topic_partition: TopicPartition,
-    pub context: Arc<LogContext>,
-    pub log_dir: Arc<LogDir>,
-    pub dir: Arc<PartitionDir>,
+    pub files: PartitionFiles,
     pub config: LogConfig,
     pub topic_id: Option<Uuid>,
     pub segments: Segments,
     pub epochs: LeaderEpochCache,
+    pub epoch_file: EpochFile,
     pub producer_state: ProducerState,
-    pub log_start_offset: i64,
-    pub log_end: LogOffsetMetadata,
+    /// From the log start offset to the log end offset.
+    pub offsets: Range<i64>,
     pub recovery_point: i64,
-    pub high_watermark: i64,
-    pub unsynced_metadata: bool,
-    pub unsynced_epochs: bool,
-    pub epochs_behind_from: i64,
-    pub debts: Debts,
-    pub known_bad: KnownBad,
+    pub are_checkpoints_stale: bool,
+    pub had_clean_shutdown: bool,
 }
 
 impl UnifiedLog {
-    pub(crate) fn from_loaded(loaded: LoadedLog) -> Result<Arc<Self>, LogError> {
-        let now_ms = loaded.context.clock.now_ms();
+    pub(super) fn from_loaded(loaded: LoadedLog) -> Result<Arc<Self>, LogError> {
+        let active = Arc::clone(&loaded.segments[loaded.segments.len() - 1]);
+        let is_damaged = |segment: &Arc<LogSegment>| !segment.damaged_ranges().is_empty();
+        let now_ms = loaded.files.now_ms();
         let log = Arc::new_cyclic(|weak| UnifiedLog {
             settings: ArcSwap::from_pointee(Settings::new(&loaded.topic_partition, loaded.config)),
             topic_partition: loaded.topic_partition,
-            context: loaded.context,
-            log_dir: loaded.log_dir,
-            dir: loaded.dir,
-            topic_id: ArcSwapOption::from(loaded.topic_id.map(Arc::new)),
+            files: loaded.files,
+            topic_id: Published::new(loaded.topic_id),
+            has_seen_damage: AtomicBool::new(loaded.segments.iter().any(is_damaged)),
             segments: ArcSwap::from_pointee(loaded.segments),
-            log_end: Published::new(loaded.log_end),
-            high_watermark: Published::new(LogOffsetMetadata::offset_only(loaded.log_start_offset)),
+            log_end: Published::new(active.offset_at(loaded.offsets.end, active.size())),
+            high_watermark: Published::new(LogOffsetMetadata::offset_only(loaded.offsets.start)),
             first_unstable: Published::new(None),
-            log_start_offset: AtomicI64::new(loaded.log_start_offset),
+            log_start_offset: AtomicI64::new(loaded.offsets.start),
             recovery_point: AtomicI64::new(loaded.recovery_point),
             last_flush_ms: AtomicI64::new(now_ms),
             epochs: RwLock::new(loaded.epochs),
-            writer: Mutex::new(Writer {
-                producer_state: loaded.producer_state,
-                closed: false,
-                truncations: 0,
-                unsynced_epochs: loaded.unsynced_epochs,
-                unsynced_metadata: loaded.unsynced_metadata,
-                epochs_behind_from: loaded.epochs_behind_from,
-                debts: loaded.debts,
-                lacks_snapshot: false,
-            }),
-            lowest_truncation: AtomicI64::new(i64::MAX),
+            truncations: Arc::default(),
+            is_closed: AtomicBool::new(false),
             flushing: Mutex::new(()),
             removal: Mutex::new(()),
-            known_bad: loaded.known_bad,
+            reading: RwLock::new(()),
+            writer: Mutex::new(WriterState {
+                producer_state: loaded.producer_state,
+                epoch_file: loaded.epoch_file,
+                is_topic_id_unsynced: !loaded.had_clean_shutdown,
+                are_checkpoints_stale: loaded.are_checkpoints_stale,
+                lacks_snapshot: false,
+            }),
             weak: Weak::clone(weak),
         });
-        log.update_high_watermark(loaded.high_watermark);
+        // A full disk must not keep the node from serving what it has.
+        if loaded.epoch_file.is_stale {
+            unless_disk_full(log.write_epochs(&mut log.writer.lock(), true))?;
+        }
+        // After the next clean start only the scrub finds the damage again, and it skips the active segment.
+        if is_damaged(&active) {
+            unless_disk_full(log.roll())?;
+        }
         Ok(log)
     }
 
@@ -216,67 +215,63 @@ impl UnifiedLog {
         &self.topic_partition
     }
 
-    /// From `partition.metadata`.
     pub fn topic_id(&self) -> Option<Uuid> {
-        self.topic_id.load().as_deref().copied()
+        self.topic_id.load()
     }
 
-    /// Writes `partition.metadata`; an error if there is another id in it.
+    /// Writes `partition.metadata`. Fails if the log already has another topic id.
     pub fn assign_topic_id(&self, topic_id: Uuid) -> Result<(), LogError> {
-        let mut writer = self.lock()?;
+        let mut writer = self.lock_open()?;
         match self.topic_id() {
-            Some(current) if current == topic_id => return Ok(()),
-            Some(current) => {
-                return Err(LogError::InconsistentTopicId {
-                    topic_partition: self.topic_partition.clone(),
-                    topic_id,
-                    current,
-                });
+            Some(current) if current == topic_id => Ok(()),
+            Some(current) => Err(LogError::InconsistentTopicId {
+                topic_partition: self.topic_partition.clone(),
+                topic_id,
+                current,
+            }),
+            None => {
+                let (path, text) = (
+                    self.files.path(PARTITION_METADATA),
+                    format_partition_metadata(topic_id),
+                );
+                self.files.replace(&path, text.as_bytes())?;
+                writer.is_topic_id_unsynced = true;
+                self.topic_id.store(Some(topic_id));
+                Ok(())
             }
-            None => {}
         }
-        let path = self.dir.path().join(PARTITION_METADATA);
-        let text = checkpoint::format_partition_metadata(topic_id);
-        self.context
-            .disk
-            .replace(&path, text.as_bytes())
-            .map_err(|error| self.log_dir.write_failed(&path, "writing", error))?;
-        self.dir.mark_dirty();
-        writer.unsynced_metadata = true;
-        self.topic_id.store(Some(Arc::new(topic_id)));
-        Ok(())
     }
 
-    /// Whether what is left of a `partition.metadata` that does not tell the topic's id may have told this one.
+    /// True if `partition.metadata` is missing, or if what a crash left of it matches this topic id.
     pub fn may_have_told(&self, topic_id: Uuid) -> bool {
-        let path = self.dir.path().join(PARTITION_METADATA);
-        match self.context.disk.read(&path) {
-            Ok(left) => {
-                let end = left
-                    .iter()
-                    .rposition(|byte| *byte != 0)
-                    .map_or(0, |last| last + 1);
-                checkpoint::format_partition_metadata(topic_id)
-                    .as_bytes()
-                    .starts_with(&left[..end])
-            }
-            Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-        }
+        let matches =
+            |left: String| format_partition_metadata(topic_id).starts_with(left.trim_end_matches('\0'));
+        self.log_dir()
+            .read_text(&self.files.path(PARTITION_METADATA))
+            .is_ok_and(|left| left.is_none_or(matches))
+    }
+
+    pub(super) fn files(&self) -> &PartitionFiles {
+        &self.files
+    }
+
+    pub(super) fn log_dir(&self) -> &Arc<LogDir> {
+        &self.files.log_dir
     }
 
     /// The log directory that holds this partition's folder.
     pub fn parent_dir(&self) -> Arc<Path> {
-        Arc::clone(self.log_dir.path())
+        Arc::clone(self.files.log_dir.path())
     }
 
     /// True while the log directory refuses appends for lack of space.
     pub fn is_directory_full(&self) -> bool {
-        self.log_dir.is_full()
+        self.files.log_dir.is_full()
     }
 
-    /// The partition's folder (it moves when the log is deleted).
+    /// The partition's folder.
     pub fn dir(&self) -> PathBuf {
-        self.dir.path().to_path_buf()
+        self.files.dir.path().to_path_buf()
     }
 
     pub fn config(&self) -> Arc<LogConfig> {
@@ -288,44 +283,20 @@ impl UnifiedLog {
             .store(Arc::new(Settings::new(&self.topic_partition, config)));
     }
 
-    /// Makes room for the metadata log on a full disk; false when there is nothing to give up.
+    /// Frees the space that is reserved for the metadata log. Returns false if none is left.
     pub fn give_up_reserve(&self) -> bool {
-        self.context.reserve.get().is_some_and(Reserve::give_up)
+        self.files.context.reserve.get().is_some_and(Reserve::give_up)
     }
 
-    // ---- locks
-
-    /// The writer's lock, if the log may be changed.
-    pub(crate) fn lock(&self) -> Result<MutexGuard<'_, Writer>, LogError> {
-        self.log_dir.check_online()?;
-        let writer = self.lock_any();
-        if writer.closed {
+    /// Takes the `writer` lock, unless the log is closed or its directory is offline.
+    fn lock_open(&self) -> Result<MutexGuard<'_, WriterState>, LogError> {
+        let writer = self.writer.lock();
+        self.log_dir().check_online()?;
+        if self.is_closed() {
             return Err(self.closed());
         }
         Ok(writer)
     }
-
-    pub(crate) fn closed(&self) -> LogError {
-        LogError::Closed {
-            topic_partition: self.topic_partition.clone(),
-        }
-    }
-
-    pub(crate) fn lock_any(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Held by whoever syncs the log's files, or gives their folder another name while the log goes on.
-    pub(crate) fn lock_flushing(&self) -> MutexGuard<'_, ()> {
-        self.flushing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Held by whoever removes or replaces segments, or closes the log: the list then only grows at its end.
-    pub(crate) fn lock_removal(&self) -> MutexGuard<'_, ()> {
-        self.removal.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    // ---- offsets
 
     pub fn log_start_offset(&self) -> i64 {
         self.log_start_offset.load(Ordering::Acquire)
@@ -343,17 +314,15 @@ impl UnifiedLog {
         self.high_watermark.load().message_offset
     }
 
-    /// With its place on disk where that is known.
     pub fn high_watermark_metadata(&self) -> LogOffsetMetadata {
         self.high_watermark.load()
     }
 
-    /// The first unstable offset if it is below the high watermark, else the high watermark.
+    /// The first unstable offset or the high watermark, whichever is lower.
     pub fn last_stable_offset(&self) -> i64 {
         self.last_stable_offset_metadata().message_offset
     }
 
-    /// With its place on disk where that is known.
     pub fn last_stable_offset_metadata(&self) -> LogOffsetMetadata {
         let high_watermark = self.high_watermark_metadata();
         match self.first_unstable.load() {
@@ -370,13 +339,13 @@ impl UnifiedLog {
         self.recovery_point.load(Ordering::Acquire)
     }
 
-    /// Sets it within [log start, log end]; may go back (a follower after truncation). Returns the new one.
+    /// Raises or lowers the high watermark, keeping it within the log. Returns the new value.
     pub fn update_high_watermark(&self, high_watermark: i64) -> i64 {
-        let mut writer = self.lock_any();
+        let mut writer = self.writer.lock();
         self.set_high_watermark(&mut writer, LogOffsetMetadata::offset_only(high_watermark))
     }
 
-    pub(crate) fn set_high_watermark(&self, writer: &mut Writer, wanted: LogOffsetMetadata) -> i64 {
+    fn set_high_watermark(&self, writer: &mut WriterState, wanted: LogOffsetMetadata) -> i64 {
         let log_end = self.log_end.load();
         let log_start_offset = self.log_start_offset();
         let new = if wanted.message_offset < log_start_offset {
@@ -394,9 +363,9 @@ impl UnifiedLog {
         new.message_offset
     }
 
-    /// Raises it only; returns the old one when it moved. An offset above the log end counts as the log end.
+    /// Raises the high watermark, at most to the log end. Returns the old value if it moved.
     pub fn maybe_increment_high_watermark(&self, high_watermark: LogOffsetMetadata) -> Option<i64> {
-        let mut writer = self.lock_any();
+        let mut writer = self.writer.lock();
         let old = self.high_watermark.load();
         let is_newer = old.message_offset < high_watermark.message_offset
             || (old.message_offset == high_watermark.message_offset
@@ -409,8 +378,8 @@ impl UnifiedLog {
         Some(old.message_offset)
     }
 
-    /// The offset that holds back the last stable offset, for readers.
-    pub(crate) fn publish_first_unstable(&self, writer: &Writer) {
+    /// Shows readers the offset that holds back the last stable offset.
+    fn publish_first_unstable(&self, writer: &WriterState) {
         let log_start_offset = self.log_start_offset();
         let first = writer.producer_state.first_unstable_offset().map(|first| {
             if first.message_offset < log_start_offset {
@@ -422,145 +391,26 @@ impl UnifiedLog {
         self.first_unstable.store(first);
     }
 
-    // ---- leader epochs
-
-    pub(crate) fn with_epochs<T>(&self, read: impl FnOnce(&LeaderEpochCache) -> T) -> T {
-        read(&self.epochs.read().unwrap_or_else(PoisonError::into_inner))
+    fn publish_log_end(&self, log_end_offset: i64, active: &LogSegment) {
+        self.log_end
+            .store(active.offset_at(log_end_offset, active.size()));
     }
 
-    pub fn latest_epoch(&self) -> Option<i32> {
-        self.with_epochs(LeaderEpochCache::latest_epoch)
+    pub(super) fn segments(&self) -> Arc<Segments> {
+        self.segments.load_full()
     }
-
-    /// (epoch, end offset) of the largest epoch at or below the asked one, as OffsetForLeaderEpoch answers it.
-    pub fn end_offset_for_epoch(&self, leader_epoch: i32) -> Option<(i32, i64)> {
-        let log_end_offset = self.log_end_offset();
-        self.with_epochs(|epochs| epochs.end_offset_for(leader_epoch, log_end_offset))
-    }
-
-    /// (epoch, start offset) in order.
-    pub fn leader_epochs(&self) -> Vec<(i32, i64)> {
-        self.with_epochs(|epochs| {
-            epochs
-                .entries()
-                .iter()
-                .map(|entry| (entry.epoch, entry.start_offset))
-                .collect()
-        })
-    }
-
-    /// The epoch of the batch at `offset`.
-    pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
-        self.with_epochs(|epochs| epochs.epoch_for_offset(offset))
-    }
-
-    pub fn maybe_assign_epoch_start_offset(
-        &self,
-        leader_epoch: i32,
-        start_offset: i64,
-    ) -> Result<(), LogError> {
-        let mut writer = self.lock()?;
-        self.assign_epoch(&mut writer, leader_epoch, start_offset)
-    }
-
-    /// Notes where an epoch starts. At the log end that writes no file: what the file lacks lies above the recovery point,
-    /// where a start after a crash finds it in the batches, and an epoch without batches is dropped by every start (Kafka's
-    /// too). `flush` and `close` write the file before anything relies on it.
-    pub(crate) fn assign_epoch(
-        &self,
-        writer: &mut Writer,
-        epoch: i32,
-        start_offset: i64,
-    ) -> Result<(), LogError> {
-        let last = self.with_epochs(|epochs| epochs.entries().last().copied());
-        let follows = last.is_none_or(|last| last.epoch < epoch && last.start_offset <= start_offset);
-        if !follows || start_offset < self.log_end_offset() {
-            return self.change_epochs(writer, |epochs| epochs.assign(epoch, start_offset));
-        }
-        let mut epochs = self.epochs.write().unwrap_or_else(PoisonError::into_inner);
-        if epochs.assign(epoch, start_offset) {
-            writer.epochs_behind_from = writer.epochs_behind_from.min(start_offset);
-        }
-        Ok(())
-    }
-
-    /// Changes the cache and writes its file if `change` says so. On a full disk the file is written before the next append:
-    /// entries that it lacks are of epochs without records, and those that it has too many are dropped by a start, as they
-    /// lie outside of the log.
-    pub(crate) fn change_epochs(
-        &self,
-        writer: &mut Writer,
-        change: impl FnOnce(&mut LeaderEpochCache) -> bool,
-    ) -> Result<(), LogError> {
-        let is_changed = change(&mut self.epochs.write().unwrap_or_else(PoisonError::into_inner));
-        if !is_changed {
-            return Ok(());
-        }
-        match self.write_epochs(writer) {
-            Err(error) if error.is_no_space() => {
-                writer.debts.epochs = true;
-                Ok(())
-            }
-            result => result,
-        }
-    }
-
-    /// While the log holds no record that is counted as durable, the file is not synced: a crash that loses it loses nothing
-    /// that a start would not find in the batches.
-    fn write_epochs(&self, writer: &mut Writer) -> Result<(), LogError> {
-        let entries = self.with_epochs(|epochs| epochs.entries().to_vec());
-        let path = self.dir.path().join(LEADER_EPOCH_CHECKPOINT);
-        let text = checkpoint::format_epochs(&entries);
-        let nothing_durable = self.recovery_point() <= self.log_start_offset();
-        let written = if nothing_durable {
-            self.dir.mark_dirty();
-            writer.unsynced_epochs = true;
-            self.context.disk.replace(&path, text.as_bytes())
-        } else {
-            self.context.disk.write_atomically(&path, text.as_bytes())
-        };
-        written.map_err(|error| self.log_dir.write_failed(&path, "writing", error))?;
-        writer.epochs_behind_from = i64::MAX;
-        writer.unsynced_epochs = nothing_durable;
-        writer.debts.epochs = false;
-        Ok(())
-    }
-
-    /// Before an append: writes what a full disk did not take.
-    pub(crate) fn pay_debts(&self, writer: &mut Writer) -> Result<(), LogError> {
-        if writer.debts.epochs {
-            self.write_epochs(writer)?;
-        }
-        if writer.debts.recovery_point {
-            self.context.checkpoint_recovery_points(&self.log_dir)?;
-            writer.debts.recovery_point = false;
-        }
-        Ok(())
-    }
-
-    // ---- segments
 
     pub(crate) fn active_segment(&self) -> Arc<LogSegment> {
         let segments = self.segments.load();
         Arc::clone(&segments[segments.len() - 1])
     }
 
-    pub(crate) fn segment_files(&self) -> SegmentFiles<'_> {
-        SegmentFiles {
-            cache: &self.context.cache,
-            dir: &self.dir,
-            suffix: "",
-        }
-    }
-
-    pub(crate) fn segment_config(&self) -> SegmentConfig {
-        segment_config(&self.config(), &self.context)
-    }
-
-    /// The lowest offset that is known to be damaged on disk. A truncation to it removes all known damage.
-    pub fn first_damaged_offset(&self) -> Option<i64> {
-        self.known_bad
-            .first_offset_from(self.log_start_offset(), &self.segments.load())
+    /// The offset at which a segment ends, or `None` if it is no longer part of the log.
+    pub(super) fn end_offset_of(&self, segment: &LogSegment) -> Option<i64> {
+        let segments = self.segments.load();
+        let index = floor_segment(&segments, segment.base_offset())?;
+        let next = segments.get(index + 1).map(|next| next.base_offset());
+        std::ptr::eq(&*segments[index], segment).then(|| next.unwrap_or_else(|| self.log_end_offset()))
     }
 
     pub fn size_in_bytes(&self) -> u64 {
@@ -571,7 +421,6 @@ impl UnifiedLog {
         self.segments.load().len()
     }
 
-    /// Base offsets of the segments, in order.
     pub fn segment_base_offsets(&self) -> Vec<i64> {
         self.segments
             .load()
@@ -580,103 +429,52 @@ impl UnifiedLog {
             .collect()
     }
 
-    // ---- producers
-
-    /// For DescribeProducers.
     pub fn active_producers(&self) -> Vec<ProducerStateSummary> {
-        self.lock_any().producer_state.summaries()
+        self.writer.lock().producer_state.summaries()
     }
 
     pub fn remove_expired_producers(&self, now_ms: i64) {
-        let expiration_ms = self.context.producer_id_expiration_ms();
+        let expiration_ms = self
+            .files
+            .context
+            .producer_id_expiration_ms
+            .load(Ordering::Relaxed);
+        let mut writer = self.writer.lock();
+        writer.producer_state.set_producer_id_expiration_ms(expiration_ms);
         let mut after = None;
-        loop {
-            // Appends come in between.
-            let mut writer = self.lock_any();
-            writer.producer_state.set_producer_id_expiration_ms(expiration_ms);
-            after = writer.producer_state.expire_some(after, now_ms);
-            if after.is_none() {
-                break;
-            }
+        while let Some(last) = writer.producer_state.expire_some(after, now_ms) {
+            after = Some(last);
+            // Appends get their turn between two steps.
+            MutexGuard::bump(&mut writer);
         }
     }
 
-    /// An open transaction that should have been aborted long ago.
+    /// True if an open transaction should have been aborted long ago.
     pub fn has_late_transaction(&self, now_ms: i64) -> bool {
-        self.lock_any().producer_state.has_late_transaction(now_ms)
+        self.writer.lock().producer_state.has_late_transaction(now_ms)
     }
 
-    /// The order of the offsets in this file's header, and of the segments.
+    /// Panics unless offsets, segments and epochs are in the order that this file's header describes.
     pub fn check_invariants(&self) {
-        let writer = self.lock_any();
-        let segments = self.segments.load();
+        let writer = self.writer.lock();
+        let (bases, epochs, active) = (
+            self.segment_base_offsets(),
+            self.leader_epochs(),
+            self.active_segment(),
+        );
         let (start, end) = (self.log_start_offset(), self.log_end_offset());
-        let (stable, high) = (self.last_stable_offset(), self.high_watermark());
-        let partition = &self.topic_partition;
-        assert!(!segments.is_empty(), "{partition}: no segment");
-        assert!(
-            segments[0].base_offset() <= start,
-            "{partition}: first segment above log start {start}"
-        );
-        assert!(
-            start <= high,
-            "{partition}: log start {start} above high watermark {high}"
-        );
-        assert!(
-            stable <= high,
-            "{partition}: last stable {stable} above high watermark {high}"
-        );
-        assert!(
-            high <= end,
-            "{partition}: high watermark {high} above log end {end}"
-        );
-        assert!(
-            self.recovery_point() <= end,
-            "{partition}: recovery point above log end {end}"
-        );
-        assert!(
-            segments
-                .windows(2)
-                .all(|pair| pair[0].base_offset() < pair[1].base_offset()),
-            "{partition}: segments out of order"
-        );
-        let active = &segments[segments.len() - 1];
-        assert!(
-            active.base_offset() <= end,
-            "{partition}: active segment above log end {end}"
-        );
-        let expected = LogOffsetMetadata {
-            message_offset: end,
-            segment_base_offset: active.base_offset(),
-            relative_position_in_segment: active.size() as i64,
-        };
-        assert_eq!(
-            self.log_end.load(),
-            expected,
-            "{partition}: log end is not the active segment's"
-        );
-        assert_eq!(
-            writer.producer_state.map_end_offset(),
-            end,
-            "{partition}: producer state is not at the end"
-        );
-        self.with_epochs(|epochs| {
-            let entries = epochs.entries();
-            assert!(
-                entries.windows(2).all(|pair| {
-                    pair[0].epoch < pair[1].epoch && pair[0].start_offset < pair[1].start_offset
-                }),
-                "{partition}: leader epochs out of order"
-            );
-        });
+        let offsets = [bases[0], start, self.high_watermark(), end];
+        assert!(offsets.is_sorted(), "{}: {offsets:?}", self.topic_partition);
+        assert!(self.last_stable_offset() <= self.high_watermark());
+        assert!(self.recovery_point() <= end && active.base_offset() <= end);
+        assert!(bases.is_sorted_by(|a, b| a < b), "{bases:?}");
+        assert!(epochs.is_sorted_by(|a, b| a.0 < b.0 && a.1 < b.1), "{epochs:?}");
+        assert_eq!(self.log_end.load(), active.offset_at(end, active.size()));
+        assert_eq!(writer.producer_state.map_end_offset(), end);
     }
-}
 
-pub(crate) fn segment_config(config: &LogConfig, context: &LogContext) -> SegmentConfig {
-    SegmentConfig {
-        index_interval_bytes: config.index_interval_bytes.max(0) as usize,
-        max_index_size: config.segment_index_bytes.max(0) as usize,
-        roll_jitter_ms: config.random_segment_jitter(context.jitter()),
-        now_ms: context.clock.now_ms(),
+    #[cfg(test)]
+    pub fn producer_snapshot_offsets(&self) -> std::collections::BTreeSet<i64> {
+        self.writer.lock().producer_state.snapshots().clone()
     }
 }

@@ -4,7 +4,7 @@
 //! while a disk works. An append publishes several of these, and a swap of pointers, which looks at what every thread of the
 //! process may still read, cost it more than its checksum.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct Published<T>(Mutex<T>);
@@ -14,21 +14,17 @@ impl<T: Copy + PartialEq> Published<T> {
         Self(Mutex::new(value))
     }
 
-    fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn load(&self) -> T {
-        *self.lock()
+        *self.0.lock()
     }
 
     pub fn store(&self, value: T) {
-        *self.lock() = value;
+        *self.0.lock() = value;
     }
 
     /// Unless it is another than `known` meanwhile.
     pub fn replace(&self, known: T, value: T) {
-        let mut published = self.lock();
+        let mut published = self.0.lock();
         if *published == known {
             *published = value;
         }

@@ -1,29 +1,28 @@
-//! Reading: ranges of files for fetches, offsets by time. Takes no lock of the writer.
+//! Reads a log: the file ranges that a fetch sends, and offsets by time.
 //!
-//! Invariants: a read never goes behind the published offset of its isolation, and stays within one segment.
+//! A read stays within one segment and below the offset that its isolation allows. It never waits for an
+//! append. A segment whose file is missing or inaccessible counts as damaged, and all others are still served.
 
+use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use crate::log::segment::LogSegment;
+use crate::io::disk::is_inaccessible;
 use crate::log::segment::batch_scanner::ScanError;
-use crate::log::unified_log::Segments;
+use crate::log::segment::damage::DamagedRange;
+use crate::log::segment::transaction_index::{AbortedTxn, collect_aborted};
+use crate::log::segment::{LogSegment, floor_segment};
 use crate::log::{
     AbortedTransaction, FetchDataInfo, FetchIsolation, LogError, LogOffsetMetadata, TimestampAndOffset,
     UnifiedLog,
 };
-
-/// The index of the segment that holds `offset`: the last one whose base is at or below it.
-pub(crate) fn floor_segment(segments: &Segments, offset: i64) -> Option<usize> {
-    segments
-        .partition_point(|segment| segment.base_offset() <= offset)
-        .checked_sub(1)
-}
+use crate::record::NO_TIMESTAMP;
 
 impl UnifiedLog {
-    /// Ranges of one segment's file from the batch that holds `start_offset` on. With `min_one_message` the first batch
-    /// is whole even when it is above `max_bytes`.
+    /// Returns a range of one segment's file, from the batch that holds `start_offset` on. With
+    /// `min_one_message`, the first batch is whole even if it exceeds `max_bytes`.
     pub fn read(
         &self,
         start_offset: i64,
@@ -31,75 +30,45 @@ impl UnifiedLog {
         isolation: FetchIsolation,
         min_one_message: bool,
     ) -> Result<FetchDataInfo, LogError> {
-        self.log_dir.check_online()?;
-        let segments = self.segments.load_full();
-        let log_end = self.log_end_offset_metadata();
-        if start_offset < self.log_start_offset() || start_offset > log_end.message_offset {
-            return Err(self.out_of_range(start_offset));
-        }
-        let Some(mut index) = floor_segment(&segments, start_offset) else {
-            return Err(self.out_of_range(start_offset));
-        };
+        self.log_dir().check_online()?;
+        let _reading = self.reading.read();
+        let limit = self.read_limit(isolation)?;
+        // The segments are loaded after the limit, so that they include the one in which it lies.
+        let segments = self.segments();
+        let first = floor_segment(&segments, start_offset)
+            .filter(|_| (self.log_start_offset()..=self.log_end_offset()).contains(&start_offset))
+            .ok_or_else(|| self.out_of_range(start_offset))?;
         let include_aborted = isolation == FetchIsolation::TxnCommitted;
-        let max_offset = match isolation {
-            FetchIsolation::LogEnd => log_end,
-            FetchIsolation::HighWatermark => self.placed_high_watermark(&segments)?,
-            FetchIsolation::TxnCommitted => self.placed_last_stable_offset(&segments)?,
-        };
-        let empty = |metadata: LogOffsetMetadata| FetchDataInfo {
+        let empty = |metadata| FetchDataInfo {
             aborted_transactions: include_aborted.then(Vec::new),
             ..FetchDataInfo::empty(metadata)
         };
-        if start_offset == max_offset.message_offset {
-            return Ok(empty(max_offset));
+        if start_offset == limit.message_offset {
+            return Ok(empty(limit));
         }
-        if start_offset > max_offset.message_offset {
-            return Ok(empty(self.place_offset(&segments, start_offset)?));
+        if start_offset > limit.message_offset {
+            return Ok(empty(self.locate(start_offset)?));
         }
-        while let Some(segment) = segments.get(index) {
-            let max_position = if max_offset.is_offset_only() {
-                None
-            } else if max_offset.segment_base_offset == segment.base_offset() {
-                Some(max_offset.relative_position_in_segment as u64)
-            } else if max_offset.segment_base_offset > segment.base_offset() {
-                Some(segment.size())
-            } else {
-                None
+        for (index, segment) in segments.iter().enumerate().skip(first) {
+            let max_position = match segment.base_offset().cmp(&limit.segment_base_offset) {
+                std::cmp::Ordering::Less => segment.size(),
+                std::cmp::Ordering::Equal => limit.relative_position_in_segment as u64,
+                std::cmp::Ordering::Greater => 0,
             };
-            let min_position = self
-                .known_bad
-                .way_to(segment, start_offset)
-                .map_err(|range| self.damaged(&range))?;
-            let info = segment
-                .read(
-                    start_offset,
-                    min_position,
-                    max_bytes,
-                    max_position,
-                    min_one_message,
-                )
-                .map_err(|error| self.read_error(segment, error))?;
-            if segment.take_news_of_bad_index() {
-                // Its next work includes building it anew.
-                self.log_dir.deferred.flush_soon(&self.weak);
-            }
-            if let Some(mut info) = info {
-                for slice in &mut info.slices {
-                    slice.length = self.without_damage(segment, slice.position, slice.length)?;
-                }
+            let info = segment.read(start_offset, max_bytes, max_position, min_one_message);
+            if let Some(mut info) = self.after_read(segment, info)? {
                 if include_aborted {
-                    let aborted = self.aborted_transactions(&segments, index, start_offset, &info)?;
-                    info.aborted_transactions = Some(aborted);
+                    let aborted = self.aborted_transactions(&segments[index..], &info);
+                    info.aborted_transactions = Some(self.after_read(segment, aborted)?);
                 }
                 return Ok(info);
             }
-            index += 1;
         }
-        // All records from the offset on are gone (compaction): the reader goes on at the end.
+        // Compaction has removed every record from the offset on.
         Ok(empty(self.log_end_offset_metadata()))
     }
 
-    /// The same, copied.
+    /// Like `read`, but copies the bytes into memory.
     pub fn read_bytes(
         &self,
         start_offset: i64,
@@ -108,23 +77,100 @@ impl UnifiedLog {
         min_one_message: bool,
     ) -> Result<Bytes, LogError> {
         let info = self.read(start_offset, max_bytes, isolation, min_one_message)?;
-        let mut bytes = BytesMut::zeroed(info.size_in_bytes());
-        let mut filled = 0;
-        for slice in &info.slices {
-            let read = slice
-                .file
-                .read_at(&mut bytes[filled..filled + slice.length], slice.position)
-                .map_err(|error| self.log_dir.fail(&self.dir.path(), "reading", error))?;
-            filled += read;
-            if read < slice.length {
-                break;
-            }
-        }
-        bytes.truncate(filled);
-        Ok(bytes.freeze())
+        let Some(slice) = info.slices.first() else {
+            return Ok(Bytes::new());
+        };
+        let mut bytes = vec![0; slice.length];
+        let read = slice.file.read_at(&mut bytes, slice.position);
+        bytes.truncate(read.map_err(|error| self.log_dir().fail(&self.dir(), "reading", error))?);
+        Ok(bytes.into())
     }
 
-    fn out_of_range(&self, offset: i64) -> LogError {
+    /// The offset below which this isolation may read, with its position. A position that has to be looked up
+    /// is kept for later reads.
+    fn read_limit(&self, isolation: FetchIsolation) -> Result<LogOffsetMetadata, LogError> {
+        let limit = match isolation {
+            FetchIsolation::LogEnd => self.log_end_offset_metadata(),
+            FetchIsolation::HighWatermark => self.high_watermark_metadata(),
+            FetchIsolation::TxnCommitted => self.last_stable_offset_metadata(),
+        };
+        if !limit.is_offset_only() {
+            return Ok(limit);
+        }
+        let located = self.locate(limit.message_offset)?;
+        self.high_watermark.replace(limit, located);
+        self.first_unstable.replace(Some(limit), Some(located));
+        Ok(located)
+    }
+
+    /// Finds where the batch of an offset begins (Kafka's maybeConvertToOffsetMetadata).
+    fn locate(&self, offset: i64) -> Result<LogOffsetMetadata, LogError> {
+        let (log_end, segments) = (self.log_end_offset_metadata(), self.segments());
+        if offset < log_end.message_offset {
+            for segment in &segments[floor_segment(&segments, offset).unwrap_or(0)..] {
+                let position = match segment.translate_offset(offset) {
+                    Err(ScanError::Damaged(range)) => Some(range.bytes.start),
+                    found => self.after_read(segment, found)?.map(|batch| batch.position),
+                };
+                if let Some(position) = position {
+                    return Ok(segment.offset_at(offset, position));
+                }
+            }
+        }
+        Ok(LogOffsetMetadata {
+            message_offset: offset,
+            ..log_end
+        })
+    }
+
+    /// The aborted transactions that overlap what was read from the first of these segments.
+    fn aborted_transactions(
+        &self,
+        segments: &[Arc<LogSegment>],
+        info: &FetchDataInfo,
+    ) -> Result<Vec<AbortedTransaction>, ScanError> {
+        let start = info.fetch_offset_metadata;
+        let end_position = start.relative_position_in_segment as u64 + info.size_in_bytes() as u64;
+        let upper_bound = segments[0]
+            .offset_bound_at(end_position)?
+            .or(segments.get(1).map(|next| next.base_offset()))
+            .unwrap_or_else(|| self.log_end_offset());
+        let aborted = collect_aborted(segments, start.message_offset..upper_bound)?;
+        Ok(aborted.iter().map(AbortedTxn::as_aborted_transaction).collect())
+    }
+
+    /// Finds the first record whose timestamp is at least `timestamp`.
+    pub fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampAndOffset>, LogError> {
+        self.log_dir().check_online()?;
+        let _reading = self.reading.read();
+        for segment in self.segments().iter() {
+            if self.unless_lost(segment, segment.largest_timestamp())? >= Some(timestamp)
+                && self.unless_lost(segment, segment.file())?.is_some()
+            {
+                let found = segment.find_offset_by_timestamp(timestamp, self.log_start_offset());
+                return self.after_read(segment, found);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Finds the first record with the largest timestamp (ListOffsets with -3).
+    pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampAndOffset>, LogError> {
+        self.log_dir().check_online()?;
+        let _reading = self.reading.read();
+        let segments = self.segments();
+        let (mut latest, mut largest) = (&segments[0], NO_TIMESTAMP);
+        for segment in segments.iter() {
+            if let Some(max) = self.unless_lost(segment, segment.max_timestamp())?
+                && max.timestamp > largest
+            {
+                (latest, largest) = (segment, max.timestamp);
+            }
+        }
+        self.after_read(latest, latest.find_offset_by_timestamp(largest, 0))
+    }
+
+    pub(super) fn out_of_range(&self, offset: i64) -> LogError {
         LogError::OffsetOutOfRange {
             topic_partition: self.topic_partition.clone(),
             offset,
@@ -133,147 +179,45 @@ impl UnifiedLog {
         }
     }
 
-    pub(crate) fn read_error(&self, segment: &LogSegment, error: ScanError) -> LogError {
-        // The files of a log that is being deleted may be gone: nothing is wrong with the disk.
-        let is_gone = matches!(&error, ScanError::Io(error) if error.kind() == std::io::ErrorKind::NotFound);
-        if is_gone && self.is_closed() {
-            return self.closed();
+    /// Converts a segment's error, and asks for a rebuild if the read found its indexes unusable.
+    fn after_read<T>(&self, segment: &LogSegment, result: Result<T, ScanError>) -> Result<T, LogError> {
+        if segment.has_unusable_indexes() {
+            self.log_dir().deferred.maintain_soon(&self.weak);
         }
-        self.log_dir
-            .scan_error(&segment.log_handle().path(), "reading", error)
+        result.map_err(|error| self.read_error(segment, error))
     }
 
-    /// The high watermark with its place, which is looked up once if only the offset was known.
-    fn placed_high_watermark(&self, segments: &Segments) -> Result<LogOffsetMetadata, LogError> {
-        let known = self.high_watermark.load();
-        if !known.is_offset_only() {
-            return Ok(known);
-        }
-        let placed = self.place_offset(segments, known.message_offset)?;
-        // Kept unless the high watermark moved meanwhile.
-        self.high_watermark.replace(known, placed);
-        Ok(placed)
-    }
-
-    fn placed_last_stable_offset(&self, segments: &Segments) -> Result<LogOffsetMetadata, LogError> {
-        let high_watermark = self.placed_high_watermark(segments)?;
-        match self.first_unstable.load() {
-            Some(first) if first.message_offset < high_watermark.message_offset => {
-                if !first.is_offset_only() {
-                    return Ok(first);
-                }
-                let placed = self.place_offset(segments, first.message_offset)?;
-                self.first_unstable.replace(Some(first), Some(placed));
-                Ok(placed)
-            }
-            _ => Ok(high_watermark),
-        }
-    }
-
-    /// Where the batch of an offset begins; only the offset if there is none (Kafka's maybeConvertToOffsetMetadata).
-    fn place_offset(&self, segments: &Segments, offset: i64) -> Result<LogOffsetMetadata, LogError> {
-        let log_end = self.log_end_offset_metadata();
-        if offset == log_end.message_offset {
-            return Ok(log_end);
-        }
-        let first = floor_segment(segments, offset);
-        for segment in first.and_then(|index| segments.get(index..)).unwrap_or_default() {
-            let position = match self.known_bad.way_to(segment, offset) {
-                Ok(min_position) => segment
-                    .translate_offset_from(offset, min_position)
-                    .map_err(|error| self.read_error(segment, error))?
-                    .map(|batch| batch.position),
-                // What is before it can be read.
-                Err(range) => Some(range.position),
-            };
-            if let Some(position) = position {
-                return Ok(LogOffsetMetadata {
-                    message_offset: offset,
-                    segment_base_offset: segment.base_offset(),
-                    relative_position_in_segment: position as i64,
-                });
-            }
-        }
-        Ok(LogOffsetMetadata::offset_only(offset))
-    }
-
-    /// The aborted transactions that touch what was read: from the segment's index, and later ones up to the first entry
-    /// that shows that no more can follow.
-    fn aborted_transactions(
+    /// Returns `None` if the segment's file is missing or inaccessible.
+    pub(super) fn unless_lost<T>(
         &self,
-        segments: &Segments,
-        index: usize,
-        start_offset: i64,
-        info: &FetchDataInfo,
-    ) -> Result<Vec<AbortedTransaction>, LogError> {
-        let segment = &segments[index];
-        let from = info.fetch_offset_metadata.relative_position_in_segment.max(0) as u64;
-        let end_position = from + info.size_in_bytes() as u64;
-        let next_base = segments.get(index + 1).map(|next| next.base_offset());
-        // An offset that is surely not below the end of the range, found without reading the batches: the first index
-        // entry behind it.
-        let upper_bound = segment
-            .offset_index
-            .first_at_or_after_position(end_position)
-            .map_err(|error| self.read_error(segment, error.into()))?
-            .filter(|_| !segment.has_bad_index())
-            .or(next_base)
-            .unwrap_or_else(|| self.log_end_offset());
-        let mut aborted = Vec::new();
-        for segment in &segments[index..] {
-            let (found, complete) = segment
-                .txn_index
-                .collect_aborted_txns(start_offset, upper_bound)
-                .map_err(|error| {
-                    let path = segment.txn_index.handle().path();
-                    self.log_dir.scan_error(&path, "reading", error.into())
-                })?;
-            aborted.extend(found.iter().map(|txn| txn.as_aborted_transaction()));
-            if complete {
-                break;
-            }
+        segment: &LogSegment,
+        result: io::Result<T>,
+    ) -> Result<Option<T>, LogError> {
+        match result.map_err(|error| self.read_error(segment, error.into())) {
+            Err(LogError::CorruptRecord { .. }) => Ok(None),
+            result => result.map(Some),
         }
-        Ok(aborted)
     }
 
-    /// The first record whose time stamp is at or after `timestamp`.
-    pub fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampAndOffset>, LogError> {
-        self.log_dir.check_online()?;
-        let segments = self.segments.load_full();
-        for segment in segments.iter() {
-            let largest = segment
-                .largest_timestamp()
-                .map_err(|error| self.read_error(segment, error.into()))?;
-            if largest >= timestamp {
-                return segment
-                    .find_offset_by_timestamp(timestamp, self.log_start_offset(), |position| {
-                        self.known_bad.end_of_range_at(segment, position)
-                    })
-                    .map_err(|error| self.read_error(segment, error));
+    /// Decides what a failed read means. Only an error of the device takes the log directory offline.
+    pub(crate) fn read_error(&self, segment: &LogSegment, error: ScanError) -> LogError {
+        let Range { start, end } = match error {
+            ScanError::Damaged(range) => range.offsets,
+            ScanError::Io(error) if is_inaccessible(&error) => {
+                // If the segment or the log was deleted during the read, the client only has to retry.
+                let Some(end_offset) = self.end_offset_of(segment).filter(|_| !self.is_closed()) else {
+                    return self.closed();
+                };
+                let (bytes, offsets) = (0..segment.size(), segment.base_offset()..end_offset);
+                if self.report_damage(segment, DamagedRange { bytes, offsets }) {
+                    tracing::error!("cannot open {}: {error}", segment.path().display());
+                }
+                segment.base_offset()..end_offset
             }
-        }
-        Ok(None)
-    }
-
-    /// The record with the largest time stamp (ListOffsets -3).
-    pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampAndOffset>, LogError> {
-        self.log_dir.check_online()?;
-        let segments = self.segments.load_full();
-        let mut latest: Option<(&Arc<LogSegment>, i64)> = None;
-        for segment in segments.iter() {
-            let so_far = segment
-                .read_max_timestamp_so_far()
-                .map_err(|error| self.read_error(segment, error.into()))?
-                .timestamp;
-            if latest.is_none_or(|(_, largest)| so_far > largest) {
-                latest = Some((segment, so_far));
-            }
-        }
-        match latest {
-            Some((segment, _)) => segment
-                .offset_of_max_timestamp()
-                .map_err(|error| self.read_error(segment, error)),
-            None => Ok(None),
-        }
+            error => return self.log_dir().scan_error(&segment.path(), "reading", error),
+        };
+        let (last, partition) = (end - 1, &self.topic_partition);
+        let reason = format!("Offsets {start} to {last} of {partition} are damaged on disk");
+        LogError::CorruptRecord { reason }
     }
 }

@@ -1,0 +1,54 @@
+//! Limits the rate at which background threads read and write.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::io::clock::Clock;
+
+/// Is told the number of bytes that were just read or written. It may sleep, and returns false to stop the work.
+pub(crate) type Pace<'a> = &'a dyn Fn(u64) -> bool;
+
+/// The longest sleep of a throttled cleaning before it looks whether it may go on.
+pub(super) const THROTTLE_PIECE: Duration = Duration::from_millis(100);
+
+/// Spreads reads and writes so that all threads together stay below a rate.
+#[derive(Debug)]
+pub(crate) struct IoThrottle {
+    bytes_per_second: f64,
+    /// When what was charged so far is paid for.
+    free_at_ms: Mutex<f64>,
+}
+
+impl IoThrottle {
+    pub fn new(bytes_per_second: f64) -> Self {
+        Self {
+            bytes_per_second,
+            free_at_ms: Mutex::new(0.0),
+        }
+    }
+
+    /// How long to wait after these bytes.
+    pub fn charge(&self, bytes: u64, now_ms: i64) -> Duration {
+        let cost_ms = bytes as f64 / self.bytes_per_second * 1000.0;
+        let mut free_at_ms = self.free_at_ms.lock();
+        *free_at_ms = free_at_ms.max(now_ms as f64) + cost_ms;
+        Duration::from_secs_f64(((*free_at_ms - now_ms as f64) / 1000.0).clamp(0.0, 86_400.0))
+    }
+
+    /// Sleeps by pieces until the bytes are paid for; false as soon as `sleep` says so.
+    pub fn pace(&self, bytes: u64, clock: &dyn Clock, mut sleep: impl FnMut(Duration) -> bool) -> bool {
+        let began_ms = clock.monotonic_ms();
+        let wait_ms = self.charge(bytes, began_ms).as_millis() as i64;
+        loop {
+            let left_ms = (began_ms + wait_ms - clock.monotonic_ms()).max(0);
+            let left = Duration::from_millis(left_ms.unsigned_abs());
+            if !sleep(left.min(THROTTLE_PIECE)) {
+                return false;
+            }
+            if left_ms == 0 || clock.monotonic_ms() >= began_ms + wait_ms {
+                return true;
+            }
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! What all logs of a node share: the disk, the clock, the open files and a few settings.
+
+use std::fmt;
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use super::LogDir;
+use super::open_file_cache::OpenFileCache;
+use crate::io::clock::Clock;
+use crate::io::disk::Disk;
+use crate::log::{LogError, LogManagerConfig, Reserve};
+
+/// Rewrites the checkpoints of a log directory. Only the log manager knows which logs the directory holds.
+pub(crate) type Checkpointer = Box<dyn Fn(&LogDir) -> Result<(), LogError> + Send + Sync>;
+
+pub(crate) struct LogContext {
+    pub disk: Arc<dyn Disk>,
+    pub clock: Arc<dyn Clock>,
+    pub cache: Arc<OpenFileCache>,
+    pub max_transaction_timeout_ms: i32,
+    pub producer_id_expiration_ms: AtomicI32,
+    pub reserve: OnceLock<Reserve>,
+    checkpointer: Checkpointer,
+    random_state: AtomicU64,
+}
+
+impl fmt::Debug for LogContext {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("LogContext").finish_non_exhaustive()
+    }
+}
+
+impl LogContext {
+    pub fn new(
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        config: &LogManagerConfig,
+        checkpointer: Checkpointer,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            cache: OpenFileCache::new(Arc::clone(&disk), config.max_open_files),
+            random_state: AtomicU64::new(clock.now_ms() as u64),
+            disk,
+            clock,
+            max_transaction_timeout_ms: config.max_transaction_timeout_ms,
+            producer_id_expiration_ms: AtomicI32::new(config.producer_id_expiration_ms),
+            reserve: OnceLock::new(),
+            checkpointer,
+        })
+    }
+
+    /// A log calls this after its offsets went down. Otherwise a start would trust records that are not durable.
+    pub fn rewrite_checkpoints(&self, log_dir: &LogDir) -> Result<(), LogError> {
+        (self.checkpointer)(log_dir)
+    }
+
+    /// A number for `segment.jitter.ms` and folder names. The clock seeds it, so tests are repeatable.
+    pub fn random(&self) -> u64 {
+        const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
+        fastrand::Rng::with_seed(self.random_state.fetch_add(STEP, Ordering::Relaxed)).u64(..)
+    }
+}

@@ -1,0 +1,92 @@
+//! The queue of a log directory's background thread: files to delete, and logs that need maintenance.
+//!
+//! The queue ends with the process. The next start removes the files that are left.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+use super::LogDir;
+use crate::log::UnifiedLog;
+use crate::log::segment::LogSegment;
+
+/// Files that wait for `file.delete.delay.ms`, so that their readers can finish.
+#[derive(Debug)]
+pub(crate) enum Deletion {
+    Segment(Arc<LogSegment>),
+    /// A partition's folder whose name ends in `-delete`.
+    Folder(PathBuf),
+}
+
+#[derive(Debug, Default)]
+struct DeferredState {
+    /// Each deletion with its due time. They are unordered, because the delay differs by topic.
+    deletions: Vec<(i64, Deletion)>,
+    logs: Vec<Weak<UnifiedLog>>,
+    is_stopping: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct DeferredWork {
+    state: Mutex<DeferredState>,
+    changed: Condvar,
+}
+
+impl DeferredWork {
+    pub fn delete_at(&self, due_ms: i64, deletion: Deletion) {
+        self.state.lock().deletions.push((due_ms, deletion));
+        self.changed.notify_all();
+    }
+
+    /// Asks for the log's rolled segments to be flushed and its unusable indexes to be rebuilt.
+    pub fn maintain_soon(&self, log: &Weak<UnifiedLog>) {
+        let logs = &mut self.state.lock().logs;
+        if !logs.iter().any(|waiting| waiting.ptr_eq(log)) {
+            logs.push(Weak::clone(log));
+            self.changed.notify_all();
+        }
+    }
+
+    pub fn take_logs(&self) -> Vec<Weak<UnifiedLog>> {
+        std::mem::take(&mut self.state.lock().logs)
+    }
+
+    /// Sleeps until there is work or `timeout` has passed. Returns false after `stop`.
+    pub fn wait(&self, timeout: Duration) -> bool {
+        let mut state = self.state.lock();
+        if !state.is_stopping && state.logs.is_empty() {
+            self.changed.wait_for(&mut state, timeout);
+        }
+        !state.is_stopping
+    }
+
+    pub fn stop(&self) {
+        self.state.lock().is_stopping = true;
+        self.changed.notify_all();
+    }
+}
+
+impl LogDir {
+    /// Deletes the files that are due, and returns when the next ones are.
+    pub fn run_deletions(&self, now_ms: i64) -> Option<i64> {
+        let state = &self.deferred.state;
+        let is_due = |entry: &mut (i64, Deletion)| entry.0 <= now_ms;
+        let due: Vec<_> = state.lock().deletions.extract_if(.., is_due).collect();
+        for (_, deletion) in due.into_iter().take_while(|_| self.is_online()) {
+            let (result, path) = match deletion {
+                Deletion::Segment(segment) => (segment.remove_files(), segment.path()),
+                Deletion::Folder(path) => (self.disk.remove_dir_all(&path), path),
+            };
+            match result {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    _ = self.fail(&path, "deleting", error)
+                }
+                _ => tracing::debug!("deleted {}", path.display()),
+            }
+        }
+        state.lock().deletions.iter().map(|(due_ms, _)| *due_ms).min()
+    }
+}

@@ -1,0 +1,212 @@
+//! The files in one partition's folder: their names, and the operations that a running log and its recovery
+//! share. Every I/O error is reported to the log directory, which decides whether it goes offline.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+use super::LogDir;
+use super::context::LogContext;
+use super::deferred::Deletion;
+use super::open_file_cache::FileHandle;
+use super::unsynced::Unsynced;
+use crate::io::disk::{Disk, OpenMode, is_no_space};
+use crate::log::segment::LogSegment;
+use crate::log::{LogConfig, LogError};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FileKind {
+    Log,
+    OffsetIndex,
+    TimeIndex,
+    TransactionIndex,
+    ProducerSnapshot,
+}
+
+impl FileKind {
+    pub fn extension(self) -> &'static str {
+        match self {
+            FileKind::Log => ".log",
+            FileKind::OffsetIndex => ".index",
+            FileKind::TimeIndex => ".timeindex",
+            FileKind::TransactionIndex => ".txnindex",
+            FileKind::ProducerSnapshot => ".snapshot",
+        }
+    }
+}
+
+pub(crate) const DELETED_SUFFIX: &str = ".deleted";
+pub(crate) const CLEANED_SUFFIX: &str = ".cleaned";
+pub(crate) const SWAP_SUFFIX: &str = ".swap";
+/// Marks an offset index that is being rebuilt. Apache Kafka ignores files with this suffix.
+pub(crate) const REBUILT_SUFFIX: &str = ".rebuilt";
+
+pub(crate) fn file_name(base_offset: i64, kind: FileKind) -> String {
+    format!("{base_offset:020}{}", kind.extension())
+}
+
+pub(crate) fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    match disk.remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// A partition's folder. It is renamed when the log is deleted, found to be a stray, or moved.
+#[derive(Debug)]
+pub(crate) struct PartitionDir {
+    path: ArcSwap<PathBuf>,
+    unsynced: Unsynced,
+    /// Held from the rename of the folder until `path` is updated.
+    renaming: Mutex<()>,
+}
+
+impl PartitionDir {
+    pub fn new(path: PathBuf) -> Arc<Self> {
+        Arc::new(Self {
+            path: ArcSwap::from_pointee(path),
+            unsynced: Unsynced::default(),
+            renaming: Mutex::new(()),
+        })
+    }
+
+    pub fn path(&self) -> Arc<PathBuf> {
+        self.path.load_full()
+    }
+
+    pub fn rename(&self, disk: &dyn Disk, to: PathBuf) -> io::Result<()> {
+        let _renaming = self.renaming.lock();
+        disk.rename(&self.path.load(), &to)?;
+        self.path.store(Arc::new(to));
+        Ok(())
+    }
+
+    /// Runs an operation on a path, and runs it again if a rename of the folder may have made it fail.
+    pub fn despite_rename<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        match operation() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                drop(self.renaming.lock());
+                operation()
+            }
+            result => result,
+        }
+    }
+
+    /// Notes that a file was created, renamed or removed.
+    pub fn mark_dirty(&self) {
+        self.unsynced.mark();
+    }
+
+    pub fn is_dirty(&self) -> bool {
+        self.unsynced.is_marked()
+    }
+
+    pub fn sync_if_dirty(&self, disk: &dyn Disk) -> io::Result<()> {
+        self.unsynced
+            .sync(|| self.despite_rename(|| disk.sync_dir(&self.path())))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct PartitionFiles {
+    pub context: Arc<LogContext>,
+    pub log_dir: Arc<LogDir>,
+    pub dir: Arc<PartitionDir>,
+}
+
+impl PartitionFiles {
+    pub fn disk(&self) -> &dyn Disk {
+        &*self.context.disk
+    }
+
+    pub fn now_ms(&self) -> i64 {
+        self.context.clock.now_ms()
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    pub fn path_of(&self, offset: i64, kind: FileKind) -> PathBuf {
+        self.path(&file_name(offset, kind))
+    }
+
+    /// For `map_err`: any error takes the log directory offline.
+    pub fn failed(&self, operation: &'static str, segment: &LogSegment) -> impl Fn(io::Error) -> LogError {
+        move |error| self.log_dir.fail(&segment.path(), operation, error)
+    }
+
+    /// For `map_err`: any error except a full disk takes the log directory offline.
+    pub fn write_failed(
+        &self,
+        operation: &'static str,
+        segment: &LogSegment,
+    ) -> impl Fn(io::Error) -> LogError {
+        move |error| self.log_dir.write_failed(&segment.path(), operation, error)
+    }
+
+    /// Replaces a small file without syncing it.
+    pub fn replace(&self, path: &Path, content: &[u8]) -> Result<(), LogError> {
+        let replaced = self.disk().replace(path, content);
+        self.dir.mark_dirty();
+        replaced.map_err(|error| self.log_dir.write_failed(path, "writing", error))
+    }
+
+    pub fn rename(&self, from: &Path, to: &Path) -> Result<(), LogError> {
+        let renamed = self.disk().rename(from, to);
+        self.dir.mark_dirty();
+        renamed.map_err(|error| self.log_dir.fail(from, "renaming", error))
+    }
+
+    pub fn remove(&self, path: &Path) -> Result<(), LogError> {
+        let removed = remove_if_exists(self.disk(), path);
+        self.dir.mark_dirty();
+        removed.map_err(|error| self.log_dir.fail(path, "deleting", error))
+    }
+
+    /// Syncs a small file if it exists.
+    pub fn sync_file(&self, path: &Path) -> Result<(), LogError> {
+        self.dir.mark_dirty();
+        let opened = self.disk().open(path, OpenMode::Read);
+        match opened.and_then(|file| file.sync_data()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result.map_err(|error| self.log_dir.fail(path, "flushing", error)),
+        }
+    }
+
+    /// Makes the file names in the folder durable.
+    pub fn sync_folder(&self) -> Result<(), LogError> {
+        let synced = self.dir.sync_if_dirty(self.disk());
+        synced.map_err(|error| self.log_dir.fail(&self.dir.path(), "flushing", error))
+    }
+
+    pub fn create_segment(&self, base_offset: i64, config: &LogConfig) -> Result<Arc<LogSegment>, LogError> {
+        let path = self.path_of(base_offset, FileKind::Log);
+        LogSegment::create(self, base_offset, config, "")
+            .map_err(|error| self.log_dir.write_failed(&path, "creating", error))
+    }
+
+    /// Durably gives a segment's files another suffix.
+    pub fn rename_segment(&self, segment: &LogSegment, suffix: &'static str) -> Result<(), LogError> {
+        segment
+            .change_suffix(suffix)
+            .map_err(self.failed("renaming", segment))?;
+        self.sync_folder()
+    }
+
+    /// Renames a segment's files to `.deleted`. Readers can use them for `file.delete.delay.ms` more.
+    pub fn delete_segment(&self, segment: &Arc<LogSegment>, config: &LogConfig) -> Result<(), LogError> {
+        let renamed = match segment.change_suffix(DELETED_SUFFIX) {
+            Err(error) if is_no_space(&error) => segment.handles().try_for_each(FileHandle::unlink),
+            result => result,
+        };
+        renamed.map_err(self.failed("renaming", segment))?;
+        let due_ms = self.now_ms().saturating_add(config.file_delete_delay_ms);
+        let deletion = Deletion::Segment(Arc::clone(segment));
+        self.log_dir.deferred.delete_at(due_ms, deletion);
+        Ok(())
+    }
+}

@@ -1,0 +1,70 @@
+//! The clean shutdown of the log directories.
+//!
+//! A directory gets `.kafka_cleanshutdown` only if all its logs were loaded, closed and synced without an
+//! error. The next start then trusts them unread.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::{ManagedDir, in_parallel};
+use crate::log::checkpoint::{CLEAN_SHUTDOWN, format_clean_shutdown};
+use crate::log::{LogError, LogManager};
+
+/// If at least this many logs need a sync, the whole file system is synced instead of each file.
+const SYNCED_TOGETHER_MIN: usize = 16;
+
+impl LogManager {
+    /// Stops all background work, closes the logs, writes the checkpoints and unlocks the directories.
+    pub fn shutdown(&self, broker_epoch: i64) -> Result<(), LogError> {
+        self.stop_loading();
+        let _loading = self.loading.lock();
+        self.cleaner.stop();
+        self.all_dirs().iter().for_each(|dir| dir.dir.deferred.stop());
+        for background in std::mem::take(&mut *self.background.lock()) {
+            // A panic was reported when it happened.
+            let _ = background.join();
+        }
+        let _changes = self.changes.lock();
+        let result = in_parallel(&self.dirs, self.dirs.len(), |dir| {
+            self.shutdown_dir(dir, broker_epoch)
+        });
+        for dir in self.all_dirs() {
+            dir.lock.lock().take();
+        }
+        result
+    }
+
+    fn shutdown_dir(&self, dir: &ManagedDir, broker_epoch: i64) -> Result<(), LogError> {
+        dir.dir.check_online()?;
+        self.close_logs(dir)?;
+        if !dir.loaded.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        dir.write_checkpoints(&self.logs)?;
+        let path = dir.path().join(CLEAN_SHUTDOWN);
+        dir.dir.write_text(&path, &format_clean_shutdown(broker_epoch))
+    }
+
+    /// The file system is synced twice: before new files replace old ones, and then for their names.
+    fn close_logs(&self, dir: &ManagedDir) -> Result<(), LogError> {
+        let mut logs = self.all_and_future_logs();
+        logs.retain(|(log, _)| dir.holds(log));
+        let threads = self.config.recovery_threads_per_data_dir;
+        let unsynced = AtomicUsize::new(0);
+        in_parallel(&logs, threads, |(log, _)| {
+            let needs_sync = !log.is_closed() && log.finish_writing()?;
+            unsynced.fetch_add(usize::from(needs_sync), Ordering::Relaxed);
+            Ok(())
+        })?;
+        // An error is final: a later sync of each file could succeed although its pages were lost.
+        let sync_all = || {
+            let synced = self.disk().sync_file_system(dir.path());
+            synced.map_err(|error| dir.dir.fail(dir.path(), "flushing", error))
+        };
+        let is_synced = unsynced.into_inner() >= SYNCED_TOGETHER_MIN && sync_all()?;
+        in_parallel(&logs, threads, |(log, _)| log.finish_closing(is_synced))?;
+        if is_synced {
+            sync_all()?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,264 @@
+//! Checks the batches of one append against their producer's epoch, sequence and transaction (Kafka's
+//! ProducerAppendInfo). The producer state takes over the result only after the write has succeeded. Pure.
+
+use bytes::Bytes;
+
+use super::verification::Verification;
+use super::{BatchMetadata, CompletedTxn, ProducerStateEntry, TxnMetadata};
+use crate::log::{AppendOrigin, LogError, LogOffsetMetadata, TopicPartition};
+use crate::record::control_record::{ControlRecordType, EndTransactionMarker, end_transaction_marker_of};
+use crate::record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
+
+/// The marker of a control batch: what it says, and the time stamp of its record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MarkerRecord {
+    pub marker: EndTransactionMarker,
+    pub timestamp: i64,
+    /// 2 with transactions of KIP-890, whose markers carry the next epoch; else 0.
+    pub transaction_version: i16,
+}
+
+impl MarkerRecord {
+    /// Returns `None` for a data batch, and for a control batch that the cleaner has emptied.
+    pub fn of(
+        header: &BatchHeader,
+        batch: &Bytes,
+        transaction_version: i16,
+    ) -> Result<Option<Self>, LogError> {
+        if !header.is_control() {
+            return Ok(None);
+        }
+        let marker = end_transaction_marker_of(batch).map_err(|error| LogError::InvalidRecord {
+            reason: error.to_string(),
+        })?;
+        Ok(marker.map(|marker| Self {
+            marker,
+            timestamp: header.max_timestamp,
+            transaction_version,
+        }))
+    }
+}
+
+/// The changes that the batches of one append make to one producer: checked first, taken over after the write.
+#[derive(Debug, Clone)]
+pub struct ProducerAppendInfo {
+    pub(super) topic_partition: TopicPartition,
+    pub(super) current: ProducerStateEntry,
+    pub(super) updated: ProducerStateEntry,
+    pub(super) origin: AppendOrigin,
+    pub(super) started: Vec<TxnMetadata>,
+    /// Its coordinator is being asked for it.
+    pub(super) verification: Option<Verification>,
+    pub(super) has_transactional_batch: bool,
+}
+
+impl ProducerAppendInfo {
+    pub fn producer_id(&self) -> i64 {
+        self.current.producer_id
+    }
+
+    /// Checks a batch and notes it. `marker` is the record of a control batch (`None` for one that was cleaned empty);
+    /// `first_offset` places the batch.
+    pub fn append(
+        &mut self,
+        batch: &BatchHeader,
+        marker: Option<&MarkerRecord>,
+        first_offset: LogOffsetMetadata,
+    ) -> Result<Option<CompletedTxn>, LogError> {
+        self.has_transactional_batch |= batch.is_transactional();
+        if batch.is_control() {
+            return match marker {
+                Some(marker) => self.append_end_txn_marker(marker, batch.producer_epoch, batch.base_offset),
+                None => Ok(None),
+            };
+        }
+        self.append_data_batch(batch, first_offset)?;
+        Ok(None)
+    }
+
+    fn append_data_batch(
+        &mut self,
+        batch: &BatchHeader,
+        first_offset: LogOffsetMetadata,
+    ) -> Result<(), LogError> {
+        let offset = first_offset.message_offset;
+        self.check_producer_epoch(batch.producer_epoch, offset, 0)?;
+        if self.origin == AppendOrigin::Client {
+            self.check_sequence(batch.producer_epoch, batch.base_sequence, offset)?;
+        }
+        let last_offset = batch.last_offset();
+        self.updated.add_batch(
+            batch.producer_epoch,
+            BatchMetadata {
+                last_sequence: batch.last_sequence(),
+                last_offset,
+                offset_delta: (last_offset - offset) as i32,
+                timestamp: batch.max_timestamp,
+            },
+        );
+        match (self.updated.current_txn_first_offset(), batch.is_transactional()) {
+            (Some(_), false) => Err(LogError::InvalidTxnState {
+                reason: format!(
+                    "Expected transactional write from producer {} at offset {offset} in partition {}",
+                    self.producer_id(),
+                    self.topic_partition
+                ),
+            }),
+            (None, true) => {
+                self.updated.txn_first_offset = offset;
+                self.started.push(TxnMetadata {
+                    producer_id: self.producer_id(),
+                    first_offset,
+                    last_offset: None,
+                });
+                Ok(())
+            }
+            (Some(_), true) | (None, false) => Ok(()),
+        }
+    }
+
+    fn check_producer_epoch(
+        &self,
+        producer_epoch: i16,
+        offset: i64,
+        transaction_version: i16,
+    ) -> Result<(), LogError> {
+        let current = self.updated.producer_epoch;
+        // Markers of KIP-890 carry the next epoch, so that one of an older transaction can be told.
+        let strict = transaction_version >= 2;
+        let valid = if strict {
+            producer_epoch > current
+        } else {
+            producer_epoch >= current
+        };
+        if valid {
+            return Ok(());
+        }
+        let is_retried_marker = strict
+            && producer_epoch == current
+            && (self.updated.current_txn_first_offset().is_none() || producer_epoch == i16::MAX);
+        // A follower takes what its leader took.
+        if is_retried_marker || self.origin == AppendOrigin::Replication {
+            return Ok(());
+        }
+        Err(LogError::InvalidProducerEpoch {
+            reason: format!(
+                "Epoch of producer {} at offset {offset} in {} is {producer_epoch}, which is {} the last seen epoch \
+                 {current} (TV{transaction_version})",
+                self.producer_id(),
+                self.topic_partition,
+                if strict {
+                    "not greater than"
+                } else {
+                    "smaller than"
+                },
+            ),
+        })
+    }
+
+    fn check_sequence(&self, producer_epoch: i16, first_sequence: i32, offset: i64) -> Result<(), LogError> {
+        self.check_verified_sequence(first_sequence, offset)?;
+        let updated_epoch = self.updated.producer_epoch;
+        if producer_epoch != updated_epoch {
+            if first_sequence != 0 && updated_epoch != NO_PRODUCER_EPOCH {
+                return Err(LogError::OutOfOrderSequence {
+                    reason: format!(
+                        "Invalid sequence number for new epoch of producer {} at offset {offset} in partition {}: \
+                         {producer_epoch} (request epoch), {first_sequence} (seq. number), {updated_epoch} (current \
+                         producer epoch)",
+                        self.producer_id(),
+                        self.topic_partition
+                    ),
+                });
+            }
+            return Ok(());
+        }
+        let current_last_sequence = if !self.updated.is_empty() {
+            self.updated.last_sequence()
+        } else if producer_epoch == self.current.producer_epoch {
+            self.current.last_sequence()
+        } else {
+            NO_SEQUENCE
+        };
+        // A producer that is not known (all its records are deleted) may go on with any sequence.
+        if self.current.producer_epoch == NO_PRODUCER_EPOCH
+            || in_sequence(current_last_sequence, first_sequence)
+        {
+            return Ok(());
+        }
+        Err(LogError::OutOfOrderSequence {
+            reason: format!(
+                "Out of order sequence number for producer {} at offset {offset} in partition {}: {first_sequence} \
+                 (incoming seq. number), {current_last_sequence} (current end sequence number)",
+                self.producer_id(),
+                self.topic_partition
+            ),
+        })
+    }
+
+    /// Of batches whose coordinator was asked at the same time only the first may open the transaction; and with version 2 a transaction
+    /// begins with sequence 0 where nothing is known of its producer.
+    fn check_verified_sequence(&self, first_sequence: i32, offset: i64) -> Result<(), LogError> {
+        let Some(verification) = &self.verification else {
+            return Ok(());
+        };
+        let refused = |reason: String| Err(LogError::OutOfOrderSequence { reason });
+        let (producer_id, partition) = (self.producer_id(), &self.topic_partition);
+        if verification.supports_epoch_bump && first_sequence != 0 && self.current.is_empty() {
+            return refused(format!(
+                "Invalid sequence number for producer {producer_id} at offset {offset} in partition {partition}: \
+                 {first_sequence} (incoming seq. number). Expected sequence 0 for transactions v2 idempotent producer with \
+                 no existing state."
+            ));
+        }
+        if first_sequence > verification.lowest_sequence {
+            return refused(format!(
+                "Out of order sequence number for producer {producer_id} at offset {offset} in partition {partition}: \
+                 {first_sequence} (incoming seq. number), {} (earliest seen sequence)",
+                verification.lowest_sequence
+            ));
+        }
+        Ok(())
+    }
+
+    fn append_end_txn_marker(
+        &mut self,
+        record: &MarkerRecord,
+        producer_epoch: i16,
+        offset: i64,
+    ) -> Result<Option<CompletedTxn>, LogError> {
+        self.check_producer_epoch(producer_epoch, offset, record.transaction_version)?;
+        let coordinator_epoch = record.marker.coordinator_epoch;
+        if self.updated.coordinator_epoch > coordinator_epoch && self.origin != AppendOrigin::Replication {
+            return Err(LogError::TransactionCoordinatorFenced {
+                reason: format!(
+                    "Invalid coordinator epoch for producerId {} at offset {offset} in partition {}: \
+                     {coordinator_epoch} (zombie), {} (current)",
+                    self.producer_id(),
+                    self.topic_partition,
+                    self.updated.coordinator_epoch
+                ),
+            });
+        }
+        // A marker without records of its transaction moves nothing, and is in no index.
+        let completed = self
+            .updated
+            .current_txn_first_offset()
+            .map(|first_offset| CompletedTxn {
+                producer_id: self.producer_id(),
+                first_offset,
+                last_offset: offset,
+                is_aborted: record.marker.control_type == ControlRecordType::Abort,
+            });
+        self.updated.maybe_update_producer_epoch(producer_epoch);
+        self.updated.coordinator_epoch = coordinator_epoch;
+        self.updated.txn_first_offset = -1;
+        self.updated.last_timestamp = record.timestamp;
+        Ok(completed)
+    }
+}
+
+fn in_sequence(last_sequence: i32, next_sequence: i32) -> bool {
+    i64::from(next_sequence) == i64::from(last_sequence) + 1
+        || (next_sequence == 0 && last_sequence == i32::MAX)
+}

@@ -1,0 +1,167 @@
+//! What a log remembers about one producer: its epoch, its open transaction and its last five batches. Pure.
+
+use crate::record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
+
+/// Batches of a producer that are remembered to recognise a retry; clients have at most as many in flight.
+pub(super) const NUM_BATCHES_TO_RETAIN: usize = 5;
+
+/// What is remembered of one appended batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct BatchMetadata {
+    pub last_sequence: i32,
+    pub last_offset: i64,
+    pub offset_delta: i32,
+    pub timestamp: i64,
+}
+
+impl BatchMetadata {
+    pub fn first_sequence(&self) -> i32 {
+        crate::record::record_batch::decrement_sequence(self.last_sequence, self.offset_delta)
+    }
+
+    pub fn first_offset(&self) -> i64 {
+        self.last_offset - i64::from(self.offset_delta)
+    }
+}
+
+/// The last batches of a producer's epoch. The newest is in place; those before it are on the heap, where there are any: a log may know a million
+/// producers, and most of them are idle.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct RecentBatches {
+    /// With a last offset of -1: there is none.
+    newest: BatchMetadata,
+    older: Option<Box<OlderBatches>>,
+}
+
+/// Oldest first.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+struct OlderBatches {
+    batches: [BatchMetadata; NUM_BATCHES_TO_RETAIN - 1],
+    length: usize,
+}
+
+impl RecentBatches {
+    pub(super) const NONE: Self = Self {
+        newest: BatchMetadata {
+            last_sequence: NO_SEQUENCE,
+            last_offset: -1,
+            offset_delta: 0,
+            timestamp: -1,
+        },
+        older: None,
+    };
+
+    /// Oldest first.
+    fn iter(&self) -> impl Iterator<Item = &BatchMetadata> {
+        let older = self.older.iter().flat_map(|older| &older.batches[..older.length]);
+        older.chain(self.last())
+    }
+
+    fn last(&self) -> Option<&BatchMetadata> {
+        (self.newest.last_offset >= 0).then_some(&self.newest)
+    }
+
+    pub(super) fn push(&mut self, batch: BatchMetadata) {
+        let before = std::mem::replace(&mut self.newest, batch);
+        if before.last_offset < 0 {
+            return;
+        }
+        let older = self.older.get_or_insert_default();
+        if older.length == older.batches.len() {
+            older.batches.rotate_left(1);
+            older.length -= 1;
+        }
+        older.batches[older.length] = before;
+        older.length += 1;
+    }
+
+    fn clear(&mut self) {
+        *self = Self::NONE;
+    }
+}
+
+/// One producer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProducerStateEntry {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub coordinator_epoch: i32,
+    pub last_timestamp: i64,
+    /// -1: no transaction is open.
+    pub(super) txn_first_offset: i64,
+    pub(super) batches: RecentBatches,
+}
+
+impl ProducerStateEntry {
+    pub fn empty(producer_id: i64) -> Self {
+        Self {
+            producer_id,
+            producer_epoch: NO_PRODUCER_EPOCH,
+            coordinator_epoch: -1,
+            last_timestamp: -1,
+            txn_first_offset: -1,
+            batches: RecentBatches::NONE,
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.batches.last().is_none()
+    }
+
+    pub fn current_txn_first_offset(&self) -> Option<i64> {
+        (self.txn_first_offset >= 0).then_some(self.txn_first_offset)
+    }
+
+    pub fn last_sequence(&self) -> i32 {
+        self.batches
+            .last()
+            .map_or(NO_SEQUENCE, |batch| batch.last_sequence)
+    }
+
+    pub fn last_data_offset(&self) -> i64 {
+        self.batches.last().map_or(-1, |batch| batch.last_offset)
+    }
+
+    pub fn last_offset_delta(&self) -> i32 {
+        self.batches.last().map_or(0, |batch| batch.offset_delta)
+    }
+
+    /// Oldest first.
+    pub fn batches(&self) -> impl Iterator<Item = &BatchMetadata> {
+        self.batches.iter()
+    }
+
+    pub(super) fn maybe_update_producer_epoch(&mut self, producer_epoch: i16) {
+        if self.producer_epoch != producer_epoch {
+            self.batches.clear();
+            self.producer_epoch = producer_epoch;
+        }
+    }
+
+    pub(super) fn add_batch(&mut self, producer_epoch: i16, batch: BatchMetadata) {
+        self.maybe_update_producer_epoch(producer_epoch);
+        self.batches.push(batch);
+        self.last_timestamp = batch.timestamp;
+    }
+
+    pub(super) fn update(&mut self, next: &ProducerStateEntry) {
+        self.maybe_update_producer_epoch(next.producer_epoch);
+        for batch in next.batches.iter() {
+            self.batches.push(*batch);
+        }
+        self.coordinator_epoch = next.coordinator_epoch;
+        self.txn_first_offset = next.txn_first_offset;
+        self.last_timestamp = next.last_timestamp;
+    }
+
+    /// The batch that was appended with these very sequences in this epoch.
+    pub fn find_duplicate(&self, batch: &BatchHeader) -> Option<BatchMetadata> {
+        if batch.producer_epoch != self.producer_epoch {
+            return None;
+        }
+        let same = |seen: &&BatchMetadata| {
+            seen.first_sequence() == batch.base_sequence && seen.last_sequence == batch.last_sequence()
+        };
+        self.batches().find(same).copied()
+    }
+}

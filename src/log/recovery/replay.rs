@@ -1,0 +1,137 @@
+//! Recovers segments: checks every batch, and rebuilds indexes, leader epochs and producer snapshots.
+//!
+//! What happens to a batch that is not sound depends on where it lies:
+//! - At or above the recovery point it may never have been durable. The log ends there, as in Kafka.
+//! - Below the recovery point the disk has damaged it. It is reported, and the records after it are kept.
+//!   Kafka cuts the segment there.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use super::LogLoader;
+use crate::log::LogError;
+use crate::log::error::unless_disk_full;
+use crate::log::producer_state::ProducerState;
+use crate::log::producer_state::files::{complete_transaction, replay_batch};
+use crate::log::segment::{LogSegment, floor_segment};
+use crate::record::BatchHeader;
+
+impl LogLoader {
+    /// Recovers the segments that need it, in order. Returns the log end offset if the last one was among them.
+    pub(super) fn recover_segments(&mut self, is_clean: bool) -> Result<Option<i64>, LogError> {
+        let first_unflushed = match is_clean {
+            true => self.segments.len(),
+            false => floor_segment(&self.segments, self.checkpointed.recovery_point).unwrap_or(0),
+        };
+        for (index, segment) in self.segments.clone().iter().enumerate() {
+            let is_durable = index < first_unflushed;
+            if is_durable && !segment.has_unusable_indexes() {
+                continue;
+            }
+            let end_offset = self.recover_segment(index, is_durable)?;
+            if index + 1 == self.segments.len() {
+                return Ok(Some(end_offset));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the offset after the segment's last batch. If the log ends there, later segments are deleted.
+    fn recover_segment(&mut self, index: usize, is_durable: bool) -> Result<i64, LogError> {
+        let segment = Arc::clone(&self.segments[index]);
+        let (base_offset, path) = (segment.base_offset(), segment.path());
+        let next_base = self.segments.get(index + 1).map(|next| next.base_offset());
+        // Later snapshots stay only if the segment is durable. Otherwise they may describe lost records.
+        let mut later_snapshots = BTreeSet::new();
+        if is_durable {
+            tracing::warn!("rebuilding the missing or damaged indexes of {}", path.display());
+            later_snapshots = self.snapshots.split_off(&base_offset.saturating_add(1));
+        } else if segment.size() > 0 {
+            tracing::info!("recovering the unflushed segment {}", path.display());
+        }
+        let mut state = self.new_producer_state();
+        let before = self.checkpointed.log_start_offset..base_offset;
+        self.files
+            .rebuild_producers(&mut state, &self.segments[..=index], before, false)?;
+
+        let replayed = self.replay_batches(&segment, is_durable, next_base, &mut state);
+        let size = replayed.map_err(self.files.failed("recovering", &segment))?;
+        let end_offset = state.map_end_offset();
+        // A later segment that overlaps this one was deleted once, and a power loss has brought it back.
+        if size < segment.size() || next_base.is_some_and(|next| next < end_offset) {
+            tracing::warn!(
+                "{} is torn or damaged at byte {size}; the log ends at offset {end_offset}",
+                path.display()
+            );
+            self.delete_segments_from(index + 1)?;
+            let cut = segment.set_size(size).and_then(|()| segment.flush_log());
+            cut.map_err(self.files.failed("recovering", &segment))?;
+        }
+
+        let write_failed = self.files.write_failed("recovering", &segment);
+        unless_disk_full(segment.seal().map_err(&write_failed))?;
+        // No flush visits a segment below the recovery point, so a full disk lowers the recovery point.
+        if is_durable && !unless_disk_full(segment.flush_indexes().map_err(&write_failed))? {
+            self.first_unsynced.get_or_insert(base_offset);
+        }
+        if !later_snapshots.contains(&end_offset) {
+            unless_disk_full(self.files.take_snapshot(&mut state))?;
+        }
+        self.snapshots = state.snapshots() | &later_snapshots;
+        Ok(end_offset)
+    }
+
+    /// Applies the segment's batches to its indexes, the epochs and `state`. Returns the bytes to keep.
+    fn replay_batches(
+        &mut self,
+        segment: &LogSegment,
+        is_durable: bool,
+        next_base: Option<i64>,
+        state: &mut ProducerState,
+    ) -> io::Result<u64> {
+        segment.start_recovery(is_durable)?;
+        let mut max_timestamp = segment.time_index.no_entry();
+        segment.set_max_timestamp(max_timestamp);
+        if segment.size() == 0 {
+            return Ok(0);
+        }
+        let known_end = next_base.filter(|_| is_durable);
+        let durable_end = known_end.unwrap_or(self.checkpointed.recovery_point);
+        let mut scanner = segment.check_from(0, known_end.unwrap_or(i64::MAX))?;
+        let mut size = 0;
+        while size < segment.size() {
+            if let Some((batch, bytes)) = scanner.next_if_sound()? {
+                segment.index_batch(&batch, &mut max_timestamp)?;
+                self.replay_epoch(&batch.header, durable_end);
+                if let Some(completed) = replay_batch(state, segment, &batch, &bytes) {
+                    complete_transaction(state, &completed, segment)?;
+                }
+                state.update_map_end_offset(batch.header.next_offset());
+                size = batch.end();
+            } else if (known_end.is_some() || state.map_end_offset() < durable_end)
+                && let range = scanner.skip_damage()?
+                && range.offsets.end <= durable_end
+            {
+                state.update_map_end_offset(range.offsets.end);
+                size = range.bytes.end;
+                segment.report_damage(range);
+            } else {
+                break;
+            }
+        }
+        segment.set_max_timestamp(max_timestamp);
+        Ok(size)
+    }
+
+    /// Above `durable_end` the batch overrules the epoch file, which may be older than a truncation. Below it
+    /// the file is right, and a correction would drop the epochs of later segments.
+    fn replay_epoch(&mut self, header: &BatchHeader, durable_end: i64) {
+        let (epoch, offset) = (header.partition_leader_epoch, header.base_offset);
+        let is_new = match offset < durable_end {
+            true => Some(epoch) > self.epochs.latest_epoch(),
+            false => Some(epoch) != self.epochs.epoch_for_offset(offset),
+        };
+        self.epoch_file.is_stale |= is_new && self.epochs.assign(epoch, offset);
+    }
+}

@@ -1,0 +1,204 @@
+//! Maintains a segment's offset index and time index: adds entries, syncs them and rebuilds them.
+//!
+//! The two indexes only speed up searches. If one is missing, unreadable or contradicts the batches, both
+//! are ignored until they are rebuilt, and searches walk the `.log` file. A full disk costs index entries,
+//! never records.
+//!
+//! | from | event | to |
+//! | --- | --- | --- |
+//! | Synced | an entry is added or removed | Unsynced |
+//! | Unsynced, Rebuilding | `flush_indexes` | Synced |
+//! | any | an index is unreadable or wrong | Unusable |
+//! | any | `start_rebuild` | Rebuilding |
+//!
+//! Below the recovery point, a start rebuilds indexes only if a file is missing. The offset index therefore
+//! serves as the mark of completeness: a rebuild removes it first and gives the new one its name last.
+
+use std::io;
+
+use super::batch_scanner::PlacedBatch;
+use super::time_index::TimestampOffset;
+use super::{FileTail, LogSegment, PREALLOCATE_FROM};
+use crate::io::disk::{is_inaccessible, is_no_space};
+use crate::log::dirs::partition_files::REBUILT_SUFFIX;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum IndexState {
+    #[default]
+    Synced,
+    Unsynced,
+    Unusable,
+    /// The entries so far are right, but the name of the offset index still ends in `.rebuilt`.
+    Rebuilding,
+}
+
+impl LogSegment {
+    /// Changes the state only if it is `from`, and returns whether it was.
+    fn change_index_state(&self, from: IndexState, to: IndexState) -> bool {
+        let mut state = self.state.lock();
+        let applies = state.indexes == from;
+        if applies {
+            state.indexes = to;
+        }
+        applies
+    }
+
+    pub fn mark_indexes_unsynced(&self) {
+        self.change_index_state(IndexState::Synced, IndexState::Unsynced);
+    }
+
+    pub fn mark_indexes_unusable(&self) {
+        self.state.lock().indexes = IndexState::Unusable;
+    }
+
+    pub fn has_unsynced_indexes(&self) -> bool {
+        self.state.lock().indexes != IndexState::Synced
+    }
+
+    pub fn has_unusable_indexes(&self) -> bool {
+        self.state.lock().indexes == IndexState::Unusable
+    }
+
+    /// True if the segment is empty but its index files are not. A crash can undo an unsynced truncation.
+    pub fn has_stale_indexes(&self) -> io::Result<bool> {
+        Ok(self.size() == 0
+            && (self.offset_index.file().handle().file_len()? > 0
+                || self.time_index.file().handle().file_len()? > 0))
+    }
+
+    /// Runs `work` on the indexes. Returns `None` if they are unusable or turn out to be.
+    pub(super) fn with_indexes<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<Option<T>> {
+        if self.has_unusable_indexes() {
+            return Ok(None);
+        }
+        match work() {
+            // With `InvalidInput` an index refuses an entry that does not follow its last one.
+            Err(error) if is_inaccessible(&error) || error.kind() == io::ErrorKind::InvalidInput => {
+                self.mark_indexes_unusable();
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    /// The sizes of the offset index and the time index in bytes.
+    pub fn index_sizes(&self) -> io::Result<(usize, usize)> {
+        let sizes = || Ok((self.offset_index.file().size()?, self.time_index.file().size()?));
+        Ok(self.with_indexes(sizes)?.unwrap_or_default())
+    }
+
+    /// Raises `max`, the largest timestamp so far, by the batch. As in Kafka, the batch gets index entries if
+    /// more than `index.interval.bytes` lie between the last indexed batch and this one.
+    pub fn index_batch(&self, batch: &PlacedBatch, max: &mut TimestampOffset) -> io::Result<()> {
+        max.raise_to(&batch.header);
+        let mut distance = self.state.lock().bytes_since_index_entry;
+        if distance > self.index_interval_bytes {
+            self.mark_indexes_unsynced();
+            let added = self.with_indexes(|| {
+                self.offset_index
+                    .append(batch.header.last_offset(), batch.position as u32)?;
+                self.time_index.maybe_append(max.timestamp, max.offset)
+            });
+            match added {
+                Ok(_) => distance = 0,
+                Err(error) if is_no_space(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.state.lock().bytes_since_index_entry = distance + batch.header.size_in_bytes();
+        Ok(())
+    }
+
+    /// Gives the time index its last entry, the segment's largest timestamp, and writes both indexes. On a
+    /// full disk this fails, and the entries wait in memory for `flush_indexes`.
+    pub fn seal_indexes(&self) -> io::Result<()> {
+        let max = self.max_timestamp()?;
+        self.with_indexes(|| {
+            if self.size() > 0 {
+                self.mark_indexes_unsynced();
+                self.time_index.append_last(max)?;
+            }
+            self.offset_index.file().trim_to_valid_size()?;
+            self.time_index.file().trim_to_valid_size()
+        })?;
+        Ok(())
+    }
+
+    /// Empties all three indexes for a recovery. `is_durable` says that the segment lies below the recovery
+    /// point, where the next start would not repeat an interrupted recovery.
+    pub fn start_recovery(&self, is_durable: bool) -> io::Result<()> {
+        if self.size() >= PREALLOCATE_FROM {
+            self.state.lock().tail = FileTail::Unknown;
+        }
+        if is_durable {
+            self.start_rebuild()?;
+        } else {
+            let changed = self.offset_index.file().reset()? | self.time_index.file().reset()?;
+            // After two crashes in a row, an index may be empty in the page cache only. An empty segment is
+            // spared the sync, because `has_stale_indexes` covers it.
+            let needs_sync = changed || self.size() > 0 || self.txn_index.is_present();
+            self.state.lock().indexes = match needs_sync {
+                true => IndexState::Unsynced,
+                false => IndexState::Synced,
+            };
+        }
+        self.txn_index.reset()
+    }
+
+    /// Empties the offset index and the time index. The caller passes each batch to `index_batch`, and then
+    /// calls `flush_indexes`.
+    pub fn start_rebuild(&self) -> io::Result<()> {
+        self.remove_offset_index()?;
+        self.offset_index.file().handle().set_suffix(REBUILT_SUFFIX);
+        self.offset_index.file().create()?;
+        self.time_index.file().handle().remove()?;
+        self.time_index.file().create()?;
+        let mut state = self.state.lock();
+        state.indexes = IndexState::Rebuilding;
+        state.bytes_since_index_entry = 0;
+        Ok(())
+    }
+
+    fn remove_offset_index(&self) -> io::Result<()> {
+        self.offset_index.file().handle().remove()?;
+        self.log.sync_folder()
+    }
+
+    /// Writes the entries that wait in memory. Unusable indexes are left for the next start to rebuild.
+    pub fn write_pending_entries(&self) -> io::Result<()> {
+        self.txn_index.write_pending()?;
+        let written = self.with_indexes(|| {
+            self.offset_index.file().write_pending()?;
+            self.time_index.file().write_pending()
+        })?;
+        written.map_or_else(|| self.remove_offset_index(), Ok)
+    }
+
+    /// Makes all three indexes durable.
+    pub fn flush_indexes(&self) -> io::Result<()> {
+        self.write_pending_entries()?;
+        // The state changes before the sync, so that an entry that is added meanwhile counts as unsynced.
+        let was_unsynced = self.change_index_state(IndexState::Unsynced, IndexState::Synced);
+        if !was_unsynced && !self.has_unsynced_indexes() {
+            return Ok(());
+        }
+        let synced = self.with_indexes(|| {
+            self.offset_index.file().sync()?;
+            self.time_index.file().sync()
+        });
+        // A sync that finds no space may have lost pages for good, so callers must not retry it.
+        let is_final = |error| {
+            if is_no_space(&error) {
+                io::Error::other(error)
+            } else {
+                error
+            }
+        };
+        synced.and_then(|_| self.txn_index.sync()).map_err(is_final)?;
+        if self.state.lock().indexes == IndexState::Rebuilding {
+            self.offset_index.file().handle().remove_suffix(REBUILT_SUFFIX)?;
+            self.change_index_state(IndexState::Rebuilding, IndexState::Synced);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,106 @@
+//! Closes a log so that the next start has nothing to recover.
+//!
+//! Closing has two halves: `finish_writing` and `finish_closing`. Between them, a shutdown can sync thousands
+//! of logs with one sync of the file system.
+
+use std::sync::atomic::Ordering;
+
+use super::epochs::EpochFile;
+use crate::io::disk::OpenMode;
+use crate::log::checkpoint::{LEADER_EPOCH_CHECKPOINT, format_epochs};
+use crate::log::{LogError, UnifiedLog};
+
+/// The new epoch file keeps this name until it is synced.
+const NEW_EPOCH_FILE: &str = "leader-epoch-checkpoint.tmp";
+
+impl UnifiedLog {
+    pub fn close(&self) -> Result<(), LogError> {
+        self.finish_writing()?;
+        self.finish_closing(false)
+    }
+
+    /// Refuses further appends and writes all that a start needs. Returns true if anything needs a sync.
+    pub(crate) fn finish_writing(&self) -> Result<bool, LogError> {
+        let _removal = self.removal.lock();
+        let mut writer = self.lock_open()?;
+        self.is_closed.store(true, Ordering::Release);
+        let (files, active, segments) = (&self.files, self.active_segment(), self.segments());
+        files.take_snapshot(&mut writer.producer_state)?;
+        // Epochs without batches are not worth a write, because a start drops them.
+        let differs_from = writer.epoch_file.differs_from.take();
+        writer.epoch_file.is_stale |= differs_from.is_some_and(|from| from < self.log_end_offset());
+        if writer.epoch_file.is_stale {
+            let (path, text) = (
+                files.path(NEW_EPOCH_FILE),
+                format_epochs(self.epochs.read().entries()),
+            );
+            let created = files.disk().open(&path, OpenMode::CreateTruncate);
+            let written = created.and_then(|file| file.write_all_at(text.as_bytes(), 0));
+            written.map_err(|error| self.log_dir().write_failed(&path, "writing", error))?;
+        }
+        active
+            .seal_if_used()
+            .map_err(files.write_failed("closing", &active))?;
+        for segment in segments.iter() {
+            segment
+                .write_pending_entries()
+                .map_err(files.write_failed("closing", segment))?;
+        }
+        Ok(writer.epoch_file.is_stale
+            || writer.epoch_file.is_unsynced
+            || writer.is_topic_id_unsynced
+            || self.recovery_point() < self.log_end_offset()
+            || files.dir.is_dirty()
+            || segments.iter().any(|segment| segment.has_unsynced_indexes()))
+    }
+
+    /// Syncs and closes the files. With `is_synced`, the caller has synced the file system, and syncs it
+    /// again afterwards for the rename that happens here.
+    pub(crate) fn finish_closing(&self, is_synced: bool) -> Result<(), LogError> {
+        let _removal = self.removal.lock();
+        let mut writer = self.writer.lock();
+        let files = &self.files;
+        if writer.epoch_file.is_stale {
+            if !is_synced {
+                files.sync_file(&files.path(NEW_EPOCH_FILE))?;
+            }
+            files.rename(&files.path(NEW_EPOCH_FILE), &files.path(LEADER_EPOCH_CHECKPOINT))?;
+            writer.epoch_file = EpochFile::default();
+        }
+        for segment in self.segments().iter() {
+            if !is_synced {
+                // An idle log costs no sync.
+                if self.end_offset_of(segment) > Some(self.recovery_point()) {
+                    segment.flush_log().map_err(files.failed("closing", segment))?;
+                }
+                segment
+                    .flush_indexes()
+                    .map_err(files.failed("closing", segment))?;
+            }
+            segment.handles().for_each(|handle| handle.close());
+        }
+        if !is_synced {
+            self.sync_small_files(&mut writer)?;
+            self.sync_names()?;
+        }
+        self.recovery_point
+            .store(self.log_end_offset(), Ordering::Release);
+        Ok(())
+    }
+
+    /// Refuses further changes, because the log is about to be deleted or replaced. Reads go on.
+    pub(crate) fn mark_closed(&self) {
+        let _locks = (self.removal.lock(), self.writer.lock());
+        self.is_closed.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn closed(&self) -> LogError {
+        LogError::Closed {
+            topic_partition: self.topic_partition.clone(),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Starts a new active segment, and releases the disk space that was preallocated for the active one.
+
+use std::sync::Arc;
+
+use super::WriterState;
+use crate::log::{LogError, UnifiedLog};
+
+/// Says whether a roll fails if a full disk refuses its producer snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RollSnapshot {
+    Required,
+    /// Retention rolls in order to free space, and takes the snapshot later.
+    Optional,
+}
+
+impl UnifiedLog {
+    /// Starts a new segment at the log end, unless the active segment is empty.
+    pub fn roll(&self) -> Result<(), LogError> {
+        let mut writer = self.lock_open()?;
+        self.roll_at(&mut writer, self.log_end_offset(), RollSnapshot::Required)
+    }
+
+    /// Starts a new segment at or above the log end. If the disk is full, the log stays as it was.
+    pub(super) fn roll_at(
+        &self,
+        writer: &mut WriterState,
+        base_offset: i64,
+        snapshot: RollSnapshot,
+    ) -> Result<(), LogError> {
+        let (files, active, log_end_offset) = (&self.files, self.active_segment(), self.log_end_offset());
+        if active.base_offset() == base_offset && active.size() == 0 {
+            return Ok(());
+        }
+        active.seal().map_err(files.write_failed("closing", &active))?;
+        // No later flush visits a segment whose records are durable already, and a start trusts its indexes.
+        if self.recovery_point() >= base_offset {
+            active
+                .flush_indexes()
+                .map_err(files.write_failed("flushing", &active))?;
+        }
+        let segment = files.create_segment(base_offset, &self.config())?;
+        // A snapshot at a segment's base offset lets a recovery begin there.
+        writer.producer_state.update_map_end_offset(base_offset);
+        let taken = files.take_snapshot(&mut writer.producer_state);
+        writer.producer_state.update_map_end_offset(log_end_offset);
+        if let Err(error) = taken {
+            if snapshot == RollSnapshot::Required || !error.is_no_space() {
+                segment
+                    .remove_files()
+                    .map_err(files.failed("deleting", &segment))?;
+                return Err(error);
+            }
+            writer.lacks_snapshot = true;
+        }
+        let mut segments = self.segments().to_vec();
+        segments.push(Arc::clone(&segment));
+        self.segments.store(Arc::new(segments));
+        self.publish_log_end(log_end_offset, &segment);
+        tracing::debug!("{}: rolled at offset {base_offset}", self.topic_partition);
+        if self.high_watermark() >= log_end_offset {
+            self.set_high_watermark(writer, self.log_end_offset_metadata());
+        }
+        self.log_dir().deferred.maintain_soon(&self.weak);
+        Ok(())
+    }
+
+    pub(crate) fn release_preallocated_space(&self) {
+        // Without the lock, the bytes of a concurrent append would be cut off.
+        if self.active_segment().has_preallocated_space()
+            && let Ok(_writer) = self.lock_open()
+        {
+            let active = self.active_segment();
+            if let Err(error) = active.release_preallocated_space() {
+                self.log_dir().write_failed(&active.path(), "trimming", error);
+            }
+        }
+    }
+}

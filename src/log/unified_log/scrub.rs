@@ -1,0 +1,155 @@
+//! Checks a log's segments in the background: the scrub looks for damage, and unusable indexes are rebuilt.
+//!
+//! A fetch sends bytes without looking at them, as in Kafka. The scrub reads the closed segments again, so
+//! that damage is noticed while other replicas still have the records. An I/O error in the scrub takes no
+//! directory offline, because no client needs those bytes at that moment.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::io::disk::is_inaccessible;
+use crate::log::cleaner::throttle::Pace;
+use crate::log::segment::damage::{DamagedRange, Scanned};
+use crate::log::segment::{LogSegment, Segments};
+use crate::log::{LogError, UnifiedLog};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ScrubStats {
+    pub segments: u64,
+    pub bytes: u64,
+    /// The number of damaged ranges that were not known before.
+    pub damaged: u64,
+}
+
+impl UnifiedLog {
+    /// The lowest offset that is known to be damaged on disk. A truncation to it removes all known damage.
+    pub fn first_damaged_offset(&self) -> Option<i64> {
+        let log_start_offset = self.log_start_offset();
+        self.damaged_ranges()
+            .iter()
+            .filter(|range| range.offsets.end > log_start_offset)
+            .map(|range| range.offsets.start.max(log_start_offset))
+            .min()
+    }
+
+    pub(crate) fn damaged_ranges(&self) -> Vec<DamagedRange> {
+        if !self.has_seen_damage.load(Ordering::Acquire) {
+            return Vec::new();
+        }
+        self.segments()
+            .iter()
+            .flat_map(|segment| segment.damaged_ranges())
+            .collect()
+    }
+
+    /// Returns false if the range was known.
+    pub(super) fn report_damage(&self, segment: &LogSegment, range: DamagedRange) -> bool {
+        self.has_seen_damage.store(true, Ordering::Release);
+        segment.report_damage(range)
+    }
+
+    /// Checks the closed segments that were not checked within `interval_ms`. Returns false if `pace` stopped it.
+    pub(crate) fn scrub(&self, interval_ms: i64, pace: Pace<'_>, stats: &mut ScrubStats) -> bool {
+        let (truncations, segments) = self.settled_segments();
+        let now_ms = self.files.context.clock.monotonic_ms();
+        for (segment, next) in segments.iter().zip(&segments[1..]) {
+            if now_ms.saturating_sub(segment.scrubbed_ms.load(Ordering::Relaxed)) < interval_ms {
+                continue;
+            }
+            stats.segments += 1;
+            let mut damage = Vec::new();
+            let checked = check_segment(segment, next.base_offset(), pace, stats, &mut damage);
+            let _reading = self.reading.read();
+            if self.truncations() != truncations {
+                break;
+            }
+            match checked {
+                Ok(false) => return false,
+                Ok(true) => {}
+                Err(error) if is_inaccessible(&error) => drop(self.read_error(segment, error.into())),
+                Err(error) => tracing::warn!("the scrub cannot read {}: {error}", segment.path().display()),
+            }
+            segment.scrubbed_ms.store(now_ms, Ordering::Relaxed);
+            for range in damage {
+                stats.damaged += u64::from(self.report_damage(segment, range));
+            }
+        }
+        true
+    }
+
+    /// The count of truncations and the segments, taken while no truncation runs.
+    pub(crate) fn settled_segments(&self) -> (u64, Arc<Segments>) {
+        let _reading = self.reading.read();
+        (self.truncations(), self.segments())
+    }
+
+    pub(crate) fn rebuild_unusable_indexes(&self) -> Result<(), LogError> {
+        for segment in self
+            .segments()
+            .iter()
+            .filter(|segment| segment.has_unusable_indexes())
+        {
+            let _locks = (self.flushing.lock(), self.removal.lock());
+            // Appends wait only if the segment is the active one.
+            let writer = Some(self.lock_open()?).filter(|_| Arc::ptr_eq(segment, &self.active_segment()));
+            if let Some(end_offset) = self.end_offset_of(segment)
+                && !self.log_dir().is_full()
+                && self.unless_lost(segment, segment.file())?.is_some()
+            {
+                self.rebuild_indexes(segment, end_offset, writer.is_some())
+                    .inspect_err(|_| segment.mark_indexes_unusable())
+                    .map_err(self.files.write_failed("indexing", segment))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn rebuild_indexes(&self, segment: &LogSegment, end_offset: i64, is_active: bool) -> io::Result<()> {
+        tracing::warn!(
+            "rebuilding the missing or damaged indexes of {}",
+            segment.path().display()
+        );
+        // The largest timestamp is cached first, so that no reader takes it from a half-built index.
+        segment.max_timestamp()?;
+        segment.start_rebuild()?;
+        let mut max_timestamp = segment.time_index.no_entry();
+        let mut scanner = segment.check_from(0, end_offset)?;
+        while let Some(scanned) = scanner.scan()? {
+            match scanned {
+                Scanned::Sound(batch, _) => segment.index_batch(&batch, &mut max_timestamp)?,
+                Scanned::Damaged(range) => _ = self.report_damage(segment, range),
+            }
+        }
+        segment.set_max_timestamp(max_timestamp);
+        if !is_active {
+            segment.seal_indexes()?;
+        }
+        segment.flush_indexes()
+    }
+}
+
+/// Collects the segment's damaged ranges. Returns false if `pace` stopped it.
+fn check_segment(
+    segment: &LogSegment,
+    end_offset: i64,
+    pace: Pace<'_>,
+    stats: &mut ScrubStats,
+    damage: &mut Vec<DamagedRange>,
+) -> io::Result<bool> {
+    let mut scanner = segment.check_from(0, end_offset)?;
+    while let Some(scanned) = scanner.scan()? {
+        let length = match scanned {
+            Scanned::Sound(_, bytes) => bytes.len() as u64,
+            Scanned::Damaged(range) => {
+                damage.push(range.clone());
+                range.bytes.end - range.bytes.start
+            }
+        };
+        stats.bytes += length;
+        if !pace(length) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

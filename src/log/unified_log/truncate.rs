@@ -1,0 +1,150 @@
+//! Removes the newest records, when a follower has diverged from its leader or its copy is damaged.
+//!
+//! Other records will take the same offsets and file positions, so nothing that was learned about the old
+//! ones may be used afterwards. Reads are locked out meanwhile. A flush, a cleaning, the scrub and a response
+//! that is still being sent compare the count of truncations, and give up if it has changed.
+//!
+//! Segments are deleted newest first, so that a crash leaves a log without a hole. A truncation is durable
+//! when it returns.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::WriterState;
+use crate::log::error::unless_disk_full;
+use crate::log::segment::{LogSegment, floor_segment};
+use crate::log::{LogError, LogOffsetMetadata, UnifiedLog};
+
+impl UnifiedLog {
+    pub(crate) fn truncations(&self) -> u64 {
+        self.truncations.load(Ordering::Acquire)
+    }
+
+    /// Removes the batch that holds `offset` and all later ones. Returns true if the log became shorter.
+    pub fn truncate_to(&self, offset: i64) -> Result<bool, LogError> {
+        let _locks = (self.removal.lock(), self.reading.write());
+        let mut writer = self.lock_open()?;
+        let (segments, log_end_offset) = (self.segments(), self.log_end_offset());
+        if offset >= log_end_offset {
+            // The log may end with an epoch without records that the new leader does not have.
+            self.change_epochs(&mut writer, |epochs| epochs.truncate_from_end(log_end_offset))?;
+            return Ok(false);
+        }
+        let Some(index) = floor_segment(&segments, offset) else {
+            return self.restart_at(&mut writer, offset, offset).map(|()| true);
+        };
+        let (files, active) = (&self.files, &segments[index]);
+        // If the file is lost, all of the segment counts as damaged from here on, and can be cut as such.
+        self.unless_lost(active, active.file())?;
+        let cut = active
+            .find_cut(offset)
+            .map_err(|error| self.read_error(active, error))?;
+
+        tracing::info!("{}: truncating to offset {offset}", self.topic_partition);
+        let high_watermark = self.high_watermark().min(offset);
+        self.begin_truncation(&mut writer, offset, self.log_start_offset().min(offset))?;
+        self.segments.store(Arc::new(segments[..=index].to_vec()));
+        self.delete_newest_first(&mut writer, &segments[index + 1..])?;
+        active
+            .truncate(cut, files.now_ms())
+            .map_err(files.failed("truncating", active))?;
+        self.change_epochs(&mut writer, |epochs| epochs.truncate_from_end(offset))?;
+        self.finish_truncation(&mut writer, offset, high_watermark)?;
+        Ok(true)
+    }
+
+    /// Removes all records. The next one gets `offset`.
+    pub fn truncate_fully_and_start_at(
+        &self,
+        offset: i64,
+        log_start_offset: Option<i64>,
+    ) -> Result<(), LogError> {
+        let _locks = (self.removal.lock(), self.reading.write());
+        let log_start_offset = log_start_offset.unwrap_or(offset).min(offset);
+        self.restart_at(&mut *self.lock_open()?, offset, log_start_offset)
+    }
+
+    fn restart_at(
+        &self,
+        writer: &mut WriterState,
+        offset: i64,
+        log_start_offset: i64,
+    ) -> Result<(), LogError> {
+        tracing::info!("{}: emptying the log to start at {offset}", self.topic_partition);
+        self.begin_truncation(writer, offset, self.log_start_offset().min(log_start_offset))?;
+        self.delete_newest_first(writer, &self.segments())?;
+        // The old segments are gone, so the log cannot go on even if the disk is only full.
+        let segment = LogSegment::create(&self.files, offset, &self.config(), "")
+            .map_err(|error| self.log_dir().fail(&self.dir(), "creating a segment in", error))?;
+        self.segments.store(Arc::new(vec![segment]));
+        self.change_epochs(writer, |epochs| epochs.truncate_from_end(0))?;
+        for snapshot in writer.producer_state.snapshots().clone() {
+            self.files.remove_snapshot(&mut writer.producer_state, snapshot)?;
+        }
+        writer.producer_state.truncate_fully_and_start_at(offset);
+        self.log_start_offset.store(log_start_offset, Ordering::Release);
+        self.finish_truncation(writer, offset, offset)
+    }
+
+    /// Lowers every offset of the log, and the cleaner's checkpoint, to at most `offset`.
+    fn begin_truncation(
+        &self,
+        writer: &mut WriterState,
+        offset: i64,
+        log_start_offset: i64,
+    ) -> Result<(), LogError> {
+        self.truncations.fetch_add(1, Ordering::AcqRel);
+        let old_start = self.log_start_offset.swap(log_start_offset, Ordering::AcqRel);
+        let old_recovery_point = self.recovery_point.fetch_min(offset, Ordering::AcqRel);
+        writer.are_checkpoints_stale |= old_start > log_start_offset || old_recovery_point > offset;
+        for published in [&self.high_watermark, &self.log_end] {
+            let lowered = published.load().message_offset.min(offset);
+            published.store(LogOffsetMetadata::offset_only(lowered));
+        }
+        let written = self.log_dir().update_cleaner_checkpoint(|offsets| {
+            if let Some(cleaned_to) = offsets.get_mut(&self.topic_partition) {
+                *cleaned_to = offset.min(*cleaned_to);
+            }
+        });
+        writer.are_checkpoints_stale |= !unless_disk_full(written)?;
+        Ok(())
+    }
+
+    fn delete_newest_first(
+        &self,
+        writer: &mut WriterState,
+        segments: &[Arc<LogSegment>],
+    ) -> Result<(), LogError> {
+        for segment in segments.iter().rev() {
+            self.delete_segment(writer, segment)?;
+        }
+        self.files.sync_folder()
+    }
+
+    fn finish_truncation(
+        &self,
+        writer: &mut WriterState,
+        offset: i64,
+        high_watermark: i64,
+    ) -> Result<(), LogError> {
+        self.publish_log_end(offset, &self.active_segment());
+        let (files, offsets) = (&self.files, self.log_start_offset()..offset);
+        files.rebuild_producers(&mut writer.producer_state, &self.segments(), offsets, false)?;
+        self.set_high_watermark(writer, LogOffsetMetadata::offset_only(high_watermark));
+        files.sync_folder()?;
+        unless_disk_full(self.rewrite_stale_files(writer)).map(drop)
+    }
+
+    /// Rewrites the files that still describe removed records. They would mislead a start once the log has
+    /// grown again, so every append calls this first.
+    pub(super) fn rewrite_stale_files(&self, writer: &mut WriterState) -> Result<(), LogError> {
+        if writer.epoch_file.is_stale {
+            self.write_epochs(writer, true)?;
+        }
+        if writer.are_checkpoints_stale {
+            self.files.context.rewrite_checkpoints(self.log_dir())?;
+            writer.are_checkpoints_stale = false;
+        }
+        Ok(())
+    }
+}
