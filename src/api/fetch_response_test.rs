@@ -48,6 +48,7 @@ fn slice(position: usize, length: usize) -> crate::io::disk::FileSlice {
         file,
         position: position as u64,
         length,
+        guard: Default::default(),
     }
 }
 

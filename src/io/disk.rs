@@ -7,6 +7,7 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
@@ -45,6 +46,11 @@ pub trait DiskFile: Send + Sync + Debug {
     }
     /// fdatasync.
     fn sync_data(&self) -> io::Result<()>;
+    /// Drops the cached pages from `position` on, so that reads show what the device holds. Pages that still
+    /// wait to be written stay.
+    fn drop_cache_from(&self, _position: u64) -> io::Result<()> {
+        Ok(())
+    }
     /// When it was last written to, in milliseconds since the Unix epoch.
     fn modified_ms(&self) -> io::Result<i64> {
         let file = self.as_file().ok_or(io::ErrorKind::Unsupported)?;
@@ -75,7 +81,12 @@ pub trait DiskFile: Send + Sync + Debug {
 }
 
 /// An exclusive lock on a file, held until it is dropped.
-pub trait DiskLock: Send + Sync + Debug {}
+pub trait DiskLock: Send + Sync + Debug {
+    /// Syncs the whole file system that holds the locked file (syncfs), and fails if any write to it has failed
+    /// since the lock was taken. A descriptor that is opened later would miss an error that another program has
+    /// already collected. Returns false where syncfs cannot be trusted; the caller then syncs file by file.
+    fn sync_file_system(&self) -> io::Result<bool>;
+}
 
 /// The size of a file system and what of it this process may still write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,11 +111,7 @@ pub trait Disk: Send + Sync + Debug + 'static {
     fn list(&self, path: &Path) -> io::Result<Vec<(PathBuf, bool)>>;
     fn exists(&self, path: &Path) -> bool;
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// All files and names of the file system that holds `path`, at once (syncfs). False where that cannot be had, or
-    /// would not tell of errors: the caller then syncs one by one.
-    fn sync_file_system(&self, _path: &Path) -> io::Result<bool> {
-        Ok(false)
-    }
+
     /// A file's length by its name: it need not be opened for that.
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.open(path, OpenMode::Read)?.len()
@@ -143,6 +150,31 @@ pub struct FileSlice {
     pub file: Arc<dyn DiskFile>,
     pub position: u64,
     pub length: usize,
+    pub guard: TruncationGuard,
+}
+
+/// Tells whether a log was truncated after a [`FileSlice`] of it was made. Other records, which may be
+/// uncommitted, can then lie at the same positions. The default guard is for files that never change.
+#[derive(Debug, Clone, Default)]
+pub struct TruncationGuard(Option<(Arc<AtomicU64>, u64)>);
+
+impl TruncationGuard {
+    /// The log raises `truncations` before it changes any file.
+    pub fn new(truncations: &Arc<AtomicU64>) -> Self {
+        Self(Some((
+            Arc::clone(truncations),
+            truncations.load(Ordering::Acquire),
+        )))
+    }
+
+    pub fn check(&self) -> io::Result<()> {
+        match &self.0 {
+            Some((count, seen)) if count.load(Ordering::Acquire) != *seen => Err(io::Error::other(
+                "the log was truncated while its records were being sent",
+            )),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// The machine's file system.
@@ -215,6 +247,17 @@ impl DiskFile for SystemFile {
         self.0.sync_data()
     }
 
+    fn drop_cache_from(&self, position: u64) -> io::Result<()> {
+        // The kernel keeps a page that the range covers only in part, and large pages have up to 2 MiB.
+        let start = position - position % (2 * 1024 * 1024);
+        Ok(rustix::fs::fadvise(
+            &self.0,
+            start,
+            None,
+            rustix::fs::Advice::DontNeed,
+        )?)
+    }
+
     fn is_cached_at(&self, position: u64) -> bool {
         let mut byte = [0; 1];
         let mut parts = [IoSliceMut::new(&mut byte)];
@@ -246,7 +289,7 @@ fn temporary_path(path: &Path) -> PathBuf {
 }
 
 /// What was written of a file that will not get its name must not take room on a full disk.
-fn give_back(temporary: &Path) {
+fn remove_temporary(temporary: &Path) {
     let _ = fs::remove_file(temporary);
 }
 
@@ -279,7 +322,7 @@ impl Disk for SystemDisk {
         file.write_all_at(content, 0)
             .and_then(|()| file.sync_data())
             .and_then(|()| fs::rename(&temporary, path))
-            .inspect_err(|_| give_back(&temporary))?;
+            .inspect_err(|_| remove_temporary(&temporary))?;
         path.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
@@ -287,7 +330,7 @@ impl Disk for SystemDisk {
         let temporary = temporary_path(path);
         fs::write(&temporary, content)
             .and_then(|()| fs::rename(&temporary, path))
-            .inspect_err(|_| give_back(&temporary))
+            .inspect_err(|_| remove_temporary(&temporary))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -327,14 +370,6 @@ impl Disk for SystemDisk {
         File::open(path)?.sync_all()
     }
 
-    fn sync_file_system(&self, path: &Path) -> io::Result<bool> {
-        if !syncfs_tells_of_errors() {
-            return Ok(false);
-        }
-        rustix::fs::syncfs(File::open(path)?)?;
-        Ok(true)
-    }
-
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         Ok(fs::metadata(path)?.len())
     }
@@ -357,7 +392,7 @@ impl Disk for SystemDisk {
 }
 
 /// Before Linux 5.8 syncfs returned no error of a write that had failed.
-fn syncfs_tells_of_errors() -> bool {
+fn syncfs_reports_errors() -> bool {
     let name = rustix::system::uname();
     let release = name.release().to_string_lossy().into_owned();
     let mut numbers = release
@@ -375,7 +410,7 @@ static LOCKED_BY_THIS_PROCESS: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet
 
 #[derive(Debug)]
 struct SystemLock {
-    _file: File,
+    file: File,
     device_and_inode: (u64, u64),
 }
 
@@ -403,13 +438,23 @@ impl SystemLock {
         let device_and_inode = (metadata.dev(), metadata.ino());
         locked.insert(device_and_inode);
         Ok(Some(Box::new(SystemLock {
-            _file: file,
+            file,
             device_and_inode,
         })))
     }
 }
 
-impl DiskLock for SystemLock {}
+impl DiskLock for SystemLock {
+    fn sync_file_system(&self) -> io::Result<bool> {
+        // The kernel does not pass syncfs on to most FUSE servers.
+        const FUSE_SUPER_MAGIC: rustix::fs::FsWord = 0x6573_5546;
+        if !syncfs_reports_errors() || rustix::fs::fstatfs(&self.file)?.f_type == FUSE_SUPER_MAGIC {
+            return Ok(false);
+        }
+        rustix::fs::syncfs(&self.file)?;
+        Ok(true)
+    }
+}
 
 impl Drop for SystemLock {
     fn drop(&mut self) {

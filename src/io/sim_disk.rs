@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub enum SimOperation {
 }
 
 #[derive(Debug)]
-struct Failure {
+struct PlannedFailure {
     operation: SimOperation,
     /// Calls that still succeed before it.
     remaining: u64,
@@ -49,7 +50,22 @@ struct Failure {
 struct FileContent {
     bytes: Vec<u8>,
     durable: Vec<u8>,
+    /// Bytes whose write-back failed. The cache shows them, but no sync writes them again.
+    lost: Range<usize>,
     modified_ms: i64,
+}
+
+impl FileContent {
+    fn without_lost_bytes(&self) -> Vec<u8> {
+        let mut bytes = self.bytes.clone();
+        let end = self.lost.end.min(bytes.len());
+        bytes[self.lost.start.min(end)..end].fill(0);
+        bytes
+    }
+
+    fn sync(&mut self) {
+        self.durable = self.without_lost_bytes();
+    }
 }
 
 type Inode = u64;
@@ -65,7 +81,9 @@ struct SimFileSystem {
     durable_names: BTreeMap<PathBuf, Inode>,
     durable_directories: BTreeSet<PathBuf>,
     locked: BTreeSet<PathBuf>,
-    failures: Vec<Failure>,
+    denied: BTreeSet<Inode>,
+    failures: Vec<PlannedFailure>,
+    failed_write_backs: Vec<Inode>,
     now_ms: i64,
     writes: u64,
     syncs: u64,
@@ -86,7 +104,8 @@ fn not_found(path: &Path) -> io::Error {
 
 impl SimFileSystem {
     /// Counts a call; an error when it is one that must fail, with the share of a write's bytes that got through.
-    fn check(&mut self, operation: SimOperation, is_change: bool) -> Result<(), (io::Error, usize)> {
+    fn count_call(&mut self, operation: SimOperation) -> Result<(), (io::Error, usize)> {
+        let is_change = !matches!(operation, SimOperation::Open | SimOperation::Read);
         self.changes += u64::from(is_change);
         for index in 0..self.failures.len() {
             let failure = &mut self.failures[index];
@@ -107,6 +126,10 @@ impl SimFileSystem {
             return Err((error, torn_percent));
         }
         Ok(())
+    }
+
+    fn check(&mut self, operation: SimOperation) -> io::Result<()> {
+        self.count_call(operation).map_err(|(error, _)| error)
     }
 
     fn inode(&self, path: &Path) -> io::Result<Inode> {
@@ -300,7 +323,7 @@ impl SimDisk {
         kind: io::ErrorKind,
         torn_percent: usize,
     ) {
-        self.state.lock().failures.push(Failure {
+        self.state.lock().failures.push(PlannedFailure {
             operation,
             remaining,
             forever,
@@ -338,6 +361,7 @@ impl SimDisk {
                         durable: bytes.clone(),
                         bytes,
                         modified_ms: content.modified_ms,
+                        lost: 0..0,
                     },
                 )
             })
@@ -370,6 +394,25 @@ impl SimDisk {
         Ok(())
     }
 
+    /// Loses the unsynced end of a file the way Linux does: the cache keeps the bytes, and only descriptors
+    /// that are open now report the error.
+    pub fn fail_write_back(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let inode = state.inode(path)?;
+        state.failed_write_backs.push(inode);
+        let content = state.content(inode);
+        content.lost = content.durable.len()..content.bytes.len();
+        Ok(())
+    }
+
+    /// Makes a file one of another user: it cannot be opened, but it can be renamed and removed.
+    pub fn deny_access(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let inode = state.inode(path)?;
+        state.denied.insert(inode);
+        Ok(())
+    }
+
     pub fn set_now_ms(&self, now_ms: i64) {
         self.state.lock().now_ms = now_ms;
     }
@@ -384,7 +427,7 @@ impl SimDisk {
         self.state.lock().writes
     }
 
-    fn give_back(&self, temporary: &Path) {
+    fn remove_temporary(&self, temporary: &Path) {
         let _ = self.remove_file(temporary);
     }
 
@@ -417,10 +460,11 @@ impl SimDisk {
 impl Disk for SimDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state.lock();
-        state
-            .check(SimOperation::Open, false)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::Open)?;
         let inode = match (state.names.get(path).copied(), mode) {
+            (Some(inode), _) if state.denied.contains(&inode) => {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
             (Some(inode), OpenMode::CreateTruncate) => {
                 state.content(inode).bytes.clear();
                 inode
@@ -430,6 +474,7 @@ impl Disk for SimDisk {
             (None, OpenMode::Read | OpenMode::ReadWrite) => return Err(not_found(path)),
         };
         Ok(Arc::new(SimFile {
+            earlier_failures: state.failed_write_backs.len(),
             disk: self.clone(),
             inode,
             writable: mode != OpenMode::Read,
@@ -438,9 +483,7 @@ impl Disk for SimDisk {
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let mut state = self.state.lock();
-        state
-            .check(SimOperation::Read, false)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::Read)?;
         let inode = state.inode(path)?;
         Ok(state.content(inode).bytes.clone())
     }
@@ -453,7 +496,7 @@ impl Disk for SimDisk {
         file.write_all_at(content, 0)
             .and_then(|()| file.sync_data())
             .and_then(|()| self.rename(&temporary, path))
-            .inspect_err(|_| self.give_back(&temporary))?;
+            .inspect_err(|_| self.remove_temporary(&temporary))?;
         path.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
@@ -464,22 +507,18 @@ impl Disk for SimDisk {
         let file = self.open(&temporary, OpenMode::CreateTruncate)?;
         file.write_all_at(content, 0)
             .and_then(|()| self.rename(&temporary, path))
-            .inspect_err(|_| self.give_back(&temporary))
+            .inspect_err(|_| self.remove_temporary(&temporary))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state
-            .check(SimOperation::Rename, true)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::Rename)?;
         state.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state
-            .check(SimOperation::Remove, true)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::Remove)?;
         state
             .names
             .remove(path)
@@ -489,9 +528,7 @@ impl Disk for SimDisk {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state
-            .check(SimOperation::Remove, true)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::Remove)?;
         if !state.directories.contains(path) {
             return Err(not_found(path));
         }
@@ -504,9 +541,7 @@ impl Disk for SimDisk {
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state
-            .check(SimOperation::AnyChange, true)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::AnyChange)?;
         for ancestor in path.ancestors() {
             state.directories.insert(ancestor.to_path_buf());
         }
@@ -519,9 +554,7 @@ impl Disk for SimDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
         let mut state = self.state.lock();
-        state
-            .check(SimOperation::Read, false)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::Read)?;
         if !state.directories.contains(path) {
             return Err(not_found(path));
         }
@@ -548,25 +581,9 @@ impl Disk for SimDisk {
         state.names.contains_key(path) || state.directories.contains(path)
     }
 
-    fn sync_file_system(&self, _path: &Path) -> io::Result<bool> {
-        let mut state = self.state.lock();
-        state
-            .check(SimOperation::Sync, true)
-            .map_err(|(error, _)| error)?;
-        state.syncs += 1;
-        for content in state.files.values_mut() {
-            content.durable = content.bytes.clone();
-        }
-        state.durable_names = state.names.clone();
-        state.durable_directories = state.directories.clone();
-        Ok(true)
-    }
-
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state
-            .check(SimOperation::Sync, true)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::Sync)?;
         if !state.directories.contains(path) {
             return Err(not_found(path));
         }
@@ -591,6 +608,7 @@ impl Disk for SimDisk {
             return Ok(None);
         }
         Ok(Some(Box::new(SimLock {
+            earlier_failures: self.state.lock().failed_write_backs.len(),
             disk: self.clone(),
             path: path.to_path_buf(),
         })))
@@ -599,11 +617,26 @@ impl Disk for SimDisk {
 
 #[derive(Debug)]
 struct SimLock {
+    /// The number of write-backs that had failed before. They are not reported through this lock.
+    earlier_failures: usize,
     disk: SimDisk,
     path: PathBuf,
 }
 
-impl DiskLock for SimLock {}
+impl DiskLock for SimLock {
+    fn sync_file_system(&self) -> io::Result<bool> {
+        let mut state = self.disk.state.lock();
+        state.check(SimOperation::Sync)?;
+        if state.failed_write_backs.len() > self.earlier_failures {
+            return Err(io::Error::other("simulated failure of a write-back"));
+        }
+        state.syncs += 1;
+        state.files.values_mut().for_each(FileContent::sync);
+        state.durable_names = state.names.clone();
+        state.durable_directories = state.directories.clone();
+        Ok(true)
+    }
+}
 
 impl Drop for SimLock {
     fn drop(&mut self) {
@@ -613,6 +646,8 @@ impl Drop for SimLock {
 
 #[derive(Debug)]
 struct SimFile {
+    /// The number of write-backs that had failed before. They are not reported through this file.
+    earlier_failures: usize,
     disk: SimDisk,
     inode: Inode,
     writable: bool,
@@ -631,9 +666,7 @@ impl SimFile {
 impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut state = self.disk.state.lock();
-        state
-            .check(SimOperation::Read, false)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::Read)?;
         let bytes = &state.content(self.inode).bytes;
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
         let count = buffer.len().min(bytes.len() - start);
@@ -646,7 +679,7 @@ impl DiskFile for SimFile {
         let mut state = self.disk.state.lock();
         state.writes += 1;
         let position = position as usize;
-        if let Err((error, torn_percent)) = state.check(SimOperation::Write, true) {
+        if let Err((error, torn_percent)) = state.count_call(SimOperation::Write) {
             let written = data.len() * torn_percent / 100;
             state.write(self.inode, &data[..written], position);
             return Err(error);
@@ -670,21 +703,29 @@ impl DiskFile for SimFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.changeable()?;
         let mut state = self.disk.state.lock();
-        state
-            .check(SimOperation::SetLen, true)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::SetLen)?;
         state.content(self.inode).bytes.resize(len as usize, 0);
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.disk.state.lock();
-        state
-            .check(SimOperation::Sync, true)
-            .map_err(|(error, _)| error)?;
+        state.check(SimOperation::Sync)?;
         state.syncs += 1;
+        if state.failed_write_backs[self.earlier_failures..].contains(&self.inode) {
+            return Err(io::Error::other("simulated failure of a write-back"));
+        }
+        state.content(self.inode).sync();
+        Ok(())
+    }
+
+    fn drop_cache_from(&self, position: u64) -> io::Result<()> {
+        let mut state = self.disk.state.lock();
         let content = state.content(self.inode);
-        content.durable = content.bytes.clone();
+        if position <= content.lost.start as u64 {
+            content.bytes = content.without_lost_bytes();
+            content.lost = 0..0;
+        }
         Ok(())
     }
 

@@ -127,6 +127,10 @@ impl DiskFile for StallingFile {
         self.file.sync_data()
     }
 
+    fn drop_cache_from(&self, position: u64) -> io::Result<()> {
+        self.file.drop_cache_from(position)
+    }
+
     fn modified_ms(&self) -> io::Result<i64> {
         self.file.modified_ms()
     }

@@ -85,3 +85,8 @@ pub(crate) mod log_manager_test;
 mod model_test;
 #[cfg(test)]
 mod unified_log_test;
+
+#[cfg(test)]
+mod lost_data_test;
+#[cfg(test)]
+mod truncation_test;

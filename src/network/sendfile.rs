@@ -80,7 +80,9 @@ fn gathered(parts: &[ResponsePart]) -> Option<Vec<u8>> {
         left = behind;
         match part {
             ResponsePart::Bytes(bytes) => piece.copy_from_slice(bytes),
-            ResponsePart::File(slice) if slice.file.read_cached(piece, slice.position) => {}
+            ResponsePart::File(slice) if slice.file.read_cached(piece, slice.position) => {
+                slice.guard.check().ok()?
+            }
             ResponsePart::File(_) => return None,
         }
     }
@@ -144,6 +146,7 @@ async fn send_slice(socket: CountingSocket<'_>, slice: &FileSlice, has_more: boo
         let piece = left.min((ready_to - position) as usize);
         let sent = socket
             .send(|| {
+                slice.guard.check()?;
                 let mut offset = position;
                 Ok(rustix::fs::sendfile(
                     socket.stream,
@@ -196,6 +199,7 @@ async fn copy_slice(
         }
         let mut buffer = vec![0; left.min(COPY_BUFFER)];
         let count = slice.file.read_at(&mut buffer, position)?;
+        slice.guard.check()?;
         if count == 0 {
             return Err(file_too_short(slice));
         }

@@ -56,6 +56,7 @@ impl Puppet {
                         file: self.file.clone().unwrap(),
                         position,
                         length,
+                        guard: Default::default(),
                     })
                 };
                 let head = Bytes::from_static(b"\0\0\0\x0ahead");
@@ -72,6 +73,7 @@ impl Puppet {
                     file: self.file.clone().unwrap(),
                     position: 0,
                     length: 1 << 30,
+                    guard: Default::default(),
                 })],
             })),
             Some(b'p') => panic!("asked to"),

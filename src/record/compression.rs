@@ -6,8 +6,8 @@
 use std::fmt;
 use std::io::Write;
 
-use crate::record::RecordError;
 use crate::record::inflate::Inflater;
+use crate::record::{RecordError, lz4_high};
 
 /// What snappy-java starts a stream with, followed by version and lowest compatible version.
 pub(crate) const SNAPPY_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
@@ -20,6 +20,8 @@ const LZ4_FLAGS: u8 = 0x60;
 /// Blocks of 64 KiB at most.
 const LZ4_BLOCK_DESCRIPTOR: u8 = 0x40;
 const LZ4_BLOCK_SIZE: usize = 64 * 1024;
+/// Kafka uses the fast compressor at this level, and the high compressor at all others.
+const LZ4_DEFAULT_LEVEL: i32 = 9;
 pub(crate) const LZ4_UNCOMPRESSED_BLOCK: u32 = 0x8000_0000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -102,7 +104,7 @@ pub fn compress(
                 .map_err(|error| failed(&error))
         }
         Compression::Snappy => compress_snappy(payload).map_err(|error| failed(&error)),
-        Compression::Lz4 => compress_lz4(payload).map_err(|error| failed(&error)),
+        Compression::Lz4 => compress_lz4(payload, level).map_err(|error| failed(&error)),
         Compression::Zstd => {
             let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
             zstd::bulk::compress(payload, level).map_err(|error| failed(&error))
@@ -125,7 +127,7 @@ fn compress_snappy(payload: &[u8]) -> Result<Vec<u8>, snap::Error> {
     Ok(out)
 }
 
-fn compress_lz4(payload: &[u8]) -> Result<Vec<u8>, lz4_flex::block::CompressError> {
+fn compress_lz4(payload: &[u8], level: Option<i32>) -> Result<Vec<u8>, lz4_flex::block::CompressError> {
     let descriptor = [LZ4_FLAGS, LZ4_BLOCK_DESCRIPTOR];
     let block_size = LZ4_BLOCK_SIZE.min(payload.len());
     let mut block = vec![0; lz4_flex::block::get_maximum_output_size(block_size)];
@@ -134,7 +136,10 @@ fn compress_lz4(payload: &[u8]) -> Result<Vec<u8>, lz4_flex::block::CompressErro
     out.extend_from_slice(&descriptor);
     out.push(lz4_header_checksum(&descriptor));
     for chunk in payload.chunks(LZ4_BLOCK_SIZE) {
-        let size = lz4_flex::block::compress_into(chunk, &mut block)?;
+        let size = match level {
+            None | Some(LZ4_DEFAULT_LEVEL) => lz4_flex::block::compress_into(chunk, &mut block)?,
+            Some(level) => lz4_high::compress_block(chunk, level, &mut block),
+        };
         if size < chunk.len() {
             out.extend_from_slice(&(size as u32).to_le_bytes());
             out.extend_from_slice(&block[..size]);

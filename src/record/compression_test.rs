@@ -170,3 +170,27 @@ proptest! {
         let _ = decompress(codec, &compressed, LIMIT);
     }
 }
+
+/// Apache Kafka's sizes have the same order, because its default level 9 means the fast compressor.
+#[test]
+fn lz4_levels_other_than_the_default_compress_more() {
+    let text = include_bytes!("inflate.rs");
+    let size = |level| compress(Compression::Lz4, level, text).unwrap().len();
+    assert_eq!(size(Some(9)), size(None));
+    let sizes = [17, 1, 9].map(|level| size(Some(level)));
+    assert!(sizes.is_sorted_by(|a, b| a < b), "{sizes:?}");
+}
+
+#[test]
+fn lz4_of_every_level_reads_back() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for length in (0..300).chain([65_535, 65_536, 65_537, 140_000]) {
+        for largest_byte in [0, 3, 255] {
+            let payload: Vec<u8> = (0..length).map(|_| random.u8(..=largest_byte)).collect();
+            let level = random.i32(1..=17);
+            let compressed = compress(Compression::Lz4, Some(level), &payload).unwrap();
+            let inflated = decompress(Compression::Lz4, &compressed, LIMIT).unwrap();
+            assert!(inflated == payload, "{length} bytes at level {level}");
+        }
+    }
+}

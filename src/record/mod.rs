@@ -12,6 +12,7 @@ pub mod error;
 pub(crate) mod golden;
 pub mod inflate;
 pub mod legacy;
+mod lz4_high;
 #[allow(clippy::module_inception)] // Kafka's name for it.
 pub mod record;
 pub mod record_batch;

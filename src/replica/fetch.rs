@@ -157,5 +157,6 @@ pub(crate) fn test_slice(length: usize) -> FileSlice {
         file: Arc::new(NoFile),
         position: 0,
         length,
+        guard: Default::default(),
     }
 }

@@ -159,9 +159,11 @@ pub(crate) fn first_dirty_offset_of(log: &UnifiedLog) -> Result<i64, LogError> {
         .unwrap_or(*offsets.start()))
 }
 
-/// Examines a log, and corrects a checkpoint that lies outside of it.
+/// Applies retention to a log, examines it, and corrects a checkpoint that lies outside of it. Kafka's cleaner
+/// also applies retention in each round: segments below the log start would otherwise count as clean bytes.
 fn prepare(log: &Arc<UnifiedLog>, now_ms: i64) -> Result<LogToClean, LogError> {
     let checkpointed = log.log_dir().cleaned_to(log.topic_partition())?;
+    log.delete_old_segments(now_ms)?;
     let target = examine_for_cleaning(log, now_ms)?;
     if checkpointed.is_some_and(|offset| offset != target.first_dirty_offset) {
         checkpoint_cleaned(log, target.first_dirty_offset, target.truncations)?;

@@ -3,18 +3,24 @@
 //!
 //! Invariants: a handle's path follows renames, so that its file can always be opened again. The cache's
 //! lock is never held during I/O, because one stalled disk would then stall all the others.
+//!
+//! A file with unsynced writes is synced before it is closed. The kernel may report a lost write only through
+//! a descriptor that was open at the time.
 
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
 use super::partition_files::{FileKind, PartitionDir, file_name, remove_if_exists};
 use crate::io::disk::{Disk, DiskFile, OpenMode, is_inaccessible};
+
+/// How many unsynced files the cache passes over in search of one that it can close without a sync.
+const UNSYNCED_SKIPS_MAX: usize = 256;
 
 /// One file of a segment, whether it is open or not.
 #[derive(Debug)]
@@ -31,6 +37,11 @@ pub(crate) struct FileHandle {
     opening: Mutex<()>,
     /// True after `unlink`. The cache must not close the file, because it could not be opened again.
     is_unlinked: AtomicBool,
+    /// The descriptor through which the file was written since its last sync.
+    unsynced: Mutex<Option<Arc<dyn DiskFile>>>,
+    /// Held during a sync, so that a second sync cannot succeed before the first one's failure is recorded.
+    syncing: Mutex<()>,
+    sync_failure: OnceLock<String>,
 }
 
 impl FileHandle {
@@ -50,6 +61,9 @@ impl FileHandle {
             used: AtomicBool::new(false),
             opening: Mutex::new(()),
             is_unlinked: AtomicBool::new(false),
+            unsynced: Mutex::default(),
+            syncing: Mutex::default(),
+            sync_failure: OnceLock::new(),
         })
     }
 
@@ -123,15 +137,42 @@ impl FileHandle {
     }
 
     pub fn write(self: &Arc<Self>, parts: &[&[u8]], position: u64) -> io::Result<()> {
-        self.get()?.write_all_vectored_at(parts, position)
+        self.check_no_sync_failed()?;
+        let file = self.get()?;
+        file.write_all_vectored_at(parts, position)?;
+        self.keep_until_synced(file);
+        Ok(())
+    }
+
+    pub fn keep_until_synced(&self, file: Arc<dyn DiskFile>) {
+        self.unsynced.lock().get_or_insert(file);
     }
 
     pub fn sync(self: &Arc<Self>) -> io::Result<()> {
-        self.get()?.sync_data()
+        self.keep_until_synced(self.get()?);
+        self.sync_written()?;
+        self.check_no_sync_failed()
     }
 
+    fn sync_written(&self) -> io::Result<()> {
+        let _syncing = self.syncing.lock();
+        let written = self.unsynced.lock().take();
+        let synced = written.map_or(Ok(()), |file| file.sync_data());
+        synced.inspect_err(|error| _ = self.sync_failure.set(error.to_string()))
+    }
+
+    /// A failed sync is final, because a retry could succeed without writing the lost pages.
+    pub fn check_no_sync_failed(&self) -> io::Result<()> {
+        match self.sync_failure.get() {
+            Some(error) => Err(io::Error::other(format!("a sync failed: {error}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Closes a file that is synced or no longer needed.
     pub fn close(&self) {
         self.open.store(None);
+        self.unsynced.lock().take();
     }
 
     pub fn sync_folder(&self) -> io::Result<()> {
@@ -204,7 +245,9 @@ impl OpenFileCache {
 
     fn add(&self, opened: &Arc<FileHandle>) {
         while let Some(surplus) = self.take_surplus() {
-            surplus.close();
+            // A failure reaches the file's own log at its next append, flush or close.
+            let _ = surplus.sync_written();
+            surplus.open.store(None);
         }
         self.ring.lock().push_back(Arc::downgrade(opened));
     }
@@ -212,7 +255,8 @@ impl OpenFileCache {
     /// Picks a file to close if the cache is full. A file that was used lately gets a second chance.
     fn take_surplus(&self) -> Option<Arc<FileHandle>> {
         let mut ring = self.ring.lock();
-        for _ in 0..2 * ring.len() {
+        let mut skips_left = UNSYNCED_SKIPS_MAX.min(ring.len());
+        for _ in 0..3 * ring.len() {
             if ring.len() < self.max_open_files {
                 break;
             }
@@ -221,7 +265,10 @@ impl OpenFileCache {
                 continue;
             };
             if !handle.used.swap(false, Ordering::Relaxed) && !handle.is_unlinked.load(Ordering::Acquire) {
-                return Some(handle);
+                if skips_left == 0 || handle.unsynced.lock().is_none() {
+                    return Some(handle);
+                }
+                skips_left -= 1;
             }
             ring.push_back(weak);
         }

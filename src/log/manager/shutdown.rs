@@ -57,7 +57,8 @@ impl LogManager {
         })?;
         // An error is final: a later sync of each file could succeed although its pages were lost.
         let sync_all = || {
-            let synced = self.disk().sync_file_system(dir.path());
+            let lock = dir.lock.lock();
+            let synced = lock.as_ref().map_or(Ok(false), |lock| lock.sync_file_system());
             synced.map_err(|error| dir.dir.fail(dir.path(), "flushing", error))
         };
         let is_synced = unsynced.into_inner() >= SYNCED_TOGETHER_MIN && sync_all()?;

@@ -177,6 +177,17 @@ fn transaction_index_that_is_damaged_under_way_is_not_believed() {
     }
 }
 
+#[test]
+fn removed_transaction_index_is_not_taken_for_empty_and_a_restart_rebuilds_it() {
+    let disk = Arc::new(SimDisk::new());
+    log_with_aborted_transactions(&disk).0.shutdown(1).unwrap();
+    let (manager, log) = load(&disk);
+    log.segments()[1].txn_index.handle().remove().unwrap();
+    assert!(matches!(aborted(&log), Err(LogError::CorruptRecord { .. })));
+    manager.shutdown(1).unwrap();
+    assert_eq!(aborted(&load(&disk).1).unwrap().len(), 4);
+}
+
 // ---- offsets of batches
 
 /// Two closed segments of ten batches of two records, and an active one of five. Nothing is flushed, and the process is gone.

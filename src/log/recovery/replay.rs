@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::LogLoader;
@@ -14,6 +15,7 @@ use crate::log::LogError;
 use crate::log::error::unless_disk_full;
 use crate::log::producer_state::ProducerState;
 use crate::log::producer_state::files::{complete_transaction, replay_batch};
+use crate::log::segment::damage::DamagedRange;
 use crate::log::segment::{LogSegment, floor_segment};
 use crate::record::BatchHeader;
 
@@ -33,8 +35,24 @@ impl LogLoader {
             if index + 1 == self.segments.len() {
                 return Ok(Some(end_offset));
             }
+            if !is_durable {
+                self.report_hole(segment, end_offset..self.segments[index + 1].base_offset())?;
+            }
         }
         Ok(None)
+    }
+
+    /// A power loss can take whole batches from the end of one segment and spare the next segment. Leader epochs
+    /// do not reveal such a hole, so it is reported as damage, which makes a replica fetch the range again.
+    fn report_hole(&self, segment: &LogSegment, offsets: Range<i64>) -> Result<(), LogError> {
+        let cleaned_to = self.files.log_dir.cleaned_to(&self.topic_partition)?;
+        if !offsets.is_empty()
+            && offsets.start >= self.checkpointed.recovery_point.max(cleaned_to.unwrap_or(0))
+        {
+            let bytes = segment.size()..segment.size();
+            segment.report_damage(DamagedRange { bytes, offsets });
+        }
+        Ok(())
     }
 
     /// Returns the offset after the segment's last batch. If the log ends there, later segments are deleted.
@@ -90,6 +108,9 @@ impl LogLoader {
         next_base: Option<i64>,
         state: &mut ProducerState,
     ) -> io::Result<u64> {
+        if !is_durable && segment.size() > 0 {
+            segment.drop_cache_from(self.checkpointed.recovery_point)?;
+        }
         segment.start_recovery(is_durable)?;
         let mut max_timestamp = segment.time_index.no_entry();
         segment.set_max_timestamp(max_timestamp);

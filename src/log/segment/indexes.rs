@@ -166,6 +166,8 @@ impl LogSegment {
 
     /// Writes the entries that wait in memory. Unusable indexes are left for the next start to rebuild.
     pub fn write_pending_entries(&self) -> io::Result<()> {
+        self.handles()
+            .try_for_each(|handle| handle.check_no_sync_failed())?;
         self.txn_index.write_pending()?;
         let written = self.with_indexes(|| {
             self.offset_index.file().write_pending()?;

@@ -356,6 +356,29 @@ impl LogSegment {
         self.log.sync()
     }
 
+    /// Makes a recovery read the records from `offset` on from the device. After a failed write-back, Linux
+    /// keeps the pages in its cache as if they had been written, and no later sync writes them.
+    pub fn drop_cache_from(&self, offset: i64) -> io::Result<()> {
+        let position = self.scan_towards(offset.saturating_sub(1))?.position();
+        let file = self.file()?;
+        file.drop_cache_from(position)?;
+        // The pages that stay are still to be written, and a failure of that must reach the next sync.
+        self.log.keep_until_synced(file);
+        Ok(())
+    }
+
+    /// Fails if the `.log` file was removed or replaced. Writes to the open file would still succeed, but
+    /// the records would vanish with the process.
+    pub fn check_still_in_place(&self) -> io::Result<()> {
+        match self.log.len_at_path() {
+            Ok(length) if length >= self.size() => Ok(()),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Err(io::Error::other(
+                "another program has removed or replaced the file",
+            )),
+        }
+    }
+
     pub fn handles(&self) -> impl Iterator<Item = &Arc<FileHandle>> {
         let (offsets, times) = (self.offset_index.file(), self.time_index.file());
         [

@@ -7,7 +7,7 @@ use std::io;
 use super::LogSegment;
 use super::batch_scanner::{BatchScanner, HEADER_READ_BYTES, PlacedBatch, ScanError, unless_damaged};
 use super::offset_index::OffsetPosition;
-use crate::io::disk::FileSlice;
+use crate::io::disk::{FileSlice, TruncationGuard};
 use crate::log::FetchDataInfo;
 use crate::record::RECORD_BATCH_OVERHEAD;
 
@@ -68,6 +68,7 @@ impl LogSegment {
         max_bytes: usize,
         max_position: u64,
         min_one_message: bool,
+        guard: TruncationGuard,
     ) -> Result<Option<FetchDataInfo>, ScanError> {
         let Some(first) = self.translate_offset(start_offset)? else {
             return Ok(None);
@@ -82,6 +83,7 @@ impl LogSegment {
                 file: self.file()?,
                 position: first.position,
                 length,
+                guard,
             });
             info.first_entry_incomplete = max_bytes < first_size;
         }

@@ -117,6 +117,10 @@ impl TransactionIndex {
         self.present.load(Ordering::Acquire)
     }
 
+    pub fn was_found_damaged(&self) -> bool {
+        self.damage_report.is_completed()
+    }
+
     /// Returns all entries. Fails with `InvalidData` if the file is damaged.
     pub fn all(&self) -> io::Result<Vec<AbortedTxn>> {
         // The pending entries come first, so that one that is written meanwhile is not missed.

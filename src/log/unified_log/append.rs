@@ -27,6 +27,9 @@ use crate::record::{
 /// The bytes before the magic byte, which the broker may set: the CRC covers what follows it.
 const PREFIX_BYTES: usize = 16;
 
+/// How long appends may be acknowledged after another program has removed the active segment's file.
+const FILE_CHECK_INTERVAL_MS: u64 = 1_000;
+
 /// One batch of an append: the header as it is stored, and its bytes (whose first 16 may differ).
 type AppendedBatch = (BatchHeader, Bytes);
 
@@ -247,6 +250,12 @@ impl UnifiedLog {
             });
         }
         let mut segment = self.active_segment();
+        if now_ms.abs_diff(writer.file_checked_ms) >= FILE_CHECK_INTERVAL_MS {
+            segment
+                .check_still_in_place()
+                .map_err(self.files.failed("appending to", &segment))?;
+            writer.file_checked_ms = now_ms;
+        }
         let should_roll = segment.should_roll(&config, info, now_ms);
         if should_roll.map_err(self.files.failed("reading", &segment))? {
             self.roll_at(writer, info.first_offset, RollSnapshot::Required)?;

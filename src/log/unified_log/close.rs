@@ -42,6 +42,10 @@ impl UnifiedLog {
             .seal_if_used()
             .map_err(files.write_failed("closing", &active))?;
         for segment in segments.iter() {
+            // A start cannot tell a removed transaction index from one that was never needed.
+            if segment.txn_index.was_found_damaged() {
+                segment.mark_indexes_unusable();
+            }
             segment
                 .write_pending_entries()
                 .map_err(files.write_failed("closing", segment))?;

@@ -78,6 +78,8 @@ struct WriterState {
     are_checkpoints_stale: bool,
     /// A full disk refused the producer snapshot of a roll. Retention takes it later.
     lacks_snapshot: bool,
+    /// When an append last checked that the active segment's file is still in place.
+    file_checked_ms: i64,
 }
 
 /// The topic's configuration, and the part of it that the validator needs.
@@ -197,6 +199,7 @@ impl UnifiedLog {
                 is_topic_id_unsynced: !loaded.had_clean_shutdown,
                 are_checkpoints_stale: loaded.are_checkpoints_stale,
                 lacks_snapshot: false,
+                file_checked_ms: now_ms,
             }),
             weak: Weak::clone(weak),
         });

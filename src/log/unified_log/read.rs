@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::io::disk::is_inaccessible;
+use crate::io::disk::{TruncationGuard, is_inaccessible};
 use crate::log::segment::batch_scanner::ScanError;
 use crate::log::segment::damage::DamagedRange;
 use crate::log::segment::transaction_index::{AbortedTxn, collect_aborted};
@@ -55,7 +55,8 @@ impl UnifiedLog {
                 std::cmp::Ordering::Equal => limit.relative_position_in_segment as u64,
                 std::cmp::Ordering::Greater => 0,
             };
-            let info = segment.read(start_offset, max_bytes, max_position, min_one_message);
+            let guard = TruncationGuard::new(&self.truncations);
+            let info = segment.read(start_offset, max_bytes, max_position, min_one_message, guard);
             if let Some(mut info) = self.after_read(segment, info)? {
                 if include_aborted {
                     let aborted = self.aborted_transactions(&segments[index..], &info);
@@ -76,14 +77,18 @@ impl UnifiedLog {
         isolation: FetchIsolation,
         min_one_message: bool,
     ) -> Result<Bytes, LogError> {
-        let info = self.read(start_offset, max_bytes, isolation, min_one_message)?;
-        let Some(slice) = info.slices.first() else {
-            return Ok(Bytes::new());
-        };
-        let mut bytes = vec![0; slice.length];
-        let read = slice.file.read_at(&mut bytes, slice.position);
-        bytes.truncate(read.map_err(|error| self.log_dir().fail(&self.dir(), "reading", error))?);
-        Ok(bytes.into())
+        loop {
+            let info = self.read(start_offset, max_bytes, isolation, min_one_message)?;
+            let Some(slice) = info.slices.first() else {
+                return Ok(Bytes::new());
+            };
+            let mut bytes = vec![0; slice.length];
+            let read = slice.file.read_at(&mut bytes, slice.position);
+            bytes.truncate(read.map_err(|error| self.log_dir().fail(&self.dir(), "reading", error))?);
+            if slice.guard.check().is_ok() {
+                return Ok(bytes.into());
+            }
+        }
     }
 
     /// The offset below which this isolation may read, with its position. A position that has to be looked up
