@@ -1,8 +1,8 @@
-//! Time, handed in so that tests own it.
+//! The clock, as a trait, so that tests can control time.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// The clock door: wall-clock milliseconds for what is written down, a monotonic one for deadlines.
+/// Wall-clock time is for values that are stored or sent. Monotonic time is for deadlines.
 pub trait Clock: Send + Sync + 'static {
     /// Milliseconds since the Unix epoch (Kafka's `Time.milliseconds()`).
     fn now_ms(&self) -> i64;

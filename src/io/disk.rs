@@ -1,4 +1,5 @@
-//! The disk door: every call that `log` and `raft` make on files, so that tests can lose, tear and fail them.
+//! Every file operation that `log` and `raft` use, as traits, so that tests can make them fail or lose data.
+//! `SystemDisk` is the real implementation.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -17,13 +18,13 @@ use rustix::io::ReadWriteFlags;
 /// How a file is opened. Reads and writes are always positioned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
-    /// Must exist; reads only.
+    /// Opens an existing file for reading.
     Read,
-    /// Must exist; reads and writes.
+    /// Opens an existing file for reading and writing.
     ReadWrite,
-    /// Made if it is not there; reads and writes.
+    /// Creates the file if it is missing.
     Create,
-    /// Made, or cut to nothing if it is there.
+    /// Creates the file, or empties it if it exists.
     CreateTruncate,
 }
 
@@ -31,7 +32,6 @@ pub enum OpenMode {
 pub trait DiskFile: Send + Sync + Debug {
     /// Reads until `buffer` is full or the file ends; returns the bytes read.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
-    /// Writes all of `data` at `position`.
     fn write_all_at(&self, data: &[u8], position: u64) -> io::Result<()>;
     /// Writes all of `parts` one after the other from `position` (pwritev).
     fn write_all_vectored_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()>;
@@ -40,18 +40,18 @@ pub trait DiskFile: Send + Sync + Debug {
         Ok(self.len()? == 0)
     }
     fn set_len(&self, len: u64) -> io::Result<()>;
-    /// Sets room aside for what will be written there; the length stays. `set_len` gives back what is behind it.
+    /// Preallocates disk space without changing the file's length. `set_len` releases it.
     fn reserve(&self, _position: u64, _length: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// fdatasync.
+    /// Makes the content durable (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
     /// Drops the cached pages from `position` on, so that reads show what the device holds. Pages that still
     /// wait to be written stay.
     fn drop_cache_from(&self, _position: u64) -> io::Result<()> {
         Ok(())
     }
-    /// When it was last written to, in milliseconds since the Unix epoch.
+    /// The modification time in milliseconds since the Unix epoch.
     fn modified_ms(&self) -> io::Result<i64> {
         let file = self.as_file().ok_or(io::ErrorKind::Unsupported)?;
         let modified = file.metadata()?.modified()?;
@@ -59,36 +59,36 @@ pub trait DiskFile: Send + Sync + Debug {
             .duration_since(UNIX_EPOCH)
             .map_or(0, |since| since.as_millis() as i64))
     }
-    /// Sets what `modified_ms` says; until the next write.
     fn set_modified_ms(&self, modified_ms: i64) -> io::Result<()> {
         let file = self.as_file().ok_or(io::ErrorKind::Unsupported)?;
         file.set_modified(UNIX_EPOCH + Duration::from_millis(modified_ms.max(0).unsigned_abs()))
     }
-    /// Whether a byte can be read without waiting for the disk; true where that cannot be told.
+    /// False if reading this byte would wait for the device. If that is unknown, the answer is true.
     fn is_cached_at(&self, _position: u64) -> bool {
         true
     }
-    /// Fills the buffer if that needs no wait for the disk; false where it does, or where that cannot be told.
+    /// Fills the buffer from the page cache. Returns false if that is not possible without waiting.
     fn read_cached(&self, _buffer: &mut [u8], _position: u64) -> bool {
         false
     }
-    /// Which device the file is on: those of one stall together.
+    /// Identifies the file's device. Files on one device stall together.
     fn device(&self) -> u64 {
         0
     }
-    /// The real file for sendfile; `None` on a simulated disk (readers then copy).
+    /// The real file, for sendfile. A simulated file has none, and its readers copy the bytes.
     fn as_file(&self) -> Option<&File>;
 }
 
 /// An exclusive lock on a file, held until it is dropped.
 pub trait DiskLock: Send + Sync + Debug {
-    /// Syncs the whole file system that holds the locked file (syncfs), and fails if any write to it has failed
-    /// since the lock was taken. A descriptor that is opened later would miss an error that another program has
-    /// already collected. Returns false where syncfs cannot be trusted; the caller then syncs file by file.
+    /// Syncs the whole file system that holds the locked file (syncfs), and fails if any write to it has
+    /// failed since the lock was taken. A descriptor that is opened later would miss an error that another
+    /// program has already collected. Returns false where syncfs cannot be trusted; the caller then syncs
+    /// file by file.
     fn sync_file_system(&self) -> io::Result<bool>;
 }
 
-/// The size of a file system and what of it this process may still write.
+/// The size of a file system, and how much this process can still write to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskSpace {
     pub total_bytes: u64,
@@ -101,34 +101,33 @@ pub trait Disk: Send + Sync + Debug + 'static {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// Writes `<path>.tmp`, syncs it, renames it over `path` and syncs the directory.
     fn write_atomically(&self, path: &Path, content: &[u8]) -> io::Result<()>;
-    /// The same without the syncs: whole after a process crash; after power loss it may be the old, the new or empty.
+    /// Like `write_atomically`, but without syncs. After a power loss the file may be old, new or incomplete.
     fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()>;
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Names (not paths) in a directory with a flag "is a directory", in no order.
+    /// Returns the names in a directory in no particular order, each with true if it is a directory.
     fn list(&self, path: &Path) -> io::Result<Vec<(PathBuf, bool)>>;
     fn exists(&self, path: &Path) -> bool;
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// A file's length by its name: it need not be opened for that.
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         self.open(path, OpenMode::Read)?.len()
     }
-    /// Mode 0400: Kafka's mark of a checkpoint that is complete. Nothing where the file system knows no modes.
+    /// Sets mode 0400, with which Kafka marks a complete metadata snapshot.
     fn set_read_only(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }
-    /// Of the file system that holds `path`.
+    /// Measures the file system that holds `path`.
     fn space(&self, _path: &Path) -> io::Result<DiskSpace> {
         Err(io::ErrorKind::Unsupported.into())
     }
-    /// Takes the exclusive lock on a file, which is made if it is not there; `None` when somebody else has it.
+    /// Locks a file, creating it if necessary. Returns `None` if it is locked already.
     fn try_lock(&self, path: &Path) -> io::Result<Option<Box<dyn DiskLock>>>;
 }
 
-/// No room is left, or none of what this user may have: what a call says that can succeed later without any change.
+/// True if the disk or the user's quota is full, so that the same call may succeed later.
 pub fn is_no_space(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -144,7 +143,7 @@ pub fn is_inaccessible(error: &io::Error) -> bool {
     )
 }
 
-/// Bytes of a file that are to be sent or read later: what a fetch hands to the network.
+/// A range of a file that a fetch hands to the network layer, which sends it later.
 #[derive(Debug, Clone)]
 pub struct FileSlice {
     pub file: Arc<dyn DiskFile>,
@@ -190,7 +189,7 @@ impl SystemDisk {
 #[derive(Debug)]
 struct SystemFile(File);
 
-/// Parts of one pwritev; the kernel takes at most 1024 (IOV_MAX).
+/// One pwritev takes at most this many parts (IOV_MAX).
 const VECTORED_PARTS_MAX: usize = 1024;
 
 impl DiskFile for SystemFile {
@@ -262,7 +261,7 @@ impl DiskFile for SystemFile {
         let mut byte = [0; 1];
         let mut parts = [IoSliceMut::new(&mut byte)];
         let read = rustix::io::preadv2(&self.0, &mut parts, position, ReadWriteFlags::NOWAIT);
-        // Some file systems know no such read.
+        // Some file systems do not support RWF_NOWAIT, and fail with another error.
         !matches!(read, Err(rustix::io::Errno::AGAIN))
     }
 
@@ -288,7 +287,7 @@ fn temporary_path(path: &Path) -> PathBuf {
     PathBuf::from(name)
 }
 
-/// What was written of a file that will not get its name must not take room on a full disk.
+/// A temporary file that could not be completed must not take space on a full disk.
 fn remove_temporary(temporary: &Path) {
     let _ = fs::remove_file(temporary);
 }
@@ -391,7 +390,7 @@ impl Disk for SystemDisk {
     }
 }
 
-/// Before Linux 5.8 syncfs returned no error of a write that had failed.
+/// Before Linux 5.8, syncfs did not report failed writes.
 fn syncfs_reports_errors() -> bool {
     let name = rustix::system::uname();
     let release = name.release().to_string_lossy().into_owned();
@@ -404,8 +403,9 @@ fn syncfs_reports_errors() -> bool {
     }
 }
 
-/// POSIX record locks (what Java's `FileChannel.tryLock` takes) do not hold against the process that has them, and
-/// closing any descriptor of the file frees them: so a process keeps its own list, and never opens a file on it again.
+/// The device and inode of each file that this process has locked. POSIX record locks, which Kafka also uses,
+/// do not exclude their own process, and closing any descriptor of the file releases them. A file in this set
+/// must therefore not be opened again.
 static LOCKED_BY_THIS_PROCESS: Mutex<BTreeSet<(u64, u64)>> = Mutex::new(BTreeSet::new());
 
 #[derive(Debug)]

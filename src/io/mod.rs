@@ -1,4 +1,4 @@
-//! The doors to the world: clock, disk, net, random; real and simulated.
+//! The clock and the disk as traits, with the real implementations and simulated ones for tests.
 
 pub mod clock;
 pub mod disk;

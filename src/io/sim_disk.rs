@@ -1,10 +1,11 @@
-//! A file system in memory that behaves as badly as a real one may: for tests and the simulator.
+//! A file system in memory that can behave as badly as a real one, for tests and the simulator.
 //!
-//! Owns two pictures of every file: what a process sees, and what would be there after power was lost. Only
-//! `sync_data` (bytes) and `sync_dir` (names) bring the second up to the first; a crash of the process loses nothing.
-//! Invariants: reads see the first picture only; `lose_power` makes the second the first, with unsynced bytes lost,
-//! kept or torn as its seed says; a failed call changes nothing but what a torn write says it wrote. With a capacity a
-//! write ends where the room does, and the bytes of files without a name count no more.
+//! It keeps two versions of every file and name: the one that a process sees, and the durable one. Only a
+//! sync updates the durable version. A crash of the process loses nothing, while `lose_power` drops, keeps or
+//! tears unsynced data as its seed decides.
+//!
+//! A failed call changes nothing, except that a torn write leaves a part of its bytes. If a capacity is set,
+//! a write stops where the space ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -37,12 +38,12 @@ pub enum SimOperation {
 #[derive(Debug)]
 struct PlannedFailure {
     operation: SimOperation,
-    /// Calls that still succeed before it.
+    /// The number of calls that succeed first.
     remaining: u64,
-    /// From then on all calls fail, not the one alone.
+    /// If true, all later calls fail too.
     forever: bool,
     kind: io::ErrorKind,
-    /// A write that fails has written this part of its bytes (0 to 100 per cent).
+    /// A failing write still writes this percentage of its bytes.
     torn_percent: usize,
 }
 
@@ -77,7 +78,7 @@ struct SimFileSystem {
     /// The names a process sees.
     names: BTreeMap<PathBuf, Inode>,
     directories: BTreeSet<PathBuf>,
-    /// The names that power loss leaves.
+    /// The names that survive a power loss.
     durable_names: BTreeMap<PathBuf, Inode>,
     durable_directories: BTreeSet<PathBuf>,
     locked: BTreeSet<PathBuf>,
@@ -88,7 +89,7 @@ struct SimFileSystem {
     writes: u64,
     syncs: u64,
     changes: u64,
-    /// Bytes that all files together may have.
+    /// The limit on the total size of all files.
     capacity: Option<u64>,
 }
 
@@ -103,7 +104,8 @@ fn not_found(path: &Path) -> io::Error {
 }
 
 impl SimFileSystem {
-    /// Counts a call; an error when it is one that must fail, with the share of a write's bytes that got through.
+    /// Counts a call. If it must fail, this returns the error and the percentage of a write that gets
+    /// through.
     fn count_call(&mut self, operation: SimOperation) -> Result<(), (io::Error, usize)> {
         let is_change = !matches!(operation, SimOperation::Open | SimOperation::Read);
         self.changes += u64::from(is_change);
@@ -164,7 +166,7 @@ impl SimFileSystem {
         files.map(|content| content.bytes.len() as u64).sum()
     }
 
-    /// How many of `length` bytes at `position` there is room for.
+    /// How many bytes of this write fit on the disk.
     fn room_for(&mut self, inode: Inode, length: usize, position: usize) -> usize {
         let Some(capacity) = self.capacity else {
             return length;
@@ -223,7 +225,7 @@ impl SimFileSystem {
             .into_iter()
             .map(|path| moved(&path).unwrap_or(path))
             .collect();
-        // A folder's move is taken as durable with what is in it: the log syncs its parent only for the name.
+        // The simulation treats the rename of a folder as durable at once.
         self.durable_names = std::mem::take(&mut self.durable_names)
             .into_iter()
             .map(|(path, inode)| (moved(&path).unwrap_or(path), inode))
@@ -235,16 +237,16 @@ impl SimFileSystem {
         Ok(())
     }
 
-    /// What the device holds of one file: synced bytes, and of the rest each sector lost, kept or (the last) torn.
+    /// The synced bytes survive, and the seed decides about the others.
     fn bytes_after_power_loss(content: &FileContent, random: &mut fastrand::Rng) -> Vec<u8> {
         let mut result = content.durable.clone();
         if content.bytes == content.durable {
             return result;
         }
         match random.u8(0..4) {
-            // Nothing more came through.
+            // No unsynced byte reached the device.
             0 | 1 => result,
-            // A prefix did, cut anywhere.
+            // A prefix of any length reached the device.
             2 => {
                 let length = random.usize(0..=content.bytes.len());
                 for (index, byte) in content.bytes.iter().take(length).enumerate() {
@@ -256,7 +258,7 @@ impl SimFileSystem {
                 }
                 result
             }
-            // The length did, but some sectors are still zeros or old.
+            // The new length reached the device, but some sectors are still old or zero.
             _ => {
                 let durable_length = result.len();
                 result.resize(content.bytes.len().max(durable_length), 0);
@@ -286,27 +288,27 @@ impl SimDisk {
         Self::default()
     }
 
-    /// The `n`-th call of this kind from now on (0: the next) fails, once.
+    /// Lets `n` more calls of this kind succeed, and makes the next one fail.
     pub fn fail_nth(&self, operation: SimOperation, n: u64, kind: io::ErrorKind) {
         self.push_failure(operation, n, false, kind, 0);
     }
 
-    /// From the `n`-th call of this kind on all fail: a dead disk or a full one.
+    /// Lets `n` more calls of this kind succeed, and makes all later ones fail.
     pub fn fail_from(&self, operation: SimOperation, n: u64, kind: io::ErrorKind) {
         self.push_failure(operation, n, true, kind, 0);
     }
 
-    /// The `n`-th write from now on fails after this share of its bytes.
+    /// Lets `n` more writes succeed, and makes the next one fail after `percent` of its bytes.
     pub fn tear_write(&self, n: u64, percent: usize, kind: io::ErrorKind) {
         self.push_failure(SimOperation::Write, n, false, kind, percent.min(100));
     }
 
-    /// The room for the bytes of all files; `None`: without an end.
+    /// Limits the total size of all files. `None` removes the limit.
     pub fn set_capacity(&self, capacity: Option<u64>) {
         self.state.lock().capacity = capacity;
     }
 
-    /// Bytes of all files that have a name.
+    /// The total size of all files, without those that were removed but are still open.
     pub fn used(&self) -> u64 {
         self.state.lock().used()
     }
@@ -332,12 +334,11 @@ impl SimDisk {
         });
     }
 
-    /// Power is lost: what was not synced is lost, kept or torn as the seed says. Locks are free again. Files that are
-    /// still open belong to the dead process: they must not be used any more.
+    /// Simulates a power loss, and releases all locks. Files that are still open must not be used afterwards.
     pub fn lose_power(&self, seed: u64) {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut state = self.state.lock();
-        // A name that was not synced may have come through all the same (with the file's bytes not).
+        // An unsynced name may survive even if the file's bytes do not.
         let mut names = state.durable_names.clone();
         for (path, inode) in &state.names {
             let parent_is_durable = state.durable_directories.contains(path.parent().unwrap_or(path));
@@ -374,7 +375,7 @@ impl SimDisk {
         state.failures.clear();
     }
 
-    /// The process is killed: all that was written stays, locks are free again.
+    /// Simulates a killed process: all writes stay, and all locks are released.
     pub fn crash_process(&self) {
         self.state.lock().locked.clear();
     }
@@ -417,12 +418,12 @@ impl SimDisk {
         self.state.lock().now_ms = now_ms;
     }
 
-    /// Calls of sync_data and sync_dir so far.
+    /// The number of syncs so far.
     pub fn syncs(&self) -> u64 {
         self.state.lock().syncs
     }
 
-    /// Calls that wrote to a file so far.
+    /// The number of writes so far.
     pub fn writes(&self) -> u64 {
         self.state.lock().writes
     }
@@ -431,12 +432,12 @@ impl SimDisk {
         let _ = self.remove_file(temporary);
     }
 
-    /// Calls that changed something so far (`SimOperation::AnyChange`).
+    /// The number of calls so far that match `SimOperation::AnyChange`.
     pub fn changes(&self) -> u64 {
         self.state.lock().changes
     }
 
-    /// A copy of a real directory, as if it had always been there.
+    /// Copies a real directory onto this disk, durably.
     pub fn import(&self, real: &Path, at: &Path) -> io::Result<()> {
         self.create_dir_all(at)?;
         for entry in std::fs::read_dir(real)? {
@@ -545,7 +546,7 @@ impl Disk for SimDisk {
         for ancestor in path.ancestors() {
             state.directories.insert(ancestor.to_path_buf());
         }
-        // Only the top of the tree was there before: folders below wait for their parent's sync.
+        // Only the root is durable. Every other directory needs a sync of its parent.
         if let Some(top) = path.ancestors().last() {
             state.durable_directories.insert(top.to_path_buf());
         }

@@ -1,5 +1,4 @@
-//! A disk on which some calls under a path can be made to hang until they are let go: for tests of what must go on
-//! meanwhile.
+//! A disk on which chosen calls hang until they are released. Tests use it to show what goes on meanwhile.
 
 use std::fs::File;
 use std::io;
@@ -15,7 +14,7 @@ pub enum StallingCall {
     Write,
     Sync,
     Read,
-    /// Of the old name: hangs when it is done already.
+    /// A rename is matched by its old name, and hangs after it has taken effect.
     Rename,
 }
 
@@ -80,12 +79,12 @@ impl StallingDisk {
         self.stall.changed.notify_all();
     }
 
-    /// Calls that hang now.
+    /// The number of calls that hang now.
     pub fn hanging(&self) -> usize {
         self.stall.state.lock().hanging
     }
 
-    /// Syncs of files that were begun.
+    /// The number of file syncs that have started.
     pub fn syncs(&self) -> usize {
         self.stall.state.lock().syncs
     }

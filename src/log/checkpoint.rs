@@ -1,9 +1,8 @@
-//! The small text files of a log directory and of a partition's folder.
+//! The formats of the small text files: the four offset checkpoints, `leader-epoch-checkpoint`,
+//! `partition.metadata` and `.kafka_cleanshutdown`. Pure.
 //!
-//! Owns their formats: the offset checkpoints (`recovery-point-offset-checkpoint`, `replication-offset-checkpoint`,
-//! `log-start-offset-checkpoint`, `cleaner-offset-checkpoint`), `leader-epoch-checkpoint`, `partition.metadata` and
-//! `.kafka_cleanshutdown`. They are only ever replaced as a whole. An empty file is a checkpoint without entries (Kafka
-//! writes one when it makes the directory). Pure but for the calls on `Disk` at the end.
+//! These files are always replaced as a whole. An empty file is a checkpoint without entries; Kafka writes
+//! one when it creates a log directory.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +19,7 @@ pub const LOG_START_OFFSET_CHECKPOINT: &str = "log-start-offset-checkpoint";
 pub const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 pub const PARTITION_METADATA: &str = "partition.metadata";
-/// Bytes of a whole one.
+/// The length of a complete `partition.metadata`.
 pub const PARTITION_METADATA_LENGTH: usize = 43;
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
@@ -29,7 +28,6 @@ const CURRENT_VERSION: i32 = 0;
 /// The content of an offset checkpoint.
 pub type PartitionOffsets = BTreeMap<TopicPartition, i64>;
 
-/// What is wrong with one of these files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
     #[error("malformed line {line:?}")]
@@ -46,7 +44,7 @@ fn malformed(line: &str) -> CheckpointError {
     }
 }
 
-/// Version, count, one entry a line.
+/// A checkpoint has a line with its version, a line with the number of entries, and a line for each entry.
 fn parse_entries<T>(text: &str, parse_line: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, CheckpointError> {
     let mut lines = text.lines();
     let Some(version_line) = lines.next() else {
@@ -81,7 +79,7 @@ fn format_entries<'a>(count: usize, lines: impl Iterator<Item = String> + 'a) ->
     text
 }
 
-/// `<topic> <partition> <offset>` a line.
+/// Each entry is `<topic> <partition> <offset>`.
 pub fn parse_offsets(text: &str) -> Result<PartitionOffsets, CheckpointError> {
     let entries = parse_entries(text, |line| {
         let mut words = line.split_whitespace();
@@ -105,8 +103,8 @@ pub fn format_offsets(offsets: &PartitionOffsets) -> String {
     )
 }
 
-/// `<epoch> <start offset>` a line. The file of a young log is not synced: a number that power loss cut short must not
-/// pass for a smaller one, so the last line must be whole.
+/// Each entry is `<epoch> <start offset>`. The file is not always synced, so its last line must be complete:
+/// a number that a power loss cut short would otherwise pass for a smaller one.
 pub fn parse_epochs(text: &str) -> Result<Vec<EpochEntry>, CheckpointError> {
     let is_cut = !text.ends_with('\n') || text.lines().nth(1).is_none();
     if !text.is_empty() && is_cut {
@@ -132,7 +130,7 @@ pub fn format_epochs(epochs: &[EpochEntry]) -> String {
     )
 }
 
-/// `version: 0` and `topic_id: <22 characters>`, without a last new line.
+/// As in Kafka, the text does not end with a newline.
 pub fn format_partition_metadata(topic_id: Uuid) -> String {
     format!(
         "version: {CURRENT_VERSION}\ntopic_id: {}",
@@ -140,7 +138,7 @@ pub fn format_partition_metadata(topic_id: Uuid) -> String {
     )
 }
 
-/// `None` for a file that power loss left empty.
+/// Returns `None` for a file that a power loss left empty.
 pub fn parse_partition_metadata(text: &str) -> Result<Option<Uuid>, CheckpointError> {
     let text = text.trim_matches(['\0', '\n', '\r', ' ']);
     if text.is_empty() {
@@ -171,12 +169,11 @@ pub fn parse_partition_metadata(text: &str) -> Result<Option<Uuid>, CheckpointEr
     }
 }
 
-/// `{"version":0,"brokerEpoch":56}`.
 pub fn format_clean_shutdown(broker_epoch: i64) -> String {
     format!("{{\"version\":{CURRENT_VERSION},\"brokerEpoch\":{broker_epoch}}}")
 }
 
-/// The broker epoch; -1 for a file of a Kafka before 3.9 (it is empty) or one that does not parse.
+/// Returns the broker epoch, or -1 if the file has none. Older versions of Kafka leave the file empty.
 pub fn parse_clean_shutdown(text: &str) -> i64 {
     serde_json::from_str::<serde_json::Value>(text)
         .ok()

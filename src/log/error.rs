@@ -1,7 +1,6 @@
-//! What can go wrong in the log: one enum for the layer, mapped to wire codes by `api/error_map.rs` alone.
+//! The errors of the log layer. Only `api/error_map.rs` turns them into error codes.
 //!
-//! Three families: the caller asked for something the log does not hold or may not take (offsets, records,
-//! producer state), the log directory failed (`Storage`, `DirectoryOffline`), the log is gone (`Closed`).
+//! Clients see many of these texts, which is why they follow Kafka's word for word.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,7 +11,6 @@ use uuid::Uuid;
 use super::TopicPartition;
 use super::validator::ValidationError;
 
-/// An error of the log layer. Cheap to clone: it is kept for a directory that went offline.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
     #[error(
@@ -26,7 +24,7 @@ pub enum LogError {
         log_end_offset: i64,
     },
 
-    /// A batch whose bytes are wrong: CRC, length, count (CORRUPT_MESSAGE).
+    /// A batch has a wrong checksum, length or count, or is damaged on disk (CORRUPT_MESSAGE).
     #[error("{reason}")]
     CorruptRecord { reason: String },
 
@@ -52,11 +50,11 @@ pub enum LogError {
         max: usize,
     },
 
-    /// The validator refused the records; carries which ones (KIP-467).
+    /// The validator refused records, and says which ones (KIP-467).
     #[error(transparent)]
     Validation(#[from] ValidationError),
 
-    /// INVALID_RECORD, found outside of the validator.
+    /// A check outside the validator refused a record (INVALID_RECORD).
     #[error("{reason}")]
     InvalidRecord { reason: String },
 
@@ -92,7 +90,7 @@ pub enum LogError {
         current: Uuid,
     },
 
-    /// An I/O error: the log directory is offline from here on (KAFKA_STORAGE_ERROR).
+    /// An I/O error has taken the log directory offline (KAFKA_STORAGE_ERROR).
     #[error("Error while {operation} {} in dir {}: {source}", path.display(), dir.display())]
     Storage {
         dir: PathBuf,
@@ -101,8 +99,7 @@ pub enum LogError {
         source: Arc<io::Error>,
     },
 
-    /// No room is left: the directory stays online, nothing was changed, and the same call succeeds when there is room again
-    /// (KAFKA_STORAGE_ERROR).
+    /// The disk is full. Nothing was changed, and the call can be retried (KAFKA_STORAGE_ERROR).
     #[error("No space left while {operation} {} in dir {}", path.display(), dir.display())]
     NoSpace {
         dir: PathBuf,
@@ -114,7 +111,7 @@ pub enum LogError {
     #[error("The log dir {} is offline due to a previous I/O error", dir.display())]
     DirectoryOffline { dir: PathBuf },
 
-    /// Every log dir is offline, or the wanted one is not there.
+    /// Every log directory is offline, or the requested one is unknown.
     #[error("No log directory is available")]
     NoLogDirectory,
 
@@ -125,15 +122,15 @@ pub enum LogError {
     )]
     LockHeld { path: PathBuf },
 
-    /// The log was closed or deleted while somebody still held it (NOT_LEADER_OR_FOLLOWER / UNKNOWN_TOPIC).
+    /// The log was closed or deleted while the caller still held it.
     #[error("The log of {topic_partition} is closed")]
     Closed { topic_partition: TopicPartition },
 
-    /// The logs were being loaded when the node was told to end.
-    #[error("The node shuts down")]
+    /// The node was stopped while it loaded its logs.
+    #[error("The node is shutting down")]
     ShuttingDown,
 
-    /// What is on disk cannot be this log (a folder's name, two folders of one partition).
+    /// The log directories contradict each other, for example with two different logs of one partition.
     #[error("{reason}")]
     InvalidLogDirectory { reason: String },
 }

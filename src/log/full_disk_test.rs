@@ -1,5 +1,5 @@
-//! A disk that is full, or fails, at any call: what is acknowledged stays, what is refused is not there, and a full disk
-//! needs no restart.
+//! A disk that is full, or fails, at any call: what is acknowledged stays, what is refused is not there, and
+//! a full disk needs no restart.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -688,7 +688,7 @@ fn room_that_is_set_aside_comes_back_when_the_dir_is_full_and_when_the_log_is_id
     assert_eq!(offsets(&log), (0..610).collect::<Vec<i64>>());
 }
 
-/// What retention goes by where records have no time stamps.
+/// What retention goes by where records have no timestamps.
 #[test]
 fn file_that_is_only_recovered_stays_as_old_as_it_is() {
     let dir = tempfile::tempdir().unwrap();

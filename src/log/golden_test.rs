@@ -1,5 +1,5 @@
-//! Logs that Apache Kafka wrote, opened from copies: what is found must be what Kafka says, and indexes that are built
-//! anew must be Kafka's byte by byte.
+//! Logs that Apache Kafka wrote, opened from copies: what is found must be what Kafka says, and indexes that
+//! are built anew must be Kafka's byte by byte.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,8 @@ struct Opened {
     manager: LogManager,
 }
 
-/// A copy of a folder's `data`, loaded. The clock is at the end of the last run, so that no producer has expired.
+/// A copy of a folder's `data`, loaded. The clock is at the end of the last run, so that no producer has
+/// expired.
 fn open(name: &str) -> Opened {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
@@ -80,7 +81,8 @@ fn epochs_of(expected: &Value) -> Vec<(i32, i64)> {
         .collect()
 }
 
-/// Reads the log from its first segment's base to the end by fetches of a small size, and compares every record.
+/// Reads the log from its first segment's base to the end by fetches of a small size, and compares every
+/// record.
 fn assert_records(log: &UnifiedLog, expected: &Value) {
     use base64::Engine;
     let decode = |value: &Value| {
@@ -349,8 +351,8 @@ fn indexes_built_anew_are_kafkas_byte_by_byte() {
             };
             let found = fs::read(&path).unwrap();
             let wanted = without_padding(&original, entry_size);
-            // An active segment that was killed lacks the entry that closing it writes; one that was closed and opened again
-            // has one more in the middle.
+            // An active segment that was killed lacks the entry that closing it writes; one that was closed
+            // and opened again has one more in the middle.
             let folder = path.parent().unwrap().file_name().unwrap().to_str().unwrap();
             let was_reopened =
                 name.starts_with("cluster3") || folder.starts_with("__") || folder.starts_with("restarted");
@@ -392,7 +394,8 @@ fn logs_of_old_formats_open_are_read_and_searched_and_get_new_indexes() {
             for kind in ["index", "timeindex"] {
                 let index = folder.path().join(format!("{:020}.{kind}", 0));
                 if without_indexes && index.exists() {
-                    // Brokers of that time made one entry an append: the same as one a batch where an append was one batch.
+                    // Brokers of that time made one entry an append: the same as one a batch where an append
+                    // was one batch.
                     let name = folder.file_name().into_string().unwrap();
                     if !name.contains("none") && !name.contains("mixed") {
                         indexes.push((index.clone(), fs::read(&index).unwrap()));

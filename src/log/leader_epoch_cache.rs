@@ -1,15 +1,13 @@
-//! Which leader epoch began at which offset (Kafka's LeaderEpochFileCache). Pure: the file is the log's to write.
+//! The offset at which each leader epoch starts (Kafka's LeaderEpochFileCache). Pure.
 //!
-//! Invariant: epochs and start offsets both grow strictly; a new entry removes those that contradict it.
+//! Invariant: epochs and start offsets both increase strictly. A new entry removes those that contradict it.
 
-/// `epoch`'s first offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEntry {
     pub epoch: i32,
     pub start_offset: i64,
 }
 
-/// "No epoch" in questions and answers.
 pub const UNDEFINED_EPOCH: i32 = -1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,7 +36,7 @@ impl LeaderEpochCache {
         self.entries.last().map(|entry| entry.epoch)
     }
 
-    /// Notes that `epoch` starts at `start_offset`; true when the cache changed and must be written down.
+    /// Notes that `epoch` starts at `start_offset`. Returns true if the cache changed.
     pub fn assign(&mut self, epoch: i32, start_offset: i64) -> bool {
         if epoch < 0 || start_offset < 0 {
             return false;
@@ -49,7 +47,6 @@ impl LeaderEpochCache {
         {
             return false;
         }
-        // As in Kafka an entry that contradicts older ones wins over them, whether it comes from a leader or a repair.
         while self
             .entries
             .last()
@@ -72,7 +69,7 @@ impl LeaderEpochCache {
         let higher = self.entries.partition_point(|entry| entry.epoch <= requested);
         let next = self.entries.get(higher)?;
         match higher.checked_sub(1) {
-            // Below all that are known: the data of that epoch is gone, the follower starts where the log does.
+            // The records of that epoch are deleted, so the follower goes on where the log starts.
             None => Some((requested, next.start_offset)),
             Some(floor) => Some((self.entries[floor].epoch, next.start_offset)),
         }
@@ -83,7 +80,7 @@ impl LeaderEpochCache {
         after.checked_sub(1).map(|index| self.entries[index].epoch)
     }
 
-    /// Removes the epochs that start at or after `end_offset`; true when there were any.
+    /// Removes the epochs that start at or above `end_offset`. Returns true if there were any.
     pub fn truncate_from_end(&mut self, end_offset: i64) -> bool {
         if end_offset < 0 {
             return false;

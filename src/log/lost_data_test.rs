@@ -45,7 +45,8 @@ impl TestNode {
         }
     }
 
-    /// Segments at 0, 10 and 20 with the leader epochs 0, 1 and 2. The log ends at 30, and nothing is flushed.
+    /// Segments at 0, 10 and 20 with the leader epochs 0, 1 and 2. The log ends at 30, and nothing is
+    /// flushed.
     pub fn with_three_segments() -> Self {
         let node = Self::start(Arc::default(), 100);
         for epoch in 0..3 {

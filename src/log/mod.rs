@@ -1,23 +1,20 @@
-//! DISK: one partition's log, log directories, checkpoints, recovery, retention.
+//! The logs on disk: each partition's records, the log directories, recovery, retention and compaction.
 //!
-//! Owns every file of a log directory but `meta.properties` and the metadata log's quorum files. The map:
+//! | folder or file | job |
+//! | --- | --- |
+//! | `manager/` | all logs of a node: loading, placing, moving, checkpoints, background threads, shutdown |
+//! | `unified_log/` | one partition's log: append, read, flush, retention, truncation, scrub |
+//! | `recovery/` | loads a partition's folder at a start |
+//! | `cleaner/` | compaction |
+//! | `producer_state/` | duplicates, sequences and open transactions of producers |
+//! | `segment/` | one `.log` file, its indexes and its damaged ranges |
+//! | `dirs/` | one log directory: offline or full, file names, open files |
+//! | `validator.rs` | the checks of a producer's batch |
+//! | `leader_epoch_cache.rs` | the offset at which each leader epoch starts |
+//! | `checkpoint.rs`, `meta_properties.rs` | the formats of the small text files |
 //!
-//! ```text
-//! log_manager      log dirs: lock, clean-shutdown file, checkpoints, loading, deletion, retention pass
-//!   log_move       a log on its way to another directory
-//!   unified_log    one partition: append, read, offsets, truncation, retention
-//!     recovery     what is done to its files at start
-//!     segment      .log + offset_index + time_index + transaction_index
-//!     producer_state*  verification*  leader_epoch_cache*            (pure)
-//!     validator*   the rules for producers' records
-//!   log_cleaner    compaction: which log, what stays, the swap (log_replace)
-//!   log_scrubber   reads closed segments again, slowly; known_bad: what it (or a recovery) found; damage: how far that goes;
-//!                  offset_order*: offsets that cannot be right
-//!   checkpoint, clean_shutdown, partition_metadata    small text files, replaced atomically
-//!   open_file_cache  which of the files are open
-//! ```
-//!
-//! Never knows replicas, requests or error codes of the wire.
+//! A *log directory* is one entry of `log.dirs`, and a *folder* holds one partition in it. This layer knows
+//! nothing of replicas, requests or error codes. `docs/durability.md` says what it promises.
 
 pub mod meta_properties;
 pub mod validator;

@@ -1,11 +1,13 @@
-//! Random operations on one log against a model, with kills, power losses and failing disks; one seed, one run.
+//! Random operations on one log against a model, with kills, power losses and failing disks; one seed, one
+//! run.
 //!
 //! `KAVKA_LOG_MODEL_SEEDS` and `KAVKA_LOG_MODEL_STEPS` make it long; a failure names its seed.
 //!
 //! Invariants:
-//! - after a kill or a failed write all that was acknowledged is there, and at most the append that failed besides;
-//! - after power loss all below the recovery point (with flush.messages=1: all that was acknowledged) is there, and what follows is a prefix of records that were once
-//!   written at these offsets;
+//! - after a kill or a failed write all that was acknowledged is there, and at most the append that failed
+//!   besides;
+//! - after power loss all below the recovery point (with flush.messages=1: all that was acknowledged) is
+//!   there, and what follows is a prefix of records that were once written at these offsets;
 //! - after a clean shutdown (and power loss) the log is what it was;
 //! - every batch lies in the leader epoch that its header has; offsets are in order (`check_invariants`);
 //! - a bit that flips above the recovery point ends the log there, one below it costs its batch alone;
@@ -218,7 +220,8 @@ impl Model {
     }
 
     fn truncate(&mut self) {
-        // To a batch's begin: what is left of one that is cut in its middle ends earlier after a restart, as in Kafka.
+        // To a batch's begin: what is left of one that is cut in its middle ends earlier after a restart, as
+        // in Kafka.
         let wanted = self.random.i64(self.start..=self.end);
         let bytes = self
             .log
@@ -243,7 +246,8 @@ impl Model {
         self.forget_producer();
     }
 
-    /// What the producer sent may be gone: it goes on where the log is, or as another if the log does not know it.
+    /// What the producer sent may be gone: it goes on where the log is, or as another if the log does not
+    /// know it.
     fn forget_producer(&mut self) {
         self.last_produced = None;
         let known = self.log.active_producers();
@@ -362,7 +366,8 @@ impl Model {
         self.forget_producer();
     }
 
-    /// A write fails, perhaps half done: the directory is offline, the process ends, and starts on a disk that works.
+    /// A write fails, perhaps half done: the directory is offline, the process ends, and starts on a disk
+    /// that works.
     fn fail_write(&mut self) {
         let (bytes, values) = self.batch(false);
         self.note_history(&values);
@@ -494,7 +499,8 @@ fn power_loss_leaves_what_flush_ms_and_rolls_made_durable() {
     }
 }
 
-/// A disk that forgets below the recovery point: the scrub, or a start that has to build an index anew, finds it; all else is read as it was.
+/// A disk that forgets below the recovery point: the scrub, or a start that has to build an index anew, finds
+/// it; all else is read as it was.
 #[test]
 fn bit_flip_in_a_closed_segment_costs_its_batch_alone() {
     for seed in 0..60 {

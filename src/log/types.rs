@@ -1,35 +1,34 @@
-//! The values that go into and come out of a log: plain data, no behaviour. Pure.
+//! The plain values that go into a log and come out of it. Pure.
 
 use crate::io::disk::FileSlice;
 
-/// Who appends: what is checked and how producer errors are answered depends on it.
+/// Says who appends, which decides the checks that apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum AppendOrigin {
-    /// A fetch from the leader: offsets are set, producer state is taken as it comes.
+    /// A follower appends what it fetched. The offsets are set, and the leader has checked the producers.
     Replication,
-    /// Transaction markers and group records that a coordinator of this node writes.
+    /// A coordinator appends transaction markers or its own records.
     Coordinator,
-    /// A producer: all checks.
+    /// A producer appends, and all checks apply.
     Client,
-    /// The Raft leader's own records.
+    /// The Raft leader appends to the metadata log.
     RaftLeader,
 }
 
-/// Up to where a read sees.
+/// Says how far a read may go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FetchIsolation {
-    /// Replicas: to the log end.
+    /// Replicas read up to the log end.
     LogEnd,
-    /// Consumers (read_uncommitted): to the high watermark.
+    /// Consumers with read_uncommitted read up to the high watermark.
     HighWatermark,
-    /// Consumers (read_committed): to the last stable offset, with the aborted transactions.
+    /// Consumers with read_committed read up to the last stable offset, and get the aborted transactions.
     TxnCommitted,
 }
 
-/// `relative_position_in_segment` when only the offset is known.
 pub const UNKNOWN_FILE_POSITION: i64 = -1;
 
-/// An offset with the place of its batch on disk, so that two of them give a number of bytes.
+/// An offset and the position of its batch on disk. Two of them tell how many bytes lie between.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogOffsetMetadata {
     pub message_offset: i64,
@@ -51,7 +50,6 @@ impl LogOffsetMetadata {
         self.relative_position_in_segment == UNKNOWN_FILE_POSITION
     }
 
-    /// Is this offset in an older segment than `that`?
     pub fn on_older_segment(&self, that: &LogOffsetMetadata) -> bool {
         self.segment_base_offset < that.segment_base_offset
     }
@@ -60,17 +58,17 @@ impl LogOffsetMetadata {
         self.segment_base_offset == that.segment_base_offset
     }
 
-    /// Bytes from this up to `that`; `None` when they lie in different segments or are not placed.
+    /// Returns `None` unless both positions are known and lie in the same segment.
     pub fn bytes_until(&self, that: &LogOffsetMetadata) -> Option<i64> {
         (self.on_same_segment(that) && !self.is_offset_only() && !that.is_offset_only())
             .then(|| that.relative_position_in_segment - self.relative_position_in_segment)
     }
 }
 
-/// What an append did.
+/// The result of an append.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogAppendInfo {
-    /// -1 when nothing was appended (an empty set of records, a follower that had them all).
+    /// This is -1 if nothing was appended.
     pub first_offset: i64,
     pub last_offset: i64,
     pub last_leader_epoch: i32,
@@ -79,23 +77,23 @@ pub struct LogAppendInfo {
     pub log_append_time: i64,
     pub log_start_offset: i64,
     pub valid_bytes: usize,
-    /// The records were there already (an idempotent producer's retry): nothing was written, the offsets and
-    /// `max_timestamp`/`log_append_time` are those of the first append.
+    /// True if an idempotent producer retried a batch. Nothing was written, and the offsets and
+    /// `log_append_time` are those of the first append.
     pub duplicate: bool,
-    /// Where the log ends after it: what the first batch was appended at plus its bytes.
+    /// The log end offset after the append.
     pub log_end_offset: i64,
 }
 
-/// What a read found: ranges of files, no bytes are touched.
+/// The result of a read. It names ranges of files and holds no records.
 #[derive(Debug, Clone)]
 pub struct FetchDataInfo {
-    /// In order; all of one segment. Empty when there is nothing to read at the offset.
+    /// The ranges lie in one segment. There are none if there is nothing to read at the offset.
     pub slices: Vec<FileSlice>,
-    /// The fetch offset with its place (start of the batch that holds it).
+    /// The fetch offset and the position of the batch that holds it.
     pub fetch_offset_metadata: LogOffsetMetadata,
     /// The first batch does not fit in `max_bytes` and was cut (only without `min_one_message`).
     pub first_entry_incomplete: bool,
-    /// With `TxnCommitted`: the aborted transactions that touch the range.
+    /// The aborted transactions that overlap the ranges, if the isolation is `TxnCommitted`.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
 }
 
@@ -120,7 +118,7 @@ pub struct AbortedTransaction {
     pub first_offset: i64,
 }
 
-/// The answer to a search by time: the record's own time stamp and offset.
+/// The answer to a search by time: the record's own timestamp and offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampAndOffset {
     pub timestamp: i64,
@@ -135,7 +133,7 @@ pub struct ProducerStateSummary {
     pub producer_epoch: i16,
     pub last_sequence: i32,
     pub last_timestamp: i64,
-    /// -1: none yet.
+    /// This is -1 until the producer's first marker.
     pub coordinator_epoch: i32,
     /// The first offset of the open transaction, or -1.
     pub current_txn_start_offset: i64,

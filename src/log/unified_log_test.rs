@@ -158,7 +158,8 @@ fn read_from_the_middle_of_a_batch_gives_the_whole_batch_within_the_isolation() 
 fn read_of_every_offset_finds_its_batch_or_the_next_where_offsets_are_missing() {
     let fixture = fixture(&[]);
     let mut random = fastrand::Rng::with_seed(5);
-    // First and last offset of each batch; some larger than the distance of index entries, some with a gap before them.
+    // First and last offset of each batch; some larger than the distance of index entries, some with a gap
+    // before them.
     let mut batches: Vec<(i64, i64)> = Vec::new();
     for number in 0..400 {
         let base_offset = fixture.log.log_end_offset() + if number % 3 == 1 { random.i64(1..5) } else { 0 };

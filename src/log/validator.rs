@@ -1,10 +1,10 @@
-//! Kafka's LogValidator, with the checks of UnifiedLog before it: what a leader checks before it appends.
+//! Checks a batch before a leader appends it, and assigns its offsets (Kafka's LogValidator). Pure.
 //!
-//! Accepts and refuses exactly what Kafka 4.4 does, with its texts. The common path copies no payload and allocates
-//! nothing: a walk over the records, inflating in a stream, and a new header. New bytes are made only where the
-//! topic asks for another codec or for LogAppendTime, or the producer's header has a wrong max time stamp.
+//! It accepts and refuses exactly what Kafka 4.4 does, with the same texts. Usually it only walks over the
+//! records and makes a new header, without copying or allocating. It copies the batch only if the topic
+//! demands another codec or LogAppendTime, or if the header has a wrong largest timestamp.
 //!
-//! Never assigns sequences, never looks at producer state (that is `producer_state`'s), never reads the clock.
+//! Sequences and producer epochs are checked in `producer_state`.
 
 use std::fmt;
 
@@ -25,18 +25,16 @@ use crate::record::{
     RECORD_BATCH_OVERHEAD, RawRecord, RecordError, TimestampType, crc_is_valid,
 };
 
-/// Details of refused records that an error carries at most: a compressed batch may hold far more records than an
-/// answer can name.
+/// An error names at most this many refused records. A compressed batch can hold far more.
 const RECORD_ERRORS_MAX: usize = 100_000;
 
 /// What the topic's configuration demands of an append.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidatorConfig {
-    /// For messages only.
+    /// Only error messages use this.
     pub topic_partition: TopicPartition,
-    /// `compression.type`; none is `producer`: keep the producer's codec.
+    /// `compression.type`. `None` stands for `producer`, which keeps the producer's codec.
     pub compression: Option<Compression>,
-    /// Level of the codec above, where the topic sets one.
     pub compression_level: Option<i32>,
     pub compacted: bool,
     pub timestamp_type: TimestampType,
@@ -44,9 +42,9 @@ pub struct ValidatorConfig {
     pub timestamp_before_max_ms: i64,
     /// `message.timestamp.after.max.ms`
     pub timestamp_after_max_ms: i64,
-    /// `max.message.bytes`: a batch above is refused before it is read.
+    /// `max.message.bytes`
     pub max_message_bytes: i32,
-    /// `max.decompressed.message.bytes`: limit of a single record in a compressed batch.
+    /// `max.decompressed.message.bytes`, which limits each record of a compressed batch.
     pub max_decompressed_message_bytes: i32,
     pub partition_leader_epoch: i32,
 }
@@ -54,16 +52,16 @@ pub struct ValidatorConfig {
 /// One batch that may be appended. Bytes 0..16 of `records` are not final: write `header.prefix()` instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidatedRecords {
-    /// The batch: the producer's bytes where nothing had to change, else new ones.
+    /// The producer's own bytes, unless the batch had to change.
     pub records: Bytes,
     /// The header as it will be stored, with base offset and leader epoch assigned.
     pub header: BatchHeader,
     pub max_timestamp: i64,
-    /// The offset for the time index: of the batch's last record, as Kafka has it; -1 without a time stamp.
+    /// The batch's last offset, which the time index uses, or -1 if it has no timestamp.
     pub shallow_offset_of_max_timestamp: i64,
-    /// The append time where the topic's time stamps are LogAppendTime, else -1.
+    /// The append time where the topic's timestamps are LogAppendTime, else -1.
     pub log_append_time_ms: i64,
-    /// The bytes were built anew (recompression, offsets).
+    /// True if the batch was rebuilt with another codec.
     pub rewritten: bool,
 }
 
@@ -72,8 +70,7 @@ impl ValidatedRecords {
         self.header.last_offset()
     }
 
-    /// Gives the batch other offsets than it was validated with, so that an append may validate before it takes the
-    /// log's lock and learn its first offset afterwards. (The CRC does not cover offsets.)
+    /// Moves the batch to other offsets. Its checksum does not cover them.
     pub fn assign_first_offset(&mut self, first_offset: i64) {
         let last_offset = first_offset + i64::from(self.header.records_count) - 1;
         self.header.base_offset = last_offset.wrapping_sub(i64::from(self.header.last_offset_delta));
@@ -111,7 +108,7 @@ pub enum ValidationError {
     /// MESSAGE_TOO_LARGE
     #[error("{0}")]
     RecordTooLarge(String),
-    /// UNKNOWN_SERVER_ERROR: where Kafka throws what is no protocol error (damaged compressed data).
+    /// UNKNOWN_SERVER_ERROR, which Kafka answers for damaged compressed data.
     #[error("{0}")]
     Unexpected(String),
 }
@@ -165,7 +162,7 @@ pub fn validate(
     let source = header.compression()?;
     let target = config.compression.unwrap_or(source);
     validate_batch(&header, config, origin)?;
-    // Control records stay uncompressed where they are.
+    // Control records are never compressed.
     let in_place = source == target || (source == Compression::None && header.is_control());
     let mut checker = RecordChecker::new(&header, config, now_ms);
     let payload = &batch[RECORD_BATCH_OVERHEAD..];
@@ -184,8 +181,8 @@ pub fn validate(
             checker.check_partial(shape)
         })?;
     }
-    // With a codec in play Kafka builds the batch anew if its offsets are not 0, 1, 2...; having skipped keys and
-    // values it cannot, and fails. (Without one it does not look at them.)
+    // Kafka tries to rebuild a compressed batch whose offsets are not 0, 1, 2 and so on. That fails, because
+    // it has skipped the keys and values. It ignores the offsets of an uncompressed batch.
     let compressed = source != Compression::None;
     if compressed && checker.offsets_out_of_order && checker.errors.is_empty() {
         return Err(ValidationError::Unexpected(
@@ -203,8 +200,8 @@ pub fn validate(
     ))
 }
 
-/// UnifiedLog's checks of every batch, and LogValidator's that there is one. Ignores a batch that is cut off at the
-/// end, as Kafka does.
+/// Checks size and checksum, and that there is exactly one batch. As in Kafka, an incomplete batch at the end
+/// is ignored.
 fn analyze(
     records: &Bytes,
     config: &ValidatorConfig,
@@ -270,7 +267,7 @@ fn analyze(
     Ok((header, batch))
 }
 
-/// LogValidator's checks of the header of a client's batch.
+/// Checks the header of a client's batch.
 fn validate_batch(
     header: &BatchHeader,
     config: &ValidatorConfig,
@@ -312,7 +309,7 @@ fn validate_batch(
     Ok(())
 }
 
-/// The checks of each record, and what they add up to.
+/// Checks each record, and collects the errors and the largest timestamp.
 struct RecordChecker<'a> {
     header: BatchHeader,
     config: &'a ValidatorConfig,
@@ -358,7 +355,7 @@ impl<'a> RecordChecker<'a> {
         self.check(shape, "PartialDefaultRecord", -1);
     }
 
-    /// `null_size` is how Kafka prints the size of a null in its class of record `name`.
+    /// Kafka's error text contains the `name` of its record class, which prints a null as `null_size` bytes.
     #[inline]
     fn check(&mut self, shape: &RecordShape, name: &str, null_size: i32) {
         let timestamp = record_timestamp(&self.header, shape.timestamp_delta);
@@ -422,7 +419,7 @@ impl<'a> RecordChecker<'a> {
         }
     }
 
-    /// The max time stamp of the batch's records, if none was refused.
+    /// Returns the largest timestamp, or the errors if any record was refused.
     fn finish(self) -> Result<i64, ValidationError> {
         if self.errors.is_empty() {
             return Ok(self.max_timestamp);
@@ -461,7 +458,7 @@ impl fmt::Display for RecordErrorDetail {
     }
 }
 
-/// Gives the batch its offsets, epoch and time stamps; its payload stays.
+/// Gives the batch its offsets, epoch and timestamps; its payload stays.
 fn assign(
     header: &BatchHeader,
     batch: Bytes,
@@ -514,7 +511,7 @@ fn validated(
     }
 }
 
-/// Builds the batch anew with the topic's codec.
+/// Rebuilds the batch with the topic's codec.
 fn rewrite(
     mut checker: RecordChecker<'_>,
     payload: &[u8],

@@ -1,7 +1,7 @@
-//! Builds a magic 2 batch from records: for coordinators, raft, recompression and tests.
+//! Builds a batch of magic 2 from records, for coordinators, raft, compaction and recompression.
 //!
-//! Invariants: offsets rise; the base time stamp is the first record's (or the delete horizon); the built batch has a
-//! valid CRC. What cannot be a batch is an error of [`BatchBuilder::build`], never a panic.
+//! Offsets must increase. The base timestamp is the first record's, unless there is a delete horizon. Invalid
+//! input makes [`BatchBuilder::build`] fail, and never causes a panic.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -15,19 +15,19 @@ use crate::record::{
     NO_SEQUENCE, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD, RawRecord, RecordError, TimestampType,
 };
 
-/// A header to append.
+/// The key and value of a record header.
 pub type HeaderRef<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// What a batch's header says beside what follows from its records.
+/// The fields of a batch's header that do not follow from its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchOptions {
     pub base_offset: i64,
     pub partition_leader_epoch: i32,
     pub compression: Compression,
-    /// None: the codec's default level.
+    /// `None` stands for the codec's default level.
     pub compression_level: Option<i32>,
     pub timestamp_type: TimestampType,
-    /// The max time stamp of a LogAppendTime batch.
+    /// The max timestamp of a LogAppendTime batch.
     pub log_append_time_ms: i64,
     pub producer_id: i64,
     pub producer_epoch: i16,
@@ -107,7 +107,7 @@ impl BatchOptions {
     }
 }
 
-/// A batch without records: what compaction leaves to keep a producer's last sequence and the offsets.
+/// Builds a batch without records. Compaction leaves one to preserve a producer's last sequence and offset.
 pub fn empty_batch(
     options: BatchOptions,
     last_offset: i64,
@@ -148,7 +148,7 @@ fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordE
 #[derive(Debug)]
 pub struct BatchBuilder {
     options: BatchOptions,
-    /// Room for the header, then the records.
+    /// Space for the header, followed by the records.
     batch: BytesMut,
     count: i32,
     base_timestamp: Option<i64>,
@@ -345,7 +345,7 @@ fn body_size(
         + headers_size
 }
 
-/// The size of bytes and of their size.
+/// The encoded size of a key or value, including its length prefix.
 fn sized(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| size_of_varlong(bytes.len() as i64) + bytes.len())
 }

@@ -1,7 +1,7 @@
-//! The five codecs, as Kafka writes and reads them: names, ids, and compression in one go.
+//! Kafka's five codecs: their names and ids, and compression. [`crate::record::inflate`] decompresses.
 //!
-//! Inflating is [`crate::record::inflate`]'s. What is written here reads on any Kafka client: gzip members, snappy in
-//! snappy-java's framing, LZ4 frames of independent 64 KiB blocks, zstd frames.
+//! The output has the framing that every Kafka client reads: gzip members, snappy-java streams, LZ4 frames of
+//! independent 64 KiB blocks, and zstd frames.
 
 use std::fmt;
 use std::io::Write;
@@ -9,7 +9,7 @@ use std::io::Write;
 use crate::record::inflate::Inflater;
 use crate::record::{RecordError, lz4_high};
 
-/// What snappy-java starts a stream with, followed by version and lowest compatible version.
+/// A snappy-java stream starts with these bytes, its version and the lowest compatible version.
 pub(crate) const SNAPPY_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const SNAPPY_VERSION: u32 = 1;
 const SNAPPY_BLOCK_SIZE: usize = 32 * 1024;
@@ -79,8 +79,8 @@ impl fmt::Display for Compression {
     }
 }
 
-/// Compresses a payload in one go. `level` none is the codec's default in Kafka (gzip 6, zstd 3); snappy has no
-/// levels, and LZ4 is always written by the fast compressor.
+/// Compresses a whole payload. Without a `level`, Kafka's default for the codec applies. Snappy has no
+/// levels.
 pub fn compress(
     compression: Compression,
     level: Option<i32>,

@@ -1,7 +1,6 @@
-//! Control records: the key's type, and the bodies that a log reader needs.
+//! Control records: the type in their key, and the value of a transaction marker.
 //!
-//! Bodies of raft's control records (leader change, snapshot header and footer, KRaft version and voters) are
-//! `protocol`'s messages: here only their keys are made and told apart.
+//! The values of raft's control records are messages in `protocol`. This file only knows their keys.
 
 use bytes::Bytes;
 
@@ -16,7 +15,7 @@ pub enum ControlRecordType {
     SnapshotFooter,
     KraftVersion,
     KraftVoters,
-    /// A type of a later Kafka: readers skip it.
+    /// A type that a later version of Kafka has added. Readers skip it.
     Unknown(i16),
 }
 
@@ -111,7 +110,7 @@ impl EndTransactionMarker {
     }
 }
 
-/// A control batch of one record. `options` gives offset, epochs and producer; the control flag is set here.
+/// Builds a control batch of one record. The caller need not set `is_control` in `options`.
 pub fn control_batch(
     options: BatchOptions,
     control_type: ControlRecordType,
@@ -128,7 +127,7 @@ pub fn control_batch(
     builder.build()
 }
 
-/// The control type of a control batch: that of its first record.
+/// Returns the type of a control batch's first record.
 pub fn control_type_of(batch: &Bytes) -> Result<ControlRecordType, RecordError> {
     let record = records_of(batch)?.next().transpose()?;
     match record.and_then(|record| record.key) {
@@ -137,7 +136,7 @@ pub fn control_type_of(batch: &Bytes) -> Result<ControlRecordType, RecordError> 
     }
 }
 
-/// The marker in a control batch of a transaction; none if it is another control batch.
+/// Returns the batch's COMMIT or ABORT marker, or `None` for any other control batch.
 pub fn end_transaction_marker_of(batch: &Bytes) -> Result<Option<EndTransactionMarker>, RecordError> {
     let Some(record) = records_of(batch)?.next().transpose()? else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! Why bytes are not a record batch or not a record.
+//! The ways in which bytes can fail to be a record batch or a record.
 
 use crate::record::Compression;
 
@@ -45,7 +45,7 @@ pub enum RecordError {
     InvalidControlRecord(&'static str),
 }
 
-/// How a record inside a batch breaks the format. The texts are Kafka's: clients see them.
+/// The ways in which a record can break the format. Clients see these texts, so they are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRecord {
     #[error("Found invalid record structure")]

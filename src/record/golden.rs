@@ -1,6 +1,6 @@
-//! Test support: the log directories in `tests/golden/` that Apache Kafka wrote, and what is in them.
+//! Gives tests the log directories in `tests/golden/`, which Apache Kafka wrote, and their expected content.
 //!
-//! Read only: a test that lets something write must copy with [`copy_data`] first.
+//! A test that writes to one must first copy it with [`copy_data`].
 
 #![allow(dead_code, clippy::unwrap_used, clippy::expect_used)] // A shelf of helpers for tests.
 
@@ -28,10 +28,10 @@ pub(crate) const FOLDERS: [&str; 13] = [
 
 /// A partition's folder with what a correct reader finds in it.
 pub(crate) struct GoldenPartition {
-    /// For messages: golden folder and partition folder.
+    /// Names the golden folder and the partition in failure messages.
     pub(crate) name: String,
     pub(crate) directory: PathBuf,
-    /// Fields: see `tests/golden/README.md`.
+    /// `tests/golden/README.md` describes the fields.
     pub(crate) expected: Value,
 }
 
@@ -66,7 +66,6 @@ pub(crate) fn partitions(folder: &str) -> Vec<GoldenPartition> {
     partitions
 }
 
-/// One partition folder.
 pub(crate) fn partition(folder: &str, name: &str) -> GoldenPartition {
     let name = format!("{folder}/{name}");
     partitions(folder)

@@ -88,8 +88,8 @@ fn record_json(header: &BatchHeader, record: &Record) -> Value {
     found
 }
 
-/// Reads a file as a recovering log would: up to the first batch that is torn or fails its CRC. Batches that fail
-/// are listed too, as the expected files do.
+/// Reads a file as a recovering log would: up to the first batch that is torn or fails its CRC. Batches that
+/// fail are listed too, as the expected files do.
 fn read_file(file: &str, bytes: &Bytes, batches: &mut Vec<Value>, records: &mut Vec<Value>) -> usize {
     let mut valid_bytes = 0;
     let mut damaged = false;
@@ -224,7 +224,7 @@ fn rebuild(header: &BatchHeader, batch: &Bytes) -> bool {
     builder.override_last_offset(header.last_offset());
     let built = builder.build().unwrap();
     if header.base_timestamp != BatchHeader::parse(&built).unwrap().base_timestamp {
-        // LogAppendTime hides the producer's time stamps; compaction keeps the base of a removed first record.
+        // LogAppendTime hides the producer's timestamps; compaction keeps the base of a removed first record.
         return false;
     }
     if compression == Compression::None {

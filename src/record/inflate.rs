@@ -1,11 +1,11 @@
-//! Streaming decompression of a batch's payload, chunk by chunk, with bounded memory.
+//! Decompresses (*inflates*) a batch's payload chunk by chunk, with bounded memory.
 //!
-//! No size that the data declares is trusted: an LZ4 block holds 4 MiB at most, a snappy block may declare no more
-//! than its compressed bytes can yield, gzip and zstd are drained through a fixed buffer. Buffers and the zstd
-//! context are kept for the thread's next batch, so that the produce path allocates nothing once warm.
+//! Sizes in the data are not trusted. An LZ4 block holds at most 4 MiB, a snappy block may not declare more
+//! than its bytes can yield, and gzip and zstd pass through a fixed buffer. Each thread keeps its buffers for
+//! the next batch, so a produce usually allocates nothing here.
 //!
-//! Accepts what Kafka's readers accept (snappy-java framing and raw snappy; LZ4 frames of independent blocks, with
-//! the wrong header checksum of old clients for magic 0; concatenated gzip members and zstd frames).
+//! It accepts what Kafka accepts: snappy-java streams and raw snappy, LZ4 frames of independent blocks (with
+//! the wrong header checksum of magic 0), and concatenated gzip members and zstd frames.
 
 use std::cell::RefCell;
 use std::fmt::Display;
@@ -20,12 +20,12 @@ use crate::record::record_batch::read_i32;
 use crate::record::varint::{read_varint, read_varlong};
 use crate::record::{Compression, RecordError};
 
-/// Output of gzip and zstd at a time.
+/// Gzip and zstd produce this many bytes at a time.
 const CHUNK_SIZE: usize = 64 * 1024;
-/// What a thread keeps between batches at most.
+/// A thread keeps nothing larger than these limits between batches.
 const KEPT_BUFFER_SIZE_MAX: usize = 1024 * 1024;
 const KEPT_CONTEXT_SIZE_MAX: usize = 4 * 1024 * 1024;
-/// A snappy element of three bytes yields 64 at most; anything that declares more cannot be whole.
+/// Three bytes of snappy yield at most 64, so a block that declares more is damaged.
 const SNAPPY_EXPANSION_MAX: usize = 22;
 const SNAPPY_HEADER_SIZE: usize = 16;
 
@@ -42,7 +42,7 @@ struct Buffers {
 enum Codec<'a> {
     Stored,
     Gzip(Option<Box<GzDecoder<&'a [u8]>>>),
-    /// `framed`: blocks with a length each; else one raw block.
+    /// If `framed`, each block has a length prefix. Otherwise the payload is one raw block.
     Snappy {
         framed: bool,
     },
@@ -66,14 +66,14 @@ enum Chunk<'a> {
 pub struct Inflater<'a> {
     compression: Compression,
     codec: Codec<'a>,
-    /// What is left of the payload (not used by gzip, whose decoder holds it).
+    /// The unread part of the payload. The gzip decoder holds its own.
     input: &'a [u8],
     chunk: Chunk<'a>,
     buffers: Buffers,
 }
 
 impl<'a> Inflater<'a> {
-    /// `magic` is that of the batch: LZ4 of magic 0 has a wrong header checksum.
+    /// The batch's `magic` matters because LZ4 frames of magic 0 have a wrong header checksum.
     pub fn new(compression: Compression, payload: &'a [u8], magic: i8) -> Result<Inflater<'a>, RecordError> {
         let mut input = payload;
         let codec = match compression {
@@ -110,7 +110,7 @@ impl<'a> Inflater<'a> {
         }
     }
 
-    /// Moves to the next chunk, which is not empty; false at the end of the data.
+    /// Moves to the next chunk that is not empty. Returns false at the end of the data.
     pub fn next_chunk(&mut self) -> Result<bool, RecordError> {
         // A block may inflate to nothing.
         loop {
@@ -141,7 +141,7 @@ impl<'a> Inflater<'a> {
         }
     }
 
-    /// Makes room for a block. The buffer only grows to sizes that were checked.
+    /// Grows the buffer for a block. The caller has checked `size`.
     fn reserve_output(&mut self, size: usize) {
         if self.buffers.output.len() < size {
             self.buffers.output.resize(size, 0);
@@ -159,7 +159,7 @@ impl<'a> Inflater<'a> {
             match member.read(&mut self.buffers.output[size..CHUNK_SIZE]) {
                 Ok(0) if size > 0 => break,
                 Ok(0) => {
-                    // As java.util.zip does, take another member if one follows, and ignore anything else.
+                    // Like java.util.zip, this reads another member if one follows, and ignores other bytes.
                     let rest = *member.get_ref();
                     *decoder = rest
                         .starts_with(&[0x1f, 0x8b])
@@ -167,7 +167,7 @@ impl<'a> Inflater<'a> {
                     return Ok(decoder.is_some());
                 }
                 Ok(read) => size += read,
-                // What came before a missing end counts, as in java.util.zip; the next read fails again.
+                // As in java.util.zip, the data before a missing end counts. The next read fails.
                 Err(error) if size > 0 && error.kind() == ErrorKind::UnexpectedEof => break,
                 Err(error) => return Err(self.damaged(error)),
             }
@@ -179,7 +179,7 @@ impl<'a> Inflater<'a> {
     fn next_snappy_block(&mut self, framed: bool) -> Result<bool, RecordError> {
         let block = if framed {
             let Some(size) = read_i32(self.input, 0) else {
-                // snappy-java takes a cut length for the end.
+                // snappy-java treats an incomplete length as the end of the stream.
                 self.input = &[];
                 return Ok(false);
             };
@@ -324,7 +324,7 @@ impl Drop for Inflater<'_> {
         buffers.zstd = buffers
             .zstd
             .filter(|context| context.sizeof() <= KEPT_CONTEXT_SIZE_MAX);
-        // The thread may be ending, or an outer inflater's buffers may be there already: then these are dropped.
+        // The buffers are dropped if the thread is ending or already keeps others.
         let _ = KEPT.try_with(|kept| {
             if let Ok(mut kept) = kept.try_borrow_mut() {
                 *kept = buffers;
@@ -333,14 +333,14 @@ impl Drop for Inflater<'_> {
     }
 }
 
-/// What this thread holds for its next batch, with zstd's window; none if the last batch made it too large to keep.
+/// The bytes that this thread keeps for its next batch, or `None` if it keeps nothing.
 #[cfg(test)]
 pub(crate) fn kept_size() -> Option<usize> {
     KEPT.with_borrow(|kept| Some(kept.output.capacity() + kept.zstd.as_ref()?.sizeof()))
 }
 
-/// Consumes the header of snappy-java's framing; false if there is none and the payload is one raw block. The
-/// versions behind the magic are not looked at, as snappy-java does not.
+/// Consumes the header of a snappy-java stream, ignoring its versions as snappy-java does. Returns false if
+/// the payload is one raw block.
 fn read_snappy_header(input: &mut &[u8]) -> bool {
     let framed = input.len() >= SNAPPY_HEADER_SIZE && input.starts_with(&SNAPPY_MAGIC);
     if framed {
@@ -435,7 +435,7 @@ impl<'a> InflatedReader<'a> {
         Ok(byte)
     }
 
-    /// None if the data ends within the number or it is too long.
+    /// Returns `None` if the number is incomplete or too long.
     #[inline]
     pub(crate) fn read_varint(&mut self) -> Result<Option<i32>, RecordError> {
         if let Some((value, size)) = read_varint(self.available()?) {
@@ -456,7 +456,7 @@ impl<'a> InflatedReader<'a> {
         Ok(read_varlong(&bytes[..size]).map(|(value, _)| value))
     }
 
-    /// The bytes of a number that lies across a chunk's end.
+    /// Collects the bytes of a number that spans two chunks.
     #[cold]
     fn gather_varint<const SIZE: usize>(&mut self) -> Result<([u8; SIZE], usize), RecordError> {
         let mut bytes = [0; SIZE];
@@ -487,8 +487,8 @@ impl<'a> InflatedReader<'a> {
         Ok(rest)
     }
 
-    /// Appends `size` bytes to `buffer`, which grows with what is there, not with what is asked for; returns how
-    /// many were missing.
+    /// Appends `size` bytes to `buffer`, and returns how many were missing. The buffer grows only by bytes
+    /// that exist, so a false size allocates nothing.
     pub(crate) fn read_into(&mut self, buffer: &mut BytesMut, size: usize) -> Result<usize, RecordError> {
         let mut rest = size;
         while rest > 0 {

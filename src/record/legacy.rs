@@ -1,11 +1,12 @@
-//! Messages of magic 0 and 1 (before Kafka 0.11), read only: single messages and compressed wrappers.
+//! Reads the messages of magic 0 and 1, which Kafka wrote before version 0.11.
 //!
 //! ```text
 //! offset i64 | size i32 | crc u32 | magic i8 | attributes i8 | [timestamp i64, magic 1] | key | value
 //! ```
 //!
-//! The CRC-32 (IEEE) covers all from the magic byte on. A wrapper's value holds compressed messages; its offset is
-//! that of its last inner message. Inner offsets of magic 1 are relative to the first, those of magic 0 absolute.
+//! The CRC-32 (IEEE) covers everything from the magic byte on. A *wrapper* is a message whose value holds
+//! compressed messages, and its offset is that of the last one. The inner offsets are relative to the first
+//! in magic 1, and absolute in magic 0.
 
 use bytes::{Bytes, BytesMut};
 
@@ -16,9 +17,9 @@ use crate::record::{
     NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, Record, RecordError, TimestampType,
 };
 
-/// CRC, magic, attributes, key size and value size.
+/// The bytes for CRC, magic, attributes, key size and value size.
 pub const RECORD_OVERHEAD_V0: usize = 14;
-/// The same with a time stamp.
+/// Magic 1 adds a timestamp.
 pub const RECORD_OVERHEAD_V1: usize = 22;
 
 pub(crate) fn record_overhead(magic: i8) -> usize {
@@ -29,7 +30,7 @@ pub(crate) fn record_overhead(magic: i8) -> usize {
     }
 }
 
-/// The header of a message whose magic byte was seen to be 0 or 1.
+/// The caller has checked that the magic byte is 0 or 1.
 pub(crate) fn parse_header(bytes: &[u8]) -> Option<BatchHeader> {
     let magic = *bytes.get(16)? as i8;
     bytes.get(..LOG_OVERHEAD + record_overhead(magic))?;
@@ -72,7 +73,7 @@ pub fn base_offset(message: &Bytes) -> Result<i64, RecordError> {
     Ok(records.first().map_or(header.base_offset, |record| record.offset))
 }
 
-/// All records of a whole message: itself, or if it is a wrapper the messages in it.
+/// Returns the message as a record or, for a wrapper, the messages in it.
 pub fn records(message: &Bytes, inflated_size_max: usize) -> Result<Vec<Record>, RecordError> {
     let header = BatchHeader::parse(message)?;
     let body = Message::parse(message, &header)?;
@@ -90,13 +91,13 @@ pub fn records(message: &Bytes, inflated_size_max: usize) -> Result<Vec<Record>,
     unwrap(&header, &inner)
 }
 
-/// Offsets and time stamps of the messages in a wrapper.
+/// Reads a wrapper's inner messages, and gives them their absolute offsets and timestamps.
 fn unwrap(wrapper: &BatchHeader, inner: &Bytes) -> Result<Vec<Record>, RecordError> {
     let mut records = Vec::new();
     for message in Batches::of_bytes(inner) {
         let (header, bytes) = match message {
             Ok(message) => message,
-            // As Kafka's reader, take what is cut off for the end.
+            // Like Kafka, this treats an incomplete message as the end.
             Err(RecordError::Torn { .. }) => break,
             Err(error) => return Err(error),
         };
@@ -116,8 +117,8 @@ fn unwrap(wrapper: &BatchHeader, inner: &Bytes) -> Result<Vec<Record>, RecordErr
             "a wrapper without inner messages",
         ));
     };
-    // A wrapper of magic 1 says the last one's offset, its inner messages count from 0. Some producers
-    // (old librdkafka) leave 0 there.
+    // In magic 1 the inner offsets count from 0, and the wrapper has the last absolute offset. Old versions
+    // of librdkafka leave it at 0.
     if wrapper.magic == 1 && wrapper.base_offset != 0 {
         let first_offset = wrapper.base_offset.wrapping_sub(last.offset);
         if first_offset < 0 {
@@ -169,7 +170,7 @@ impl Message {
     }
 }
 
-/// Bytes behind their size; null if that is negative.
+/// Reads a size and that many bytes. A negative size stands for null.
 fn take_sized(message: &Bytes, position: &mut usize) -> Result<Option<Bytes>, RecordError> {
     let cut_off = RecordError::InvalidLegacyMessage("key or value reaches beyond the message");
     let Some(size) = read_i32(message, *position) else {

@@ -1,8 +1,7 @@
-//! BATCHES: record batches of magic 2 (and 0/1, read only), compression, control records. Pure.
+//! Record batches as they lie in segment files, Produce requests and Fetch responses. Pure.
 //!
-//! Owns the byte layout of record batches and of the records in them: what is in a segment file, in a
-//! Produce request and in a Fetch response. Must never do I/O, read the clock, or trust a size that the
-//! bytes declare: every length is checked against what is there before it is used.
+//! It reads and writes magic 2, and reads magic 0 and 1. It trusts no size that the bytes declare: every
+//! length is checked against the available bytes before it is used.
 
 pub mod batch_builder;
 pub mod compression;

@@ -1,9 +1,11 @@
-//! One record of a magic 2 batch, and the records of a batch of any magic.
+//! Parses the records inside a batch. A record of magic 2 has this layout:
 //!
 //! ```text
-//! size varint | attributes i8 | timestamp delta varlong | offset delta varint | key | value | header count varint |
-//! (header key, header value)*          each of these: size varint (negative: null) and bytes
+//! size varint | attributes i8 | timestamp delta varlong | offset delta varint | key | value |
+//! header count varint | (header key, header value)*
 //! ```
+//!
+//! Each key and value is a varint size and that many bytes. A negative size stands for null.
 
 use bytes::{Bytes, BytesMut};
 
@@ -18,14 +20,14 @@ pub type Header = (Bytes, Option<Bytes>);
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Record {
     pub offset: i64,
-    /// The batch's append time where its time stamp type is LogAppendTime; -1 for magic 0.
+    /// With LogAppendTime this is the batch's append time. Magic 0 has none, which is -1.
     pub timestamp: i64,
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<Header>,
 }
 
-/// A record as it lies in its batch: checked in full, nothing copied.
+/// A fully checked record that borrows the bytes of its batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RawRecord<'a> {
     pub attributes: i8,
@@ -34,11 +36,11 @@ pub struct RawRecord<'a> {
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
     pub header_count: i32,
-    /// The encoded headers, checked.
+    /// The headers, still encoded.
     pub headers: &'a [u8],
 }
 
-/// Reads the record (with its size) at the front of `bytes`; returns what it takes.
+/// Reads the record at the front of `bytes`, and returns it with the number of bytes that it takes.
 #[inline(always)]
 pub fn parse_record(bytes: &[u8]) -> Result<(RawRecord<'_>, usize), InvalidRecord> {
     let (size, prefix) = read_varint(bytes).ok_or(InvalidRecord::PrematureEnd)?;
@@ -89,7 +91,6 @@ pub fn parse_body(body: &[u8]) -> Result<RawRecord<'_>, InvalidRecord> {
 }
 
 impl<'a> RawRecord<'a> {
-    /// The headers, in order.
     pub fn headers(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {
         let mut cursor = Cursor { rest: self.headers };
         // They were checked when the record was parsed.
@@ -123,7 +124,7 @@ impl<'a> Cursor<'a> {
         Ok(value)
     }
 
-    /// Bytes behind their size; null if that is negative.
+    /// Reads a size and that many bytes. A negative size stands for null.
     #[inline(always)]
     fn sized(&mut self) -> Result<Option<&'a [u8]>, InvalidRecord> {
         let Ok(size) = usize::try_from(self.varint()?) else {
@@ -153,13 +154,13 @@ pub struct Records {
 
 #[derive(Debug)]
 enum Source {
-    /// Uncompressed, or inflated: records share these bytes.
+    /// The uncompressed payload, whose bytes the records share.
     Payload(Bytes),
     Ready(std::vec::IntoIter<Record>),
 }
 
-/// The records of one whole batch (of any magic). Does not check the batch's CRC. Keys and values share the
-/// bytes of an uncompressed batch; a compressed one is inflated, with what Kafka can hold as the limit.
+/// Returns the records of a whole batch of any magic, without verifying its checksum. A compressed batch is
+/// inflated in memory, up to the 2 GiB that Kafka could hold.
 pub fn records_of(batch: &Bytes) -> Result<Records, RecordError> {
     records_of_bounded(batch, i32::MAX as usize)
 }
@@ -274,17 +275,17 @@ impl Iterator for Records {
     }
 }
 
-/// What a check needs to know of a record.
+/// The fields of a record that the validator needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordShape {
     pub(crate) timestamp_delta: i64,
     pub(crate) offset_delta: i32,
-    /// Negative: null.
+    /// A negative size stands for null.
     pub(crate) key_size: i32,
     pub(crate) value_size: i32,
 }
 
-/// Walks the records of an uncompressed payload; checks each in full, and that they fill it.
+/// Visits the records of an uncompressed payload. It checks each in full, and that they fill the payload.
 pub(crate) fn walk_payload<'a>(
     payload: &'a [u8],
     count: i32,
@@ -302,7 +303,7 @@ pub(crate) fn walk_payload<'a>(
     Ok(())
 }
 
-/// Walks the records of a compressed payload without keeping any. As Kafka's reader that skips keys and values, it
+/// Visits the records of a compressed payload, skipping keys and values. Like Kafka's skipping reader, it
 /// does not compare a record's declared size with its fields.
 pub(crate) fn walk_inflated(
     inflater: Inflater<'_>,

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use crate::record::{Compression, RecordError, legacy};
 
-/// Base offset and batch length: what precedes the bytes that the length counts.
+/// The size of the base offset and the batch length, which the length itself does not count.
 pub const LOG_OVERHEAD: usize = 12;
 /// Size of a magic 2 batch without records.
 pub const RECORD_BATCH_OVERHEAD: usize = 61;
@@ -49,7 +49,7 @@ const MIN_BATCH_LENGTH: i32 = legacy::RECORD_OVERHEAD_V0 as i32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum TimestampType {
-    /// Magic 0 has no time stamps.
+    /// Magic 0 has no timestamps.
     NoTimestampType,
     #[default]
     CreateTime,
@@ -271,7 +271,7 @@ pub fn decrement_sequence(sequence: i32, decrement: i32) -> i32 {
     }
 }
 
-/// Whether the checksum of a whole batch (of any magic) is that of its bytes.
+/// True if a whole batch of any magic has the right checksum.
 pub fn crc_is_valid(batch: &[u8]) -> bool {
     check_crc(batch).is_ok()
 }
@@ -301,9 +301,9 @@ pub fn check_crc(batch: &[u8]) -> Result<(), RecordError> {
     }
 }
 
-/// The batches of a byte slice in order. Does not check CRCs. Ends after the first error; a batch that is cut
-/// off is [`RecordError::Torn`], so that a reader of a file's tail or of a fetch response can tell it from
-/// damage. [`Batches::position`] is the end of the last whole batch.
+/// Iterates over the batches of a byte slice without verifying checksums, and ends after the first error. An
+/// incomplete batch gives [`RecordError::Torn`], so that a caller can tell the end of a fetch response from
+/// damage.
 #[derive(Debug, Clone)]
 pub struct Batches<'a> {
     bytes: &'a [u8],
@@ -320,12 +320,12 @@ impl<'a> Batches<'a> {
         }
     }
 
-    /// Bytes of whole batches seen so far.
+    /// The position after the last whole batch so far.
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// The same walk with each batch as a slice that shares `bytes`.
+    /// Iterates over the batches as `Bytes` that share the memory of `bytes`.
     pub fn of_bytes(bytes: &Bytes) -> impl Iterator<Item = Result<(BatchHeader, Bytes), RecordError>> + '_ {
         Batches::new(bytes).map(|batch| batch.map(|(header, slice)| (header, bytes.slice_ref(slice))))
     }

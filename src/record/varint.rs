@@ -3,7 +3,7 @@
 
 use bytes::BufMut;
 
-/// Reads a varint from the front of `bytes`: value and size, or none if it is cut off or too long.
+/// Reads the varint at the front of `bytes` and its size. Returns `None` if it is incomplete or too long.
 #[inline(always)]
 pub fn read_varint(bytes: &[u8]) -> Option<(i32, usize)> {
     // Most lengths and deltas fit in one byte or two.

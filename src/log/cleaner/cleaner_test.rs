@@ -1,5 +1,5 @@
-//! Whole cleanings: against what Apache Kafka's cleaner left of the same records, and what happens around them.
-//! The random operations and crashes are in `model_test.rs`.
+//! Whole cleanings: against what Apache Kafka's cleaner left of the same records, and what happens around
+//! them. The random operations and crashes are in `model_test.rs`.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -136,8 +136,8 @@ fn golden(path: &str) -> PathBuf {
         .join(path)
 }
 
-/// The records of `compacted-*` as they were sent, in the batches in which they were sent: three by one producer, then
-/// eights by another.
+/// The records of `compacted-*` as they were sent, in the batches in which they were sent: three by one
+/// producer, then eights by another.
 fn append_what_kafka_got(fixture: &Fixture, codec: Compression, producer_ids: [i64; 2]) {
     let decode = |value: &Value| {
         let text = value.as_str()?;
@@ -424,7 +424,8 @@ fn log_made_by_the_name_of_a_stray_is_cleaned_from_its_beginning() {
     } = fixture;
     drop((manager, log));
 
-    // One start finds the stray, its passes write the other checkpoints; it is the next one where the log is made.
+    // One start finds the stray, its passes write the other checkpoints; it is the next one where the log is
+    // made.
     for is_stray in [true, false] {
         let manager = open_manager(disk.clone(), clock.clone(), &[PathBuf::from("/d")]);
         manager.load_logs(&|_| compacted(&[]), &|_| is_stray).unwrap();
@@ -712,8 +713,9 @@ fn throttle_waits_for_what_was_charged_above_the_rate() {
 
 // ---- the internal topics
 
-/// What a coordinator knows after it has read the log: the last value of every key, without aborted transactions.
-/// With handed-in time: all that two cleanings read and write at once takes as long as one rate allows.
+/// What a coordinator knows after it has read the log: the last value of every key, without aborted
+/// transactions. With handed-in time: all that two cleanings read and write at once takes as long as one rate
+/// allows.
 #[test]
 fn cleanings_take_as_long_as_their_common_rate_says() {
     let fixture = fixture_at(NOW, &[]);

@@ -1,10 +1,13 @@
-//! Which batches and records a cleaning keeps, and how a batch looks that lost some of its records. Pure.
+//! Decides which batches and records a cleaning keeps, and rebuilds a batch that loses records. Pure.
 //!
-//! Owns the rules of Kafka's `Cleaner` and `MemoryRecords.filterTo`: the latest record of a key stays, a tombstone until its
-//! batch's delete horizon (KIP-534: set when it is first cleaned, kept in the base time stamp), a marker until its
-//! transaction is empty and its horizon over; the last batch of an active producer and the last one of the cleaned range stay
-//! even without records. Offsets never change; a batch that loses nothing keeps its bytes.
-//! Difference: a compressed message set of magic 0 or 1 that loses records becomes a batch of magic 2 (kavka writes no other).
+//! The rules are Kafka's:
+//! - The latest record of each key stays.
+//! - A tombstone stays until its batch's delete horizon, which its first cleaning sets (KIP-534).
+//! - A marker stays until its transaction is empty and its delete horizon has passed.
+//! - The last batch of each active producer and of the cleaned range stays, even without records.
+//! - Offsets never change, and a batch that loses nothing keeps its bytes.
+//!
+//! Unlike in Kafka, a compressed message set of magic 0 or 1 that loses records becomes a batch of magic 2.
 
 use std::collections::HashMap;
 
@@ -23,8 +26,8 @@ use crate::record::{
 /// The most that a batch may inflate to.
 const INFLATED_SIZE_MAX: usize = i32::MAX as usize;
 
-/// What must stay so that an active producer is known after the cleaning: the batch with its last sequence, or if there is
-/// none the marker with its epoch.
+/// Names the batch that keeps an active producer known after the cleaning: the one with its last sequence or,
+/// if there is none, the marker with its epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct LastRecord {
     pub last_data_offset: Option<i64>,
@@ -35,8 +38,7 @@ pub(crate) struct LastRecord {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Retained {
     Nothing,
-    /// Byte by byte.
-    AsItIs,
+    Unchanged,
     Rewritten(Bytes),
 }
 
@@ -44,7 +46,7 @@ pub(crate) enum Retained {
 pub(crate) struct FilterStats {
     pub messages_read: u64,
     pub messages_retained: u64,
-    /// Records without a key: a compacted log should have none.
+    /// The number of records without a key. A compacted log should have none.
     pub invalid_messages: u64,
 }
 
@@ -53,19 +55,18 @@ pub(crate) struct FilterStats {
 pub(crate) struct BatchFilter<'a> {
     pub map: &'a OffsetMap,
     pub now_ms: i64,
-    /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
     /// Tombstones of magic 0 and 1 have no horizon: they stay while their segment is young.
     pub retain_legacy_deletes: bool,
     pub last_records: &'a HashMap<i64, LastRecord>,
-    /// The end of what is cleaned: the last batch before it stays, so that the log's end is not forgotten.
+    /// The end of the cleaned range. The last batch before it stays, so that readers reach this offset.
     pub upper_bound_offset: i64,
 }
 
-/// Why a batch stays even if it loses all its records.
+/// Says whether a batch stays when it has lost all its records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Retention {
-    /// It goes, records and all.
+enum BatchRetention {
+    /// The batch is removed with all its records.
     Delete,
     DeleteEmpty,
     RetainEmpty,
@@ -94,7 +95,7 @@ impl BatchFilter<'_> {
             can_discard
         };
         let retention = self.retention_of(header, discard_records);
-        if retention == Retention::Delete {
+        if retention == BatchRetention::Delete {
             return Ok(Retained::Nothing);
         }
         let marker_of_empty_transaction = can_discard && header.is_control();
@@ -103,7 +104,7 @@ impl BatchFilter<'_> {
         } else {
             self.filter_records(header, batch, discard_records, marker_of_empty_transaction, stats)?
         };
-        if retained == Retained::Nothing && retention == Retention::RetainEmpty {
+        if retained == Retained::Nothing && retention == BatchRetention::RetainEmpty {
             let options = options_of(header, header.base_offset);
             let empty = empty_batch(options, header.last_offset(), header.max_timestamp)?;
             return Ok(Retained::Rewritten(empty));
@@ -111,7 +112,7 @@ impl BatchFilter<'_> {
         Ok(retained)
     }
 
-    fn retention_of(&self, header: &BatchHeader, discard_records: bool) -> Retention {
+    fn retention_of(&self, header: &BatchHeader, discard_records: bool) -> BatchRetention {
         let is_last_of_producer = header.has_producer_id()
             && self
                 .last_records
@@ -121,11 +122,11 @@ impl BatchFilter<'_> {
                     None => header.is_control() && header.producer_epoch == last.producer_epoch,
                 });
         if is_last_of_producer || header.next_offset() == self.upper_bound_offset {
-            Retention::RetainEmpty
+            BatchRetention::RetainEmpty
         } else if discard_records {
-            Retention::Delete
+            BatchRetention::Delete
         } else {
-            Retention::DeleteEmpty
+            BatchRetention::DeleteEmpty
         }
     }
 
@@ -194,7 +195,7 @@ impl BatchFilter<'_> {
         let needs_horizon =
             (has_tombstone || marker_of_empty_transaction) && header.delete_horizon_ms().is_none();
         if retained.len() == header.records_count as usize && !needs_horizon {
-            return Ok(Retained::AsItIs);
+            return Ok(Retained::Unchanged);
         }
         let mut options = options_of(header, header.base_offset);
         if needs_horizon {
@@ -205,7 +206,7 @@ impl BatchFilter<'_> {
             let offset = header.base_offset + i64::from(record.offset_delta);
             builder.append_raw(offset, record_timestamp(header, record.timestamp_delta), record);
         }
-        // The last sequence follows from the last offset: a producer must find the one it knows.
+        // The producer's last sequence is derived from the last offset, so that offset must not change.
         builder.override_last_offset(header.last_offset());
         builder.build().map(Retained::Rewritten)
     }
@@ -234,7 +235,7 @@ impl BatchFilter<'_> {
             return Ok(Retained::Nothing);
         };
         if retained.len() == count {
-            return Ok(Retained::AsItIs);
+            return Ok(Retained::Unchanged);
         }
         let mut builder = BatchBuilder::new(options_of(header, first.offset));
         for record in &retained {
@@ -258,7 +259,7 @@ fn header_refs(headers: &[Header]) -> Vec<crate::record::HeaderRef<'_>> {
         .collect()
 }
 
-/// All of a batch's header that does not follow from its records; without tombstones a horizon that is set stays.
+/// The fields of the header that a rebuilt batch takes over.
 fn options_of(header: &BatchHeader, base_offset: i64) -> BatchOptions {
     let timestamp_type = match header.timestamp_type() {
         TimestampType::NoTimestampType => TimestampType::CreateTime,

@@ -75,7 +75,7 @@ fn batch_that_loses_nothing_keeps_its_bytes_and_one_that_loses_all_goes() {
     let filter = filter_with(&map, &none, NOW);
     let mut transactions = CleanedTransactions::default();
     let kept = data(BatchOptions::default(), &["a", "b"]);
-    assert_eq!(run(&filter, &mut transactions, &kept), Retained::AsItIs);
+    assert_eq!(run(&filter, &mut transactions, &kept), Retained::Unchanged);
     let gone = data(BatchOptions::default(), &["c", "c"]);
     assert_eq!(run(&filter, &mut transactions, &gone), Retained::Nothing);
 }
@@ -165,11 +165,11 @@ fn marker_goes_a_retention_after_its_transaction_is_empty_and_not_before() {
     let filter = filter_with(&map, &none, NOW);
     assert_eq!(
         run(&filter, &mut transactions, &data(transactional, &["a"])),
-        Retained::AsItIs
+        Retained::Unchanged
     );
     assert_eq!(
         run(&filter, &mut transactions, &commit),
-        Retained::AsItIs,
+        Retained::Unchanged,
         "it has a batch"
     );
 
@@ -182,7 +182,7 @@ fn marker_goes_a_retention_after_its_transaction_is_empty_and_not_before() {
     let early = filter_with(&map, &none, NOW + 999);
     assert_eq!(
         run(&early, &mut CleanedTransactions::default(), &commit),
-        Retained::AsItIs
+        Retained::Unchanged
     );
     let due = filter_with(&map, &none, NOW + 1000);
     assert_eq!(
@@ -231,7 +231,7 @@ fn aborted_records_go_and_their_marker_stays_with_its_index_entry_while_a_batch_
         Retained::Nothing
     );
     let abort = marker(ControlRecordType::Abort, 20);
-    assert_eq!(run(&filter, &mut transactions, &abort), Retained::AsItIs);
+    assert_eq!(run(&filter, &mut transactions, &abort), Retained::Unchanged);
     assert_eq!(transactions.take_retained(), [txn]);
 
     let mut transactions = CleanedTransactions::default();

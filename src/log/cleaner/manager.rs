@@ -48,8 +48,8 @@ pub(crate) struct LogCleanerManager {
 }
 
 impl LogCleanerManager {
-    /// Picks the log with the largest share of dirty bytes among those that exceed `min.cleanable.dirty.ratio`
-    /// or `max.compaction.lag.ms`. The caller cleans it and then calls `done`.
+    /// Picks the log with the largest share of dirty bytes among those that exceed
+    /// `min.cleanable.dirty.ratio` or `max.compaction.lag.ms`. The caller cleans it and then calls `done`.
     pub fn grab_filthiest<'a>(
         &self,
         logs: impl Iterator<Item = &'a Arc<UnifiedLog>>,
@@ -159,8 +159,9 @@ pub(crate) fn first_dirty_offset_of(log: &UnifiedLog) -> Result<i64, LogError> {
         .unwrap_or(*offsets.start()))
 }
 
-/// Applies retention to a log, examines it, and corrects a checkpoint that lies outside of it. Kafka's cleaner
-/// also applies retention in each round: segments below the log start would otherwise count as clean bytes.
+/// Applies retention to a log, examines it, and corrects a checkpoint that lies outside of it. Kafka's
+/// cleaner also applies retention in each round: segments below the log start would otherwise count as clean
+/// bytes.
 fn prepare(log: &Arc<UnifiedLog>, now_ms: i64) -> Result<LogToClean, LogError> {
     let checkpointed = log.log_dir().cleaned_to(log.topic_partition())?;
     log.delete_old_segments(now_ms)?;

@@ -1,15 +1,10 @@
-//! Compaction: the threads that clean compacted logs, one log at a time (Kafka's LogCleaner).
+//! Compaction: the threads that clean compacted logs, each one log at a time (Kafka's LogCleaner).
 //!
-//! ```text
-//! log_cleaner            threads, throttle, what happens when a cleaning fails
-//!   log_cleaner_manager  which log next; `cleaner-offset-checkpoint`
-//!     log_cleaner_pass   one cleaning of one log
-//!       log_cleaner_filter, log_cleaner_transactions, offset_map    what stays
-//!       log_replace      the new segments in the place of the old ones
-//! ```
+//! `manager` picks the next log, and `pass` cleans it. `offset_map`, `transactions` and `filter` decide which
+//! records stay. `unified_log/replace.rs` swaps the new segments in.
 //!
-//! The threads are the background's: no request waits for them. All of them share one throttle and one buffer size. Idle,
-//! they hold no memory; the offset map is made for each cleaning, as large as the dirty part can need.
+//! No request waits for these threads. They share one throttle and one memory budget, and an idle thread
+//! holds no buffer.
 
 pub(super) mod filter;
 pub(super) mod manager;
@@ -32,7 +27,7 @@ use self::pass::{CleanError, CleanerPass, LogToClean, PassSettings, PassStats};
 use self::throttle::IoThrottle;
 use super::{LogError, LogManager, ScrubStats, TopicPartition};
 
-/// A full disk is looked at again after this long at the earliest.
+/// How long all cleaning pauses after it has met a full disk.
 const NO_SPACE_BACKOFF_MS: i64 = 60_000;
 
 /// The smallest read, however small `log.cleaner.io.buffer.size` is.
@@ -42,11 +37,10 @@ const READ_BYTES_MIN: usize = 4 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LogCleanerConfig {
     pub threads: usize,
-    /// Of all threads together.
+    /// The threads divide this among themselves, and `io_buffer_size` too.
     pub dedupe_buffer_size: usize,
     /// How full the map of a thread may become (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
-    /// Of all threads together.
     pub io_buffer_size: usize,
     pub io_max_bytes_per_second: f64,
     pub backoff_ms: u64,
@@ -71,13 +65,13 @@ impl LogCleanerConfig {
         PassSettings {
             keys_max: OffsetMap::capacity_of(self.dedupe_buffer_size / threads, self.load_factor).max(1),
             load_factor: self.load_factor,
-            // Half is for writing, in Kafka.
+            // Kafka uses the other half for writing.
             read_bytes: (self.io_buffer_size / threads / 2).max(READ_BYTES_MIN),
         }
     }
 }
 
-/// What the manager of the logs holds of the cleaner.
+/// The state that the cleaner's threads share.
 #[derive(Debug, Default)]
 pub(crate) struct Cleaner {
     pub manager: LogCleanerManager,
@@ -86,11 +80,10 @@ pub(crate) struct Cleaner {
     stopping: Condvar,
     no_space_until_ms: Mutex<i64>,
     last_stats: Mutex<PassStats>,
-    /// What the threads work by; replaced as a whole.
+    /// This is `None` until the threads are started.
     settings: Mutex<Option<CleanerSettings>>,
 }
 
-/// The settings in force and the throttle that belongs to them.
 #[derive(Debug, Clone)]
 struct CleanerSettings {
     config: LogCleanerConfig,
@@ -116,12 +109,12 @@ impl Cleaner {
         !*is_stopping
     }
 
-    /// Ends the cleanings and the threads.
+    /// Aborts the running cleanings and waits for the threads.
     pub fn stop(&self) {
         *self.is_stopping.lock() = true;
         self.stopping.notify_all();
         for thread in std::mem::take(&mut *self.threads.lock()) {
-            // What panicked there was said when it happened.
+            // A panic was reported when it happened.
             let _ = thread.join();
         }
     }
@@ -134,7 +127,7 @@ impl LogManager {
         self.start_cleaner_threads(0..config.threads)
     }
 
-    /// Other settings, from the next cleaning on. Without threads that were started nothing happens.
+    /// Applies new settings from the next cleaning on. It does nothing if the cleaner was never started.
     pub fn update_cleaner(self: &Arc<Self>, config: LogCleanerConfig) -> io::Result<()> {
         let running = {
             let mut settings = self.cleaner.settings.lock();
@@ -164,8 +157,8 @@ impl LogManager {
         Ok(())
     }
 
-    /// Starts a thread that calls `round` until the cleaner stops. Each round returns the pause before the next
-    /// one, or `None` to end the thread.
+    /// Starts a thread that calls `round` until the cleaner stops. Each round returns the pause before the
+    /// next one, or `None` to end the thread.
     pub(super) fn spawn_rounds(
         self: &Arc<Self>,
         name: &str,
@@ -184,7 +177,7 @@ impl LogManager {
         Ok(())
     }
 
-    /// Cleans what is dirty now, on this thread: tests and tools.
+    /// Cleans all dirty logs on the calling thread, and returns the number of cleanings.
     pub fn clean_all(&self, config: &LogCleanerConfig) -> usize {
         let throttle = IoThrottle::new(config.io_max_bytes_per_second);
         let mut count = 0;
@@ -194,7 +187,7 @@ impl LogManager {
         count
     }
 
-    /// Partitions in which a cleaning failed, and which are left alone since.
+    /// The partitions that are skipped because their cleaning failed.
     pub fn uncleanable_partitions(&self) -> Vec<TopicPartition> {
         self.cleaner.manager.uncleanable()
     }
@@ -205,7 +198,7 @@ impl LogManager {
         (stats.bytes_read, stats.bytes_written)
     }
 
-    /// One cleaning; false when there is nothing to do at once.
+    /// Cleans one log. Returns false if the thread should pause before it tries the next one.
     fn clean_filthiest(&self, config: &LogCleanerConfig, throttle: &IoThrottle) -> bool {
         let cleaner = &self.cleaner;
         if *cleaner.is_stopping.lock() || self.context.clock.now_ms() < *cleaner.no_space_until_ms.lock() {
@@ -227,11 +220,11 @@ impl LogManager {
                 .contains(target.log.topic_partition())
     }
 
-    /// The offset up to which it is clean now; `None` when the cleaning did not end well.
+    /// Returns the offset up to which the log is now clean, or `None` if the cleaning did not finish.
     fn clean(&self, target: &LogToClean, config: &LogCleanerConfig, throttle: &IoThrottle) -> Option<i64> {
         let clock = &self.context.clock;
         let pace = |bytes: u64| {
-            // Whoever moves the log to another directory waits for the end of its cleaning.
+            // A move to another log directory waits for this cleaning, so a pause aborts it.
             throttle.pace(bytes, &**clock, |piece| {
                 !self.cleaner.manager.is_paused(target.log.topic_partition()) && self.cleaner.wait(piece)
             })
@@ -242,15 +235,15 @@ impl LogManager {
         let topic_partition = target.log.topic_partition();
         match result {
             Ok(Ok(end_offset)) => {
-                report(target, end_offset, &pass.stats, clock.monotonic_ms() - began_ms);
+                log_result(target, end_offset, &pass.stats, clock.monotonic_ms() - began_ms);
                 *self.cleaner.last_stats.lock() = pass.stats;
                 return Some(end_offset);
             }
             Ok(Err(CleanError::Aborted)) => {
-                tracing::debug!("{topic_partition}: the cleaning was ended early")
+                tracing::debug!("{topic_partition}: the cleaning was aborted")
             }
             Ok(Err(CleanError::NoSpace(error))) => {
-                tracing::warn!("{topic_partition}: no room to clean in: {error}; it is tried again later");
+                tracing::warn!("{topic_partition}: compaction pauses for a minute: {error}");
                 *self.cleaner.no_space_until_ms.lock() = clock.now_ms().saturating_add(NO_SPACE_BACKOFF_MS);
             }
 
@@ -259,7 +252,7 @@ impl LogManager {
                     .manager
                     .mark_uncleanable(&target.log, &error.to_string());
                 if matches!(error, LogError::CorruptRecord { .. }) {
-                    // Where, and what is to be done about it.
+                    // The scrub finds the damaged range and reports it.
                     target.log.scrub(0, &pace, &mut ScrubStats::default());
                 }
             }
@@ -269,7 +262,7 @@ impl LogManager {
     }
 }
 
-fn report(target: &LogToClean, end_offset: i64, stats: &PassStats, took_ms: i64) {
+fn log_result(target: &LogToClean, end_offset: i64, stats: &PassStats, took_ms: i64) {
     let filter = &stats.filter;
     tracing::info!(
         "{}: cleaned offsets {} to {end_offset}: {} of {} bytes and {} of {} records left, in {took_ms} ms",

@@ -1,10 +1,11 @@
-//! Cleaning under random appends, transactions, deletions and crashes at every file step, against a model: the list of all
-//! that was appended.
+//! Cleaning under random appends, transactions, deletions and crashes at every file step, against a model:
+//! the list of all that was appended.
 //!
-//! What must hold whenever the log is read: only records that were appended, where and as they were appended; for every key
-//! what a read_committed consumer ends with is what the model ends with (a tombstone may be gone after
-//! `delete.retention.ms`, not before); the log end is where it was; idempotent producers go on where they were. After a
-//! cleaning that came to its end: no key twice, and nothing aborted, below the checkpoint.
+//! What must hold whenever the log is read: only records that were appended, where and as they were appended;
+//! for every key what a read_committed consumer ends with is what the model ends with (a tombstone may be
+//! gone after `delete.retention.ms`, not before); the log end is where it was; idempotent producers go on
+//! where they were. After a cleaning that came to its end: no key twice, and nothing aborted, below the
+//! checkpoint.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::PathBuf;
@@ -46,7 +47,8 @@ struct Model {
     appended: BTreeMap<i64, Appended>,
     next_sequence: HashMap<i64, i32>,
     open_transactions: BTreeMap<i64, Vec<i64>>,
-    /// Of the producers: of one whose records are deleted a start may know the epoch alone (as in Kafka), so others go on.
+    /// Of the producers: of one whose records are deleted a start may know the epoch alone (as in Kafka), so
+    /// others go on.
     generation: i64,
     config: LogCleanerConfig,
 }
@@ -301,8 +303,8 @@ impl Model {
 
     // ---- crashes
 
-    /// All is flushed; then the cleaning ends at the `step`-th call that changes something, and so does the process or
-    /// the machine. False when the cleaning came to its end.
+    /// All is flushed; then the cleaning ends at the `step`-th call that changes something, and so does the
+    /// process or the machine. False when the cleaning came to its end.
     fn crash_while_cleaning(&mut self, step: u64, power_loss: bool) -> bool {
         self.log.flush().unwrap();
         self.manager.checkpoint_recovery_points().unwrap();

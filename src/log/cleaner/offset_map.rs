@@ -1,16 +1,17 @@
-//! The map of one cleaning: the latest offset of every key in the dirty part of a log (Kafka's SkimpyOffsetMap).
+//! Maps each key in the dirty part of a log to its latest offset (Kafka's SkimpyOffsetMap).
 //!
-//! Owns a bounded table of 24 bytes an entry (128 bits of a keyed hash, and the offset), however long the keys are.
-//! Two keys with the same hash would cost a record: the hash is SipHash with a random key and two finalizations, so that
-//! nobody can construct such keys and chance does not find them (about n^2 / 2^129).
-//! Invariant: an offset is only ever replaced by what is put later; the caller puts them in the log's order.
+//! An entry has 24 bytes however long its key is: a hash of 128 bits and the offset. Two keys with the same
+//! hash would lose a record. The hash is SipHash with a random key, so nobody can construct such keys, and
+//! their chance among n keys is about n^2 / 2^129.
+//!
+//! The caller puts the keys in the order of the log, so a later offset replaces an earlier one.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-/// Bytes that one entry takes: as in Kafka, so that the same buffer holds as many keys.
+/// An entry is as large as in Kafka, so the same buffer holds the same number of keys.
 pub(crate) const BYTES_PER_ENTRY: usize = 24;
 
-/// Two halves of the hash, and the offset plus one (zero: the slot is free).
+/// The two halves of the hash, and the offset plus one. Zero there marks a free slot.
 type Slot = [u64; 3];
 
 #[derive(Debug)]
@@ -28,7 +29,7 @@ impl OffsetMap {
         ((bytes / BYTES_PER_ENTRY) as f64 * load_factor) as usize
     }
 
-    /// For `keys_max` keys at most: what is allocated follows from it, so a small dirty part costs little memory.
+    /// Allocates space for `keys_max` keys, so that a small dirty part costs little memory.
     pub fn new(keys_max: usize, load_factor: f64) -> Self {
         let slots = (keys_max as f64 / load_factor.clamp(0.01, 1.0)) as usize + 1;
         Self {
@@ -48,7 +49,7 @@ impl OffsetMap {
         (first, hasher.finish())
     }
 
-    /// The slot of a key: where it is, or the free one where it belongs.
+    /// Returns the slot that holds this hash, or the free slot where it belongs.
     fn find(&self, (first, second): (u64, u64)) -> usize {
         let count = self.slots.len();
         let mut index = ((u128::from(first) * count as u128) >> 64) as usize;
@@ -61,7 +62,7 @@ impl OffsetMap {
         }
     }
 
-    /// Notes the key's offset; false when there is no room for another key, and nothing was noted.
+    /// Sets the key's offset. Returns false if the key is new and the map is full.
     pub fn put(&mut self, key: &[u8], offset: i64) -> bool {
         let hash = self.hash(key);
         let index = self.find(hash);
@@ -88,7 +89,7 @@ impl OffsetMap {
         self.entries
     }
 
-    /// The offset up to which the log is in here: above it every record stays.
+    /// The last offset that the map covers. Every record above it stays.
     pub fn latest_offset(&self) -> i64 {
         self.latest_offset
     }

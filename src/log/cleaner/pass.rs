@@ -1,15 +1,15 @@
-//! One cleaning of one log (Kafka's Cleaner): read the keys of the dirty part into the offset map, then copy what stays of
-//! all segments up to there into new ones, and swap those in.
+//! One cleaning of one log (Kafka's Cleaner). It reads the keys of the dirty part into the offset map, copies
+//! the records that stay into new segments, and swaps those in.
 //!
 //! ```text
 //!  log start                first dirty offset            first uncleanable offset         log end
 //!      [ cleaned before ........ ][ dirty: read into the map ][ not yet: active, unstable, young ]
-//!      [ group of segments ][ group ][ group ]        each copied to one `.cleaned` segment
+//!      [ group of segments ][ group ][ group ]        each is copied to one `.cleaned` segment
 //! ```
 //!
-//! Holds no lock while it reads and copies: segments below the first uncleanable offset never change, and what happens to
-//! the list meanwhile (truncation, retention, the end of the log) shows when a segment is to be swapped in.
-//! A disk without room ends the pass, not the log directory: nothing but the new files is lost.
+//! It holds no lock while it reads and copies. If the log is truncated, closed or loses a segment meanwhile,
+//! the cleaning is aborted, at the latest at the swap. A full disk also aborts it, and only the new files are
+//! lost.
 
 use std::collections::HashMap;
 use std::io;
@@ -32,11 +32,11 @@ use crate::record::record::walk_payload;
 use crate::record::record_batch::check_crc;
 use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError, records_of};
 
-/// What is gathered before it is written.
+/// Retained batches are collected up to these limits and then written in one call.
 const WRITE_BYTES: usize = 1024 * 1024;
 const WRITE_PARTS_MAX: usize = 512;
 
-/// A log, what of it is to be cleaned, and the list of its segments that this was said of.
+/// The part of a log that a cleaning covers, and the log's segments at the time of that decision.
 #[derive(Debug, Clone)]
 pub(crate) struct LogToClean {
     pub log: Arc<UnifiedLog>,
@@ -46,7 +46,7 @@ pub(crate) struct LogToClean {
     pub first_uncleanable_offset: i64,
     pub clean_bytes: u64,
     pub cleanable_bytes: u64,
-    /// `max.compaction.lag.ms` is over.
+    /// True if a dirty record is older than `max.compaction.lag.ms`.
     pub needs_compaction_now: bool,
 }
 
@@ -79,9 +79,8 @@ pub(crate) struct PassStats {
 /// Why a pass ended early.
 #[derive(Debug)]
 pub(crate) enum CleanError {
-    /// The node stops, or the log was truncated, closed or lost segments: nothing is wrong.
+    /// The node is stopping, or the log has changed. Nothing is wrong.
     Aborted,
-    /// The disk is full.
     NoSpace(io::Error),
     Failed(LogError),
 }
@@ -107,7 +106,7 @@ impl<'a> CleanerPass<'a> {
         }
     }
 
-    /// Cleans; gives the offset up to which the log is clean now.
+    /// Returns the offset up to which the log is now clean.
     pub fn run(&mut self) -> Result<i64, CleanError> {
         let target = self.target;
         let map = self.build_offset_map()?;
@@ -147,7 +146,7 @@ impl<'a> CleanerPass<'a> {
         }
     }
 
-    /// Counts bytes; every now and then looks whether the pass may go on.
+    /// Counts bytes for the throttle. After each `read_bytes` it also checks whether the cleaning may go on.
     fn charge(&self, bytes: u64) -> Result<(), CleanError> {
         let uncharged = self.uncharged.get() + bytes;
         if uncharged < self.settings.read_bytes as u64 {
@@ -161,7 +160,7 @@ impl<'a> CleanerPass<'a> {
         Ok(())
     }
 
-    /// All batches of a segment from a position on; an error when they do not fill it.
+    /// Visits the segment's batches from `position` on, until `visit` returns false.
     fn for_each_batch(
         &self,
         segment: &LogSegment,
@@ -173,7 +172,8 @@ impl<'a> CleanerPass<'a> {
         let end_offset = self.target.log.end_offset_of(segment);
         let mut offsets = segment.base_offset()..end_offset.ok_or(CleanError::Aborted)?;
         while let Some((batch, bytes)) = scanner.next_batch().map_err(self.failed(segment))? {
-            // No checksum covers the offset. One that damage has raised would make newer records look obsolete.
+            // No checksum covers the offset. One that damage has raised would make newer records look
+            // obsolete.
             if !offsets.contains(&batch.header.last_offset()) {
                 return Err(self.failed(segment)(RecordError::InvalidBatch(
                     "offsets out of order",
@@ -216,7 +216,7 @@ impl<'a> CleanerPass<'a> {
         Ok(map)
     }
 
-    /// True when the map is full.
+    /// Adds the segment's keys to the map. Returns true if the map is full.
     fn map_segment(
         &mut self,
         segment: &LogSegment,
@@ -255,7 +255,7 @@ impl<'a> CleanerPass<'a> {
         }
     }
 
-    /// Neighbours that fit into one segment by size, indexes and offsets, as ranges of the first `count` segments.
+    /// Divides the first `count` segments into groups whose bytes, indexes and offsets fit into one segment.
     fn group_segments(&self, count: usize) -> Result<Vec<std::ops::Range<usize>>, CleanError> {
         let config = self.target.log.config();
         let max_size = config.segment_size().max(0) as u64;
@@ -351,7 +351,7 @@ impl<'a> CleanerPass<'a> {
             Ok(false) => CleanError::Aborted,
             Err(error) => error,
         };
-        // Where the directory failed the replacement may have begun: then the new files are all that is left of the records.
+        // If the directory failed during the swap, the new files may be the only copy of the records.
         if target.log.log_dir().is_online()
             && let Err(error) = cleaned.remove_files()
         {
@@ -376,7 +376,7 @@ impl<'a> CleanerPass<'a> {
                 .map_err(self.failed(segment))?;
             match retained {
                 Retained::Nothing => {}
-                Retained::AsItIs => output.push(*header, batch),
+                Retained::Unchanged => output.push(*header, batch),
                 Retained::Rewritten(bytes) => {
                     let header = BatchHeader::parse(&bytes).map_err(self.failed(segment))?;
                     output.push(header, bytes);
@@ -425,7 +425,7 @@ impl WriteBuffer {
     }
 }
 
-/// Notes the keys of a batch; true when there was no room for one, and the map ends before its record.
+/// Adds the batch's keys to the map. Returns true if the map became full; it then ends before that record.
 fn map_batch(
     header: &BatchHeader,
     batch: &Bytes,
@@ -447,7 +447,7 @@ fn map_batch(
         }
     };
     if has_no_live_keys || header.last_offset() < start_offset {
-        // Nothing in it is the latest of its key.
+        // Markers and aborted records replace no value, and clean records are not mapped.
     } else if header.magic < 2 {
         for record in records_of(batch)? {
             let record = record?;

@@ -6,17 +6,18 @@ use parking_lot::Mutex;
 
 use crate::io::clock::Clock;
 
-/// Is told the number of bytes that were just read or written. It may sleep, and returns false to stop the work.
+/// A callback that gets the number of bytes just read or written. It may sleep, and it returns false to stop
+/// the work.
 pub(crate) type Pace<'a> = &'a dyn Fn(u64) -> bool;
 
-/// The longest sleep of a throttled cleaning before it looks whether it may go on.
+/// A throttled cleaning checks this often whether it should stop.
 pub(super) const THROTTLE_PIECE: Duration = Duration::from_millis(100);
 
 /// Spreads reads and writes so that all threads together stay below a rate.
 #[derive(Debug)]
 pub(crate) struct IoThrottle {
     bytes_per_second: f64,
-    /// When what was charged so far is paid for.
+    /// The time by which the rate allows all the bytes that were counted so far.
     free_at_ms: Mutex<f64>,
 }
 
@@ -28,7 +29,7 @@ impl IoThrottle {
         }
     }
 
-    /// How long to wait after these bytes.
+    /// Counts the bytes, and returns how long the caller must wait.
     pub fn charge(&self, bytes: u64, now_ms: i64) -> Duration {
         let cost_ms = bytes as f64 / self.bytes_per_second * 1000.0;
         let mut free_at_ms = self.free_at_ms.lock();
@@ -36,7 +37,7 @@ impl IoThrottle {
         Duration::from_secs_f64(((*free_at_ms - now_ms as f64) / 1000.0).clamp(0.0, 86_400.0))
     }
 
-    /// Sleeps by pieces until the bytes are paid for; false as soon as `sleep` says so.
+    /// Counts the bytes and waits in short sleeps. Returns false as soon as `sleep` does.
     pub fn pace(&self, bytes: u64, clock: &dyn Clock, mut sleep: impl FnMut(Duration) -> bool) -> bool {
         let began_ms = clock.monotonic_ms();
         let wait_ms = self.charge(bytes, began_ms).as_millis() as i64;

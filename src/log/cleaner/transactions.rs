@@ -1,7 +1,7 @@
-//! What a cleaning knows of the transactions it walks over (Kafka's CleanedTransactionMetadata). Pure.
+//! Follows the transactions while a cleaning walks over a log (Kafka's CleanedTransactionMetadata). Pure.
 //!
-//! Owns which transaction is open at the position of the walk and whether any of its batches was seen there: records of an
-//! aborted one go, and a marker may go only when no batch of its transaction is left.
+//! The records of an aborted transaction are removed. A marker may be removed only when no batch of its
+//! transaction is left.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
@@ -23,12 +23,12 @@ pub(crate) struct CleanedTransactions {
     upcoming: BinaryHeap<Reverse<AbortedTxn>>,
     ongoing_aborted: HashMap<i64, OngoingAborted>,
     ongoing_committed: HashSet<i64>,
-    /// Markers that stay, for the transaction index of the cleaned segment.
+    /// The aborted transactions whose markers stay. They go into the new segment's transaction index.
     retained: Vec<AbortedTxn>,
 }
 
 impl CleanedTransactions {
-    /// What the transaction indexes say of the segment that is walked txn.
+    /// Adds the aborted transactions of the segment that is cleaned next.
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
         let added: BTreeSet<AbortedTxn> = aborted.into_iter().collect();
         self.upcoming.extend(added.into_iter().map(Reverse));
@@ -50,7 +50,7 @@ impl CleanedTransactions {
         }
     }
 
-    /// A data batch; true when it belongs to an aborted transaction and can go.
+    /// Returns true if the batch belongs to an aborted transaction and can be removed.
     pub fn on_data_batch(&mut self, header: &BatchHeader) -> bool {
         self.begin_up_to(header.last_offset());
         if !header.is_transactional() {
@@ -68,11 +68,11 @@ impl CleanedTransactions {
         }
     }
 
-    /// A control batch; true when nothing of its transaction is left and it can go.
+    /// Returns true if nothing is left of the marker's transaction, so that it can be removed.
     pub fn on_control_batch(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<bool, RecordError> {
         self.begin_up_to(header.last_offset());
         if header.records_count == 0 {
-            // Its record was cleaned before: only the producer's epoch is in it.
+            // An earlier cleaning removed the marker and kept the batch for the producer's epoch.
             return Ok(true);
         }
         Ok(match control_type_of(batch)? {

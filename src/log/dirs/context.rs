@@ -49,7 +49,8 @@ impl LogContext {
         })
     }
 
-    /// A log calls this after its offsets went down. Otherwise a start would trust records that are not durable.
+    /// A log calls this after its offsets went down. Otherwise a start would trust records that are not
+    /// durable.
     pub fn rewrite_checkpoints(&self, log_dir: &LogDir) -> Result<(), LogError> {
         (self.checkpointer)(log_dir)
     }

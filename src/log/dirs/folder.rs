@@ -1,11 +1,13 @@
-//! The names of partitions' folders: `<topic>-<partition>`, and with a suffix those that are deleted, stray or on their way
-//! from another log directory (`<topic>-<partition>.<32 hex digits>-delete`, `-stray`, `-future`). Pure.
+//! The names of the partitions' folders. Pure.
+//!
+//! A log's folder is `<topic>-<partition>`. Other folders add `.<32 hex digits>` and a suffix: `-delete` for
+//! a deleted log, `-stray` for one that does not belong on this node, and `-future` for the target of a move.
 
 use uuid::Uuid;
 
 use crate::log::TopicPartition;
 
-/// A name of a file may have as many bytes.
+/// The longest file name that Linux allows.
 const NAME_LENGTH_MAX: usize = 255;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +32,7 @@ const SUFFIXES: [(&str, FolderKind); 3] = [
 ];
 
 impl Folder {
-    /// `None` for a folder that is none of a partition.
+    /// Returns `None` if the name is not that of a partition's folder.
     pub fn parse(name: &str) -> Option<Self> {
         let (stem, kind) = SUFFIXES
             .iter()
@@ -52,7 +54,7 @@ impl Folder {
         })
     }
 
-    /// The whole topic: a start reads it. See `future_name_fits`.
+    /// The topic's name is never shortened here, because a start reads it back.
     pub fn future_name(topic_partition: &TopicPartition, unique: Uuid) -> String {
         format!("{topic_partition}.{}-future", unique.simple())
     }
@@ -70,7 +72,7 @@ impl Folder {
         Self::suffixed_name(topic_partition, &format!(".{}-stray", unique.simple()))
     }
 
-    /// Cuts the topic so that the whole fits: nobody needs it any more.
+    /// Shortens the topic's name if necessary. Nothing reads it from a deleted or stray folder.
     fn suffixed_name(topic_partition: &TopicPartition, suffix: &str) -> String {
         let suffix = format!("-{}{suffix}", topic_partition.partition);
         let room = NAME_LENGTH_MAX - suffix.len();

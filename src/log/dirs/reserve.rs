@@ -1,8 +1,8 @@
-//! A file in the metadata log directory that only takes room: given up when the disk is full, so that the node can start
-//! and the metadata log can go on (without which nothing could be deleted), and made again when there is room.
+//! A file that holds disk space in reserve for the metadata log.
 //!
-//! What is freed goes to the metadata log alone: a full directory takes no appends of others before there is more room than
-//! this (`LogDir::check_room`). Apache Kafka has no such file, and does not start on a full disk.
+//! On a full disk the file is deleted, so that the node can still start and record the deletion of topics. It
+//! is created again when there is space. Producers do not get the freed space: see `space.rs`. Apache Kafka
+//! has no such file, and does not start on a full disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,6 @@ use crate::io::disk::{Disk, OpenMode};
 const FILE_NAME: &str = ".kavka_reserve";
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// The reserve of a node.
 #[derive(Debug, Clone)]
 pub struct Reserve {
     disk: Arc<dyn Disk>,
@@ -23,7 +22,7 @@ pub struct Reserve {
 }
 
 impl Reserve {
-    /// `bytes`: `kavka.metadata.log.reserve.bytes`; 0: there is none.
+    /// `bytes` is `kavka.metadata.log.reserve.bytes`. With 0 there is no reserve.
     pub fn new(disk: Arc<dyn Disk>, metadata_log_dir: &Path, bytes: u64) -> Self {
         Self {
             disk,
@@ -45,27 +44,27 @@ impl Reserve {
         Ok(self.disk.space(dir)?.usable_bytes)
     }
 
-    /// Before a start, which writes.
+    /// Frees the reserve if a start would otherwise lack the space for its writes.
     pub fn give_up_if_needed(&self) {
         if self.usable_bytes().is_ok_and(|usable| usable < self.bytes) {
             self.give_up();
         }
     }
 
-    /// Removes the file; false when there was none.
+    /// Deletes the file. Returns false if that freed nothing.
     pub fn give_up(&self) -> bool {
         if !self.disk.exists(&self.path) {
             return false;
         }
         let result = remove_if_exists(&*self.disk, &self.path);
         match &result {
-            Ok(()) => tracing::warn!("the disk is full: gave up {}", self.path.display()),
-            Err(error) => tracing::error!("the disk is full, and {} stays: {error}", self.path.display()),
+            Ok(()) => tracing::warn!("the disk is full, so {} was deleted", self.path.display()),
+            Err(error) => tracing::error!("cannot delete {} to free space: {error}", self.path.display()),
         }
         result.is_ok()
     }
 
-    /// Makes the file if it is not there, and as much again stays free.
+    /// Creates the file if it is missing and twice its size is free.
     pub fn restore(&self) {
         if self.bytes == 0 || self.disk.exists(&self.path) {
             return;
@@ -75,13 +74,13 @@ impl Reserve {
             .is_ok_and(|usable| usable >= self.bytes.saturating_mul(2))
             && let Err(error) = self.write()
         {
-            tracing::warn!("could not make {}: {error}", self.path.display());
-            // Half of it is of no use, and the next look would take it for all.
+            tracing::warn!("cannot create {}: {error}", self.path.display());
+            // The next call would take a partial file for a complete one.
             let _ = remove_if_exists(&*self.disk, &self.path);
         }
     }
 
-    /// Bytes that no file system stores as nothing.
+    /// Writes random bytes, which no file system can compress.
     fn write(&self) -> io::Result<()> {
         let file = self.disk.open(&self.path, OpenMode::CreateTruncate)?;
         let mut random = fastrand::Rng::new();
@@ -93,7 +92,7 @@ impl Reserve {
             file.write_all_at(&chunk[..length], position)?;
             position += length as u64;
         }
-        // Only then the blocks are sure to be its own.
+        // Some file systems allocate the blocks only at the sync.
         file.sync_data()
     }
 }

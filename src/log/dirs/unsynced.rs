@@ -1,6 +1,6 @@
-//! Whether a folder has names that are not durable yet.
+//! Tracks whether a directory has entries that are not durable yet.
 //!
-//! Invariant: who is told that all is durable is told so after the sync that made it so has ended.
+//! Invariant: `sync` returns only when all earlier changes are durable, even if another thread syncs them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,9 +9,8 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub(crate) struct Unsynced {
     changes: AtomicU64,
-    /// As many of these are durable.
+    /// The number of changes that are durable.
     synced: AtomicU64,
-    /// Held by whoever syncs: those who come meanwhile wait, for they are at the same disk.
     syncing: Mutex<()>,
 }
 
@@ -24,7 +23,7 @@ impl Unsynced {
         self.synced.load(Ordering::Acquire) < self.changes.load(Ordering::Acquire)
     }
 
-    /// Syncs if there is something to sync. What is marked meanwhile is left to the next.
+    /// Calls `sync` if there are unsynced changes. A change that is marked meanwhile needs another call.
     pub fn sync<E>(&self, sync: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
         if !self.is_marked() {
             return Ok(());

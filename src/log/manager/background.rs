@@ -1,8 +1,7 @@
-//! The work of the log layer that no request waits for: retention, flushing, checkpoints, removal of what was deleted.
+//! Schedules the work that no request waits for: retention, flushes, checkpoints and the removal of files.
 //!
-//! Owns when each task is due; what it does is the logs' and the manager's. One thread a directory, so that a disk that
-//! stalls holds nothing of the others up: it sleeps until the next task is due, a segment was rolled (its flush shortens
-//! the next recovery) or files wait to be removed.
+//! Each log directory has its own thread, so a stalled disk delays no other. The thread sleeps until a task
+//! is due or a log has queued work in `dirs/deferred.rs`. The `run_*` methods do one task at once, for tests.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -45,7 +44,7 @@ impl Default for BackgroundIntervals {
     }
 }
 
-/// The longest sleep: a wall clock that jumps must not put off deletions for long.
+/// This bounds the delay of deletions when the wall clock jumps.
 const SLEEP_MS_MAX: i64 = 60_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +54,7 @@ enum LogTask {
     Checkpoint(&'static str),
 }
 
-/// When each task runs next, on the monotonic clock.
+/// Each task with its interval and the time of its next run, on the monotonic clock.
 struct TaskSchedule {
     tasks: [(LogTask, i64, i64); 5],
 }
@@ -66,7 +65,7 @@ impl TaskSchedule {
         let task = |task, interval_ms: i64| (task, interval_ms, first.saturating_add(interval_ms));
         Self {
             tasks: [
-                // Retention begins after the delay alone, as in Kafka.
+                // As in Kafka, the first retention check comes right after the initial delay.
                 (LogTask::Retention, intervals.retention_check_ms, first),
                 task(LogTask::Flush, intervals.flush_check_ms),
                 task(
@@ -114,7 +113,7 @@ impl LogManager {
     /// Starts the threads; `shutdown` ends them.
     pub fn start_background(self: &Arc<Self>, intervals: BackgroundIntervals) -> io::Result<()> {
         for dir in self.all_dirs() {
-            // Holds no directory's lock: that goes with the manager.
+            // The references are weak, so that dropping the manager unlocks the directory.
             let (weak, managed, dir) = (Arc::downgrade(self), Arc::downgrade(&dir), Arc::clone(&dir.dir));
             let context = Arc::clone(&self.context);
             let mut schedule = TaskSchedule::new(&intervals, context.clock.monotonic_ms());
@@ -163,19 +162,19 @@ impl LogManager {
         here.cloned().collect::<Vec<_>>().into_iter()
     }
 
-    /// One task of retention, and of producers that expired.
+    /// Applies retention and expires producers.
     pub fn run_retention(&self, now_ms: i64) {
         self.all_logs()
             .iter()
             .for_each(|log| apply_retention(log, now_ms));
     }
 
-    /// One task of `flush.ms`.
+    /// Flushes the logs whose `flush.ms` has passed.
     pub fn run_flush(&self, now_ms: i64) {
         self.all_logs().iter().for_each(|log| flush_if_due(log, now_ms));
     }
 
-    /// Makes rolled segments durable, so that a start after a crash need not read them.
+    /// Flushes rolled segments and rebuilds unusable indexes.
     pub fn run_roll_flushes(&self) {
         self.all_dirs().iter().for_each(|dir| maintain_logs(&dir.dir));
     }

@@ -1,6 +1,6 @@
-//! What DescribeLogDirs tells of the log directories: the logs in each, and how much room its file system has.
+//! The answer to DescribeLogDirs: the logs in each directory, and the space of its file system.
 //!
-//! The metadata log is not among them: it is raft's, as in Kafka.
+//! As in Kafka, the metadata log is not listed.
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -11,16 +11,16 @@ use crate::log::{LogManager, TopicPartition, UnifiedLog};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDirDescription {
     pub path: PathBuf,
-    /// `None`: the directory is offline.
+    /// This is `None` if the directory is offline.
     pub content: Option<LogDirContent>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogDirContent {
     pub total_bytes: i64,
-    /// What this process may still write; less than what is free where the file system keeps a reserve for root.
+    /// The bytes that this process can still write. They exclude the file system's reserve for root.
     pub usable_bytes: i64,
-    /// In the order of the partitions.
+    /// The logs, sorted by partition.
     pub replicas: Vec<LogDescription>,
 }
 
@@ -28,13 +28,13 @@ pub struct LogDirContent {
 pub struct LogDescription {
     pub topic_partition: TopicPartition,
     pub size_in_bytes: u64,
-    /// How far a future log is behind the current one; -1 where there is no current one.
+    /// How far a future log lags behind the current log, or -1 if there is no current log.
     pub offset_lag: i64,
     pub is_future: bool,
 }
 
 impl LogManager {
-    /// `wanted`: `None` for all partitions. A directory is told of even if none of them is in it.
+    /// Describes every directory, with the `wanted` partitions in it. `None` stands for all partitions.
     pub fn describe_log_dirs(&self, wanted: Option<&HashSet<TopicPartition>>) -> Vec<LogDirDescription> {
         let described = self.log_dirs().iter().map(|dir| LogDirDescription {
             path: std::path::absolute(dir).unwrap_or_else(|_| dir.clone()),
@@ -54,7 +54,7 @@ impl LogManager {
         let space = match self.disk().space(dir) {
             Ok(space) => space,
             Err(error) => {
-                tracing::warn!(dir = %dir.display(), %error, "no answer of the file system on its space");
+                tracing::warn!(dir = %dir.display(), %error, "cannot measure the free space");
                 return None;
             }
         };

@@ -1,6 +1,5 @@
-//! How the logs come to be known at a start: each directory by itself, its folders on several threads; the metadata log by itself.
-//!
-//! Invariant: a log is in the map only when all of every directory that is online is loaded.
+//! Loads the logs at a start, all directories at once and each on several threads. It also opens the metadata
+//! log and new logs.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -10,7 +9,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::{Logs, METADATA_TOPIC, ManagedDir, in_parallel};
+use super::{Logs, ManagedDir, in_parallel};
 use crate::log::checkpoint::{
     CLEAN_SHUTDOWN, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT,
     PartitionOffsets, RECOVERY_POINT_CHECKPOINT,
@@ -20,14 +19,14 @@ use crate::log::dirs::folder::{Folder, FolderKind};
 use crate::log::dirs::partition_files::{PartitionDir, PartitionFiles, remove_if_exists};
 use crate::log::recovery::{CheckpointedOffsets, LogLoader};
 use crate::log::{LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
+use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 
 impl LogManager {
-    /// Loads all logs, recovering where the last shutdown was not clean; the metadata log's folder is left alone.
-    /// `config_of` gives a topic's settings; `is_stray` says for a loaded log whether it does not belong here (its topic id
-    /// is not in the metadata image, or this broker is no replica): its folder gets the suffix `-stray`.
+    /// Loads all logs except the metadata log. `config_of` returns a topic's configuration. `is_stray` says
+    /// that a log does not belong on this node; its folder then gets the suffix `-stray`.
     ///
-    /// No directory counts as loaded before all of them are and their logs are in the map: an end in between must leave the
-    /// checkpoints as they were, and no mark of a clean one.
+    /// No directory counts as loaded until all are. A shutdown before that leaves the checkpoints as they
+    /// were, and does not count as clean.
     pub fn load_logs(
         &self,
         config_of: &(dyn Fn(&str) -> LogConfig + Sync),
@@ -57,7 +56,7 @@ impl LogManager {
         let future_logs: Logs = chosen.collect();
         self.is_assigned.lock().take();
         for (dir, checkpointed) in loaded_dirs.lock().iter() {
-            // Their logs were set aside, or a kill came between their deletion and the checkpoint.
+            // A log became a stray, or the process died between a deletion and the next checkpoint.
             if checkpointed.iter().any(|tp| !dir.has(&logs, tp)) {
                 dir.remember_deletion();
             }
@@ -73,12 +72,12 @@ impl LogManager {
         Ok(())
     }
 
-    /// Lets [`Self::load_logs`] end with an error, soon: after the logs that it is at.
+    /// Makes [`Self::load_logs`] fail as soon as it has finished the logs that it is working on.
     pub fn stop_loading(&self) {
         self.is_stopping.store(true, Ordering::Release);
     }
 
-    /// Gives what the checkpoints of the directory have offsets of.
+    /// Returns the partitions that the directory's checkpoints mention.
     fn load_dir(
         &self,
         dir: &Arc<ManagedDir>,
@@ -89,7 +88,7 @@ impl LogManager {
         let disk = self.disk();
         let clean_shutdown = dir.path().join(CLEAN_SHUTDOWN);
         if dir.had_clean_shutdown {
-            // From here on a crash must be seen as one.
+            // From here on, a crash must not look like a clean shutdown.
             remove_if_exists(disk, &clean_shutdown)
                 .and_then(|()| disk.sync_dir(dir.path()))
                 .map_err(|error| dir.dir.fail(&clean_shutdown, "deleting", error))?;
@@ -104,7 +103,7 @@ impl LogManager {
             .iter()
             .filter(|(_, is_directory)| *is_directory)
             .filter_map(|(name, _)| Folder::parse(name.to_str()?))
-            .filter(|folder| &*folder.topic_partition.topic != METADATA_TOPIC)
+            .filter(|folder| &*folder.topic_partition.topic != CLUSTER_METADATA_TOPIC)
             .collect();
         in_parallel(&folders, self.config.recovery_threads_per_data_dir, |folder| {
             dir.dir.check_online()?;
@@ -152,7 +151,7 @@ impl LogManager {
                 return Ok(());
             }
             FolderKind::Stray => {
-                tracing::warn!("{} is a stray log: it is kept, not served", path.display());
+                tracing::warn!("{} is a stray log and is not served", path.display());
                 return Ok(());
             }
             FolderKind::Current | FolderKind::Future => {}
@@ -163,8 +162,8 @@ impl LogManager {
             let folder = log.dir();
             let renamed = self.rename_to_stray(&log)?;
             tracing::warn!(
-                "{} belongs to no partition of this node: it is kept as {}, not served. If its records are wanted, they are there; else \
-                 remove it",
+                "{} belongs to no partition of this node, so it was renamed to {} and is not served. \
+                 Remove it unless you need its records",
                 folder.display(),
                 renamed.display()
             );
@@ -187,7 +186,7 @@ impl LogManager {
             Some((kept, extra)) => {
                 logs.insert(folder.topic_partition.clone(), kept);
                 tracing::warn!(
-                    "{} was being moved to another log directory when the process ended: {} is set aside",
+                    "the move of {} to another log directory was interrupted; {} becomes a stray log",
                     folder.topic_partition,
                     extra.dir().display()
                 );
@@ -213,8 +212,8 @@ impl LogManager {
         self.move_folder(log, &name)
     }
 
-    /// Opens or makes `__cluster_metadata-0` in a log directory, which may be none of `log.dirs`. All of it is checked, as
-    /// Kafka does: it is small, and nothing else on the node matters as much.
+    /// Opens or creates `__cluster_metadata-0`. Its directory need not be in `log.dirs`. As in Kafka, the
+    /// whole log is checked at every start, because it is small and everything depends on it.
     pub fn open_metadata_log(&self, log_dir: &Path, config: LogConfig) -> Result<Arc<UnifiedLog>, LogError> {
         let dir = match self.all_dirs().into_iter().find(|dir| dir.path() == log_dir) {
             Some(dir) => dir,
@@ -224,7 +223,7 @@ impl LogManager {
             }
         };
         dir.dir.check_online()?;
-        let topic_partition = TopicPartition::new(METADATA_TOPIC, 0);
+        let topic_partition = TopicPartition::new(CLUSTER_METADATA_TOPIC, 0);
         // Kafka's id of the metadata topic: AAAAAAAAAAAAAAAAAAAAAQ.
         let topic_id = Uuid::from_u128(1);
         let name = topic_partition.to_string();
@@ -241,7 +240,7 @@ impl LogManager {
         is_new: bool,
     ) -> Result<Arc<UnifiedLog>, LogError> {
         let path = dir.path().join(folder);
-        // What is in a folder that was there before is not trusted.
+        // A folder that already exists is recovered as after a crash.
         let is_new = is_new && !self.disk().exists(&path);
         if !self.disk().exists(&path) {
             self.disk()
@@ -266,10 +265,9 @@ impl LogManager {
     }
 }
 
-/// What the directories hold.
 #[derive(Debug, Default)]
 struct FoundLogs {
     logs: Logs,
-    /// On their way from another directory.
+    /// A partition can have several future logs after a failure: see `choose_future`.
     futures: HashMap<TopicPartition, Vec<Arc<UnifiedLog>>>,
 }

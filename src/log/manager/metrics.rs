@@ -1,5 +1,4 @@
-//! What the logs tell of themselves to whoever watches the node: Kafka's gauges of its log manager and cleaner, and one of our
-//! own for damage on disk.
+//! The gauges of Kafka's log manager and cleaner, and one of our own that counts damaged ranges.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,14 +11,14 @@ const CLEANER_MANAGER: &str = "LogCleanerManager";
 const MANAGER: &str = "LogManager";
 
 impl LogManager {
-    /// Reads checkpoints where a partition is uncleanable; else nothing but memory.
+    /// This touches the disk only if a partition is uncleanable.
     pub fn collect_metrics(&self, page: &mut Page) {
         let now_ms = self.context.clock.now_ms();
         let logs = self.all_logs();
         let uncleanable = self.uncleanable_partitions();
         let is_uncleanable = |log: &UnifiedLog| uncleanable.contains(log.topic_partition());
         let dirs = self.log_dirs();
-        let texts: Vec<String> = dirs.iter().map(|dir| text_of(dir)).collect();
+        let texts: Vec<String> = dirs.iter().map(|dir| label_of(dir)).collect();
         let labels: Vec<[(&str, &str); 1]> = texts.iter().map(|text| [("logDirectory", &**text)]).collect();
         let mut by_dir = |domain: &str, kind: &str, name: &str, value: &dyn Fn(&Path) -> f64| {
             let values = dirs.iter().map(|dir| value(dir));
@@ -60,15 +59,15 @@ impl LogManager {
         let offline = dirs.iter().filter(|dir| !self.is_log_dir_online(dir)).count();
         let (read, written) = self.last_cleaning();
         let (max_dirty_percent, last_run_ms) = self.cleaner.manager.last_run();
-        let mut whole = |kind, name, value: f64| page.gauge(("kafka.log", kind, name), [(&[][..], value)]);
-        whole(MANAGER, "OfflineLogDirectoryCount", offline as f64);
-        whole(CLEANER_MANAGER, "max-dirty-percent", f64::from(max_dirty_percent));
-        // Left out before the first: 0 would look well.
+        let mut for_node = |kind, name, value: f64| page.gauge(("kafka.log", kind, name), [(&[][..], value)]);
+        for_node(MANAGER, "OfflineLogDirectoryCount", offline as f64);
+        for_node(CLEANER_MANAGER, "max-dirty-percent", f64::from(max_dirty_percent));
+        // The gauge is left out before the first run, because 0 would look healthy.
         if let Some(last_run_ms) = last_run_ms {
             let since_ms = (now_ms - last_run_ms).max(0);
-            whole(CLEANER_MANAGER, "time-since-last-run-ms", since_ms as f64);
+            for_node(CLEANER_MANAGER, "time-since-last-run-ms", since_ms as f64);
         }
-        whole(
+        for_node(
             "LogCleaner",
             "cleaner-recopy-percent",
             (100 * written / read.max(1)) as f64,
@@ -76,8 +75,8 @@ impl LogManager {
     }
 }
 
-/// As Kafka writes it.
-fn text_of(dir: &Path) -> String {
+/// Kafka labels a directory with its absolute path.
+fn label_of(dir: &Path) -> String {
     let absolute = std::path::absolute(dir);
     absolute.as_deref().unwrap_or(dir).display().to_string()
 }

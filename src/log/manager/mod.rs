@@ -1,10 +1,10 @@
-//! The log directories of one node and the logs in them (Kafka's LogManager).
+//! A node's log directories and the logs in them (Kafka's LogManager).
 //!
-//! Owns `.lock`, `.kafka_cleanshutdown`, the offset checkpoints of each directory, and which log lies where. A directory with an I/O error
-//! is offline until the node starts anew; the others go on.
+//! This file locks the directories, and creates, finds and deletes logs. A directory with an I/O error is
+//! offline until the next start, and the others go on.
 //!
-//! Invariants: a partition has one log, in one directory; a log is not in the map before it is loaded whole;
-//! `.kafka_cleanshutdown` is there only while nobody uses the directory, and only if all its logs were loaded and closed.
+//! Invariants: a partition has one current log, and that log is in `logs` only when it is fully loaded. The
+//! manager's locks are taken in the order `loading`, `changes`, and before any lock of a log.
 
 pub(super) mod background;
 mod checkpoints;
@@ -35,23 +35,18 @@ use super::{LogConfig, LogError, Reserve, TopicPartition, UnifiedLog, checkpoint
 use crate::io::clock::Clock;
 use crate::io::disk::{Disk, DiskLock, is_no_space};
 
-/// Called once for a log directory that went offline, from whatever thread met the error; must be quick.
+/// Is called once when a log directory goes offline, on the thread that met the error. It must not block.
 pub type LogDirFailureListener = Arc<dyn Fn(&Path, &LogError) + Send + Sync>;
 
 const LOCK_FILE: &str = ".lock";
 
-/// The metadata log: raft's, in whichever directory it lies.
-const METADATA_TOPIC: &str = "__cluster_metadata";
-
-/// How the log directories are opened.
 #[derive(Clone)]
 pub struct LogManagerConfig {
     pub log_dirs: Vec<PathBuf>,
-    /// `num.recovery.threads.per.data.dir`.
+    /// `num.recovery.threads.per.data.dir`
     pub recovery_threads_per_data_dir: usize,
-    /// `transaction.max.timeout.ms`: when an open transaction is late.
+    /// `transaction.max.timeout.ms`
     pub max_transaction_timeout_ms: i32,
-    /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i32,
     /// How many files the logs may keep open.
     pub max_open_files: usize,
@@ -81,48 +76,46 @@ impl fmt::Debug for LogManagerConfig {
     }
 }
 
-/// One of the directories, with what was found in it at start.
+/// A log directory with its lock and the state of its checkpoints.
 #[derive(Debug)]
 pub(super) struct ManagedDir {
     pub(super) dir: Arc<LogDir>,
     lock: Mutex<Option<Box<dyn DiskLock>>>,
     had_clean_shutdown: bool,
-    /// -1 without a clean shutdown.
+    /// This is -1 unless the last shutdown was clean.
     previous_broker_epoch: i64,
-    /// All its logs are in the map; see [`LogManager::load_logs`].
+    /// True once [`LogManager::load_logs`] has published the directory's logs.
     loaded: AtomicBool,
-    /// How often logs left it whose offsets its checkpoints may have: they were deleted or moved, or a start found the checkpoints so.
+    /// Counts the logs that have left the directory, by deletion or by a move.
     deletions: AtomicU64,
-    /// As many of these are forgotten; fewer where a full disk did not take the checkpoints.
+    /// The value of `deletions` when all checkpoints were last written.
     forgotten: AtomicU64,
-    /// Held while a checkpoint is gathered and written: all writers share its `.tmp`, and the last one must know the latest.
+    /// Held while a checkpoint is collected and written, so that the last writer has the newest offsets.
     checkpointing: Mutex<()>,
 }
 
 pub(super) type Logs = HashMap<TopicPartition, Arc<UnifiedLog>>;
 
-/// All logs of a node. The metadata log is opened through it, but is raft's.
+/// All logs of a node. It opens the metadata log too, but raft owns that one.
 #[derive(Debug)]
 pub struct LogManager {
     config: LogManagerConfig,
     pub(super) context: Arc<LogContext>,
     pub(super) dirs: Vec<Arc<ManagedDir>>,
-    /// The metadata log's directory if it is none of `log.dirs`.
+    /// The metadata log's directory, if it is not in `log.dirs`.
     metadata_dir: Mutex<Option<Arc<ManagedDir>>>,
     pub(super) logs: Arc<ArcSwap<Logs>>,
-    /// Logs on their way from another directory (`-future`): loaded, not served.
+    /// The targets of moves between log directories. They are not served.
     pub(super) future_logs: ArcSwap<Logs>,
-    /// Wishes of AlterReplicaLogDirs for partitions that are not here yet.
+    /// The directories that AlterReplicaLogDirs has chosen for partitions that do not exist here yet.
     preferred_dirs: Mutex<HashMap<TopicPartition, PathBuf>>,
-    /// Whether a log is where the metadata says: which of two is meant.
+    /// During loading, this decides between two logs of one partition.
     is_assigned: Mutex<Option<IsAssigned>>,
-    /// Held while logs are made, removed or moved.
+    /// Held while logs are created, deleted or moved.
     changes: Mutex<()>,
-    /// Held from the beginning of loading to its end.
+    /// Held while the logs are loaded, so that a shutdown can wait for that.
     loading: Mutex<()>,
-    /// The node shuts down: loading ends with the logs that it is at.
     pub(super) is_stopping: AtomicBool,
-    /// One for each directory.
     background: Mutex<Vec<thread::JoinHandle<()>>>,
     pub(super) cleaner: Arc<Cleaner>,
 }
@@ -166,7 +159,7 @@ impl ManagedDir {
         self.dir.path()
     }
 
-    /// After a log left the map, before its folder has another name.
+    /// Must be called after a log has left `logs` and before its folder is renamed.
     fn remember_deletion(&self) {
         self.deletions.fetch_add(1, Ordering::AcqRel);
     }
@@ -181,8 +174,8 @@ impl ManagedDir {
 }
 
 impl LogManager {
-    /// Makes missing directories, takes their `.lock` files and reads the clean-shutdown files. Loads nothing yet. A
-    /// directory that fails is offline; an error when all do, or when another process holds one.
+    /// Creates missing directories and locks them, but loads no logs. A directory that fails is offline. This
+    /// fails if all of them do, or if another process has locked one.
     pub fn open(
         config: LogManagerConfig,
         disk: Arc<dyn Disk>,
@@ -225,7 +218,7 @@ impl LogManager {
         &*self.context.disk
     }
 
-    /// `log.dirs`, and the metadata log's directory if it is none of them.
+    /// The directories of `log.dirs` and that of the metadata log.
     fn all_dirs(&self) -> Vec<Arc<ManagedDir>> {
         let dirs = self.dirs.iter().cloned();
         dirs.chain(self.metadata_dir.lock().clone()).collect()
@@ -239,7 +232,7 @@ impl LogManager {
         self.logs.load().get(topic_partition).cloned()
     }
 
-    /// A new log goes to the directory with the fewest.
+    /// A new log goes to the directory with the fewest logs.
     pub fn get_or_create(
         &self,
         topic_partition: &TopicPartition,
@@ -249,7 +242,7 @@ impl LogManager {
         self.get_or_create_in(topic_partition, topic_id, config, None)
     }
 
-    /// The same with a wish for the directory of a new log (its assignment in the metadata).
+    /// A new log goes to the directory that AlterReplicaLogDirs chose, or else to `log_dir` if that is given.
     pub fn get_or_create_in(
         &self,
         topic_partition: &TopicPartition,
@@ -295,9 +288,9 @@ impl LogManager {
         self.logs.load().values().cloned().collect()
     }
 
-    /// Renames the folder to `-delete` at once; the files go after `file.delete.delay.ms`. The files of a log whose directory is offline are
-    /// out of reach: it is only forgotten, and once they are not, a start takes them for a stray.
-    /// [`Self::forget_deletions`] comes after one or many of it.
+    /// Renames the folder to `-delete`, and removes it after `file.delete.delay.ms`. A log in an offline
+    /// directory is only forgotten, and a later start finds it as a stray. Call [`Self::forget_deletions`]
+    /// after the last deletion of a series.
     pub fn async_delete(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
         let _changes = self.changes.lock();
         let removed = set_log(&self.logs, topic_partition, None);
@@ -309,7 +302,7 @@ impl LogManager {
             }
             result = result.and(self.set_aside_for_deletion(&log));
         }
-        // Afterwards: a cleaning that fails meanwhile sees that the log is closed.
+        // This comes last, so that a cleaning that fails meanwhile sees that the log is closed.
         self.cleaner.manager.forget(topic_partition);
         result
     }
@@ -318,7 +311,7 @@ impl LogManager {
         Uuid::from_u64_pair(self.context.random(), self.context.random())
     }
 
-    /// Gives the folder another name, the log goes on.
+    /// Durably renames a log's folder. The log stays usable.
     fn move_folder(&self, log: &UnifiedLog, name: &str) -> Result<PathBuf, LogError> {
         let moved = self.try_move_folder(log, name)?;
         moved.ok_or_else(|| {
@@ -327,7 +320,7 @@ impl LogManager {
         })
     }
 
-    /// `None`: a full disk does not take the other name, and nothing is changed.
+    /// Returns `None`, and changes nothing, if the disk is too full for the new name.
     fn try_move_folder(&self, log: &UnifiedLog, name: &str) -> Result<Option<PathBuf>, LogError> {
         let from = log.dir();
         let to = log.parent_dir().join(name);
@@ -346,7 +339,7 @@ impl LogManager {
         Ok(Some(to))
     }
 
-    /// The node's defaults changed: every log gets what `config_of` its topic says now.
+    /// Gives every log its topic's configuration again, after the node's defaults have changed.
     pub fn update_configs(&self, config_of: &dyn Fn(&str) -> LogConfig) {
         let logs = self.logs.load_full();
         let mut by_topic: HashMap<&str, LogConfig> = HashMap::new();
@@ -357,7 +350,7 @@ impl LogManager {
         }
     }
 
-    /// `producer.id.expiration.ms`, from the next look at the producers on.
+    /// The new value applies from the next retention check on.
     pub fn set_producer_id_expiration_ms(&self, producer_id_expiration_ms: i32) {
         self.context
             .producer_id_expiration_ms
@@ -372,12 +365,12 @@ impl LogManager {
         }
     }
 
-    /// `log.dirs`, those that are offline too.
+    /// All of `log.dirs`, including the offline ones.
     pub fn log_dirs(&self) -> &[PathBuf] {
         &self.config.log_dirs
     }
 
-    /// Logs that are served, and those on their way from another directory (true).
+    /// Every current log and every future log, with true for a future log.
     fn all_and_future_logs(&self) -> Vec<(Arc<UnifiedLog>, bool)> {
         let (logs, future_logs) = (self.logs.load(), self.future_logs.load());
         let all = logs.values().map(|log| (log.clone(), false));
@@ -385,24 +378,23 @@ impl LogManager {
             .collect()
     }
 
-    /// What the metadata log may give up on a full disk.
     pub fn set_reserve(&self, reserve: Reserve) {
         for dir in &self.dirs {
             dir.dir.set_reserve(&reserve);
         }
-        // A node has one.
+        // It is set only once, at the start.
         let _ = self.context.reserve.set(reserve);
     }
 
-    /// `kavka.log.min.free.bytes` of every directory.
+    /// Sets `kavka.log.min.free.bytes` for every directory.
     pub fn set_min_free_bytes(&self, bytes: u64) {
         for dir in &self.dirs {
             dir.dir.set_min_free_bytes(bytes);
         }
     }
 
-    /// Looks how much room there is in every directory: to be called now and then, appends only look at what it found. In one
-    /// that is full nothing stays set aside.
+    /// Measures the free space of every directory, and releases preallocated space in a full one. The server
+    /// calls this regularly, so that appends need not measure.
     pub fn check_room(&self) {
         for dir in self.online_dirs() {
             dir.dir.probe_space();
@@ -430,7 +422,7 @@ impl LogManager {
         self.online_dirs().any(|dir| dir.path() == log_dir)
     }
 
-    /// The broker epoch of the last clean shutdown, if every directory had the same (else -1): BrokerRegistration.
+    /// The broker epoch of the last clean shutdown, or -1 unless all directories agree on it.
     pub fn previous_broker_epoch(&self) -> i64 {
         if self.dirs.len() < self.config.log_dirs.len() {
             return -1;

@@ -1,15 +1,17 @@
-//! A log's way from one log directory to another: the `-future` folder that a copy grows in, and the swap.
+//! Moves a log to another log directory. A copy, the *future log*, grows there and then replaces the *current
+//! log*.
 //!
 //! ```text
-//!  files                                        a start after a crash
-//!  1  from/t-0, to/t-0.<id>-future              goes on copying; a compacted log's copy begins anew
-//!  2  from/t-0, to/t-0                          the same log twice: the one that lacks nothing stays, the other is set aside (-stray)
-//!  3  from/t-0.<id>-delete, to/t-0              done; removes what is left
+//!  files                             what a start after a crash does
+//!  1  from/t-0, to/t-0.<id>-future   goes on copying; the copy of a compacted log starts again
+//!  2  from/t-0, to/t-0               keeps the log that has all records, and renames the other to -stray
+//!  3  from/t-0.<id>-delete, to/t-0   removes what is left
 //! ```
 //!
-//! Who copies, and when the swap may be, is the replica layer's. All of the copy is on the device before step 2, so that a power loss finds
-//! it whole. (Kafka leaves it in the page cache, and refuses to start at step 2.)
-//! Invariants: a partition has one future log at most, in another directory than its current one; its cleaning is paused meanwhile.
+//! The replica layer copies the records and decides when to swap. The future log is durable before step 2.
+//! Kafka does not sync it, and refuses to start at step 2.
+//!
+//! Invariants: a partition has at most one future log, and is not compacted while it has one.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -21,7 +23,7 @@ use crate::log::dirs::deferred::Deletion;
 use crate::log::dirs::folder::Folder;
 use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
 
-/// Says for a log whether the metadata has it where it is.
+/// Tells whether the metadata assigns a log to the directory in which it lies.
 pub struct IsAssigned(Box<dyn Fn(&UnifiedLog) -> bool + Send + Sync>);
 
 impl fmt::Debug for IsAssigned {
@@ -31,17 +33,17 @@ impl fmt::Debug for IsAssigned {
 }
 
 impl LogManager {
-    /// Before the logs are loaded: a crash in the middle of a move leaves two of one partition.
+    /// Must be called before the logs are loaded, because a crash during a move can leave a log twice.
     pub fn set_assigned(&self, is_assigned: impl Fn(&UnifiedLog) -> bool + Send + Sync + 'static) {
         *self.is_assigned.lock() = Some(IsAssigned(Box::new(is_assigned)));
     }
 
-    /// The entry of `log.dirs` that is meant by an absolute path.
+    /// Finds the entry of `log.dirs` that has this absolute path.
     pub fn find_log_dir(&self, absolute: &Path) -> Option<&PathBuf> {
-        let is_it = |dir: &&PathBuf| {
+        let matches = |dir: &&PathBuf| {
             std::path::absolute(dir).is_ok_and(|dir| dir.as_os_str() == absolute.as_os_str())
         };
-        self.log_dirs().iter().find(is_it)
+        self.log_dirs().iter().find(matches)
     }
 
     /// A topic's name may be too long for the folder of a move (KAFKA-4893).
@@ -53,7 +55,6 @@ impl LogManager {
         self.live_log_dirs().len() < self.log_dirs().len()
     }
 
-    /// The log that is on its way from another directory.
     pub fn future(&self, topic_partition: &TopicPartition) -> Option<Arc<UnifiedLog>> {
         self.future_logs.load().get(topic_partition).cloned()
     }
@@ -62,8 +63,7 @@ impl LogManager {
         self.future_logs.load().values().cloned().collect()
     }
 
-    /// Where a log is to be made when the partition comes (AlterReplicaLogDirs of one that is not here yet). Not kept over a restart, as in
-    /// Kafka.
+    /// Chooses the directory for a partition that does not exist here yet. As in Kafka, a restart forgets it.
     pub fn set_preferred_log_dir(&self, topic_partition: &TopicPartition, log_dir: &Path) {
         let mut preferred = self.preferred_dirs.lock();
         if preferred.len() < PREFERRED_MAX || preferred.contains_key(topic_partition) {
@@ -80,34 +80,34 @@ impl LogManager {
         Ok(Arc::clone(dir))
     }
 
-    /// Begins a copy of a log in another directory: empty, from the log's start on. Its cleaning is paused: a copy of which a part was taken before
-    /// a cleaning and a part after it could have a value without the tombstone that followed.
+    /// Creates an empty future log, and pauses the partition's compaction. A copy that is taken partly before
+    /// and partly after a cleaning could hold a value without its tombstone.
     pub fn create_future(&self, current: &UnifiedLog, log_dir: &Path) -> Result<Arc<UnifiedLog>, LogError> {
         let topic_partition = current.topic_partition();
         loop {
-            // May wait for a cleaning to end, so before the lock.
+            // This may wait for a running cleaning, so it comes before the lock.
             self.cleaner.manager.pause(topic_partition);
             let _changes = self.changes.lock();
-            // Another copy may have ended in between, and with it the pause.
+            // Another move may have ended meanwhile and lifted the pause.
             if self.cleaner.manager.is_paused(topic_partition) {
                 let made = self.make_future(current, log_dir);
-                self.resume_cleaning_without_copy(topic_partition);
+                self.resume_cleaning_unless_moving(topic_partition);
                 return made;
             }
         }
     }
 
-    /// Under `changes`: else a copy that is made meanwhile would be of a log that is cleaned.
-    fn resume_cleaning_without_copy(&self, topic_partition: &TopicPartition) {
+    /// The caller holds `changes`, so that no future log can appear between the check and the resumption.
+    fn resume_cleaning_unless_moving(&self, topic_partition: &TopicPartition) {
         if self.future(topic_partition).is_none() {
             self.cleaner.manager.resume(topic_partition);
         }
     }
 
-    /// Under `changes`.
+    /// The caller holds `changes`.
     fn make_future(&self, current: &UnifiedLog, log_dir: &Path) -> Result<Arc<UnifiedLog>, LogError> {
         let topic_partition = current.topic_partition();
-        // Deleted while the lock was waited for: the copy would be taken for one of the next log of that name.
+        // If the log was deleted meanwhile, its copy would be taken for that of the next log of this name.
         if !self
             .get(topic_partition)
             .is_some_and(|log| std::ptr::eq(&*log, current))
@@ -118,7 +118,7 @@ impl LogManager {
             return Ok(future);
         }
         if self.has_offline_log_dirs() {
-            // There may be one in it.
+            // The offline directory may already hold a future log of this partition.
             return Err(LogError::DirectoryOffline {
                 dir: log_dir.to_path_buf(),
             });
@@ -140,15 +140,16 @@ impl LogManager {
         Ok(future)
     }
 
-    /// For a copy that a start found. While its directory was offline nothing kept the log from being cleaned, beyond the copy's end: what
-    /// the copy has may be values whose tombstones are gone, or records of aborted transactions without their markers.
+    /// Empties a future log that a start has found, if the current log may have been compacted in the
+    /// meantime. The copy could otherwise keep values whose tombstones are gone, or aborted records without
+    /// markers.
     pub fn begin_copy_anew_if_cleaned(
         &self,
         current: &UnifiedLog,
         future: &UnifiedLog,
     ) -> Result<(), LogError> {
         let is_empty = future.log_end_offset() == future.log_start_offset();
-        // It may be compacted no longer.
+        // The topic's cleanup policy may have changed since.
         let was_compacted =
             || Ok::<_, LogError>(current.log_dir().cleaned_to(current.topic_partition())?.is_some());
         if is_empty || !(current.config().is_compacted() || was_compacted()?) {
@@ -157,12 +158,12 @@ impl LogManager {
         future.truncate_fully_and_start_at(current.log_start_offset(), None)
     }
 
-    /// Gives up a copy.
+    /// Cancels a move.
     pub fn delete_future(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
         let removed = {
             let _changes = self.changes.lock();
             let removed = self.take_future(topic_partition);
-            self.resume_cleaning_without_copy(topic_partition);
+            self.resume_cleaning_unless_moving(topic_partition);
             removed
         };
         match removed {
@@ -175,15 +176,15 @@ impl LogManager {
         set_log(&self.future_logs, topic_partition, None)
     }
 
-    /// Renames the folder to `-delete`; its files go after `file.delete.delay.ms`. At once where a full disk does not take
-    /// the name: who still reads is told that the log is closed.
+    /// Renames the folder to `-delete`, and removes it after `file.delete.delay.ms`. If the disk is too full
+    /// for the rename, it is removed at once, and its readers are told that the log is closed.
     pub(super) fn set_aside_for_deletion(&self, log: &UnifiedLog) -> Result<(), LogError> {
         let delay_ms = log.config().file_delete_delay_ms;
         let name = Folder::deleted_name(log.topic_partition(), self.random_id());
         log.mark_closed();
         let Some(path) = self.try_move_folder(log, &name)? else {
             let path = log.dir();
-            tracing::info!("{}: no room for another name, removing it", log.topic_partition());
+            tracing::info!("{}: deleting it at once on a full disk", log.topic_partition());
             return self
                 .disk()
                 .remove_dir_all(&path)
@@ -194,7 +195,8 @@ impl LogManager {
         Ok(())
     }
 
-    /// Puts the copy in the place of the log, if there is one. The caller sees to it that it lacks nothing and that nobody appends meanwhile.
+    /// Makes the future log the current one. The caller ensures that it has all records and that nobody
+    /// appends.
     pub fn replace_current_with_future(
         &self,
         topic_partition: &TopicPartition,
@@ -207,7 +209,7 @@ impl LogManager {
         };
         let current = self.get(topic_partition);
         if let Some(current) = &current {
-            // A net: whatever made it so, another topic's records must not take their place.
+            // This is a last defence: another topic's records must never replace these.
             if current.topic_id() != future.topic_id() {
                 return Err(LogError::InconsistentTopicId {
                     topic_partition: topic_partition.clone(),
@@ -219,7 +221,7 @@ impl LogManager {
         }
         future.flush()?;
         future.without_flushes(|| self.move_folder(&future, &topic_partition.to_string()))?;
-        // Before the log leaves the map: what a directory's checkpoint has of others is taken out of it.
+        // This is read first, because the old directory's checkpoint forgets the log once it has left.
         let cleaned_to = match &current {
             Some(current) => current.log_dir().cleaned_to(current.topic_partition()),
             None => Ok(None),
@@ -227,9 +229,9 @@ impl LogManager {
         set_log(&self.logs, topic_partition, Some(&future));
         self.take_future(topic_partition);
         self.cleaner.manager.resume(topic_partition);
-        // The new log counts: what fails from here on concerns the old directory, or costs the next start some work.
+        // The move is done. A later failure concerns the old directory, or only makes the next start slower.
         if let Err(error) = self.finish_replacement(current.as_deref(), &future, cleaned_to) {
-            tracing::warn!("{topic_partition}: moved to another log directory, but: {error}");
+            tracing::warn!("{topic_partition}: moved, but the clean-up failed: {error}");
         }
         Ok(future)
     }
@@ -243,9 +245,9 @@ impl LogManager {
         let Some(current) = current else {
             return self.checkpoint_dir_of(future);
         };
-        let left = self.managed_dir(&current.parent_dir());
-        if let Ok(left) = &left {
-            left.remember_deletion();
+        let old_dir = self.managed_dir(&current.parent_dir());
+        if let Ok(old_dir) = &old_dir {
+            old_dir.remember_deletion();
         }
 
         let moved = match cleaned_to {
@@ -253,7 +255,7 @@ impl LogManager {
             other => other.map(|_| ()),
         };
         let checkpointed = self.checkpoint_dir_of(future);
-        let forgotten = left.and_then(|left| left.write_checkpoints(&self.logs));
+        let forgotten = old_dir.and_then(|old_dir| old_dir.write_checkpoints(&self.logs));
         let deleted = self.set_aside_for_deletion(current);
         moved.and(checkpointed).and(forgotten).and(deleted)
     }
@@ -263,14 +265,14 @@ impl LogManager {
         dir.write_checkpoints(&self.logs)
     }
 
-    /// Two folders of one partition: the process ended in the middle of a swap, if the one has all that the other has. Gives the one that
-    /// lacks nothing, and the other.
+    /// Decides between two logs of one partition, and returns the one to keep and the other. Returns `None`
+    /// unless one has all records of the other, as it does after a crash during a swap.
     pub(super) fn resolve_duplicate(
         &self,
         one: Arc<UnifiedLog>,
         other: Arc<UnifiedLog>,
     ) -> Option<(Arc<UnifiedLog>, Arc<UnifiedLog>)> {
-        // Both lack nothing, as a rule: then the move was as good as done.
+        // Usually both are equally long, and the metadata decides.
         let rank = |log: &Arc<UnifiedLog>| (log.log_end_offset(), self.is_assigned_here(log));
         let (longer, shorter) = if rank(&one) >= rank(&other) {
             (one, other)
@@ -278,7 +280,7 @@ impl LogManager {
             (other, one)
         };
         let last = shorter.log_end_offset() - 1;
-        // An old log whose folder could not be set aside: retention of the moved one may have passed it by.
+        // If the old folder could not be renamed, retention in the moved log may since have passed its end.
         let is_deleted = shorter.log_end_offset() <= longer.log_start_offset();
         let is_prefix = shorter.log_start_offset() > last
             || is_deleted
@@ -286,11 +288,10 @@ impl LogManager {
         if !have_same_topic_id(&longer, &shorter) || !is_prefix {
             return None;
         }
-        take_over_start(&longer, &shorter);
+        take_over_log_start_offset(&longer, &shorter);
         Some((longer, shorter))
     }
 
-    /// Whether the metadata has it where it is.
     fn is_assigned_here(&self, log: &UnifiedLog) -> bool {
         let is_assigned = self.is_assigned.lock();
         is_assigned
@@ -298,24 +299,24 @@ impl LogManager {
             .is_some_and(|is_assigned| (is_assigned.0)(log))
     }
 
-    /// The copy of a partition that goes on. Where one could not be set aside when another was begun there are several: none of them has
-    /// what the log has not, so that is no reason to end a start.
+    /// Picks the future log to go on with, and renames the others to `-stray`. There are several if a
+    /// cancelled one could not be deleted. They are only copies, so the start goes on.
     pub(super) fn choose_future(
         &self,
         found: &[Arc<UnifiedLog>],
         current: Option<&Arc<UnifiedLog>>,
     ) -> Option<Arc<UnifiedLog>> {
         let rank = |future: &&Arc<UnifiedLog>| {
-            let is_of_log = current.is_some_and(|current| have_same_topic_id(current, future));
-            // Without the log the copy may be what the controller has accepted in its place.
+            let is_same_topic = current.is_some_and(|current| have_same_topic_id(current, future));
+            // Without a current log, the controller may already have accepted a copy in its place.
             let is_assigned_here = current.is_none() && self.is_assigned_here(future);
-            (is_of_log, is_assigned_here, future.log_end_offset())
+            (is_same_topic, is_assigned_here, future.log_end_offset())
         };
         let kept = found.iter().max_by_key(rank)?;
         for extra in found.iter().filter(|extra| !Arc::ptr_eq(extra, kept)) {
             match self.rename_to_stray(extra) {
                 Ok(renamed) => tracing::warn!(
-                    "{}: of its copies in {} and {} the latter is set aside, as {}",
+                    "{}: the move goes on with {}; the other copy in {} was renamed to {}",
                     kept.topic_partition(),
                     kept.dir().display(),
                     extra.parent_dir().display(),
@@ -323,7 +324,10 @@ impl LogManager {
                 ),
                 // Its directory is offline now.
                 Err(error) => {
-                    tracing::warn!("{}: a copy is not set aside: {error}", kept.topic_partition());
+                    tracing::warn!(
+                        "{}: cannot rename a surplus copy: {error}",
+                        kept.topic_partition()
+                    );
                 }
             }
         }
@@ -331,20 +335,20 @@ impl LogManager {
     }
 }
 
-/// What was deleted from one is deleted: the copy's checkpoints may be older than its name.
-fn take_over_start(kept: &UnifiedLog, dropped: &UnifiedLog) {
+/// Keeps deleted records deleted. The kept log's checkpoints may date from before the move.
+fn take_over_log_start_offset(kept: &UnifiedLog, dropped: &UnifiedLog) {
     let start = kept.log_start_offset().max(dropped.log_start_offset());
     let known = kept.high_watermark().max(dropped.high_watermark());
     kept.update_high_watermark(known.max(start));
     if let Err(error) = kept.maybe_increment_log_start_offset(start.min(kept.high_watermark())) {
         tracing::warn!(
-            "{}: {error}; it is tried again with the next deletion",
+            "{}: cannot restore the log start offset after an interrupted move: {error}",
             kept.topic_partition()
         );
     }
 }
 
-/// How many partitions may have a wish for their directory before they are made.
+/// The bound on `preferred_dirs`.
 const PREFERRED_MAX: usize = 10_000;
 
 fn have_same_topic_id(one: &UnifiedLog, other: &UnifiedLog) -> bool {

@@ -9,12 +9,12 @@ use crate::log::{AppendOrigin, LogError, LogOffsetMetadata, TopicPartition};
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker, end_transaction_marker_of};
 use crate::record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 
-/// The marker of a control batch: what it says, and the time stamp of its record.
+/// A COMMIT or ABORT marker and its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MarkerRecord {
     pub marker: EndTransactionMarker,
     pub timestamp: i64,
-    /// 2 with transactions of KIP-890, whose markers carry the next epoch; else 0.
+    /// This is 2 for the transactions of KIP-890, whose markers carry the next epoch, and otherwise 0.
     pub transaction_version: i16,
 }
 
@@ -39,7 +39,7 @@ impl MarkerRecord {
     }
 }
 
-/// The changes that the batches of one append make to one producer: checked first, taken over after the write.
+/// The changes that one append makes to one producer.
 #[derive(Debug, Clone)]
 pub struct ProducerAppendInfo {
     pub(super) topic_partition: TopicPartition,
@@ -47,7 +47,7 @@ pub struct ProducerAppendInfo {
     pub(super) updated: ProducerStateEntry,
     pub(super) origin: AppendOrigin,
     pub(super) started: Vec<TxnMetadata>,
-    /// Its coordinator is being asked for it.
+    /// The verification that is under way for this producer.
     pub(super) verification: Option<Verification>,
     pub(super) has_transactional_batch: bool,
 }
@@ -57,8 +57,7 @@ impl ProducerAppendInfo {
         self.current.producer_id
     }
 
-    /// Checks a batch and notes it. `marker` is the record of a control batch (`None` for one that was cleaned empty);
-    /// `first_offset` places the batch.
+    /// Checks a batch and adds it to the changes. Returns the transaction that its `marker` ends.
     pub fn append(
         &mut self,
         batch: &BatchHeader,
@@ -124,7 +123,8 @@ impl ProducerAppendInfo {
         transaction_version: i16,
     ) -> Result<(), LogError> {
         let current = self.updated.producer_epoch;
-        // Markers of KIP-890 carry the next epoch, so that one of an older transaction can be told.
+        // A marker of KIP-890 carries the next epoch, which tells it from a late marker of an older
+        // transaction.
         let strict = transaction_version >= 2;
         let valid = if strict {
             producer_epoch > current
@@ -137,7 +137,7 @@ impl ProducerAppendInfo {
         let is_retried_marker = strict
             && producer_epoch == current
             && (self.updated.current_txn_first_offset().is_none() || producer_epoch == i16::MAX);
-        // A follower takes what its leader took.
+        // A follower accepts whatever its leader has accepted.
         if is_retried_marker || self.origin == AppendOrigin::Replication {
             return Ok(());
         }
@@ -180,7 +180,7 @@ impl ProducerAppendInfo {
         } else {
             NO_SEQUENCE
         };
-        // A producer that is not known (all its records are deleted) may go on with any sequence.
+        // An unknown producer may have expired, so it can go on with any sequence.
         if self.current.producer_epoch == NO_PRODUCER_EPOCH
             || in_sequence(current_last_sequence, first_sequence)
         {
@@ -196,8 +196,8 @@ impl ProducerAppendInfo {
         })
     }
 
-    /// Of batches whose coordinator was asked at the same time only the first may open the transaction; and with version 2 a transaction
-    /// begins with sequence 0 where nothing is known of its producer.
+    /// Of the batches that were verified together, only the first may open the transaction. With transaction
+    /// version 2, an unknown producer must also begin with sequence 0.
     fn check_verified_sequence(&self, first_sequence: i32, offset: i64) -> Result<(), LogError> {
         let Some(verification) = &self.verification else {
             return Ok(());
@@ -240,7 +240,7 @@ impl ProducerAppendInfo {
                 ),
             });
         }
-        // A marker without records of its transaction moves nothing, and is in no index.
+        // A marker for a transaction without records in this log completes nothing.
         let completed = self
             .updated
             .current_txn_first_offset()

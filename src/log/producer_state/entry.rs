@@ -2,7 +2,7 @@
 
 use crate::record::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 
-/// Batches of a producer that are remembered to recognise a retry; clients have at most as many in flight.
+/// A client has at most this many batches in flight, and may retry any of them until the producer expires.
 pub(super) const NUM_BATCHES_TO_RETAIN: usize = 5;
 
 /// What is remembered of one appended batch.
@@ -24,16 +24,16 @@ impl BatchMetadata {
     }
 }
 
-/// The last batches of a producer's epoch. The newest is in place; those before it are on the heap, where there are any: a log may know a million
-/// producers, and most of them are idle.
+/// The last batches of a producer's epoch. Space for older batches is allocated only when there are any,
+/// because a log may know a million producers that each wrote once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RecentBatches {
-    /// With a last offset of -1: there is none.
+    /// Its last offset is -1 if there is no batch.
     newest: BatchMetadata,
     older: Option<Box<OlderBatches>>,
 }
 
-/// Oldest first.
+/// The first `length` batches are in use, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct OlderBatches {
     batches: [BatchMetadata; NUM_BATCHES_TO_RETAIN - 1],
@@ -51,7 +51,6 @@ impl RecentBatches {
         older: None,
     };
 
-    /// Oldest first.
     fn iter(&self) -> impl Iterator<Item = &BatchMetadata> {
         let older = self.older.iter().flat_map(|older| &older.batches[..older.length]);
         older.chain(self.last())
@@ -80,14 +79,13 @@ impl RecentBatches {
     }
 }
 
-/// One producer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerStateEntry {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub coordinator_epoch: i32,
     pub last_timestamp: i64,
-    /// -1: no transaction is open.
+    /// This is -1 if no transaction is open.
     pub(super) txn_first_offset: i64,
     pub(super) batches: RecentBatches,
 }
@@ -126,7 +124,7 @@ impl ProducerStateEntry {
         self.batches.last().map_or(0, |batch| batch.offset_delta)
     }
 
-    /// Oldest first.
+    /// The remembered batches, oldest first.
     pub fn batches(&self) -> impl Iterator<Item = &BatchMetadata> {
         self.batches.iter()
     }
@@ -154,7 +152,7 @@ impl ProducerStateEntry {
         self.last_timestamp = next.last_timestamp;
     }
 
-    /// The batch that was appended with these very sequences in this epoch.
+    /// Finds an earlier batch with the same epoch and sequences.
     pub fn find_duplicate(&self, batch: &BatchHeader) -> Option<BatchMetadata> {
         if batch.producer_epoch != self.producer_epoch {
             return None;

@@ -58,8 +58,9 @@ impl PartitionFiles {
         Ok(())
     }
 
-    /// Rebuilds the state of a log that holds `offsets` (Kafka's rebuildProducerState). It leaves snapshots at
-    /// the end and at the base offsets of the last two segments, where a later truncation is likely to need one.
+    /// Rebuilds the state of a log that holds `offsets` (Kafka's rebuildProducerState). It leaves snapshots
+    /// at the end and at the base offsets of the last two segments, where a later truncation is likely to
+    /// need one.
     pub fn rebuild_producers(
         &self,
         state: &mut ProducerState,

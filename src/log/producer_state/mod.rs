@@ -1,12 +1,10 @@
-//! What a log knows of its idempotent and transactional producers (Kafka's ProducerStateManager). Pure: the files of its
-//! snapshots are the log's to write, read and remove; here is only which there are.
+//! What a log knows about its idempotent and transactional producers (Kafka's ProducerStateManager). Pure.
 //!
-//! Owns: the last five batches of each producer (duplicates and sequence checks), open transactions and those whose
-//! marker is not yet replicated (both hold back the last stable offset), the offsets of snapshots.
+//! It holds an entry for each producer, the transactions that hold back the last stable offset, and the
+//! offsets of the snapshots. `append_info` checks new batches against it, and `files` does all its I/O.
 //!
-//! Invariants: a producer's epoch never goes down; its sequences go up by one (0 follows `i32::MAX`); an open transaction
-//! is in `ongoing_txns` under its first offset and in its producer's entry; `map_end_offset` is the offset up to which the
-//! log's batches are in here.
+//! Invariants: an open transaction is both in `ongoing_txns` and in its producer's entry. The state reflects
+//! all batches below `map_end_offset`.
 
 mod append_info;
 mod entry;
@@ -28,7 +26,7 @@ use crate::record::BatchHeader;
 pub use append_info::{MarkerRecord, ProducerAppendInfo};
 pub use entry::{BatchMetadata, ProducerStateEntry};
 
-/// Producers that are looked at in one turn when they expire.
+/// The number of producers that one call of `expire_some` examines.
 const EXPIRED_AT_ONCE_MAX: usize = 10_000;
 
 /// A transaction is late this long after `transaction.max.timeout.ms`.
@@ -61,7 +59,7 @@ pub struct ProducerState {
     /// Entries are boxed, because ascending ids leave the nodes of the tree half empty.
     producers: BTreeMap<i64, Box<ProducerStateEntry>>,
     ongoing_txns: BTreeMap<i64, TxnMetadata>,
-    /// Ended, but the marker is above the high watermark.
+    /// Transactions whose markers are not yet below the high watermark. Both maps are keyed by first offset.
     unreplicated_txns: BTreeMap<i64, TxnMetadata>,
     verifications: Verifications,
     map_end_offset: i64,
@@ -134,8 +132,8 @@ impl ProducerState {
         })
     }
 
-    /// The guard for a batch that would open a transaction; `None`: it is open. An older epoch has none: it would stand in the way of the
-    /// producer's next.
+    /// Returns the guard for a batch that would open a transaction, or `None` if the transaction is open. An
+    /// old epoch is refused, because its guard would block the producer's current epoch.
     pub fn start_verification(
         &mut self,
         request: &VerificationRequest,
@@ -158,7 +156,7 @@ impl ProducerState {
         })
     }
 
-    /// Whether a client's or coordinator's batch may be written as far as its transaction goes.
+    /// Refuses a transactional batch that neither belongs to an open transaction nor may open one.
     pub fn check_verified(&self, batch: &BatchHeader, check: &TransactionCheck) -> Result<(), LogError> {
         if self.verifications.allows(batch, check)
             || self.is_in_transaction(batch.producer_id, batch.producer_epoch)
@@ -175,7 +173,7 @@ impl ProducerState {
             .is_some_and(|entry| entry.current_txn_first_offset().is_some())
     }
 
-    /// The oldest open transaction hangs: its coordinator should have aborted it long ago.
+    /// True if the oldest open transaction should have been aborted long ago.
     pub fn has_late_transaction(&self, now_ms: i64) -> bool {
         let oldest = self
             .ongoing_txns
@@ -210,7 +208,7 @@ impl ProducerState {
 
     pub fn update(&mut self, info: &ProducerAppendInfo) {
         if info.has_transactional_batch {
-            // A transaction began or ended: what was asked before says nothing of the next.
+            // A transaction began or ended, so an earlier verification does not hold for the next one.
             self.verifications.remove(info.producer_id());
         }
         let entry = self
@@ -227,7 +225,7 @@ impl ProducerState {
         self.map_end_offset = offset;
     }
 
-    /// The last stable offset after this transaction ended: what its entry in the transaction index says.
+    /// The last stable offset once this transaction has ended, as the transaction index records it.
     pub fn last_stable_offset(&self, completed: &CompletedTxn) -> i64 {
         self.ongoing_txns
             .values()
@@ -242,7 +240,7 @@ impl ProducerState {
         }
     }
 
-    /// Where the first transaction begins that is open or whose marker is not below the high watermark.
+    /// The first offset of the oldest transaction that is open or whose marker is not yet replicated.
     pub fn first_unstable_offset(&self) -> Option<LogOffsetMetadata> {
         let unreplicated = self.unreplicated_txns.values().next().map(|txn| txn.first_offset);
         let undecided = self.ongoing_txns.values().next().map(|txn| txn.first_offset);
@@ -266,8 +264,8 @@ impl ProducerState {
         self.producer_id_expiration_ms = i64::from(producer_id_expiration_ms);
     }
 
-    /// Expires producers among the next few after the id `after`, so that the log's lock is held only briefly.
-    /// Returns the last id that it examined, or `None` when all are done.
+    /// Expires producers among the next few after the id `after`, so that the log's lock is held only
+    /// briefly. Returns the last id that it examined, or `None` when all are done.
     pub fn expire_some(&mut self, after: Option<i64>, now_ms: i64) -> Option<i64> {
         let ids = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let examined = self.producers.range(ids).take(EXPIRED_AT_ONCE_MAX);
@@ -283,7 +281,7 @@ impl ProducerState {
         last
     }
 
-    /// Forgets all but which snapshots there are, and takes over the snapshot at `offset` (without those that expired).
+    /// Replaces the state by the snapshot at `offset`, leaving out expired producers.
     pub fn load_snapshot(&mut self, offset: i64, entries: Vec<ProducerStateEntry>, now_ms: i64) {
         self.clear();
         for entry in entries {
@@ -306,7 +304,7 @@ impl ProducerState {
         self.map_end_offset = offset;
     }
 
-    /// No snapshot is left to load: nothing is known, the log's batches are read from `log_start_offset` on.
+    /// Forgets all producers, before the log is replayed from its start.
     pub fn start_empty(&mut self, log_start_offset: i64) {
         self.clear();
         self.last_snapshot_offset = log_start_offset;
@@ -320,7 +318,6 @@ impl ProducerState {
         self.verifications.clear();
     }
 
-    /// A log that goes on at `offset` without anything before.
     pub fn truncate_fully_and_start_at(&mut self, offset: i64) {
         self.clear();
         self.last_snapshot_offset = 0;
@@ -333,7 +330,7 @@ impl ProducerState {
         self.last_snapshot_offset = self.snapshots.last().copied().unwrap_or(log_start_offset);
     }
 
-    /// The offset that a snapshot would have now; `None` when the last one has it all.
+    /// The offset for a new snapshot, or `None` if the last one is up to date.
     pub fn snapshot_due(&self) -> Option<i64> {
         (self.map_end_offset > self.last_snapshot_offset).then_some(self.map_end_offset)
     }
@@ -343,13 +340,13 @@ impl ProducerState {
         self.last_snapshot_offset = offset;
     }
 
-    /// Drops a snapshot from the list; true when it was in it, and its file must go.
+    /// Forgets a snapshot. Returns true if it was known, and the caller must delete its file.
     pub fn remove_snapshot(&mut self, offset: i64) -> bool {
         self.snapshots.remove(&offset)
     }
 
-    /// Which snapshots a start keeps: those at the base of a segment, and the last one if it is above all of them (the
-    /// one of a clean shutdown). Gives those to be removed.
+    /// Returns the snapshots that a start removes. It keeps those at a segment's base offset, and the newest
+    /// one if it lies above all of these, because a clean shutdown wrote it.
     pub fn stray_snapshots(snapshots: &BTreeSet<i64>, segment_base_offsets: &[i64]) -> Vec<i64> {
         let mut strays: Vec<i64> = snapshots
             .iter()

@@ -20,7 +20,7 @@ pub enum CorruptSnapshot {
     Length,
 }
 
-/// Version i16, CRC-32C u32 of what follows, count i32, entries of 46 bytes.
+/// A snapshot is its version (i16), the CRC-32C of the rest, the number of entries (i32), and the entries.
 pub fn encode_snapshot<'a>(entries: impl Iterator<Item = &'a ProducerStateEntry>) -> Vec<u8> {
     let mut bytes = vec![0u8; SNAPSHOT_ENTRIES_OFFSET + 4];
     let mut count = 0i32;

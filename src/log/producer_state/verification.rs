@@ -1,8 +1,8 @@
-//! Which producers have asked their coordinator whether they may write here (KIP-890, part 1). Pure.
+//! Keeps a late batch from opening a transaction that nobody would end (KIP-890, part 1). Pure.
 //!
-//! The first batch of a transaction is appended only with a guard that was taken before the coordinator was asked. A marker in
-//! between takes the guard away: so a batch that comes late, when the transaction that it was meant for has ended, opens none that
-//! nobody would end. With the transaction open the guard is done with.
+//! Before a transaction's first batch is appended, the broker takes a guard and then asks the coordinator. A
+//! marker that arrives meanwhile invalidates the guard, and the batch is refused. Once the transaction is
+//! open, no guard is needed.
 
 use std::collections::BTreeMap;
 
@@ -17,23 +17,23 @@ pub struct VerificationGuard(u64);
 pub struct VerificationRequest {
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// -1: the batch has none (a coordinator's).
+    /// This is -1 for a coordinator's batch, which has no sequence.
     pub base_sequence: i32,
-    /// The client raises its epoch at every end (`transaction.version` 2).
+    /// True if the producer's epoch rises with every transaction (`transaction.version` 2).
     pub supports_epoch_bump: bool,
 }
 
-/// What an append says of its transaction.
+/// The transactional checks that an append asks for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TransactionCheck {
-    /// A first batch of a transaction is taken with a valid guard only.
+    /// If true, a batch can open a transaction only with a valid guard.
     pub must_be_verified: bool,
     pub guard: Option<VerificationGuard>,
-    /// Of a marker: with 2 its epoch must be above that of the transaction.
+    /// A marker's transaction version. With 2, its epoch must be above that of the transaction.
     pub marker_version: i16,
 }
 
-/// One producer that is being asked for.
+/// The verification that is under way for one producer.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::log) struct Verification {
     guard: VerificationGuard,
@@ -54,8 +54,8 @@ impl Verifications {
         self.by_producer.get(&producer_id)
     }
 
-    /// Whoever asks at the same time gets the same guard. The lowest sequence is kept, so that of requests that are verified together
-    /// none but the first can open the transaction.
+    /// Concurrent requests of a producer get the same guard. Their lowest sequence is kept, so that only the
+    /// first of them can open the transaction.
     pub fn start(&mut self, request: &VerificationRequest, now_ms: i64) -> VerificationGuard {
         let verification = self.by_producer.entry(request.producer_id).or_insert_with(|| {
             self.guards += 1;

@@ -190,7 +190,8 @@ fn removed_transaction_index_is_not_taken_for_empty_and_a_restart_rebuilds_it() 
 
 // ---- offsets of batches
 
-/// Two closed segments of ten batches of two records, and an active one of five. Nothing is flushed, and the process is gone.
+/// Two closed segments of ten batches of two records, and an active one of five. Nothing is flushed, and the
+/// process is gone.
 fn log_of_batches() -> (Arc<SimDisk>, u64) {
     let disk = Arc::new(SimDisk::new());
     let (_manager, log) = new_log(&disk);
@@ -241,7 +242,8 @@ fn assert_bad(log: &UnifiedLog, bad: std::ops::Range<i64>, what: &str) {
     }
 }
 
-/// What was not flushed may be of another time, brought back by power loss: the log ends where offsets go back, with nothing that was behind.
+/// What was not flushed may be of another time, brought back by power loss: the log ends where offsets go
+/// back, with nothing that was behind.
 #[test]
 fn offset_that_goes_back_ends_a_log_that_was_not_flushed() {
     for number in 0..24 {
@@ -267,7 +269,8 @@ fn offset_that_goes_back_ends_a_log_that_was_not_flushed() {
     }
 }
 
-/// Behind the last batch nothing tells: one that is lower than what is in front of it ends the log there, a larger one is kept.
+/// Behind the last batch nothing tells: one that is lower than what is in front of it ends the log there, a
+/// larger one is kept.
 #[test]
 fn last_offset_that_a_flipped_bit_changed_loses_no_other_batch() {
     for bit in 0..64 {

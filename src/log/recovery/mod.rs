@@ -138,8 +138,8 @@ impl LogLoader {
         Ok(())
     }
 
-    /// A clean shutdown leaves whole batches that end at the recovery point. A log that was changed since then
-    /// needs a recovery. Kafka would append after a torn tail, and lose those records at the next crash.
+    /// A clean shutdown leaves whole batches that end at the recovery point. A log that was changed since
+    /// then needs a recovery. Kafka would append after a torn tail, and lose those records at the next crash.
     fn is_as_it_was_closed(&self, found_end: Option<i64>) -> bool {
         let closed_at = self.checkpointed.recovery_point;
         // A log directory may come without checkpoints.
@@ -225,7 +225,8 @@ impl LogLoader {
     /// Drops the epochs that lie outside the log.
     fn trim_epochs(&mut self, log_end_offset: i64) {
         self.epoch_file.is_stale |= self.epochs.truncate_from_end(log_end_offset.saturating_add(1));
-        // A leader that wrote nothing left its epoch at the log end. Every start drops it, so the file can stay.
+        // A leader that wrote nothing left its epoch at the log end. Every start drops it, so the file can
+        // stay.
         if self.epochs.truncate_from_end(log_end_offset) {
             self.epoch_file.differs_from = Some(log_end_offset);
         }

@@ -236,7 +236,8 @@ fn split_that_is_interrupted_loses_nothing() {
     assert!((20..400).contains(&interrupted), "{interrupted}");
 }
 
-/// A full disk: the start is refused with what it was at, nothing is lost, and what was written of the pieces is gone.
+/// A full disk: the start is refused with what it was at, nothing is lost, and what was written of the pieces
+/// is gone.
 #[test]
 fn split_without_room_loses_nothing_and_gives_back_what_it_took() {
     let offsets = [&OVERFLOWED[..], &[2 * BEYOND + 13]].concat();
@@ -289,7 +290,8 @@ fn split_interrupted_by_a_full_disk_at_any_change_loses_nothing() {
 
 // ---- indexes below the recovery point, and damage
 
-/// Three closed segments with an aborted transaction in the second one, all durable, and an active one; the process is gone.
+/// Three closed segments with an aborted transaction in the second one, all durable, and an active one; the
+/// process is gone.
 fn durable_log() -> Arc<SimDisk> {
     let disk = Arc::new(SimDisk::new());
     let manager = open(&disk);
@@ -432,7 +434,8 @@ fn damaged_header_hinders_no_start_that_reads_producers_from_the_segment() {
     assert_eq!(log.log_end_offset(), 62);
 }
 
-/// Whatever an index says: no record is passed over, the log ends where it ended, and the index is as it was in the end.
+/// Whatever an index says: no record is passed over, the log ends where it ended, and the index is as it was
+/// in the end.
 #[test]
 fn index_that_names_wrong_places_is_built_anew_and_nothing_else_suffers() {
     let place = |relative: u32, position: u32| [relative.to_be_bytes(), position.to_be_bytes()].concat();
@@ -496,7 +499,8 @@ fn timed_log() -> Arc<SimDisk> {
     disk
 }
 
-/// Whatever a time index says of a clean end: look-ups by time, retention and appends are right, and it is built anew.
+/// Whatever a time index says of a clean end: look-ups by time, retention and appends are right, and it is
+/// built anew.
 #[test]
 fn time_index_that_names_wrong_times_is_built_anew_and_nothing_else_suffers() {
     let entry =
@@ -641,7 +645,8 @@ fn damaged_offset_in_the_active_segment_hinders_no_append_behind_a_wrong_index()
     }
 }
 
-/// Files that were changed after a clean end: what is acknowledged from then on is read, and is there after a kill.
+/// Files that were changed after a clean end: what is acknowledged from then on is read, and is there after a
+/// kill.
 #[test]
 fn log_that_is_not_as_its_clean_end_left_it_is_recovered_before_anything_is_appended() {
     let size = batch(2, 200, NOW).len() as u64;
@@ -718,8 +723,8 @@ fn clean_start_recovers_nothing_with_and_without_checkpoints() {
     }
 }
 
-/// A segment that a clean start builds indexes for says nothing against what snapshots behind it tell of producers, nor if all of
-/// it lies below the log's start.
+/// A segment that a clean start builds indexes for says nothing against what snapshots behind it tell of
+/// producers, nor if all of it lies below the log's start.
 #[test]
 fn producers_are_known_after_a_clean_start_that_builds_an_index_anew() {
     for (missing, start) in [(0, 0), (20, 0), (40, 0), (0, 50), (20, 50), (40, 50)] {

@@ -20,7 +20,8 @@ use crate::log::segment::{LogSegment, floor_segment};
 use crate::record::BatchHeader;
 
 impl LogLoader {
-    /// Recovers the segments that need it, in order. Returns the log end offset if the last one was among them.
+    /// Recovers the segments that need it, in order. Returns the log end offset if the last one was among
+    /// them.
     pub(super) fn recover_segments(&mut self, is_clean: bool) -> Result<Option<i64>, LogError> {
         let first_unflushed = match is_clean {
             true => self.segments.len(),
@@ -42,8 +43,9 @@ impl LogLoader {
         Ok(None)
     }
 
-    /// A power loss can take whole batches from the end of one segment and spare the next segment. Leader epochs
-    /// do not reveal such a hole, so it is reported as damage, which makes a replica fetch the range again.
+    /// A power loss can take whole batches from the end of one segment and spare the next segment. Leader
+    /// epochs do not reveal such a hole, so it is reported as damage, which makes a replica fetch the range
+    /// again.
     fn report_hole(&self, segment: &LogSegment, offsets: Range<i64>) -> Result<(), LogError> {
         let cleaned_to = self.files.log_dir.cleaned_to(&self.topic_partition)?;
         if !offsets.is_empty()

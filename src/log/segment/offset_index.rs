@@ -1,7 +1,7 @@
-//! The offset index of a segment: offset -> position of its batch, one entry every `index.interval.bytes`.
+//! A segment's offset index, which maps offsets to positions in the `.log` file.
 //!
-//! Entry: relative offset i32, position i32; the offset is the last one of the batch at that position. Offsets and
-//! positions grow strictly. Owns the file's entries; which batches get one is the segment's decision.
+//! An entry is a batch's last offset relative to the base offset (i32) and the batch's position (i32). Both
+//! increase strictly. Only about one batch in every `index.interval.bytes` has an entry.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct OffsetIndex {
     max_entries: usize,
 }
 
-/// The slot at this share of the part.
+/// The slot of a value that lies at `part` of `whole`, if the entries are spread evenly.
 fn estimate_slot(part: i64, whole: i64, entries: usize) -> usize {
     if whole <= 0 {
         return 0;
@@ -54,12 +54,12 @@ impl OffsetIndex {
         }
     }
 
-    /// The last entry at or before `target`; the segment's start when there is none.
+    /// The last entry at or below `target`, or the segment's start if there is none.
     pub fn lookup(&self, target: i64) -> io::Result<OffsetPosition> {
         Ok(self.lookup_around(target)?.0)
     }
 
-    /// The same with the first entry behind `target`, if there is one.
+    /// Returns the result of `lookup` and the entry after it.
     pub fn lookup_around(&self, target: i64) -> io::Result<(OffsetPosition, Option<OffsetPosition>)> {
         let start = OffsetPosition {
             offset: self.base_offset,
@@ -91,7 +91,7 @@ impl OffsetIndex {
             .map_or(self.base_offset, |entry| self.parse(&entry).offset))
     }
 
-    /// An entry for the batch at `position` whose last offset is `offset`; both must be above the last entry's.
+    /// Adds the batch at `position` whose last offset is `offset`. It must follow the last entry.
     pub fn append(&self, offset: i64, position: u32) -> io::Result<()> {
         if offset <= self.last_offset()? && self.file.entries()? > 0 {
             return Err(io::Error::new(

@@ -60,8 +60,8 @@ impl LogSegment {
         Ok(None)
     }
 
-    /// Returns the range of the file from the batch of `start_offset` up to `max_position` or to known damage.
-    /// Returns `None` if the segment ends before the offset.
+    /// Returns the range of the file from the batch of `start_offset` up to `max_position` or to known
+    /// damage. Returns `None` if the segment ends before the offset.
     pub fn read(
         &self,
         start_offset: i64,

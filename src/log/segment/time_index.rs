@@ -1,7 +1,8 @@
-//! The time index of a segment: time stamp -> offset, an entry beside each of the offset index and one at the end.
+//! A segment's time index, which maps timestamps to offsets.
 //!
-//! Entry: time stamp i64, relative offset i32: no record up to that offset has a larger time stamp. Time stamps grow
-//! strictly, offsets do not go back. A closed segment's last entry is its largest time stamp.
+//! An entry is a timestamp (i64) and an offset relative to the base offset (i32). No record up to that offset
+//! has a larger timestamp. Timestamps increase strictly, and the last entry of a closed segment holds its
+//! largest one.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use crate::record::{BatchHeader, NO_TIMESTAMP};
 
 const ENTRY_SIZE: usize = 12;
 
-/// A time stamp and the last offset of the batch that has it.
+/// A timestamp and the last offset of the batch that has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimestampOffset {
     pub timestamp: i64,
@@ -63,7 +64,6 @@ impl TimeIndex {
         }
     }
 
-    /// (-1, base offset) when there is none.
     pub fn last_entry(&self) -> io::Result<TimestampOffset> {
         Ok(self
             .file
@@ -71,7 +71,7 @@ impl TimeIndex {
             .map_or_else(|| self.no_entry(), |entry| self.parse(&entry)))
     }
 
-    /// The last entry whose time stamp is at or before `target`.
+    /// The last entry whose timestamp is at or before `target`.
     pub fn lookup(&self, target: i64) -> io::Result<TimestampOffset> {
         let found = self.file.find_around(
             |_, entries| entries / 2,
@@ -82,7 +82,7 @@ impl TimeIndex {
             .map_or_else(|| self.no_entry(), |(_, entry)| self.parse(&entry)))
     }
 
-    /// An entry if the time stamp is above the last one's.
+    /// Adds an entry if the timestamp is above that of the last entry.
     pub fn maybe_append(&self, timestamp: i64, offset: i64) -> io::Result<()> {
         let entry = self.next_entry(timestamp, offset)?;
         entry.map_or(Ok(()), |entry| self.file.append(entry))
@@ -111,7 +111,7 @@ impl TimeIndex {
         Ok(Some(entry))
     }
 
-    /// One entry is kept free for the last one, which a closed segment gets.
+    /// One slot is kept free for `append_last`.
     pub fn is_full(&self) -> io::Result<bool> {
         Ok(self.file.entries()? + 1 >= self.max_entries)
     }

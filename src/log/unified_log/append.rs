@@ -1,10 +1,14 @@
-//! Appending: what a leader assigns and checks, what a follower takes over, and the write itself.
+//! Appends batches to a log, as a leader or as a follower.
 //!
-//! Order of one append, all under the writer's lock: validate and assign offsets; note new leader epochs; roll if the
-//! segment is full; check producers; write once; publish the new log end; take over producer state and transactions. An
-//! append that fails before the write changes nothing but epochs and segments; one whose write fails for want of room is cut
-//! off again, so that it can be sent again; after any other failure the directory is offline, and what was written of it
-//! lies behind the published end.
+//! An append holds the `writer` lock through these steps:
+//! 1. It validates the batches. A leader also assigns their offsets.
+//! 2. It notes new leader epochs, and rolls the active segment if that is full.
+//! 3. It checks the producers' sequences and transactions.
+//! 4. It writes the batches with one call.
+//! 5. It publishes the new log end and updates the producer state.
+//!
+//! If the disk is full, the partial write is cut off and the append can be retried. Any other I/O error takes
+//! the log directory offline.
 
 use std::collections::BTreeMap;
 
@@ -24,16 +28,16 @@ use crate::record::{
     BatchHeader, Batches, NO_PARTITION_LEADER_EPOCH, NO_TIMESTAMP, RecordError, crc_is_valid,
 };
 
-/// The bytes before the magic byte, which the broker may set: the CRC covers what follows it.
+/// The broker sets the first 16 bytes of a batch, which the checksum does not cover.
 const PREFIX_BYTES: usize = 16;
 
 /// How long appends may be acknowledged after another program has removed the active segment's file.
 const FILE_CHECK_INTERVAL_MS: u64 = 1_000;
 
-/// One batch of an append: the header as it is stored, and its bytes (whose first 16 may differ).
+/// A batch's header as it will be stored, and its bytes, whose first 16 may still be the producer's.
 type AppendedBatch = (BatchHeader, Bytes);
 
-/// What the checks of producers found.
+/// The changes to the producer state that take effect once the write has succeeded.
 #[derive(Default)]
 struct ProducerChanges {
     updated: BTreeMap<i64, ProducerAppendInfo>,
@@ -42,7 +46,7 @@ struct ProducerChanges {
 }
 
 impl UnifiedLog {
-    /// Validates, assigns offsets and the leader epoch, checks producer state, appends.
+    /// Validates one batch, gives it its offsets and the leader epoch, and appends it.
     pub fn append_as_leader(
         &self,
         records: &Bytes,
@@ -59,7 +63,7 @@ impl UnifiedLog {
         )
     }
 
-    /// The same, with what the append says of its transaction.
+    /// Like `append_as_leader`, with the checks that a transactional batch or a marker needs.
     pub fn append_checked(
         &self,
         records: &Bytes,
@@ -101,18 +105,19 @@ impl UnifiedLog {
         Ok(info)
     }
 
-    /// Appends what the leader sent, bytes unchanged. A batch of a higher epoch than `leader_epoch` ends it: it was
-    /// fetched from a newer leader than the one this replica follows.
+    /// Appends the leader's batches unchanged. It stops at a batch whose epoch is above `leader_epoch`,
+    /// because that one comes from a newer leader than this replica knows.
     pub fn append_as_follower(&self, records: &Bytes, leader_epoch: i32) -> Result<LogAppendInfo, LogError> {
-        self.append_given(records, AppendOrigin::Replication, Some(leader_epoch))
+        self.append_with_offsets(records, AppendOrigin::Replication, Some(leader_epoch))
     }
 
-    /// Appends ready-made batches whose offsets and epochs are set and continue the log: the metadata log.
+    /// Appends the Raft leader's batches. Their offsets and epochs are set, and they must leave no gap.
     pub fn append_prepared(&self, records: &Bytes) -> Result<LogAppendInfo, LogError> {
-        self.append_given(records, AppendOrigin::RaftLeader, None)
+        self.append_with_offsets(records, AppendOrigin::RaftLeader, None)
     }
 
-    /// Before the coordinator is asked whether a producer may open a transaction here: see [`VerificationGuard`]. `None`: it is open.
+    /// Takes a [`VerificationGuard`] before the coordinator is asked whether the producer may open a
+    /// transaction here. Returns `None` if the transaction is open already.
     pub fn start_verification(
         &self,
         request: &VerificationRequest,
@@ -136,13 +141,13 @@ impl UnifiedLog {
         }
     }
 
-    fn append_given(
+    fn append_with_offsets(
         &self,
         records: &Bytes,
         origin: AppendOrigin,
         epoch_limit: Option<i32>,
     ) -> Result<LogAppendInfo, LogError> {
-        let (batches, mut info) = self.analyze_given(records, epoch_limit)?;
+        let (batches, mut info) = self.check_batches(records, epoch_limit)?;
         let Some((first, _)) = batches.first() else {
             return Ok(info);
         };
@@ -170,9 +175,9 @@ impl UnifiedLog {
         Ok(info)
     }
 
-    /// Kafka's analyzeAndValidateRecords for batches that have their offsets: CRCs, growing offsets. Bytes of a batch that
-    /// is cut off at the end (a fetch's last one) are left out.
-    fn analyze_given(
+    /// Checks the checksums and the order of batches that already have their offsets. It leaves out an
+    /// incomplete last batch, which a fetch response may end with.
+    fn check_batches(
         &self,
         records: &Bytes,
         epoch_limit: Option<i32>,
@@ -279,7 +284,7 @@ impl UnifiedLog {
         self.apply_producers(writer, &changes, info.log_end_offset, &segment)
     }
 
-    /// Duplicates, sequences and epochs of the producers of these batches; where their transactions begin and end.
+    /// Checks the batches against the producer state without changing it.
     fn check_producers(
         &self,
         writer: &WriterState,
@@ -335,7 +340,7 @@ impl UnifiedLog {
         Ok(())
     }
 
-    /// `flush.messages`.
+    /// Flushes if `flush.messages` records are unflushed.
     fn flush_if_due(&self) -> Result<(), LogError> {
         let unflushed = self.log_end_offset() - self.recovery_point();
         if unflushed >= self.config().flush_messages {

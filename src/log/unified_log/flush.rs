@@ -61,7 +61,8 @@ impl UnifiedLog {
         self.sync_names()?;
 
         let _writer = self.writer.lock();
-        // A segment that was rolled meanwhile has no durable indexes yet. The roll has asked for its own flush.
+        // A segment that was rolled meanwhile has no durable indexes yet. The roll has asked for its own
+        // flush.
         let was_active = &segments[segments.len() - 1];
         if !Arc::ptr_eq(was_active, &self.active_segment()) {
             offset = offset.min(was_active.base_offset());

@@ -1,8 +1,7 @@
-//! A small value that the writer of a log publishes and readers copy.
+//! A small value that a log's writer publishes and its readers copy.
 //!
-//! Its lock is held for a copy and no longer, and nothing is done under it: so it is none of the writer's locks, which are held
-//! while a disk works. An append publishes several of these, and a swap of pointers, which looks at what every thread of the
-//! process may still read, cost it more than its checksum.
+//! The lock is held only for the copy. An `ArcSwap` would cost an append more than its checksum does, because
+//! each store has to visit every thread of the process.
 
 use parking_lot::Mutex;
 
@@ -22,7 +21,7 @@ impl<T: Copy + PartialEq> Published<T> {
         *self.0.lock() = value;
     }
 
-    /// Unless it is another than `known` meanwhile.
+    /// Stores `value` only if the published value is still `known`.
     pub fn replace(&self, known: T, value: T) {
         let mut published = self.0.lock();
         if *published == known {

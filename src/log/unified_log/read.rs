@@ -1,7 +1,8 @@
 //! Reads a log: the file ranges that a fetch sends, and offsets by time.
 //!
 //! A read stays within one segment and below the offset that its isolation allows. It never waits for an
-//! append. A segment whose file is missing or inaccessible counts as damaged, and all others are still served.
+//! append. A segment whose file is missing or inaccessible counts as damaged, and all others are still
+//! served.
 
 use std::io;
 use std::ops::Range;

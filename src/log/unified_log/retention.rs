@@ -58,7 +58,8 @@ impl UnifiedLog {
         Ok(deleted)
     }
 
-    /// Counts the leading segments that lie below the log start or exceed `retention.bytes` or `retention.ms`.
+    /// Counts the leading segments that lie below the log start or exceed `retention.bytes` or
+    /// `retention.ms`.
     fn count_expired(&self, now_ms: i64) -> Result<usize, LogError> {
         let (config, segments) = (self.config(), self.segments());
         let mut bytes_after = self.size_in_bytes() as i64;

@@ -49,7 +49,8 @@ impl UnifiedLog {
         segment.report_damage(range)
     }
 
-    /// Checks the closed segments that were not checked within `interval_ms`. Returns false if `pace` stopped it.
+    /// Checks the closed segments that were not checked within `interval_ms`. Returns false if `pace` stopped
+    /// it.
     pub(crate) fn scrub(&self, interval_ms: i64, pace: Pace<'_>, stats: &mut ScrubStats) -> bool {
         let (truncations, segments) = self.settled_segments();
         let now_ms = self.files.context.clock.monotonic_ms();
