@@ -208,6 +208,18 @@ fn retention_cleaner_and_shutdown_survive_a_lost_segment() {
 }
 
 #[test]
+fn node_restarts_with_an_old_segment_of_another_user() {
+    let mut node = TestNode::with_three_segments();
+    for extension in ["log", "index", "timeindex"] {
+        node.disk.deny_access(&file(0, extension)).unwrap();
+    }
+    for _ in 0..2 {
+        node = node.restart();
+        assert_eq!(node.refused_offsets(), Vec::from_iter(0..10));
+    }
+}
+
+#[test]
 fn leader_epochs_survive_the_loss_of_their_file_and_of_an_old_index() {
     for path in ["/d/t-0/leader-epoch-checkpoint".into(), file(0, "index")] {
         let node = TestNode::with_three_segments();

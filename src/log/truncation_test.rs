@@ -15,6 +15,7 @@ fn slice_that_was_made_before_a_truncation_is_refused() {
     let read = || node.log.read(25, 1, FetchIsolation::LogEnd, true).unwrap();
     let before = read();
     node.log.truncate_to(30).unwrap();
+    assert!(node.log.truncate_to(-1).is_err());
     assert!(before.slices[0].guard.check().is_ok());
     node.log.truncate_to(25).unwrap();
     node.append(&node.log, 3).unwrap();

@@ -103,7 +103,13 @@ impl FileHandle {
             }
             return Ok(Arc::clone(file));
         }
-        self.open_as(OpenMode::ReadWrite)
+        match self.open_as(OpenMode::ReadWrite) {
+            // The records of a write-protected segment can still be served. An index is replaced instead.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied && self.kind == FileKind::Log => {
+                self.open_as(OpenMode::Read)
+            }
+            opened => opened,
+        }
     }
 
     fn open_as(self: &Arc<Self>, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {

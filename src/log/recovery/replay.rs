@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::LogLoader;
+use crate::io::disk::is_inaccessible;
 use crate::log::LogError;
 use crate::log::error::unless_disk_full;
 use crate::log::producer_state::ProducerState;
@@ -29,7 +30,9 @@ impl LogLoader {
         };
         for (index, segment) in self.segments.clone().iter().enumerate() {
             let is_durable = index < first_unflushed;
-            if is_durable && !segment.has_unusable_indexes() {
+            // An old segment that cannot be opened must not fail the start. Its first read reports it.
+            let is_lost = || segment.file().is_err_and(|error| is_inaccessible(&error));
+            if is_durable && (!segment.has_unusable_indexes() || is_lost()) {
                 continue;
             }
             let end_offset = self.recover_segment(index, is_durable)?;

@@ -70,6 +70,9 @@ impl UnifiedLog {
         offset: i64,
         log_start_offset: i64,
     ) -> Result<(), LogError> {
+        if offset < 0 {
+            return Err(self.out_of_range(offset));
+        }
         tracing::info!("{}: emptying the log to start at {offset}", self.topic_partition);
         self.begin_truncation(writer, offset, self.log_start_offset().min(log_start_offset))?;
         self.delete_newest_first(writer, &self.segments())?;
