@@ -582,6 +582,13 @@ impl Disk for SimDisk {
         state.names.contains_key(path) || state.directories.contains(path)
     }
 
+    fn file_len(&self, path: &Path) -> io::Result<u64> {
+        let mut state = self.state.lock();
+        state.check(SimOperation::Open)?;
+        let inode = state.inode(path)?;
+        Ok(state.content(inode).bytes.len() as u64)
+    }
+
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         state.check(SimOperation::Sync)?;

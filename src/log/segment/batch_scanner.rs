@@ -56,6 +56,8 @@ pub(crate) struct BatchScanner {
     file: Arc<dyn DiskFile>,
     position: u64,
     end: u64,
+    /// This is below `end` once a read has found the file shorter, for example after a truncation.
+    file_end: u64,
     /// The bytes from `position` on that were read already.
     buffer: Bytes,
     read_bytes: usize,
@@ -67,6 +69,7 @@ impl BatchScanner {
             file,
             position: range.start,
             end: range.end,
+            file_end: range.end,
             buffer: Bytes::new(),
             read_bytes,
         }
@@ -81,6 +84,11 @@ impl BatchScanner {
         self.end.saturating_sub(self.position) as usize
     }
 
+    /// The remaining bytes, without those that the file is known to lack.
+    pub fn readable(&self) -> usize {
+        self.file_end.saturating_sub(self.position) as usize
+    }
+
     pub fn skip(&mut self, length: usize) {
         self.buffer.advance(length.min(self.buffer.len()));
         self.position += length as u64;
@@ -88,10 +96,13 @@ impl BatchScanner {
 
     /// Makes the buffer hold `length` bytes, or all that remain.
     fn fill(&mut self, length: usize) -> io::Result<()> {
-        if self.buffer.len() < length.min(self.remaining()) {
-            let mut bytes = vec![0u8; length.max(self.read_bytes).min(self.remaining())];
+        if self.buffer.len() < length.min(self.readable()) {
+            let mut bytes = vec![0u8; length.max(self.read_bytes).min(self.readable())];
             let read = self.file.read_at(&mut bytes, self.position)?;
-            bytes.truncate(read);
+            if read < bytes.len() {
+                self.file_end = self.position + read as u64;
+                bytes.truncate(read);
+            }
             self.buffer = Bytes::from(bytes);
         }
         Ok(())

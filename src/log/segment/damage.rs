@@ -35,8 +35,6 @@ pub(crate) struct CheckingScanner {
     scanner: BatchScanner,
     /// The offsets that the remaining batches may have.
     offsets: Range<i64>,
-    /// The length of the file. It is below the segment's size if another program has cut the file.
-    file_length: u64,
 }
 
 impl CheckingScanner {
@@ -110,7 +108,7 @@ impl CheckingScanner {
 
     /// Returns the offset at which the log goes on, if a sound batch or the end of the file comes next.
     fn offset_if_damage_ends(&mut self) -> io::Result<Option<i64>> {
-        if self.scanner.remaining() == 0 || self.scanner.position() >= self.file_length {
+        if self.scanner.readable() == 0 {
             self.scanner.skip(self.scanner.remaining());
             return Ok(Some(self.offsets.end));
         }
@@ -135,7 +133,6 @@ impl LogSegment {
         Ok(CheckingScanner {
             scanner: self.scan_from(position, BULK_READ_BYTES)?,
             offsets: self.base_offset..end_offset.min(first_unindexable),
-            file_length: self.log.file_len()?,
         })
     }
 

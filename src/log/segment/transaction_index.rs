@@ -11,8 +11,8 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Once};
 
 use bytes::Buf;
 use parking_lot::Mutex;
@@ -94,7 +94,7 @@ pub(crate) struct TransactionIndex {
     pending: Mutex<Vec<AbortedTxn>>,
     /// Held while pending entries are written or truncated.
     writing: Mutex<()>,
-    damage_report: Once,
+    was_found_damaged: AtomicBool,
 }
 
 impl TransactionIndex {
@@ -105,7 +105,7 @@ impl TransactionIndex {
             present: AtomicBool::new(present),
             pending: Mutex::default(),
             writing: Mutex::default(),
-            damage_report: Once::new(),
+            was_found_damaged: AtomicBool::new(false),
         }
     }
 
@@ -118,7 +118,7 @@ impl TransactionIndex {
     }
 
     pub fn was_found_damaged(&self) -> bool {
-        self.damage_report.is_completed()
+        self.was_found_damaged.load(Ordering::Acquire)
     }
 
     /// Returns all entries. Fails with `InvalidData` if the file is damaged.
@@ -133,13 +133,13 @@ impl TransactionIndex {
 
     fn written(&self) -> io::Result<Vec<AbortedTxn>> {
         self.read_file(i64::MAX)?.ok_or_else(|| {
-            self.damage_report.call_once(|| {
+            if !self.was_found_damaged.swap(true, Ordering::AcqRel) {
                 tracing::error!(
                     "{} is damaged or unreadable, and read_committed fetches that need it get \
                      CORRUPT_MESSAGE. Restart the node to rebuild it",
                     self.handle.path().display()
                 );
-            });
+            }
             io::Error::new(io::ErrorKind::InvalidData, "damaged transaction index")
         })
     }
@@ -229,6 +229,7 @@ impl TransactionIndex {
     pub fn reset(&self) -> io::Result<()> {
         let _writing = self.writing.lock();
         self.pending.lock().clear();
+        self.was_found_damaged.store(false, Ordering::Release);
         if self.is_present() {
             self.handle.clear()
         } else {
@@ -237,7 +238,7 @@ impl TransactionIndex {
     }
 
     pub fn sync(&self) -> io::Result<()> {
-        if self.is_present() {
+        if self.is_present() && !self.was_found_damaged() {
             self.handle.sync()
         } else {
             Ok(())
