@@ -274,8 +274,24 @@ fn files_without_unsynced_writes_are_closed_first() {
 }
 
 #[test]
-fn hole_that_a_power_loss_left_between_segments_is_reported_and_skipped() {
+fn power_loss_leaves_a_prefix_of_the_log() {
+    for seed in 0..100 {
+        let node = TestNode::with_three_segments();
+        node.disk.sync_dir(Path::new("/d")).unwrap();
+        node.disk.lose_power(seed);
+        let node = node.kill();
+        assert_eq!(node.log.log_start_offset(), 0, "seed {seed}");
+        assert!(node.refused_offsets().is_empty(), "seed {seed}");
+    }
+}
+
+#[test]
+fn hole_between_the_segments_of_a_log_that_was_compacted_is_reported_and_skipped() {
     let node = TestNode::with_three_segments();
+    let first = node.disk.read(&file(0, "log")).unwrap();
+    node.disk
+        .replace(&file(0, "log"), &first[first.len() / 2..])
+        .unwrap();
     let segment = node.disk.open(&file(10, "log"), OpenMode::ReadWrite).unwrap();
     segment.set_len(segment.len().unwrap() / 2).unwrap();
     let node = node.kill();

@@ -45,7 +45,7 @@ async fn records_of_a_log_that_was_truncated_meanwhile_are_not_sent() {
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-    let sink = Sink {
+    let sink = CountingSocket {
         stream: &stream,
         bytes_moved: &AtomicU64::new(0),
     };

@@ -53,6 +53,8 @@ pub(crate) struct LogLoader {
     snapshots: BTreeSet<i64>,
     /// The base offset of the first segment whose rebuilt indexes a full disk refused.
     first_unsynced: Option<i64>,
+    /// True if a recovered segment has gaps between its batches, so that the log was compacted at some time.
+    has_seen_gaps: bool,
 }
 
 impl LogLoader {
@@ -72,6 +74,7 @@ impl LogLoader {
             epoch_file: EpochFile::default(),
             snapshots: BTreeSet::new(),
             first_unsynced: None,
+            has_seen_gaps: false,
         }
     }
 

@@ -10,7 +10,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::LogLoader;
+use super::{CheckpointedOffsets, LogLoader};
 use crate::io::disk::is_inaccessible;
 use crate::log::LogError;
 use crate::log::error::unless_disk_full;
@@ -36,28 +36,42 @@ impl LogLoader {
                 continue;
             }
             let end_offset = self.recover_segment(index, is_durable)?;
+            if !is_durable && let Some(next) = self.segments.get(index + 1) {
+                self.handle_hole(index, end_offset..next.base_offset())?;
+            }
             if index + 1 == self.segments.len() {
                 return Ok(Some(end_offset));
-            }
-            if !is_durable {
-                self.report_hole(segment, end_offset..self.segments[index + 1].base_offset())?;
             }
         }
         Ok(None)
     }
 
     /// A power loss can take whole batches from the end of one segment and spare the next segment. Leader
-    /// epochs do not reveal such a hole, so it is reported as damage, which makes a replica fetch the range
-    /// again.
-    fn report_hole(&self, segment: &LogSegment, offsets: Range<i64>) -> Result<(), LogError> {
+    /// epochs do not reveal such a hole, so a replica would keep it for ever. The log therefore ends there.
+    fn handle_hole(&mut self, index: usize, offsets: Range<i64>) -> Result<(), LogError> {
         let cleaned_to = self.files.log_dir.cleaned_to(&self.topic_partition)?;
-        if !offsets.is_empty()
-            && offsets.start >= self.checkpointed.recovery_point.max(cleaned_to.unwrap_or(0))
+        let CheckpointedOffsets {
+            recovery_point,
+            log_start_offset,
+            ..
+        } = self.checkpointed;
+        if offsets.is_empty()
+            || offsets.end <= recovery_point.max(log_start_offset).max(cleaned_to.unwrap_or(0))
         {
+            return Ok(());
+        }
+        let segment = &self.segments[index];
+        // A leader's cleaner may have made the gap. It is then only reported, for another replica to settle.
+        if self.config.is_compacted() || self.has_seen_gaps || !segment.fits(offsets.end) {
             let bytes = segment.size()..segment.size();
             segment.report_damage(DamagedRange { bytes, offsets });
+            return Ok(());
         }
-        Ok(())
+        tracing::warn!(
+            "{}: the unflushed offsets {offsets:?} are lost; the log ends before them",
+            self.topic_partition
+        );
+        self.delete_segments_from(index + 1)
     }
 
     /// Returns the offset after the segment's last batch. If the log ends there, later segments are deleted.
@@ -130,6 +144,7 @@ impl LogLoader {
             if let Some((batch, bytes)) = scanner.next_if_sound()? {
                 segment.index_batch(&batch, &mut max_timestamp)?;
                 self.replay_epoch(&batch.header, durable_end);
+                self.has_seen_gaps |= batch.header.base_offset > state.map_end_offset();
                 if let Some(completed) = replay_batch(state, segment, &batch, &bytes) {
                     complete_transaction(state, &completed, segment)?;
                 }

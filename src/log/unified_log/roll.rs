@@ -38,6 +38,10 @@ impl UnifiedLog {
                 .flush_indexes()
                 .map_err(files.write_failed("flushing", &active))?;
         }
+        // If a power loss took the first segment and spared the second, the log would seem to start there.
+        if self.number_of_segments() == 1 && self.recovery_point() <= active.base_offset() {
+            files.sync_folder()?;
+        }
         let segment = files.create_segment(base_offset, &self.config())?;
         // A snapshot at a segment's base offset lets a recovery begin there.
         writer.producer_state.update_map_end_offset(base_offset);
