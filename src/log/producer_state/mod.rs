@@ -227,8 +227,11 @@ impl ProducerState {
 
     /// The last stable offset once this transaction has ended, as the transaction index records it.
     pub fn last_stable_offset(&self, completed: &CompletedTxn) -> i64 {
+        // A follower appends many batches at once, so transactions that begin after the marker may be open
+        // already. They must not count, because a truncation could remove them and keep the index entry.
         self.ongoing_txns
-            .values()
+            .range(..completed.last_offset)
+            .map(|(_, txn)| txn)
             .find(|txn| txn.producer_id != completed.producer_id)
             .map_or(completed.last_offset + 1, |txn| txn.first_offset.message_offset)
     }

@@ -183,6 +183,19 @@ fn open_transaction_holds_the_first_unstable_offset_until_its_marker_is_replicat
 }
 
 #[test]
+fn last_stable_offset_of_a_completed_transaction_ignores_those_that_begin_after_its_marker() {
+    let mut state = state();
+    append(&mut state, &txn_data(0, 0, 20, 1)).unwrap();
+    let completed = CompletedTxn {
+        producer_id: PID + 1,
+        first_offset: 10,
+        last_offset: 12,
+        is_aborted: true,
+    };
+    assert_eq!(state.last_stable_offset(&completed), 13);
+}
+
+#[test]
 fn last_stable_offset_of_a_completed_transaction_is_the_next_open_ones_start() {
     let mut state = state();
     append(&mut state, &txn_data(0, 0, 10, 1)).unwrap();

@@ -61,12 +61,15 @@ impl AbortedTxn {
     }
 
     fn decode(mut entry: &[u8]) -> Option<Self> {
-        (entry.len() == ENTRY_SIZE && entry.get_i16() == CURRENT_VERSION).then(|| Self {
+        let mut txn = (entry.len() == ENTRY_SIZE && entry.get_i16() == CURRENT_VERSION).then(|| Self {
             producer_id: entry.get_i64(),
             first_offset: entry.get_i64(),
             last_offset: entry.get_i64(),
             last_stable_offset: entry.get_i64(),
-        })
+        })?;
+        // An Apache Kafka follower may record the start of a transaction that came later in the same fetch.
+        txn.last_stable_offset = txn.last_stable_offset.min(txn.last_offset.saturating_add(1));
+        Some(txn)
     }
 }
 
@@ -76,7 +79,7 @@ fn are_possible(entries: &[AbortedTxn], markers: Range<i64>) -> bool {
         txn.producer_id >= 0
             && (0..txn.last_offset).contains(&txn.first_offset)
             && markers.contains(&txn.last_offset)
-            && (0..=txn.last_offset + 1).contains(&txn.last_stable_offset)
+            && txn.last_stable_offset >= 0
     };
     entries.iter().all(is_consistent)
         && entries.is_sorted_by(|a, b| {

@@ -59,6 +59,14 @@ fn collect_aborted_txns_gives_those_that_touch_the_range_and_tells_when_it_is_co
 }
 
 #[test]
+fn entry_of_an_apache_follower_that_looks_past_its_marker_is_valid_and_hides_nothing() {
+    // The transaction at 26 was truncated, and another one then began at 18.
+    let (_, index) = index_with(&[(1, 2, 15, 26), (2, 18, 20, 21)]);
+    assert!(index.sanity_check(21).unwrap());
+    assert_eq!(ids(&index.collect_aborted_txns(0, 20).unwrap().0), [1, 2]);
+}
+
+#[test]
 fn truncate_to_removes_markers_at_and_after() {
     let (_, index) = index_with(&[(0, 0, 10, 2), (1, 5, 15, 16), (2, 18, 35, 25)]);
     index.truncate_to(15).unwrap();
@@ -83,8 +91,6 @@ fn entries_that_cannot_be_are_told_from_those_that_can() {
         (1, 2, 9, 9),
         (1, 2, 36, 13),
         (1, 2, 15, 1),
-        (1, 2, 15, 17),
-        (1, 2, 15, 26),
         (1, 2, -15, -15),
     ];
     for middle in wrong {
