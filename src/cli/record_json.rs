@@ -17,7 +17,7 @@ use crate::log::meta_properties::directory_id_text;
 #[path = "../protocol/codegen/schema.rs"]
 mod schema;
 
-use schema::{Field, Message, Struct, Type};
+use schema::{MessageSchema, SchemaField, Struct, Type};
 
 static RECORDS: &str = include_str!("../protocol/schemas/records.schema");
 
@@ -120,17 +120,17 @@ fn write_text(text: &str, out: &mut String) {
     out.push('"');
 }
 
-fn messages() -> &'static [Message] {
-    static MESSAGES: OnceLock<Vec<Message>> = OnceLock::new();
+fn messages() -> &'static [MessageSchema] {
+    static MESSAGES: OnceLock<Vec<MessageSchema>> = OnceLock::new();
     MESSAGES.get_or_init(|| schema::parse(RECORDS))
 }
 
-pub(super) fn by_name(name: &str) -> Option<&'static Message> {
+pub(super) fn by_name(name: &str) -> Option<&'static MessageSchema> {
     messages().iter().find(|message| message.name == name)
 }
 
 /// Finds a schema by its kind (`metadata`, `coordinator-key`, `coordinator-value`), module and key.
-pub(super) fn by_key(kind: &str, module: &str, key: i16) -> Option<&'static Message> {
+pub(super) fn by_key(kind: &str, module: &str, key: i16) -> Option<&'static MessageSchema> {
     messages()
         .iter()
         .find(|message| message.kind == kind && message.module == module && message.key == Some(key))
@@ -149,7 +149,7 @@ pub(super) fn screaming_snake(name: &str) -> String {
 }
 
 /// Decodes a whole message body of `version`; all bytes must be used.
-pub(super) fn decode(message: &Message, version: i16, bytes: &[u8]) -> Result<Json, DecodeError> {
+pub(super) fn decode(message: &MessageSchema, version: i16, bytes: &[u8]) -> Result<Json, DecodeError> {
     let mut reader = FieldReader { rest: bytes };
     let json = decode_prefix(message, version, &mut reader)?;
     if reader.rest.is_empty() {
@@ -161,7 +161,7 @@ pub(super) fn decode(message: &Message, version: i16, bytes: &[u8]) -> Result<Js
 
 /// Decodes a message body at the front of the bytes.
 pub(super) fn decode_prefix(
-    message: &Message,
+    message: &MessageSchema,
     version: i16,
     reader: &mut FieldReader<'_>,
 ) -> Result<Json, DecodeError> {
@@ -224,14 +224,14 @@ impl<'a> FieldReader<'a> {
 }
 
 fn read_struct(
-    message: &Message,
+    message: &MessageSchema,
     definition: &Struct,
     version: i16,
     is_flexible: bool,
     reader: &mut FieldReader<'_>,
 ) -> Result<Json, DecodeError> {
     let mut values: Vec<Option<Json>> = vec![None; definition.fields.len()];
-    let exists = |field: &Field| version >= field.versions.min && version <= field.versions.max;
+    let exists = |field: &SchemaField| version >= field.versions.min && version <= field.versions.max;
     for (index, field) in definition.fields.iter().enumerate() {
         if field.tag.is_none() && exists(field) {
             values[index] = Some(read_field(message, field, version, is_flexible, reader)?);
@@ -260,8 +260,8 @@ fn read_struct(
 }
 
 fn read_field(
-    message: &Message,
-    field: &Field,
+    message: &MessageSchema,
+    field: &SchemaField,
     version: i16,
     is_flexible: bool,
     reader: &mut FieldReader<'_>,
@@ -284,7 +284,7 @@ fn read_field(
 }
 
 fn read_value(
-    message: &Message,
+    message: &MessageSchema,
     kind: &Type,
     version: i16,
     is_flexible: bool,

@@ -1,14 +1,13 @@
-//! An answer that is an error: the code, and a message where Kafka's differs from the code's own.
+//! The error with which a request, or a part of one, is answered.
 
 use std::fmt;
 
 use super::ErrorCode;
 
-/// What a request (or a part of one) is answered with instead of a result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ApiError {
     pub code: ErrorCode,
-    /// `None`: the code's default message, where the response has room for one.
+    /// `None` stands for the code's default message.
     pub message: Option<String>,
 }
 

@@ -1,8 +1,7 @@
-//! The API keys of Kafka 4.4 with their versions. Which of them kavka serves is the router table's to say.
+//! The API keys of Kafka 4.4 with their versions. `api/table.rs` says which of them kavka serves.
 
 use std::ops::RangeInclusive;
 
-/// What Kafka 4.4 says about an API.
 #[derive(Debug, Clone, Copy)]
 pub struct ApiKeyInfo {
     pub key: ApiKey,
@@ -40,7 +39,7 @@ impl ApiKey {
     pub fn info(self) -> &'static ApiKeyInfo {
         match TABLE.binary_search_by_key(&(self as i16), |info| info.key as i16) {
             Ok(index) => &TABLE[index],
-            // Every variant has its row: both come from one list.
+            // The variants and the rows are generated from the same list.
             Err(_) => unreachable!("no row for {self:?}"),
         }
     }

@@ -28,7 +28,7 @@ impl ErrorCode {
     fn info(self) -> &'static ErrorCodeInfo {
         match TABLE.binary_search_by_key(&(self as i16), |info| info.code as i16) {
             Ok(index) => &TABLE[index],
-            // Every variant has its row: both come from one list.
+            // The variants and the rows are generated from the same list.
             Err(_) => unreachable!("no row for {self:?}"),
         }
     }

@@ -1,11 +1,9 @@
-//! Bytes that should be UTF-8, read as Java reads them (`new String(bytes, UTF_8)`): what is wrong becomes U+FFFD.
+//! Decodes UTF-8 as Java does, replacing invalid bytes with U+FFFD.
 //!
-//! One for each maximal part of a character, as everywhere; but a surrogate, which other encoders write as three bytes, is a
-//! whole character to Java and three wrong bytes to Rust.
+//! It differs from Rust's lossy decoding in one case: a surrogate in three bytes gets one U+FFFD, not three.
 
 const REPLACEMENT: char = char::REPLACEMENT_CHARACTER;
 
-/// Never fails.
 pub fn decode(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let mut left = bytes;
@@ -15,7 +13,7 @@ pub fn decode(bytes: &[u8]) -> String {
             Err(error) => {
                 let (valid, rest) = left.split_at(error.valid_up_to());
                 let wrong = surrogate_length(rest).or(error.error_len()).unwrap_or(rest.len());
-                // Valid by what the error says.
+                // The error says that this prefix is valid.
                 (std::str::from_utf8(valid).unwrap_or_default(), wrong)
             }
         };
@@ -28,7 +26,7 @@ pub fn decode(bytes: &[u8]) -> String {
     text
 }
 
-/// How many bytes of a surrogate `bytes` begins with, if it begins with one.
+/// The length of the whole or partial surrogate at the start of `bytes`, if there is one.
 fn surrogate_length(bytes: &[u8]) -> Option<usize> {
     match bytes {
         [0xed, 0xa0..=0xbf, 0x80..=0xbf, ..] => Some(3),

@@ -1,14 +1,11 @@
-//! The layout of every message as data, and a walk over untrusted bytes that proves them decodable without reserving
-//! anything: lengths and counts fit what is there, nulls stand only where allowed. Strings that are not UTF-8 are counted:
-//! Kafka replaces what is wrong in them, [`Layout::replace_invalid_text`] makes the body that it would have seen.
+//! Checks untrusted bytes against a message's layout without allocating: lengths and counts must fit the
+//! body, and nulls must be allowed. The router calls [`check_request`] before any decoder sees a body.
 //!
-//! The router calls [`check_request`] before any decoder sees a body. Nothing but strings is ever changed, and what is valid
-//! costs no more than the check.
+//! Kafka repairs strings that are not UTF-8, and [`Layout::replace_invalid_text`] does the same.
 
 use super::java_text;
 use super::wire::WireError;
 
-/// Type of a field.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
     Bool,
@@ -25,7 +22,7 @@ pub enum Kind {
     Array(&'static Kind),
 }
 
-/// A field; version ranges are inclusive, and empty if the first is above the second.
+/// The version ranges are inclusive. A range is empty if its start is above its end.
 #[derive(Debug)]
 pub struct Field {
     pub name: &'static str,
@@ -35,7 +32,6 @@ pub struct Field {
     pub tag: Option<u32>,
 }
 
-/// A message.
 #[derive(Debug, Clone, Copy)]
 pub struct Layout {
     pub name: &'static str,
@@ -46,7 +42,6 @@ pub struct Layout {
 
 include!(concat!(env!("OUT_DIR"), "/layouts.rs"));
 
-/// Checks a request's body. The error says why it is none.
 pub fn check_request(api_key: i16, version: i16, body: &[u8]) -> Result<Checked, WireError> {
     match request(api_key) {
         Some(layout) => layout.check(version, body),
@@ -57,7 +52,7 @@ pub fn check_request(api_key: i16, version: i16, body: &[u8]) -> Result<Checked,
     }
 }
 
-/// A request's body with U+FFFD for what is not UTF-8 in its strings.
+/// Copies a request's body, replacing invalid UTF-8 in its strings with U+FFFD.
 pub fn replace_invalid_text(api_key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>, WireError> {
     match request(api_key) {
         Some(layout) => layout.replace_invalid_text(version, body),
@@ -68,27 +63,25 @@ pub fn replace_invalid_text(api_key: i16, version: i16, body: &[u8]) -> Result<V
     }
 }
 
-/// What a walk found.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// Elements of all arrays: what decoding takes in memory grows with it.
+    /// The number of elements in all arrays, which decides how much memory decoding takes.
     pub elements: usize,
-    /// Bytes behind the message; Kafka does not mind them.
+    /// The number of bytes after the message. Kafka ignores them.
     pub trailing: usize,
-    /// Strings that are not UTF-8: no decoder takes them.
+    /// The number of strings that are not UTF-8, which the decoders would refuse.
     pub invalid_strings: usize,
 }
 
 impl Layout {
-    /// Walks over the whole of `body`.
     pub fn check(&self, version: i16, body: &[u8]) -> Result<Checked, WireError> {
         self.walk(version, body, None).map(|walk| walk.checked)
     }
 
-    /// `body`, which the check has passed, with U+FFFD for what is not UTF-8 in its strings. An error if one of them gets too
-    /// long to be written: Kafka reads it, and cannot name it in its answer.
+    /// Repairs the strings of a checked `body`. It fails if one grows beyond 32,767 bytes; Kafka reads such a
+    /// string, but cannot repeat it in its answer.
     pub fn replace_invalid_text(&self, version: i16, body: &[u8]) -> Result<Vec<u8>, WireError> {
-        let copy = Copy {
+        let copy = RepairedBody {
             out: Vec::with_capacity(body.len() + body.len() / 8),
             copied: 0,
         };
@@ -97,14 +90,19 @@ impl Layout {
         Ok(walk.copy.map(|copy| copy.out).unwrap_or_default())
     }
 
-    fn walk<'a>(&self, version: i16, body: &'a [u8], copy: Option<Copy>) -> Result<Walk<'a>, WireError> {
+    fn walk<'a>(
+        &self,
+        version: i16,
+        body: &'a [u8],
+        copy: Option<RepairedBody>,
+    ) -> Result<LayoutWalk<'a>, WireError> {
         if !within(self.versions, version) {
             return Err(WireError::UnsupportedVersion {
                 message: self.name,
                 version,
             });
         }
-        let mut walk = Walk {
+        let mut walk = LayoutWalk {
             body,
             left: body,
             version,
@@ -122,20 +120,20 @@ pub(super) fn within(versions: (i16, i16), version: i16) -> bool {
     versions.0 <= version && version <= versions.1
 }
 
-struct Walk<'a> {
+struct LayoutWalk<'a> {
     body: &'a [u8],
     left: &'a [u8],
     version: i16,
     flexible: bool,
     checked: Checked,
-    copy: Option<Copy>,
+    copy: Option<RepairedBody>,
 }
 
-/// The body as it is written anew.
+/// The copy of the body in which strings are repaired.
 #[derive(Default)]
-struct Copy {
+struct RepairedBody {
     out: Vec<u8>,
-    /// How much of the body is in it.
+    /// The position in the original body up to which it has been copied.
     copied: usize,
 }
 
@@ -147,7 +145,7 @@ fn put_unsigned_varint(out: &mut Vec<u8>, mut value: usize) {
     out.push(value as u8);
 }
 
-impl<'a> Walk<'a> {
+impl<'a> LayoutWalk<'a> {
     fn take(&mut self, needed: usize) -> Result<&'a [u8], WireError> {
         match self.left.split_at_checked(needed) {
             Some((taken, left)) => {
@@ -161,7 +159,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// In the body; tagged values are slices of it, too.
+    /// The position in the whole body, even within a tagged value.
     fn position(&self) -> usize {
         self.left.as_ptr() as usize - self.body.as_ptr() as usize
     }
@@ -173,7 +171,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Instead of the string whose length is at `length_at`: `text`, which has just been read, made valid.
+    /// Copies a repaired `text` in place of the string that was just read, whose length is at `length_at`.
     fn copy_replaced(&mut self, length_at: usize, text: &[u8]) -> Result<(), WireError> {
         self.copy_to(length_at);
         let (flexible, position) = (self.flexible, self.position());
@@ -189,7 +187,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// A tagged value has its size in front, which is known when it is written: it gets a copy of its own.
+    /// A tagged value is copied separately, because its size prefix is known only afterwards.
     fn begin_tagged(&mut self, length_at: usize) -> Option<Vec<u8>> {
         self.copy_to(length_at);
         let copied = self.position();
@@ -198,7 +196,7 @@ impl<'a> Walk<'a> {
         Some(std::mem::take(&mut copy.out))
     }
 
-    /// `self.left` is what is behind the value.
+    /// `self.left` must be the bytes after the value.
     fn end_tagged(&mut self, outer: Option<Vec<u8>>) {
         self.copy_to(self.position());
         if let (Some(copy), Some(outer)) = (&mut self.copy, outer) {

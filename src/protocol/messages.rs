@@ -1,6 +1,6 @@
-//! Every RPC type of Kafka 4.4, under one name each.
+//! Every RPC type of Kafka 4.4. Each comes from the kafka-protocol crate or is generated here, never both.
 //!
-//! Each is the kafka-protocol crate's or generated here, never both.
+//! In that crate a nullable string defaults to `Some("")`, so set `None` where Kafka sends null.
 
 pub use kafka_protocol::messages::{
     BrokerId, GroupId, ProducerId, RequestHeader, ResponseHeader, TopicName, TransactionalId,

@@ -1,10 +1,10 @@
-//! MESSAGES: requests, responses, records, the API key table and error codes. No I/O.
+//! MESSAGES: requests, responses, records, API keys and error codes. This layer does no I/O.
 //!
-//! Every RPC type has one name, `protocol::messages::X`: the kafka-protocol crate's where it covers Kafka 4.4's versions,
-//! else one that `build.rs` generates from `schemas/`. Both speak the crate's `Encodable` and `Decodable`.
+//! Types come from the kafka-protocol crate where it has Kafka 4.4's versions. `build.rs` generates the rest
+//! from `schemas/`, with the same `Encodable` and `Decodable` traits.
 //!
-//! Bytes from outside go through [`layout::Layout::check`] before the crate's decoders see them: those reserve whatever
-//! an array length promises, so that five bytes could ask for gigabytes.
+//! Bytes from outside must pass [`layout::Layout::check`] first. The crate's decoders reserve whatever an
+//! array length says, so five bytes could ask for gigabytes.
 
 pub mod api_error;
 pub mod api_key;
@@ -25,7 +25,7 @@ pub use kafka_protocol::protocol::{
 };
 pub use wire::WireError;
 
-/// What generated code names.
+/// The imports of the generated code.
 mod prelude {
     pub(super) use super::records::UnknownRecord;
     pub(super) use super::wire::*;

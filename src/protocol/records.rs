@@ -1,13 +1,12 @@
-//! Every record that Kafka 4.4 keeps in its internal logs, generated; and the framing around them.
+//! The generated types of all records in Kafka 4.4's internal logs, and their framing.
 //!
-//! Types and versions that are not known here are kept as raw bytes, so that nothing found in a log is lost.
+//! An unknown type or version is kept as raw bytes, so that nothing found in a log is lost.
 
 use crate::protocol::wire::{BufSink, Reader, Wire, WireError, put_unsigned_varint};
 use bytes::{BufMut, Bytes, BytesMut};
 
 include!(concat!(env!("OUT_DIR"), "/records.rs"));
 
-/// A record kept as raw bytes.
 #[derive(Debug, Clone, PartialEq)]
 pub struct UnknownRecord {
     pub record_type: i16,
@@ -25,7 +24,7 @@ impl metadata::MetadataRecord {
         self.record_type()
     }
 
-    /// Frame version, API key and version as unsigned varints, then the body: a record's value in `__cluster_metadata`.
+    /// Writes a value of `__cluster_metadata`: frame version, API key and version as varints, then the body.
     pub fn encode_framed(&self, version: i16, buf: &mut BytesMut) -> Result<(), WireError> {
         let mut w = BufSink(buf);
         put_unsigned_varint(&mut w, METADATA_FRAME_VERSION);
@@ -52,7 +51,7 @@ impl metadata::MetadataRecord {
     }
 }
 
-/// Coordinator records: a key is an int16 of its type and its fields, a value an int16 of its version and its fields.
+/// In a coordinator's record, the key begins with its type and the value with its version, each an int16.
 macro_rules! coordinator_records {
     ($key:path, $value:path) => {
         impl $key {
@@ -80,7 +79,7 @@ macro_rules! coordinator_records {
                 Ok(buf.freeze())
             }
 
-            /// The value under a key of this type, and its version.
+            /// Decodes the value that belongs to a key of this type, and returns it with its version.
             pub fn decode(record_type: i16, bytes: Bytes) -> Result<(Self, i16), WireError> {
                 let mut r = Reader::new(bytes);
                 let version = i16::read(&mut r, 0, false)?;

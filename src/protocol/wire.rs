@@ -1,7 +1,7 @@
-//! How generated types read and write themselves: Kafka's primitive encodings over a [`Sink`] and a [`Reader`].
+//! Kafka's primitive encodings, with which the generated types read and write themselves.
 //!
-//! Lengths from the wire are checked against the bytes that are left before anything is reserved. `v` is the version of
-//! the message, `flexible` says that it uses compact lengths and tagged fields (KIP-482).
+//! A length is checked against the remaining bytes before anything is reserved. `v` is the message's version,
+//! and `flexible` means that it uses compact lengths and tagged fields (KIP-482).
 
 use bytes::{BufMut, Bytes};
 use kafka_protocol::messages::{BrokerId, GroupId, ProducerId, TopicName, TransactionalId};
@@ -9,7 +9,6 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-/// Why bytes are no message, or a message cannot be written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     #[error("{needed} bytes are needed where {left} are left")]
@@ -42,7 +41,6 @@ pub(crate) fn not_in_version(field: &'static str, version: i16) -> WireError {
     WireError::NotInVersion { field, version }
 }
 
-/// Where bytes go.
 pub(crate) trait Sink {
     fn put(&mut self, bytes: &[u8]);
 }
@@ -55,7 +53,7 @@ impl<B: BufMut> Sink for BufSink<'_, B> {
     }
 }
 
-/// Counts instead of writing.
+/// Computes the size of a message without writing it.
 #[derive(Default)]
 pub(crate) struct CountSink(pub(crate) usize);
 
@@ -77,7 +75,7 @@ pub(crate) fn put_unsigned_varint(w: &mut dyn Sink, mut value: u32) {
     w.put(&bytes[..=length]);
 }
 
-/// Bytes being read, never beyond their end.
+/// Reads from a buffer and fails at its end.
 pub(crate) struct Reader {
     bytes: Bytes,
     position: usize,
@@ -118,14 +116,13 @@ impl Reader {
         Ok(self.bytes.slice(start..start + length))
     }
 
-    /// Whatever is left.
     pub(crate) fn rest(&mut self) -> Bytes {
         let rest = self.bytes.slice(self.position..);
         self.position = self.bytes.len();
         rest
     }
 
-    /// Everything must have been read.
+    /// Fails if bytes are left.
     pub(crate) fn end(&self) -> WireResult<()> {
         match self.left() {
             0 => Ok(()),
@@ -145,7 +142,7 @@ impl Reader {
         Err(WireError::LongVarint)
     }
 
-    /// Length of a string, byte string or array; `None`: null.
+    /// Reads the length of a string, byte string or array. `None` stands for null.
     fn length(&mut self, flexible: bool, short: bool) -> WireResult<Option<usize>> {
         let length = if flexible {
             i64::from(self.unsigned_varint()?) - 1
@@ -180,7 +177,7 @@ pub(crate) trait Wire: Sized {
     fn write(&self, w: &mut dyn Sink, v: i16, flexible: bool) -> WireResult<()>;
     fn read(r: &mut Reader, v: i16, flexible: bool) -> WireResult<Self>;
 
-    /// The value where null could stand too.
+    /// Writes the value into a nullable field.
     fn write_present(&self, w: &mut dyn Sink, v: i16, flexible: bool) -> WireResult<()> {
         self.write(w, v, flexible)
     }
@@ -219,7 +216,7 @@ pub(crate) fn read_nullable<T: Wire>(
     }
 }
 
-/// A nullable struct in a tagged field: a varint of 0 is null, of 1 goes before the struct.
+/// In a tagged field, a null struct is the varint 0, and any other follows the varint 1.
 pub(crate) fn write_tagged_struct<T: Wire>(value: &Option<T>, w: &mut dyn Sink, v: i16) -> WireResult<()> {
     put_unsigned_varint(w, u32::from(value.is_some()));
     value.as_ref().map_or(Ok(()), |value| value.write(w, v, true))
@@ -232,7 +229,7 @@ pub(crate) fn read_tagged_struct<T: Wire>(r: &mut Reader, v: i16) -> WireResult<
     }
 }
 
-/// Null is no value of these types; the schemas never ask for it.
+/// No schema makes these types nullable.
 macro_rules! never_null {
     () => {
         fn write_null(_w: &mut dyn Sink, _flexible: bool) {}
@@ -282,7 +279,7 @@ impl Wire for Uuid {
     never_null!();
 }
 
-/// Length + 1 as a varint.
+/// A compact length is a varint of the length plus one.
 fn put_compact_length(w: &mut dyn Sink, length: usize) -> WireResult<()> {
     match i32::try_from(length) {
         Ok(length) => {
@@ -366,7 +363,7 @@ impl<T: Wire> Wire for Vec<T> {
         let Some(count) = r.length(flexible, false)? else {
             return Ok(None);
         };
-        // No element takes less than a byte; what is reserved at once is small whatever the count says.
+        // Each element takes at least one byte, and only a little is reserved in advance.
         if count > r.left() {
             return Err(WireError::ImpossibleCount {
                 count,
@@ -381,7 +378,7 @@ impl<T: Wire> Wire for Vec<T> {
     }
 }
 
-/// The crate's newtypes are written as what they hold.
+/// A newtype of kafka-protocol is encoded like the value that it wraps.
 macro_rules! newtype {
     ($($outer:ident: $inner:ty),*) => { $(
         impl Wire for $outer {
@@ -480,7 +477,7 @@ pub(crate) fn read_message<T: Versioned>(r: &mut Reader, version: i16) -> WireRe
     T::read(r, version, version >= T::FIRST_FLEXIBLE)
 }
 
-/// Null structs are an int8 of -1, present ones where null is allowed follow an int8 of 1.
+/// In a nullable field, a null struct is the byte -1, and any other follows the byte 1.
 macro_rules! struct_nulls {
     () => {
         fn write_present(&self, w: &mut dyn Sink, v: i16, flexible: bool) -> WireResult<()> {
@@ -499,7 +496,7 @@ macro_rules! struct_nulls {
     };
 }
 
-/// The crate's traits for a generated message.
+/// Implements kafka-protocol's traits for a generated message.
 macro_rules! message {
     ($name:ident, $min:literal, $max:literal, $first_flexible:literal) => {
         impl Versioned for $name {

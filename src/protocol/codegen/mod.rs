@@ -1,11 +1,11 @@
-//! The generator that `build.rs` runs: schema text in, Rust text out. Not part of the library.
+//! The generator with which `build.rs` turns schemas into Rust. It is not part of the library.
 
 pub mod schema;
 pub mod tables;
 pub mod types;
 
-/// RPCs of which the kafka-protocol crate lacks something that Kafka 4.4 has: generated here, both directions and all
-/// versions, so that no message has two types. A unit test compares every other RPC's versions with the schema.
+/// The kafka-protocol crate lacks some of Kafka 4.4's versions of these RPCs. They are generated in all
+/// versions, so that no message has two types. A test compares the other RPCs with the schema.
 pub const GENERATED_RPCS: &[&str] = &[
     "ListOffsets",
     "OffsetCommit",
@@ -29,7 +29,7 @@ pub const GENERATED_RPCS: &[&str] = &[
     "UnregisterController",
 ];
 
-/// `TopicData` to `topic_data`, with the kafka-protocol crate's spelling of the odd ones.
+/// Turns `TopicData` into `topic_data`, and spells irregular names as the kafka-protocol crate does.
 pub fn snake(name: &str) -> String {
     let mut out = String::new();
     let chars: Vec<char> = name.chars().collect();
@@ -50,7 +50,7 @@ pub fn snake(name: &str) -> String {
     }
 }
 
-/// Name of a static: `SHARE_FETCH_REQUEST`.
+/// Makes the name of a static, such as `SHARE_FETCH_REQUEST`.
 pub fn screaming(name: &str) -> String {
     snake(name).trim_start_matches('_').to_uppercase()
 }

@@ -1,4 +1,4 @@
-//! Parser of the schema files; their first lines describe the format. A mistake in a schema stops the build.
+//! Parses the schema files, whose first lines describe their format. A mistake in a schema stops the build.
 
 /// Inclusive range of versions; empty when `min > max`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,10 +62,10 @@ pub enum Type {
 }
 
 #[derive(Debug, Clone)]
-pub struct Field {
+pub struct SchemaField {
     pub name: String,
     pub kind: Type,
-    /// Versions in which the field exists, on the wire as a tagged field or in order.
+    /// The versions that have this field, tagged or not.
     pub versions: Versions,
     pub nullable: Versions,
     pub tag: Option<u32>,
@@ -77,11 +77,11 @@ pub struct Field {
 #[derive(Debug, Clone)]
 pub struct Struct {
     pub name: String,
-    pub fields: Vec<Field>,
+    pub fields: Vec<SchemaField>,
 }
 
 #[derive(Debug, Clone)]
-pub struct Message {
+pub struct MessageSchema {
     pub name: String,
     /// `request`, `response`, `metadata`, `coordinator-key`, `coordinator-value`, `data` or `header`.
     pub kind: String,
@@ -118,14 +118,14 @@ fn struct_name(kind: &Type) -> Option<&str> {
     }
 }
 
-fn parse_field(line: &str) -> Field {
+fn parse_field(line: &str) -> SchemaField {
     let mut words = line.split_whitespace();
     let mut next = || {
         words
             .next()
             .unwrap_or_else(|| panic!("field cut short: `{line}`"))
     };
-    let mut field = Field {
+    let mut field = SchemaField {
         name: next().into(),
         kind: parse_type(next()),
         versions: Versions::parse(next()),
@@ -140,7 +140,7 @@ fn parse_field(line: &str) -> Field {
             None if word == "ignorable" => field.ignorable = true,
             None if word == "mapkey" || word == "zerocopy" => {}
             Some(("nullable", versions)) => field.nullable = Versions::parse(versions),
-            // JSON's null: the same as no default; a null default is the string "null".
+            // "None" means that there is no default. A default of null is written "null".
             Some(("default", "None")) => {}
             Some(("default", value)) => field.default = Some(value.into()),
             Some(("entity", name)) => field.entity = Some(name.into()),
@@ -160,14 +160,14 @@ fn parse_field(line: &str) -> Field {
     field
 }
 
-fn parse_head(line: &str) -> Message {
+fn parse_head(line: &str) -> MessageSchema {
     let mut words = line.split_whitespace();
     let mut next = || {
         words
             .next()
             .unwrap_or_else(|| panic!("message cut short: `{line}`"))
     };
-    let mut message = Message {
+    let mut message = MessageSchema {
         name: next().into(),
         kind: next().into(),
         key: None,
@@ -198,10 +198,9 @@ fn parse_head(line: &str) -> Message {
     message
 }
 
-/// Parses a whole schema file.
-pub fn parse(text: &str) -> Vec<Message> {
-    let mut messages: Vec<Message> = Vec::new();
-    // Index into `structs` of the struct that lines of each depth belong to; depth 1 is the message itself.
+pub fn parse(text: &str) -> Vec<MessageSchema> {
+    let mut messages: Vec<MessageSchema> = Vec::new();
+    // For each depth of indentation, the index of the struct that owns its fields. Depth 1 is the message.
     let mut owners: Vec<usize> = Vec::new();
     for line in text.lines() {
         if line.trim().is_empty() || line.starts_with('#') {

@@ -1,6 +1,6 @@
-//! Emits static tables: the layout of every message, the API key and error code enums, and what the unit tests loop over.
+//! Generates the static tables: message layouts, API keys, error codes, and the lists that tests loop over.
 
-use super::schema::{Message, Type, Versions};
+use super::schema::{MessageSchema, Type, Versions};
 use super::{screaming, snake};
 use std::fmt::Write as _;
 
@@ -46,7 +46,7 @@ fn kind(message: &str, ty: &Type) -> String {
     }
 }
 
-fn layout(out: &mut String, message: &Message) {
+fn layout(out: &mut String, message: &MessageSchema) {
     for part in &message.structs {
         let fields: Vec<_> = part
             .fields
@@ -76,14 +76,14 @@ fn layout(out: &mut String, message: &Message) {
     }
 }
 
-fn first_flexible(message: &Message) -> i16 {
+fn first_flexible(message: &MessageSchema) -> i16 {
     match message.flexible.is_empty() {
         true => i16::MAX,
         false => message.flexible.min,
     }
 }
 
-fn layout_value(message: &Message) -> String {
+fn layout_value(message: &MessageSchema) -> String {
     format!(
         "Layout {{ name: \"{}\", versions: ({}, {}), first_flexible_version: {}, fields: &{} }}",
         message.name,
@@ -94,8 +94,8 @@ fn layout_value(message: &Message) -> String {
     )
 }
 
-/// Static layouts of all messages, and the look-up of a request's by its key.
-pub fn layouts(rpcs: &[Message], records: &[Message]) -> String {
+/// The layouts of all messages, and a function that finds a request's layout by its API key.
+pub fn layouts(rpcs: &[MessageSchema], records: &[MessageSchema]) -> String {
     let mut out = String::new();
     for message in rpcs {
         layout(&mut out, message);
@@ -127,8 +127,8 @@ pub fn layouts(rpcs: &[Message], records: &[Message]) -> String {
 }
 
 /// The `ApiKey` enum and its table.
-pub fn api_keys(rpcs: &[Message]) -> String {
-    let requests: Vec<(&str, &Message)> = rpcs
+pub fn api_keys(rpcs: &[MessageSchema]) -> String {
+    let requests: Vec<(&str, &MessageSchema)> = rpcs
         .iter()
         .filter(|message| message.kind == "request")
         .map(|message| (message.name.trim_end_matches("Request"), message))
@@ -202,7 +202,7 @@ pub fn error_codes(table: &str) -> String {
 }
 
 /// What the unit tests loop over: versions of every RPC type, and round trips.
-pub fn message_tests(rpcs: &[Message], records: &[Message]) -> String {
+pub fn message_tests(rpcs: &[MessageSchema], records: &[MessageSchema]) -> String {
     let mut out = String::new();
     line!(
         out,

@@ -1,12 +1,12 @@
 //! Emits the structs with their encoding and decoding, and the enums over records.
 
-use super::schema::{Field, Message, Struct, Type, Versions};
+use super::schema::{MessageSchema, SchemaField, Struct, Type, Versions};
 use super::{GENERATED_RPCS, snake};
 use std::fmt::Write as _;
 
 const PRELUDE: &str = "#[allow(unused_imports)] use crate::protocol::prelude::*;\n";
 
-/// How fields with an entity type are typed: the crate's newtypes in RPCs, plain values in records.
+/// A field with an entity type gets kafka-protocol's newtype in an RPC, and a plain value in a record.
 #[derive(Clone, Copy, PartialEq)]
 enum Style {
     Rpc,
@@ -47,9 +47,9 @@ fn bare_type(kind: &Type, entity: Option<&str>, style: Style) -> String {
     }
 }
 
-/// A field as one message sees it: versions cut to the message's.
-struct Seen<'a> {
-    field: &'a Field,
+/// A field whose versions are narrowed to those of its message.
+struct MessageField<'a> {
+    field: &'a SchemaField,
     name: String,
     rust_type: String,
     optional: bool,
@@ -57,15 +57,15 @@ struct Seen<'a> {
     style: Style,
 }
 
-impl<'a> Seen<'a> {
-    fn new(field: &'a Field, valid: Versions, style: Style) -> Option<Seen<'a>> {
+impl<'a> MessageField<'a> {
+    fn new(field: &'a SchemaField, valid: Versions, style: Style) -> Option<MessageField<'a>> {
         let versions = field.versions.intersect(valid);
         if versions.is_empty() {
             return None;
         }
         let optional = !field.nullable.intersect(versions).is_empty();
         let bare = bare_type(&field.kind, field.entity.as_deref(), style);
-        Some(Seen {
+        Some(MessageField {
             field,
             name: snake(&field.name),
             rust_type: if optional { format!("Option<{bare}>") } else { bare },
@@ -170,7 +170,7 @@ impl<'a> Seen<'a> {
     }
 }
 
-/// Rust condition on `v`: `true`, `false`, or a comparison.
+/// The Rust condition for `v` being one of `versions`: `true`, `false`, or a comparison.
 fn condition(versions: Versions, valid: Versions) -> String {
     let cut = versions.intersect(valid);
     if cut.is_empty() {
@@ -186,7 +186,7 @@ fn condition(versions: Versions, valid: Versions) -> String {
     }
 }
 
-fn definition(out: &mut String, name: &str, fields: &[Seen], tagged: bool, style: Style) {
+fn definition(out: &mut String, name: &str, fields: &[MessageField], tagged: bool, style: Style) {
     line!(out, "#[derive(Debug, Clone, PartialEq)]\npub struct {name} {{");
     for field in fields {
         line!(out, "pub {}: {},", field.name, field.rust_type);
@@ -219,9 +219,9 @@ fn definition(out: &mut String, name: &str, fields: &[Seen], tagged: bool, style
     }
 }
 
-fn wire(out: &mut String, name: &str, fields: &[Seen], tagged: bool) {
+fn wire(out: &mut String, name: &str, fields: &[MessageField], tagged: bool) {
     let in_order = || fields.iter().filter(|field| field.field.tag.is_none());
-    let mut with_tag: Vec<(u32, &Seen)> = fields
+    let mut with_tag: Vec<(u32, &MessageField)> = fields
         .iter()
         .filter_map(|field| Some((field.field.tag?, field)))
         .collect();
@@ -262,7 +262,7 @@ fn wire(out: &mut String, name: &str, fields: &[Seen], tagged: bool) {
         }
         line!(out, "tags.end();\n}}");
     }
-    // A tagged field that is set in a version without it is refused, as one in order is.
+    // Setting a field in a version that lacks it is an error, for tagged fields too.
     for (_, field) in &with_tag {
         if !field.field.ignorable && field.present() != "true" {
             let (absent, differs) = (field.present(), field.differs_from_default());
@@ -316,7 +316,7 @@ fn wire(out: &mut String, name: &str, fields: &[Seen], tagged: bool) {
     line!(out, "Ok(m)\n}}\nstruct_nulls!();\n}}");
 }
 
-fn write_in_order(out: &mut String, owner: &str, field: &Seen) {
+fn write_in_order(out: &mut String, owner: &str, field: &MessageField) {
     let write = field.write("flexible");
     match field.present().as_str() {
         "true" => {
@@ -336,12 +336,12 @@ fn write_in_order(out: &mut String, owner: &str, field: &Seen) {
     }
 }
 
-fn structs(out: &mut String, message: &Message, style: Style) {
+fn structs(out: &mut String, message: &MessageSchema, style: Style) {
     let tagged = !message.flexible.intersect(message.versions).is_empty();
     for Struct { name, fields } in &message.structs {
-        let seen: Vec<Seen> = fields
+        let seen: Vec<MessageField> = fields
             .iter()
-            .filter_map(|field| Seen::new(field, message.versions, style))
+            .filter_map(|field| MessageField::new(field, message.versions, style))
             .collect();
         definition(out, name, &seen, tagged, style);
         wire(out, name, &seen, tagged);
@@ -351,7 +351,7 @@ fn structs(out: &mut String, message: &Message, style: Style) {
     line!(out, "message!({}, {min}, {max}, {first_flexible});", message.name);
 }
 
-fn module(out: &mut String, message: &Message, style: Style) {
+fn module(out: &mut String, message: &MessageSchema, style: Style) {
     let name = snake(&message.name);
     line!(
         out,
@@ -361,8 +361,8 @@ fn module(out: &mut String, message: &Message, style: Style) {
     line!(out, "}}\npub use {name}::{};", message.name);
 }
 
-/// The RPC types of [`GENERATED_RPCS`], and the crate's names of the others.
-pub fn messages(rpcs: &[Message]) -> String {
+/// Generates the types of [`GENERATED_RPCS`], and re-exports the others from kafka-protocol.
+pub fn messages(rpcs: &[MessageSchema]) -> String {
     let mut out = String::new();
     for request in rpcs.iter().filter(|message| message.kind == "request") {
         let name = request.name.trim_end_matches("Request");
@@ -382,11 +382,12 @@ pub fn messages(rpcs: &[Message]) -> String {
         };
         module(&mut out, request, Style::Rpc);
         module(&mut out, response, Style::Rpc);
-        let first_flexible = |message: &Message| match message.flexible.is_empty() {
+        let first_flexible = |message: &MessageSchema| match message.flexible.is_empty() {
             true => i16::MAX,
             false => message.flexible.min,
         };
-        // An ApiVersions response never has a flexible header: the client does not know the version yet (KIP-511).
+        // An ApiVersions response never has a flexible header, because the client does not know the version
+        // yet (KIP-511).
         let response_flexible = match name {
             "ApiVersions" => i16::MAX,
             _ => first_flexible(response),
@@ -401,8 +402,8 @@ pub fn messages(rpcs: &[Message]) -> String {
     out
 }
 
-/// Where a record's type lives under `protocol::records`; `None`: not generated.
-fn record_module(message: &Message) -> Option<&'static str> {
+/// The record's module under `protocol::records`, or `None` if the record is not generated.
+fn record_module(message: &MessageSchema) -> Option<&'static str> {
     match (
         message.kind.as_str(),
         message.module.as_str(),
@@ -422,9 +423,9 @@ fn record_module(message: &Message) -> Option<&'static str> {
     }
 }
 
-/// Enum over messages that are told apart by their key: `read` picks the variant, `write` writes the body only.
-fn record_enum(out: &mut String, name: &str, suffix: &str, messages: &[&Message]) {
-    let variant = |message: &Message| message.name.trim_end_matches(suffix).to_string();
+/// Generates an enum of messages. Its `read` picks the variant by key, and its `write` writes only the body.
+fn record_enum(out: &mut String, name: &str, suffix: &str, messages: &[&MessageSchema]) {
+    let variant = |message: &MessageSchema| message.name.trim_end_matches(suffix).to_string();
     line!(
         out,
         "#[derive(Debug, Clone, PartialEq)]\n#[allow(clippy::large_enum_variant)]\npub enum {name} {{"
@@ -508,7 +509,7 @@ fn record_enum(out: &mut String, name: &str, suffix: &str, messages: &[&Message]
 }
 
 /// All record types, a module for each family.
-pub fn records(records: &[Message]) -> String {
+pub fn records(records: &[MessageSchema]) -> String {
     let mut out = String::new();
     let families = [
         "metadata",
@@ -521,7 +522,7 @@ pub fn records(records: &[Message]) -> String {
         "storage",
     ];
     for family in families {
-        let members: Vec<&Message> = records
+        let members: Vec<&MessageSchema> = records
             .iter()
             .filter(|message| record_module(message) == Some(family))
             .collect();
@@ -529,7 +530,7 @@ pub fn records(records: &[Message]) -> String {
         for message in &members {
             module(&mut out, message, Style::Record);
         }
-        let of_kind = |kind: &str| -> Vec<&Message> {
+        let of_kind = |kind: &str| -> Vec<&MessageSchema> {
             members
                 .iter()
                 .copied()
