@@ -27,7 +27,7 @@ pub struct DescriptorBudget {
 impl DescriptorBudget {
     /// Kept for listeners, connections to other nodes, checkpoints, directories and the metadata log.
     const RESERVE: usize = 128;
-    const LOG_FILES_MAX: usize = 8_000;
+    const LOG_FILES_MAX: usize = 100_000;
 
     /// Connections get at least two thirds of what the reserve leaves.
     pub fn of(limit: Option<u64>) -> Self {
@@ -55,7 +55,7 @@ mod descriptors_test {
         };
         assert_eq!(shares(Some(20_000)), (6_624, 13_248));
         assert_eq!(shares(Some(1_024)), (298, 598));
-        assert_eq!(shares(Some(1_048_576)), (8_000, 1_040_448));
-        assert_eq!(shares(None), (8_000, usize::MAX - 128 - 8_000));
+        assert_eq!(shares(Some(1_048_576)), (100_000, 948_448));
+        assert_eq!(shares(None), (100_000, usize::MAX - 128 - 100_000));
     }
 }
