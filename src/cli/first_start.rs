@@ -30,6 +30,9 @@ pub(super) fn prepare_log_dirs(
     launch: Launch,
 ) -> Result<(), CliError> {
     let ensemble = MetaPropertiesEnsemble::load(&**disk, &config.log_dirs, &config.metadata_log_dir);
+    if ensemble.failed.contains_key(&config.metadata_log_dir) {
+        return Ok(());
+    }
     if ensemble.unformatted.is_empty() {
         return check_metadata_log_exists(&**disk, config);
     }

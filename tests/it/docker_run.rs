@@ -1,0 +1,121 @@
+//! `kavka docker-run` and `kavka health` as the image calls them, with nothing but environment variables.
+
+use std::process::{Child, Stdio};
+
+use kavka::protocol::messages::MetadataRequest;
+
+use crate::support::client::Client;
+use crate::support::node::{kavka_command, wait_until};
+use crate::support::ports::Port;
+
+const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
+
+struct ImageNode {
+    process: Child,
+    variables: Vec<(String, String)>,
+    broker_port: Port,
+    data: tempfile::TempDir,
+}
+
+impl ImageNode {
+    /// `quorum` is the variable that names the controllers, as `NAME=VALUE`.
+    fn start(id: usize, roles: &str, controller_port: &Port, quorum: &str, flags: &[&str]) -> Self {
+        let (broker_port, data) = (Port::free(), tempfile::tempdir().unwrap());
+        let listeners = roles
+            .replace("broker", &format!("PLAINTEXT://127.0.0.1:{broker_port}"))
+            .replace("controller", &format!("C://127.0.0.1:{controller_port}"));
+        let text = format!(
+            "CLUSTER_ID={CLUSTER_ID}\nKAFKA_NODE_ID={id}\nKAFKA_PROCESS_ROLES={roles}\n{quorum}\n\
+             KAFKA_LISTENERS={listeners}\nKAFKA_CONTROLLER_LISTENER_NAMES=C\nKAFKA_LOG_DIRS={}",
+            data.path().display()
+        );
+        let pairs = text.lines().filter_map(|line| line.split_once('='));
+        let variables: Vec<(String, String)> =
+            pairs.map(|(name, value)| (name.into(), value.into())).collect();
+        let process = kavka_command(&[])
+            .arg("docker-run")
+            .args(flags)
+            .envs(variables.clone())
+            .stdout(Stdio::null())
+            .stderr(Stdio::inherit())
+            .spawn()
+            .unwrap();
+        Self {
+            process,
+            variables,
+            broker_port,
+            data,
+        }
+    }
+
+    fn is_healthy(&self) -> bool {
+        let health = kavka_command(&[])
+            .arg("health")
+            .envs(self.variables.clone())
+            .output();
+        health.unwrap().status.success()
+    }
+}
+
+impl Drop for ImageNode {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Starts a controller, a node of both roles and a broker. `PORT0` and `PORT1` are the controllers' ports.
+fn forms_one_cluster(quorum: &str, flags: &str) -> Vec<ImageNode> {
+    let ports = [(); 3].map(|()| Port::free());
+    let [quorum, flags] = [quorum, flags].map(|text| {
+        text.replace("PORT0", &ports[0].to_string())
+            .replace("PORT1", &ports[1].to_string())
+    });
+    let flags: Vec<&str> = flags.split_whitespace().collect();
+    let roles = ["controller", "broker,controller", "broker"]
+        .into_iter()
+        .enumerate();
+    let nodes: Vec<_> = roles
+        .map(|(id, roles)| ImageNode::start(id, roles, &ports[id], &quorum, &flags))
+        .collect();
+    wait_until("all nodes are healthy", || {
+        nodes.iter().all(ImageNode::is_healthy)
+    });
+    for node in &nodes[1..] {
+        assert!(node.data.path().join("meta.properties").exists());
+        let mut client = Client::connect(([127, 0, 0, 1], node.broker_port.number()).into());
+        wait_until("each broker knows both", || {
+            let metadata = client.call(2, &MetadataRequest::default());
+            assert_eq!(metadata.cluster_id.as_deref(), Some(CLUSTER_ID));
+            metadata.brokers.len() == 2
+        });
+    }
+    nodes
+}
+
+const STATIC_VOTERS: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS=0@127.0.0.1:PORT0,1@127.0.0.1:PORT1";
+
+#[test]
+fn static_voters_form_a_cluster_and_a_controller_without_a_majority_is_unhealthy() {
+    let mut nodes = forms_one_cluster(STATIC_VOTERS, "");
+    nodes.truncate(1);
+    wait_until("the controller is unhealthy", || !nodes[0].is_healthy());
+}
+
+#[test]
+fn cluster_of_a_release_without_controller_registrations_is_healthy() {
+    forms_one_cluster(STATIC_VOTERS, "--release-version 3.6");
+}
+
+#[test]
+fn only_the_bootstrap_server_founds_a_dynamic_quorum() {
+    forms_one_cluster("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=127.0.0.1:PORT0", "");
+}
+
+#[test]
+fn initial_controllers_form_a_dynamic_quorum() {
+    forms_one_cluster(
+        "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=127.0.0.1:PORT0,127.0.0.1:PORT1",
+        "-I 0@127.0.0.1:PORT0:JEXY6aqzQY-32P5TStzaFg,1@127.0.0.1:PORT1:MvDxzVmcRsaTz33bUuRU6A",
+    );
+}
