@@ -16,6 +16,7 @@ import signal
 import sys
 import tempfile
 import time
+from typing import Any
 
 from confluent_kafka import (
     OFFSET_BEGINNING,
@@ -50,20 +51,29 @@ log.cleaner.min.cleanable.ratio=0.01
 START = 1_760_000_000_000  # the timestamp of the first record
 
 
-def key(i):
+def key(i: int) -> bytes | None:
     return None if i % 7 == 0 else f"key-{i % 25:04d}".encode()
 
 
-def value(i):
+def value(i: int) -> bytes | None:
     return None if i % 11 == 5 and i % 7 else (f"value {i} é漢 " * (1 + i % 9)).encode()
 
 
-def headers(i):
+def headers(i: int) -> list[tuple[str, str | bytes | None]] | None:
     return [("n", str(i).encode()), ("n", None), ("ключ", b"")] if i % 6 == 0 else None
 
 
-def send(bootstrap, topic, count, first=0, keyed=False, **conf):
-    producer = Producer({"bootstrap.servers": bootstrap, "batch.num.messages": 10, "linger.ms": 5, **conf})
+def send(
+    bootstrap: str,
+    topic: str,
+    count: int,
+    first: int = 0,
+    keyed: bool = False,
+    config: dict[str, Any] | None = None,
+) -> None:
+    producer = Producer(
+        {"bootstrap.servers": bootstrap, "batch.num.messages": 10, "linger.ms": 5, **(config or {})}
+    )
     for i in range(first, first + count):
         producer.produce(
             topic,
@@ -78,7 +88,7 @@ def send(bootstrap, topic, count, first=0, keyed=False, **conf):
     assert producer.flush(30) == 0
 
 
-def transactions(bootstrap, first):
+def transactions(bootstrap: str, first: int) -> None:
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": "t-1"})
     producer.init_transactions(30)
     for n in range(4):
@@ -91,7 +101,7 @@ def transactions(bootstrap, first):
         (producer.abort_transaction if n % 2 else producer.commit_transaction)(30)
 
 
-def fill(bootstrap):
+def fill(bootstrap: str) -> None:
     admin = AdminClient({"bootstrap.servers": bootstrap})
     small = {"segment.bytes": str(1 << 20), "index.interval.bytes": "0"}
     topics = [
@@ -118,8 +128,8 @@ def fill(bootstrap):
         future.result()
     send(bootstrap, "plain", 400)
     for codec in ("gzip", "snappy", "lz4", "zstd"):
-        send(bootstrap, f"codec-{codec}", 60, **{"compression.type": codec})
-    send(bootstrap, "idempotent", 50, **{"enable.idempotence": True})
+        send(bootstrap, f"codec-{codec}", 60, config={"compression.type": codec})
+    send(bootstrap, "idempotent", 50, config={"enable.idempotence": True})
     send(bootstrap, "head-deleted", 100)
     send(bootstrap, "append-time", 40)
     send(bootstrap, "compacted", 300, keyed=True)
@@ -159,10 +169,10 @@ def fill(bootstrap):
     time.sleep(3)  # the cleaner passes
 
 
-def observe(bootstrap):
+def observe(bootstrap: str) -> dict[str, Any]:
     """What a client sees of all user topics and groups."""
     admin = AdminClient({"bootstrap.servers": bootstrap})
-    answer = {}
+    answer: dict[str, Any] = {}
     topics = {n: t for n, t in admin.list_topics(timeout=10).topics.items() if not n.startswith("__")}
     for name, topic in sorted(topics.items()):
         for partition in sorted(topic.partitions):
@@ -227,7 +237,7 @@ def observe(bootstrap):
     return answer
 
 
-def make(release):
+def make(release: pathlib.Path) -> None:
     expected = {}
     with Server("kavka", extra_properties=PROPERTIES.format(data=release / "clean")) as node:
         fill(node.bootstrap)
@@ -241,7 +251,7 @@ def make(release):
     (release / "expected.json").write_text(json.dumps(expected, indent=1))
 
 
-def opens_whole(data, expected):
+def opens_whole(data: pathlib.Path, expected: dict[str, Any]) -> None:
     kind = "apache" if os.environ.get("COMPAT_AGAINST") == "apache" else "kavka"
     with tempfile.TemporaryDirectory() as folder:
         copy = shutil.copytree(data, f"{folder}/data", copy_function=shutil.copyfile)
@@ -254,7 +264,7 @@ def opens_whole(data, expected):
         expect(found.get(name), expected.get(name), name)
 
 
-def main():
+def main() -> None:
     if sys.argv[1:2] == ["make"]:
         make(HERE / sys.argv[2])
     paths = sorted(HERE.glob("*/expected.json"))
