@@ -10,7 +10,8 @@ fn options(arguments: &[&str]) -> DumpOptions {
     parse_arguments(arguments.iter().map(OsString::from).collect()).unwrap()
 }
 
-/// Dumps `files` of one folder; "Dumping" lines have the bare name, and other lines the path that the golden text was made with.
+/// Dumps `files` of one folder; "Dumping" lines have the bare name, and other lines the path that the golden
+/// text was made with.
 fn dumped(folder: &Path, files: &[String], mut options: DumpOptions, prefix: &str) -> (String, String) {
     options.files = files.iter().map(|file| folder.join(file)).collect();
     let (mut out, mut mismatches) = (Vec::new(), Mismatches::default());

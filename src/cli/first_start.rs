@@ -23,7 +23,8 @@ pub(super) enum Launch {
     Image(FormatOptions),
 }
 
-/// Formats the log directories if that is allowed. What else is wrong with them is found when they are opened.
+/// Formats the log directories if that is allowed. What else is wrong with them is found when they are
+/// opened.
 pub(super) fn prepare_log_dirs(
     disk: &Arc<dyn Disk>,
     config: &KafkaConfig,

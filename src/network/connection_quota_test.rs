@@ -45,7 +45,8 @@ fn override_without_a_count_is_refused() {
     assert!(quota_of(1, 1, "127.0.0.1:x").is_err());
 }
 
-/// The total counts all connections; one of the protected listener closes the least recently used of the others, and waits for nobody.
+/// The total counts all connections; one of the protected listener closes the least recently used of the
+/// others, and waits for nobody.
 #[tokio::test(start_paused = true)]
 async fn protected_connection_over_the_total_closes_the_least_recently_used_of_the_others() {
     let quota = quota_of(3, i32::MAX, "").unwrap();
@@ -114,7 +115,8 @@ async fn raised_total_lets_those_in_who_wait() {
     assert_eq!(quota.admit(ip("127.0.0.1"), false).await.unwrap_err(), 1);
 }
 
-/// Whoever comes when there is no descriptor left is let in as soon as the least recently used connection has ended, on any listener.
+/// Whoever comes when there is no descriptor left is let in as soon as the least recently used connection has
+/// ended, on any listener.
 #[tokio::test(start_paused = true)]
 async fn connection_over_what_may_be_open_takes_the_place_of_the_least_recently_used() {
     for is_protected in [false, true] {
@@ -136,7 +138,8 @@ async fn connection_over_what_may_be_open_takes_the_place_of_the_least_recently_
     }
 }
 
-/// Requests that come make room before those that are handled, whose answers may take long; smaller ones of these never do.
+/// Requests that come make room before those that are handled, whose answers may take long; smaller ones of
+/// these never do.
 #[tokio::test(start_paused = true)]
 async fn requests_that_come_make_room_before_those_that_wait_for_their_answer() {
     let quota = ConnectionQuota::new(i32::MAX, i32::MAX, "", usize::MAX, 1_000_000).unwrap();

@@ -13,7 +13,8 @@ use crate::io::disk::{Disk, DiskFile, FileSlice, OpenMode, SystemDisk};
 use crate::io::stalling_disk::{StallingCall, StallingDisk};
 use crate::network::Handling;
 
-/// Answers by the first byte of a request: `e`cho, `l`ater (when `release` says), `n`othing, `f`ile, a `g`reat file, `b`ad, `p`anic.
+/// Answers by the first byte of a request: `e`cho, `l`ater (when `release` says), `n`othing, `f`ile, a
+/// `g`reat file, `b`ad, `p`anic.
 #[derive(Default)]
 struct Puppet {
     later: Mutex<Vec<oneshot::Sender<()>>>,
@@ -240,7 +241,8 @@ fn requests_in_single_bytes_and_in_megabytes_come_whole() {
     }
 }
 
-/// Requests of all sizes, many in flight: what arrives together is read ahead, answered together, and stays in order.
+/// Requests of all sizes, many in flight: what arrives together is read ahead, answered together, and stays
+/// in order.
 #[test]
 fn requests_in_flight_of_mixed_sizes_are_answered_each_and_in_order() {
     let node = Node::start(config(), Puppet::default());
@@ -275,8 +277,8 @@ fn requests_in_flight_of_mixed_sizes_are_answered_each_and_in_order() {
     sending.join().unwrap();
 }
 
-/// A client that lost the answer to a produce would send it again. The end of a connection is a request that is refused, one
-/// that panics (a mistake of ours), or a size that cannot be.
+/// A client that lost the answer to a produce would send it again. The end of a connection is a request that
+/// is refused, one that panics (a mistake of ours), or a size that cannot be.
 #[test]
 fn answers_before_a_request_that_ends_the_connection_are_sent() {
     let node = Node::start(config(), Puppet::default());
@@ -516,7 +518,8 @@ fn connection_over_the_total_waits_for_its_turn() {
     assert_eq!(receive(&mut second), b"e2");
 }
 
-/// Brokers must always reach each other: the client that was used least recently makes room, even in the middle of a request.
+/// Brokers must always reach each other: the client that was used least recently makes room, even in the
+/// middle of a request.
 #[test]
 fn broker_over_the_total_is_let_in_and_the_least_used_client_is_closed() {
     let config = NetworkConfig {
@@ -578,7 +581,8 @@ fn request_memory_in_use_holds_other_requests_back() {
     assert_eq!(receive(&mut held), large);
 }
 
-/// What comes slowly fills the memory, however large a share of it the configuration allows: the slowest makes room.
+/// What comes slowly fills the memory, however large a share of it the configuration allows: the slowest
+/// makes room.
 #[test]
 fn large_requests_over_the_memory_close_the_one_that_is_at_it_for_longest() {
     let node = Node::start(

@@ -1,4 +1,5 @@
-//! Versions of every RPC type against the schema, and round trips of random messages through every type and version.
+//! Versions of every RPC type against the schema, and round trips of random messages through every type and
+//! version.
 
 use super::layout::{self, Field, Kind, Layout, within};
 use super::{ApiKey, ErrorCode, Message, VersionRange, WireError};
@@ -264,7 +265,8 @@ fn damaged_message_is_refused_by_the_check_or_decodes() {
     assert!(replaced > 50, "only {replaced} had strings that are not UTF-8");
 }
 
-/// A nullable string, bytes, and in a tagged field an array of structs with a string: the size of the field changes, too.
+/// A nullable string, bytes, and in a tagged field an array of structs with a string: the size of the field
+/// changes, too.
 static ODD_FIELDS: [Field; 4] = [
     odd_field("text", Kind::String, None),
     odd_field("bytes", Kind::Bytes, None),
@@ -306,7 +308,8 @@ fn string_that_is_not_utf_8_is_replaced_as_java_does_and_nothing_else_is() {
 
 #[test]
 fn string_that_is_not_utf_8_in_a_tagged_field_changes_the_sizes_around_it() {
-    // A valid text, bytes, 7; tag 9 is unknown, tag 3 has an array of two structs, whose second string is wrong.
+    // A valid text, bytes, 7; tag 9 is unknown, tag 3 has an array of two structs, whose second string is
+    // wrong.
     let tagged = [3, 2, b'x', 0, 3, 0xff, 0xff, 0];
     let mut body = vec![2, b'a', 2, 0xff, 7, 2, 9, 1, 0xff, 3, tagged.len() as u8];
     body.extend(tagged);
@@ -334,7 +337,8 @@ fn string_that_gets_too_long_for_an_answer_is_refused() {
 
 #[test]
 fn request_that_promises_a_huge_array_is_refused_by_the_check() {
-    // Metadata v1: an array length of 2^31 - 1 and nothing behind it. The crate's decoder would reserve gigabytes.
+    // Metadata v1: an array length of 2^31 - 1 and nothing behind it. The crate's decoder would reserve
+    // gigabytes.
     let error = layout::check_request(3, 1, &i32::MAX.to_be_bytes()).unwrap_err();
     assert!(matches!(error, WireError::ImpossibleCount { .. }), "{error}");
     // v12: the same as a varint.

@@ -1,4 +1,5 @@
-//! Records that Apache Kafka 4.4 and 3.9 wrote: each decodes into a known type and encodes into the same bytes.
+//! Records that Apache Kafka 4.4 and 3.9 wrote: each decodes into a known type and encodes into the same
+//! bytes.
 
 use super::group::{GroupRecordKey, GroupRecordValue};
 use super::metadata::{FeatureLevelRecord, MetadataRecord, TopicRecord};
@@ -224,7 +225,8 @@ fn metadata_record_that_is_damaged_is_refused() {
 
 #[test]
 fn array_count_beyond_the_bytes_is_refused_before_anything_is_reserved() {
-    // GroupMetadataValue v0: empty protocol type, generation, null protocol and leader, then 2^31 - 1 members.
+    // GroupMetadataValue v0: empty protocol type, generation, null protocol and leader, then 2^31 - 1
+    // members.
     let mut bytes = vec![0, 0, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff];
     bytes.extend_from_slice(&i32::MAX.to_be_bytes());
     assert_eq!(
@@ -268,8 +270,8 @@ fn field_that_a_version_lacks_is_skipped_if_ignorable_and_refused_if_not() {
     assert!(partition.encode(&mut BytesMut::new(), 3).is_err());
 }
 
-/// Bytes of all records of some logs that Apache Kafka wrote, damaged: they decode or they do not, and never panic; what
-/// decodes encodes, and then decodes to the same.
+/// Bytes of all records of some logs that Apache Kafka wrote, damaged: they decode or they do not, and never
+/// panic; what decodes encodes, and then decodes to the same.
 #[test]
 fn damaged_record_is_refused_or_stays_what_it_decodes_to() {
     let mut random = fastrand::Rng::with_seed(11);
