@@ -1,13 +1,11 @@
-//! AddOffsetsToTxn (key 25), versions 0-4: a group's offsets become part of a producer's transaction.
+//! AddOffsetsToTxn (key 25), versions 0-4: adds a group's partition of `__consumer_offsets` to a transaction.
 //!
-//! - 2: PRODUCER_FENCED. 3: flexible. 4: TRANSACTION_ABORTABLE (KIP-890).
-//!
-//! What is added is the partition of `__consumer_offsets` that keeps the group.
+//! Version 2 adds PRODUCER_FENCED, and 4 adds TRANSACTION_ABORTABLE (KIP-890).
 
 use std::collections::BTreeSet;
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::transaction::{ProducerIdAndEpoch, Transaction, TransactionVersion};
+use crate::coordinator::transaction::{Transaction, TransactionVersion};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
@@ -19,15 +17,10 @@ pub async fn handle(
 ) -> Result<Reply<AddOffsetsToTxnResponse>, ApiError> {
     let broker = &context.broker;
     let partition = broker.group_coordinator.partition_for(&request.group_id);
-    let transaction = Transaction {
-        transactional_id: request.transactional_id.0,
-        producer: ProducerIdAndEpoch {
-            producer_id: request.producer_id.0,
-            producer_epoch: request.producer_epoch,
-        },
-    };
+    let (producer_id, epoch) = (request.producer_id.0, request.producer_epoch);
+    let transaction = Transaction::new(&request.transactional_id, producer_id, epoch);
     let partitions = BTreeSet::from([TopicPartition::new(GROUP_METADATA_TOPIC, partition)]);
-    // A client of version 2 does not ask: TxnOffsetCommit adds the partition.
+    // Clients of transaction version 2 never send this request.
     let client_version = TransactionVersion::V0;
     let added = broker
         .transaction_coordinator
@@ -35,7 +28,6 @@ pub async fn handle(
         .await;
     match added {
         Ok(()) => Ok(Reply::Value(AddOffsetsToTxnResponse::default())),
-        // Older clients know no other word for it.
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }

@@ -1,9 +1,11 @@
-//! AddPartitionsToTxn (key 24), versions 0-5: partitions become part of a producer's transaction, or are looked for in it.
+//! AddPartitionsToTxn (key 24), versions 0-5: adds partitions to a transaction, or verifies that they are in
+//! it.
 //!
-//! - 0 to 3 come from clients: 2 PRODUCER_FENCED, 3 flexible.
-//! - 4 and 5 come from brokers: many transactions at once, verification (KIP-890); 5 TRANSACTION_ABORTABLE.
+//! - Clients send versions 0 to 3. Version 2 adds PRODUCER_FENCED.
+//! - Brokers send versions 4 and 5, which carry many transactions and can ask only to verify (KIP-890).
 //!
-//! Either all partitions of a transaction are added or none: where one does not exist, the others are OPERATION_NOT_ATTEMPTED.
+//! If one partition of a transaction does not exist, none is added and the others get
+//! OPERATION_NOT_ATTEMPTED.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,7 +13,7 @@ use indexmap::{IndexMap, IndexSet};
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::futures::join_all;
-use crate::coordinator::transaction::{ProducerIdAndEpoch, Transaction, TransactionVersion};
+use crate::coordinator::transaction::{Transaction, TransactionVersion};
 use crate::log::TopicPartition;
 use crate::metadata::MetadataImage;
 use crate::protocol::internal_topics;
@@ -24,7 +26,6 @@ use crate::protocol::messages::add_partitions_to_txn_response::{
 use crate::protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
 
-/// From here on it comes from brokers.
 const FIRST_BROKER_VERSION: i16 = 4;
 
 pub async fn handle(
@@ -54,7 +55,7 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-/// A client's request as one of a broker.
+/// Converts a client's request into the form that brokers send.
 fn transactions_of(
     api_version: i16,
     request: AddPartitionsToTxnRequest,
@@ -88,13 +89,8 @@ async fn add(
         }));
     }
     let partitions: BTreeSet<TopicPartition> = partitions_of(&requested.topics).collect();
-    let transaction = Transaction {
-        transactional_id: requested.transactional_id.0.clone(),
-        producer: ProducerIdAndEpoch {
-            producer_id: requested.producer_id.0,
-            producer_epoch: requested.producer_epoch,
-        },
-    };
+    let (producer_id, epoch) = (requested.producer_id.0, requested.producer_epoch);
+    let transaction = Transaction::new(&requested.transactional_id, producer_id, epoch);
     let coordinator = &context.broker.transaction_coordinator;
     if requested.verify_only {
         return Ok(
@@ -119,9 +115,8 @@ async fn add(
         .await
     {
         Ok(()) => ErrorCode::None,
-        // Older clients know no other word for it.
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => ErrorCode::InvalidProducerEpoch,
-        // `transaction.version` 0 knows no such requests: an error of all of it.
+        // At `transaction.version` 0 a broker cannot add partitions, and Kafka fails the whole request.
         Err(ErrorCode::UnsupportedVersion) => return Err(ErrorCode::UnsupportedVersion.into()),
         Err(error) => error,
     };
@@ -129,7 +124,7 @@ async fn add(
 }
 
 fn refusal(image: &MetadataImage, is_client: bool, topic: &str, partition: i32) -> Option<ErrorCode> {
-    // Kafka's clients have no business in its own topics: nobody is authorized for them.
+    // No client is authorized to add an internal topic.
     if is_client && internal_topics::is_internal(topic) {
         return Some(ErrorCode::TopicAuthorizationFailed);
     }
@@ -149,7 +144,7 @@ fn results(
     topics: &[AddPartitionsToTxnTopic],
     error_of: impl Fn(&str, i32) -> ErrorCode,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    // A partition that is named twice is answered once, and of a topic without partitions nothing is said.
+    // A repeated partition is answered once, and a topic without partitions is left out.
     let mut partitions: IndexMap<&TopicName, IndexSet<i32>> = IndexMap::new();
     for topic in topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         partitions

@@ -1,7 +1,7 @@
-//! What OffsetCommit and TxnOffsetCommit do alike: topics that do not exist are answered here, the coordinator sees the
-//! others.
+//! The shared part of OffsetCommit and TxnOffsetCommit: answers the partitions that do not exist, and merges
+//! in the coordinator's results for the others.
 //!
-//! The two take different generated types with the same fields: `commit_topic!` says so once for each.
+//! The two requests have different generated types with the same fields, which `commit_topic!` bridges.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -23,20 +23,19 @@ use crate::protocol::{ErrorCode, StrBytes};
 
 /// A topic of a request.
 pub(super) trait CommitTopic: Clone {
-    type Answered: AnsweredTopic;
+    type Response: ResponseTopic;
 
     fn topic_id(&self) -> Uuid;
     fn name(&self) -> &TopicName;
     fn has_partitions(&self) -> bool;
     fn set_topic(&mut self, topic_id: Uuid, name: TopicName);
-    /// Takes out the partitions that do not exist, as a topic of its own.
+    /// Removes the partitions that do not exist, and returns them as a topic of their own.
     fn split_unknown(&mut self, exists: impl Fn(i32) -> bool) -> Self;
-    /// All its partitions answered with one error.
-    fn failed(&self, error: ErrorCode) -> Self::Answered;
+    /// Returns a response topic in which every partition has this error.
+    fn failed(&self, error: ErrorCode) -> Self::Response;
 }
 
-/// A topic of the answer.
-pub(super) trait AnsweredTopic {
+pub(super) trait ResponseTopic {
     fn topic_id(&self) -> Uuid;
     fn name(&self) -> &TopicName;
     fn append(&mut self, other: Self);
@@ -45,7 +44,7 @@ pub(super) trait AnsweredTopic {
 macro_rules! commit_topic {
     ($asked:ty => $answered:ty, $answered_partition:ty) => {
         impl CommitTopic for $asked {
-            type Answered = $answered;
+            type Response = $answered;
 
             fn topic_id(&self) -> Uuid {
                 self.topic_id
@@ -88,7 +87,7 @@ macro_rules! commit_topic {
             }
         }
 
-        impl AnsweredTopic for $answered {
+        impl ResponseTopic for $answered {
             fn topic_id(&self) -> Uuid {
                 self.topic_id
             }
@@ -107,20 +106,20 @@ macro_rules! commit_topic {
 commit_topic!(OffsetCommitRequestTopic => OffsetCommitResponseTopic, OffsetCommitResponsePartition);
 commit_topic!(TxnOffsetCommitRequestTopic => TxnOffsetCommitResponseTopic, TxnOffsetCommitResponsePartition);
 
-/// The answer as it grows.
-pub(super) struct Answer<T> {
+/// Collects the topics of the response.
+pub(super) struct CommitResults<T> {
     by_id: bool,
     pub topics: Vec<T>,
-    /// Where the topics are in it, by name or by id.
-    places: HashMap<(Uuid, StrBytes), usize>,
+    /// The index of each topic in `topics`, by id or by name.
+    indexes: HashMap<(Uuid, StrBytes), usize>,
 }
 
-impl<T: AnsweredTopic> Answer<T> {
+impl<T: ResponseTopic> CommitResults<T> {
     pub fn new(by_id: bool) -> Self {
         Self {
             by_id,
             topics: Vec::new(),
-            places: HashMap::new(),
+            indexes: HashMap::new(),
         }
     }
 
@@ -129,7 +128,7 @@ impl<T: AnsweredTopic> Answer<T> {
             true => (topic.topic_id(), StrBytes::default()),
             false => (Uuid::nil(), topic.name().0.clone()),
         };
-        match self.places.entry(key) {
+        match self.indexes.entry(key) {
             Entry::Occupied(place) => self.topics[*place.get()].append(topic),
             Entry::Vacant(place) => {
                 place.insert(self.topics.len());
@@ -138,8 +137,8 @@ impl<T: AnsweredTopic> Answer<T> {
         }
     }
 
-    /// What can be committed of these topics, with their names and ids; the rest is answered.
-    pub fn take_valid<A: CommitTopic<Answered = T>>(
+    /// Returns the partitions that exist, with topic names and ids filled in. Records errors for the others.
+    pub fn take_valid<A: CommitTopic<Response = T>>(
         &mut self,
         image: &MetadataImage,
         asked: Vec<A>,
@@ -150,7 +149,7 @@ impl<T: AnsweredTopic> Answer<T> {
             .collect()
     }
 
-    fn take_valid_topic<A: CommitTopic<Answered = T>>(
+    fn take_valid_topic<A: CommitTopic<Response = T>>(
         &mut self,
         image: &MetadataImage,
         mut topic: A,
@@ -175,9 +174,9 @@ impl<T: AnsweredTopic> Answer<T> {
         topic.has_partitions().then_some(topic)
     }
 
-    /// What the coordinator says of the topics it was `asked` for; an error is one of all of them. As with Kafka it is merged
-    /// with what was answered before, and stands as it is, a topic as often as it was named, where nothing was.
-    pub fn finish<A: CommitTopic<Answered = T>>(
+    /// Adds the coordinator's results, or its error for all of `asked`. As in Kafka, a topic that the request
+    /// repeats is merged only if some partition was unknown.
+    pub fn finish<A: CommitTopic<Response = T>>(
         &mut self,
         asked: &[A],
         committed: Result<Vec<T>, ErrorCode>,

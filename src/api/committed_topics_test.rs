@@ -15,7 +15,7 @@ macro_rules! topic_is_in_the_answer_once_in_the_order_of_the_request_however_man
                     .with_partitions(vec![partition])
             };
             for by_id in [false, true] {
-                let mut answer = Answer::new(by_id);
+                let mut answer = CommitResults::new(by_id);
                 for partition in [0, 1] {
                     for number in 1..=TOPICS {
                         // What the answer does not go by is the same for all.
@@ -63,7 +63,7 @@ fn coordinators_answer_is_merged_only_where_something_was_answered_before() {
             .with_partitions(vec![partition])
     };
     let finished = |before: &[OffsetCommitResponseTopic]| {
-        let mut answer = Answer::new(false);
+        let mut answer = CommitResults::new(false);
         before.iter().for_each(|refused| answer.merge(refused.clone()));
         let committed = vec![topic("a", 0), topic("b", 0), topic("a", 1)];
         answer.finish::<OffsetCommitRequestTopic>(&[], Ok(committed));

@@ -1,8 +1,6 @@
-//! ConsumerGroupDescribe (key 69), versions 0-1: state, epochs and members of groups of the consumer protocol (KIP-848).
+//! ConsumerGroupDescribe (key 69), versions 0-1: returns the state and members of consumer groups (KIP-848).
 //!
-//! - 1: by which protocol each member came (KIP-1099).
-//!
-//! Unsupported while `group.version` is finalized at 0.
+//! Version 1 adds the protocol of each member (KIP-1099). The request needs `group.version` 1.
 
 use super::repeats::{as_named, each_once};
 use super::{ApiError, ErrorResponse, Reply, RequestContext, authorized_operations};
@@ -27,7 +25,7 @@ pub async fn handle(
             .into_iter()
             .partition(|group_id| !group_id.is_empty());
         let nameless = nameless.into_iter().map(|group_id| group_id.0);
-        let all = nameless.chain(coordinator.in_order_of_answer(named));
+        let all = nameless.chain(coordinator.in_response_order(named));
         groups = as_named(groups, all, |group| &group.group_id, |group| group.members.len())?;
     }
     if request.include_authorized_operations {

@@ -1,8 +1,8 @@
-//! ConsumerGroupHeartbeat (key 68), versions 0-1: joining, staying in and leaving a group of the consumer protocol (KIP-848).
+//! ConsumerGroupHeartbeat (key 68), versions 0-1: a member joins, stays in or leaves a consumer group
+//! (KIP-848).
 //!
-//! - 1: subscription by a regular expression; the client makes its member id (KIP-1082).
-//!
-//! Unsupported while `group.version` is finalized at 0.
+//! In version 1 a client can subscribe by pattern and generates its own member id (KIP-1082). The request
+//! needs `group.version` 1.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};

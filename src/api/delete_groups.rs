@@ -1,17 +1,18 @@
-//! DeleteGroups (key 42), versions 0-3: empty groups, with all their offsets.
+//! DeleteGroups (key 42), versions 0-3: deletes empty groups and their offsets.
 //!
-//! - 1: throttle time. 2: flexible. 3: GROUP_DELETION_FAILED and messages; before, that error is UNKNOWN_SERVER_ERROR.
+//! Version 3 adds error messages and GROUP_DELETION_FAILED, for which older ones get UNKNOWN_SERVER_ERROR.
 
+use super::repeats::each_once;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
-use crate::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use crate::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 pub async fn handle(
     context: &RequestContext,
     request: DeleteGroupsRequest,
 ) -> Result<Reply<DeleteGroupsResponse>, ApiError> {
-    let group_ids = distinct(request.groups_names);
+    let group_ids = each_once(&request.groups_names);
     let mut results = context.broker.group_coordinator.delete_groups(group_ids).await;
     if context.api_version < 3 {
         for result in &mut results {
@@ -23,13 +24,6 @@ pub async fn handle(
     Ok(Reply::Value(
         DeleteGroupsResponse::default().with_results(results),
     ))
-}
-
-/// A group that is named twice is deleted once.
-fn distinct(mut group_ids: Vec<GroupId>) -> Vec<GroupId> {
-    let mut seen = std::collections::HashSet::new();
-    group_ids.retain(|group_id| seen.insert(group_id.clone()));
-    group_ids
 }
 
 impl ErrorResponse<DeleteGroupsRequest> for DeleteGroupsResponse {

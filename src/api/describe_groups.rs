@@ -1,7 +1,7 @@
-//! DescribeGroups (key 15), versions 0-6: state and members of classic groups.
+//! DescribeGroups (key 15), versions 0-6: returns the state and the members of classic groups.
 //!
-//! - 1: throttle time. 3: authorized operations. 4: static members (KIP-345). 5: flexible. 6: GROUP_ID_NOT_FOUND with a
-//!   message; before, a group that is not there is described as dead (KIP-1043).
+//! - Version 3 adds authorized operations, and 4 adds static members (KIP-345).
+//! - From version 6 an unknown group gets GROUP_ID_NOT_FOUND; before, it is only called Dead (KIP-1043).
 
 use super::repeats::{as_named, each_once};
 use super::{ApiError, ErrorResponse, Reply, RequestContext, authorized_operations};
@@ -17,7 +17,7 @@ pub async fn handle(
         .describe_groups(each_once(&request.groups), context.api_version >= 6)
         .await;
     if groups.len() < request.groups.len() {
-        let named = coordinator.in_order_of_answer(request.groups);
+        let named = coordinator.in_response_order(request.groups);
         groups = as_named(
             groups,
             named,

@@ -1,10 +1,10 @@
-//! DescribeTransactions (key 65), version 0: what this node's transaction coordinator knows of transactional ids (KIP-664).
+//! DescribeTransactions (key 65), version 0: returns the state of transactional ids (KIP-664).
 
 use std::collections::HashSet;
 
 use super::repeats::Repeats;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::transaction::TransactionMetadata;
+use crate::coordinator::transaction::{TransactionMetadata, by_topic};
 use crate::protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use crate::protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
@@ -35,18 +35,11 @@ pub async fn handle(
 }
 
 fn describe(metadata: &TransactionMetadata) -> TransactionState {
-    let mut topics: Vec<TopicData> = Vec::new();
-    // Sorted, so the partitions of a topic come together.
-    for partition in &metadata.partitions {
-        match topics.last_mut() {
-            Some(topic) if *topic.topic.0 == *partition.topic => topic.partitions.push(partition.partition),
-            _ => topics.push(
-                TopicData::default()
-                    .with_topic(TopicName(StrBytes::from_string(partition.topic.to_string())))
-                    .with_partitions(vec![partition.partition]),
-            ),
-        }
-    }
+    let topics = by_topic(&metadata.partitions).map(|(name, partitions)| {
+        TopicData::default()
+            .with_topic(TopicName(name))
+            .with_partitions(partitions)
+    });
     TransactionState::default()
         .with_transactional_id(TransactionalId(metadata.transactional_id.clone()))
         .with_transaction_state(StrBytes::from_static_str(metadata.state.name()))
@@ -54,7 +47,7 @@ fn describe(metadata: &TransactionMetadata) -> TransactionState {
         .with_transaction_start_time_ms(metadata.start_timestamp_ms)
         .with_producer_id(ProducerId(metadata.producer_id))
         .with_producer_epoch(metadata.producer_epoch)
-        .with_topics(topics)
+        .with_topics(topics.collect())
 }
 
 fn refused(transactional_id: TransactionalId, error: ErrorCode) -> TransactionState {

@@ -1,11 +1,12 @@
-//! EndTxn (key 26), versions 0-5: commits or aborts a producer's transaction.
+//! EndTxn (key 26), versions 0-5: commits or aborts a transaction.
 //!
-//! - 2: PRODUCER_FENCED. 3: flexible. 4: TRANSACTION_ABORTABLE. 5: the epoch is raised at every end, and answered (KIP-890).
+//! - Version 2 adds PRODUCER_FENCED, and 4 adds TRANSACTION_ABORTABLE.
+//! - Version 5 raises the producer epoch at every end and returns it (KIP-890).
 //!
-//! Answered once the decision is on `__transaction_state`; the markers follow.
+//! The response is sent once the decision is committed. The markers are written afterwards.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::transaction::{ProducerIdAndEpoch, Transaction, TransactionVersion};
+use crate::coordinator::transaction::{Transaction, TransactionVersion};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
@@ -20,13 +21,8 @@ pub async fn handle(
         true => TransactionVersion::V2,
         false => TransactionVersion::V0,
     };
-    let transaction = Transaction {
-        transactional_id: request.transactional_id.0,
-        producer: ProducerIdAndEpoch {
-            producer_id: request.producer_id.0,
-            producer_epoch: request.producer_epoch,
-        },
-    };
+    let (producer_id, epoch) = (request.producer_id.0, request.producer_epoch);
+    let transaction = Transaction::new(&request.transactional_id, producer_id, epoch);
     let ended = context
         .broker
         .transaction_coordinator
@@ -39,7 +35,6 @@ pub async fn handle(
                 .with_producer_epoch(producer.producer_epoch),
         )),
         Ok(_) => Ok(Reply::Value(EndTxnResponse::default())),
-        // Older clients know no other word for it.
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }

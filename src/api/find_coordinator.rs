@@ -1,10 +1,10 @@
-//! FindCoordinator (key 10), versions 0-6: which broker keeps a group, a transactional id or a share group's state.
+//! FindCoordinator (key 10), versions 0-6: names the broker that coordinates a group or a transactional id.
 //!
-//! - 1: kind of key. 3: flexible. 4: many keys at once (KIP-699). 5: TRANSACTION_ABORTABLE. 6: share groups (KIP-932).
+//! - Version 1 adds the key type, and 4 takes many keys (KIP-699).
+//! - Version 6 adds keys of share groups (KIP-932). As in Kafka, they work whatever `share.version` is.
 //!
-//! A coordinator lives where the partition of its internal topic leads; a topic that is not there yet is created, and the
-//! client asks again. A share group's key names a partition of its state (`group:topic id:partition`). Kafka finds its
-//! coordinator by the topic alone, whether or not share groups are switched on (`share.version`); so do we.
+//! The coordinator is the leader of the key's partition. If the internal topic does not exist, its creation
+//! is started and the client is told to retry.
 
 use base64::Engine;
 use base64::alphabet;
@@ -22,9 +22,9 @@ use crate::protocol::{ErrorCode, StrBytes};
 
 const NO_NODE: i32 = -1;
 const FIRST_VERSION_WITH_SHARE_GROUPS: i16 = 6;
-/// Kafka's limit of an id's text.
+/// Kafka refuses a longer topic id.
 const UUID_TEXT_MAX: usize = 24;
-/// As Java decodes: padding or none, and bits that are too many are ignored.
+/// Decodes as Java does: padding is optional, and surplus bits are ignored.
 const LENIENT_URL_SAFE: GeneralPurpose = GeneralPurpose::new(
     &alphabet::URL_SAFE,
     GeneralPurposeConfig::new()
@@ -32,7 +32,6 @@ const LENIENT_URL_SAFE: GeneralPurpose = GeneralPurpose::new(
         .with_decode_allow_trailing_bits(true),
 );
 
-/// Kinds of key (`CoordinatorType`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CoordinatorType {
     Group,
@@ -70,7 +69,7 @@ pub async fn handle(
         return Ok(Reply::Value(response));
     }
     let node = find(context, view, coordinator_type, &request.key)?;
-    // Java's name of no error is its message.
+    // Kafka sends the message "NONE" on success.
     response.error_message = Some(StrBytes::from_static_str(ErrorCode::None.name()));
     response.node_id = node.id();
     response.host = node.host();
@@ -88,8 +87,8 @@ fn find<'a>(
         CoordinatorType::Group => GROUP_METADATA_TOPIC,
         CoordinatorType::Transaction => TRANSACTION_STATE_TOPIC,
         CoordinatorType::Share => {
-            let is_asked_rightly = context.api_version >= FIRST_VERSION_WITH_SHARE_GROUPS;
-            if !is_asked_rightly || !is_share_partition_key(key) {
+            let is_supported = context.api_version >= FIRST_VERSION_WITH_SHARE_GROUPS;
+            if !is_supported || !is_share_partition_key(key) {
                 return Err(ErrorCode::InvalidRequest);
             }
             SHARE_GROUP_STATE_TOPIC
@@ -106,7 +105,7 @@ fn find<'a>(
     })
 }
 
-/// `SharePartitionKey`: a group, which may have colons, a topic id and a partition.
+/// The form is `group:topic id:partition`, where the group may contain colons.
 fn is_share_partition_key(key: &str) -> bool {
     let mut parts = key.rsplitn(3, ':');
     let (Some(partition), Some(topic_id), Some(group)) = (parts.next(), parts.next(), parts.next()) else {
@@ -125,7 +124,7 @@ fn partition_count(view: ClusterView<'_>, topic_name: &str) -> i32 {
     })
 }
 
-/// Who leads a partition of `topic_name`; `None` if there is no such topic yet.
+/// Returns the partition's leader, or `None` if the topic does not exist.
 fn leader_of<'a>(
     view: ClusterView<'a>,
     topic_name: &str,

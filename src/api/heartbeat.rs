@@ -1,6 +1,6 @@
-//! Heartbeat (key 12), versions 0-4: a member shows that it lives, and learns of a rebalance.
+//! Heartbeat (key 12), versions 0-4: a member renews its session and learns of a rebalance.
 //!
-//! - 1: throttle time. 3: static members (KIP-345). 4: flexible.
+//! Version 3 adds static members (KIP-345).
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{HeartbeatRequest, HeartbeatResponse};
@@ -9,8 +9,8 @@ pub async fn handle(
     context: &RequestContext,
     request: HeartbeatRequest,
 ) -> Result<Reply<HeartbeatResponse>, ApiError> {
-    let response = context.broker.group_coordinator.heartbeat(request).await;
-    Ok(Reply::Value(response))
+    context.broker.group_coordinator.heartbeat(request).await?;
+    Ok(Reply::Value(HeartbeatResponse::default()))
 }
 
 impl ErrorResponse<HeartbeatRequest> for HeartbeatResponse {

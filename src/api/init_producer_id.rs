@@ -1,15 +1,10 @@
-//! InitProducerId (key 22), versions 0-5.
+//! InitProducerId (key 22), versions 0-5: gives a producer its id and epoch.
 //!
-//! | version | what changed |
-//! | --- | --- |
-//! | 1 | none |
-//! | 2 | compact forms |
-//! | 3 | the producer's id and epoch, to have its epoch raised (KIP-360) |
-//! | 4 | PRODUCER_FENCED |
-//! | 5 | TRANSACTION_ABORTABLE (KIP-890) |
-//! | 6 | two-phase commit (KIP-939): not stable in Kafka 4.4, not advertised |
+//! - From version 3 a producer can send its id and epoch to have the epoch raised (KIP-360).
+//! - Version 4 adds PRODUCER_FENCED, and 5 adds TRANSACTION_ABORTABLE (KIP-890).
+//! - Version 6 (two-phase commit, KIP-939) is unstable in Kafka 4.4 and is not advertised.
 //!
-//! With a transactional id it goes to that id's coordinator: what was open is aborted, and the epoch raised.
+//! For a transactional id, the coordinator aborts any open transaction and raises the epoch.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::transaction::ProducerIdAndEpoch;
@@ -25,7 +20,7 @@ pub async fn handle(
 ) -> Result<Reply<InitProducerIdResponse>, ApiError> {
     let expected = expected_producer(&request)?;
     let Some(transactional_id) = request.transactional_id else {
-        // Whatever an idempotent producer says it has, it gets a new id, as in Kafka.
+        // As in Kafka, a producer without a transactional id always gets a new id.
         let id = context.broker.producer_ids.generate().await;
         let id = id.ok_or(ApiError::from(ErrorCode::CoordinatorLoadInProgress))?;
         return Ok(Reply::Value(response(id, 0)));
@@ -40,7 +35,6 @@ pub async fn handle(
             producer.producer_id,
             producer.producer_epoch,
         ))),
-        // Older clients know no other word for it.
         Err(ErrorCode::ProducerFenced) if context.api_version < 4 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }

@@ -1,13 +1,12 @@
-//! JoinGroup (key 11), versions 0-9: a member enters a classic group, or a new generation of it.
+//! JoinGroup (key 11), versions 0-9: a member joins a classic group. The response waits for all members.
 //!
-//! - 0 has one timeout for session and rebalance. 1: a rebalance timeout. 2: throttle time. 4: a member must come back with
-//!   the id it is given (KIP-394). 5: static members (KIP-345). 6: flexible. 7: protocol type, null protocol name. 8: reason.
-//!   9: the leader may be told to skip the assignment (KIP-814).
-//!
-//! The answer waits until all members have joined.
+//! - Version 1 adds the rebalance timeout; version 0 uses the session timeout for it.
+//! - From version 4 a new member must join again with the id that it is given (KIP-394).
+//! - Version 5 adds static members (KIP-345), 7 the protocol type, and 8 a reason.
+//! - From version 9 the leader can be told to skip the assignment (KIP-814).
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::group::service::JoiningClient;
+use crate::coordinator::group::{JoiningClient, random_uuid};
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 
@@ -23,12 +22,13 @@ pub async fn handle(
         client_host: StrBytes::from_string(context.client_host()),
         requires_known_member_id: context.api_version >= 4,
         supports_skipping_assignment: context.api_version >= 9,
+        random: random_uuid(),
     };
     let response = context.broker.group_coordinator.join_group(client, request).await;
     Ok(Reply::Value(in_version(context.api_version, response)))
 }
 
-/// No protocol is null from version 7 on, and empty before.
+/// A missing protocol name is null from version 7, and empty before.
 fn in_version(version: i16, mut response: JoinGroupResponse) -> JoinGroupResponse {
     response.protocol_name = match response.protocol_name {
         None if version < 7 => Some(StrBytes::new()),

@@ -1,7 +1,7 @@
 //! LeaveGroup (key 13), versions 0-5: members leave at once instead of timing out.
 //!
-//! - 0 to 2 name one member, and have its error as the only one. 1: throttle time. 3: many members, static ones by their
-//!   instance id (KIP-345). 4: flexible. 5: reason (KIP-800).
+//! - Versions 0 to 2 name one member, whose error becomes that of the response.
+//! - Version 3 names many members, static ones by instance id (KIP-345). Version 5 adds a reason (KIP-800).
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::leave_group_request::MemberIdentity;
@@ -14,7 +14,7 @@ pub async fn handle(
     if context.api_version < 3 {
         request.members = vec![MemberIdentity::default().with_member_id(request.member_id.clone())];
     }
-    let response = context.broker.group_coordinator.leave_group(request).await;
+    let response = context.broker.group_coordinator.leave_group(request).await?;
     Ok(Reply::Value(in_version(context.api_version, response)))
 }
 

@@ -1,6 +1,6 @@
-//! ListGroups (key 16), versions 0-5: the groups that this broker coordinates.
+//! ListGroups (key 16), versions 0-5: lists the groups that this broker coordinates.
 //!
-//! - 1: throttle time. 3: flexible. 4: states, and a filter for them (KIP-518). 5: types, and a filter for them (KIP-848).
+//! Version 4 adds group states (KIP-518) and version 5 group types (KIP-848), each with a filter.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse};

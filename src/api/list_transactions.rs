@@ -1,6 +1,7 @@
-//! ListTransactions (key 66), versions 0-2: transactional ids that this node coordinates (KIP-664).
+//! ListTransactions (key 66), versions 0-2: lists the transactional ids that this broker coordinates
+//! (KIP-664).
 //!
-//! - 1: those that are open for longer than a duration (KIP-994). 2: those whose id matches a pattern (KIP-1152).
+//! Version 1 can filter by duration (KIP-994), and version 2 by a pattern for the id (KIP-1152).
 
 use std::collections::HashSet;
 
@@ -20,7 +21,7 @@ pub async fn handle(
     let mut response = ListTransactionsResponse::default();
     let is_known = |name: &StrBytes| State::is_known_name(name);
     response.unknown_state_filters = distinct(request.state_filters.iter().filter(|name| !is_known(name)));
-    let filter = Filter {
+    let filter = TransactionFilter {
         states: distinct(request.state_filters.iter().filter(|name| is_known(name))),
         is_by_state: !request.state_filters.is_empty(),
         producer_ids: request.producer_id_filters.iter().map(|id| id.0).collect(),
@@ -41,19 +42,19 @@ pub async fn handle(
 }
 
 #[derive(Clone)]
-struct Filter {
-    /// Those that are known; a filter by unknown ones alone finds nothing.
+struct TransactionFilter {
+    /// The valid states of the filter. A filter with only unknown states matches nothing.
     states: Vec<StrBytes>,
     is_by_state: bool,
-    /// Empty: all.
+    /// An empty set matches every producer.
     producer_ids: HashSet<i64>,
-    /// Negative: all.
+    /// A negative duration matches every transaction.
     duration_ms: i64,
     pattern: Option<SubscriptionRegex>,
     now_ms: i64,
 }
 
-impl Filter {
+impl TransactionFilter {
     fn passes(&self, metadata: &TransactionMetadata) -> bool {
         let by_producer = self.producer_ids.is_empty() || self.producer_ids.contains(&metadata.producer_id);
         let by_state = !self.is_by_state || self.states.iter().any(|state| **state == *metadata.state.name());
@@ -67,7 +68,7 @@ impl Filter {
     }
 }
 
-/// A pattern that the whole id must match, in the syntax of RE2/J; an empty one is none.
+/// An empty pattern means no filter.
 fn compile(pattern: Option<&str>) -> Result<Option<SubscriptionRegex>, ApiError> {
     let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else {
         return Ok(None);
@@ -81,7 +82,7 @@ fn compile(pattern: Option<&str>) -> Result<Option<SubscriptionRegex>, ApiError>
     Ok(Some(compiled))
 }
 
-/// In the order in which they come first.
+/// Keeps the first occurrence of each name.
 fn distinct<'a>(names: impl Iterator<Item = &'a StrBytes>) -> Vec<StrBytes> {
     let mut seen = HashSet::new();
     names.filter(|name| seen.insert(*name)).cloned().collect()

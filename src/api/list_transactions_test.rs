@@ -8,8 +8,8 @@ fn metadata() -> TransactionMetadata {
     metadata
 }
 
-fn all() -> Filter {
-    Filter {
+fn all() -> TransactionFilter {
+    TransactionFilter {
         states: Vec::new(),
         is_by_state: false,
         producer_ids: Default::default(),
@@ -21,7 +21,7 @@ fn all() -> Filter {
 
 #[test]
 fn each_filter_lets_through_what_it_names() {
-    let passes = |change: fn(&mut Filter)| {
+    let passes = |change: fn(&mut TransactionFilter)| {
         let mut filter = all();
         change(&mut filter);
         filter.passes(&metadata())
@@ -41,7 +41,7 @@ fn each_filter_lets_through_what_it_names() {
 #[test]
 fn pattern_must_match_the_whole_id() {
     let matches = |pattern: &str| {
-        let filter = Filter {
+        let filter = TransactionFilter {
             pattern: compile(Some(pattern)).unwrap(),
             ..all()
         };

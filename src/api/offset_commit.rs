@@ -1,11 +1,10 @@
-//! OffsetCommit (key 8), versions 2-10: a group's positions, kept with its coordinator.
+//! OffsetCommit (key 8), versions 2-10: stores a group's positions.
 //!
-//! - 2 to 4 may name a retention. 3: throttle time. 6: leader epoch. 7: static members (KIP-345). 8: flexible. 9: member
-//!   epochs of the newer protocol, GROUP_ID_NOT_FOUND (KIP-848). 10: topics by id (KIP-848).
-//!
-//! Partitions that do not exist are answered here; the coordinator sees the others.
+//! - Versions 2 to 4 can set a retention time.
+//! - Version 6 adds the leader epoch, and 7 adds static members (KIP-345).
+//! - Version 9 adds member epochs and GROUP_ID_NOT_FOUND, and 10 names topics by id (KIP-848).
 
-use super::committed_topics::{Answer, CommitTopic};
+use super::committed_topics::{CommitResults, CommitTopic};
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
@@ -13,7 +12,7 @@ pub async fn handle(
     context: &RequestContext,
     mut request: OffsetCommitRequest,
 ) -> Result<Reply<OffsetCommitResponse>, ApiError> {
-    let mut answer = Answer::new(context.api_version >= 10);
+    let mut answer = CommitResults::new(context.api_version >= 10);
     let topics = std::mem::take(&mut request.topics);
     request.topics = answer.take_valid(&context.broker.metadata.image(), topics);
     if !request.topics.is_empty() {

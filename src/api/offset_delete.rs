@@ -1,6 +1,6 @@
-//! OffsetDelete (key 47), version 0: forgets what a group committed of topics that it does not consume now (KIP-496).
+//! OffsetDelete (key 47), version 0: deletes a group's offsets of topics that it does not consume (KIP-496).
 //!
-//! Partitions that do not exist are answered here; the coordinator sees the others. An error of the whole group stands alone.
+//! Partitions that do not exist are answered here, and the coordinator gets the others.
 
 use indexmap::IndexMap;
 
@@ -20,13 +20,13 @@ pub async fn handle(
     mut request: OffsetDeleteRequest,
 ) -> Result<Reply<OffsetDeleteResponse>, ApiError> {
     let image = context.broker.metadata.image();
-    let mut unknown = Unknown::default();
+    let mut unknown = UnknownPartitions::default();
     let mut valid = Vec::with_capacity(request.topics.len());
     for topic in std::mem::take(&mut request.topics) {
         valid.extend(take_valid(&image, topic, &mut unknown));
     }
     request.topics = valid;
-    // Also without a topic: whether the group may be changed is told first.
+    // The coordinator is asked even if no topic is left, because an error of the group takes precedence.
     let deleted = context.broker.group_coordinator.delete_offsets(request).await;
     let response = match deleted {
         Ok(deleted) => OffsetDeleteResponse::default().with_topics(unknown.merged_with(deleted.topics)),
@@ -35,14 +35,14 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-/// What does not exist: a topic once, as it was named first.
+/// The errors of the partitions that do not exist, by topic in the order of the request.
 #[derive(Default)]
-struct Unknown {
+struct UnknownPartitions {
     topics: IndexMap<TopicName, Vec<OffsetDeleteResponsePartition>>,
 }
 
-impl Unknown {
-    /// A topic that does not exist is answered without partitions, too.
+impl UnknownPartitions {
+    /// An unknown topic appears in the response even if the request lists no partition for it.
     fn add(&mut self, topic: &TopicName, partitions: Vec<OffsetDeleteRequestPartition>) {
         let partitions = partitions.into_iter().map(|partition| {
             OffsetDeleteResponsePartition::default()
@@ -52,8 +52,7 @@ impl Unknown {
         self.topics.entry(topic.clone()).or_default().extend(partitions);
     }
 
-    /// As with Kafka: what the coordinator says stands as it is, a topic as often as it was named, unless there is something
-    /// to merge it with.
+    /// As in Kafka, a topic that the request repeats is merged only if some partition was unknown.
     fn merged_with(self, deleted: Vec<OffsetDeleteResponseTopic>) -> Vec<OffsetDeleteResponseTopic> {
         if self.topics.is_empty() {
             return deleted;
@@ -71,11 +70,11 @@ impl Unknown {
     }
 }
 
-/// The partitions of a topic that exist; the others are put into `unknown`.
+/// Returns the topic with the partitions that exist, and adds the others to `unknown`.
 fn take_valid(
     image: &MetadataImage,
     mut topic: OffsetDeleteRequestTopic,
-    unknown: &mut Unknown,
+    unknown: &mut UnknownPartitions,
 ) -> Option<OffsetDeleteRequestTopic> {
     let Some(known) = image.topics.by_name(&topic.name) else {
         unknown.add(&topic.name, topic.partitions);

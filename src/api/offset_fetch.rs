@@ -1,7 +1,8 @@
-//! OffsetFetch (key 9), versions 1-10: what groups have committed.
+//! OffsetFetch (key 9), versions 1-10: returns the offsets that groups have committed.
 //!
-//! - 2: all topics of a group, an error of the whole. 3: throttle time. 5: leader epoch. 6: flexible. 7: stable offsets only,
-//!   if asked (KIP-447). 8: many groups (KIP-709). 9: member id and epoch (KIP-848). 10: topics by id.
+//! - Version 2 can ask for all topics, and has an error for the whole group.
+//! - Version 5 adds the leader epoch, and 7 can ask for stable offsets only (KIP-447).
+//! - Version 8 takes many groups (KIP-709), 9 adds the member epoch (KIP-848), and 10 names topics by id.
 
 use std::collections::HashSet;
 
@@ -18,7 +19,7 @@ use crate::protocol::messages::offset_fetch_response::{
 use crate::protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
 
-/// Of committed metadata, beyond which it is looked at whether it is repeated.
+/// A group's response is searched for repeated partitions only if it has this much offset metadata.
 const SMALL_BYTES: usize = 16 * 1024 * 1024;
 
 pub async fn handle(
@@ -38,7 +39,8 @@ pub async fn handle(
     Ok(Reply::Value(in_version(version, groups)))
 }
 
-/// How much of an answer was given before: all of it if its group was, else partitions that are named more than once.
+/// Measures the part of a response that repeats a group or a partition. Repeats are limited, because they let
+/// a small request cause a huge response.
 fn repeated_entries(group: &OffsetFetchResponseGroup, is_first: bool) -> usize {
     let metadata =
         |entry: &OffsetFetchResponsePartitions| entry.metadata.as_ref().map_or(0, |text| text.len());
@@ -49,7 +51,7 @@ fn repeated_entries(group: &OffsetFetchResponseGroup, is_first: bool) -> usize {
     if !is_first {
         return all.map(|(_, entry)| 1 + metadata(entry) / ENTRY_BYTES).sum();
     }
-    // Small, however often: without what was committed with the offsets an answer is no larger than its request.
+    // Apart from the metadata, a response grows only as fast as its request.
     let total: usize = all.clone().map(|(_, entry)| metadata(entry)).sum();
     if total < SMALL_BYTES {
         return 0;
@@ -98,7 +100,7 @@ async fn fetch_group(
     match fetched {
         Ok(mut response) => {
             if by_id && asked.topics.is_none() {
-                // Offsets of topics that are gone have no id to be told by.
+                // A deleted topic has no id, so its offsets are left out.
                 response.topics.retain_mut(|topic| {
                     topic.topic_id = image.topics.id_of(&topic.name).unwrap_or_default();
                     !topic.topic_id.is_nil()
@@ -111,7 +113,7 @@ async fn fetch_group(
     }
 }
 
-/// Names the topics that are asked for by id; those that are not there are answered.
+/// Fills in the name of each topic id. Removes the unknown ids from the request and returns their errors.
 fn take_unknown_topics(
     image: &MetadataImage,
     group: &mut OffsetFetchRequestGroup,
@@ -144,7 +146,7 @@ fn failed_topic(topic: &OffsetFetchRequestTopics, error: ErrorCode) -> OffsetFet
         .with_partitions(partitions.collect())
 }
 
-/// Version 1 has no place for an error but each partition.
+/// Version 1 has no error field for the group, so every partition carries the error.
 fn group_error(version: i16, group: &OffsetFetchRequestGroup, error: ErrorCode) -> OffsetFetchResponseGroup {
     let failed = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
     if version >= 2 {

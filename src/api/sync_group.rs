@@ -1,8 +1,7 @@
-//! SyncGroup (key 14), versions 0-5: the leader hands in the assignments, each member gets its own.
+//! SyncGroup (key 14), versions 0-5: the leader hands in the assignment, and each member gets its share.
 //!
-//! - 1: throttle time. 3: static members (KIP-345). 4: flexible. 5: protocol type and name, which must then be there (KIP-559).
-//!
-//! The answer waits until the assignments are committed.
+//! - Version 3 adds static members (KIP-345).
+//! - Version 5 requires the protocol type and name (KIP-559).
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::ErrorCode;
@@ -16,7 +15,7 @@ pub async fn handle(
     if context.api_version >= 5 && !names_protocol {
         return Err(ErrorCode::InconsistentGroupProtocol.into());
     }
-    let response = context.broker.group_coordinator.sync_group(request).await;
+    let response = context.broker.group_coordinator.sync_group(request).await?;
     Ok(Reply::Value(response))
 }
 

@@ -1,19 +1,18 @@
-//! TxnOffsetCommit (key 28), versions 0-6: a group's positions as part of a producer's transaction.
+//! TxnOffsetCommit (key 28), versions 0-6: stores a group's positions as part of a transaction.
 //!
-//! - 2: leader epoch. 3: flexible; the member and its generation (KIP-447). 4: TRANSACTION_ABORTABLE. 5: adds the group's partition
-//!   to the transaction by itself (KIP-890). 6: topics by id.
-//!
-//! Partitions that do not exist are answered here; the coordinator sees the others, after the transaction coordinator was asked
-//! whether the group's partition is in the transaction.
+//! - Version 2 adds the leader epoch, 3 the member and its generation (KIP-447), and 4 TRANSACTION_ABORTABLE.
+//! - Version 5 itself adds the group's partition to the transaction (KIP-890), and 6 names topics by id.
 
-use super::committed_topics::{Answer, CommitTopic};
+use super::committed_topics::{CommitResults, CommitTopic};
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::transaction::{ProducerIdAndEpoch, SupportedOperation, Transaction};
+use crate::coordinator::runtime::coordinator_error;
+use crate::coordinator::transaction::{SupportedOperation, Transaction};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponseTopic;
 use crate::protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use crate::record::NO_SEQUENCE;
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 
@@ -21,7 +20,7 @@ pub async fn handle(
     context: &RequestContext,
     mut request: TxnOffsetCommitRequest,
 ) -> Result<Reply<TxnOffsetCommitResponse>, ApiError> {
-    let mut answer = Answer::new(context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS);
+    let mut answer = CommitResults::new(context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS);
     let topics = std::mem::take(&mut request.topics);
     request.topics = answer.take_valid(&context.broker.metadata.image(), topics);
     if request.topics.is_empty() {
@@ -30,20 +29,17 @@ pub async fn handle(
     let asked = request.topics.clone();
     let committed = commit(context, request).await;
     answer.finish(&asked, committed.map(|committed| committed.topics));
-    Ok(Reply::Value(tell_old_clients(
-        context.api_version,
-        response(answer),
-    )))
+    Ok(Reply::Value(in_version(context.api_version, response(answer))))
 }
 
-fn response(answer: Answer<TxnOffsetCommitResponseTopic>) -> TxnOffsetCommitResponse {
+fn response(answer: CommitResults<TxnOffsetCommitResponseTopic>) -> TxnOffsetCommitResponse {
     TxnOffsetCommitResponse {
         topics: answer.topics,
         ..Default::default()
     }
 }
 
-/// An error is one of the whole commit.
+/// Verifies the group's partition with the transaction coordinator, and then commits the offsets.
 async fn commit(
     context: &RequestContext,
     request: TxnOffsetCommitRequest,
@@ -54,14 +50,9 @@ async fn commit(
     }
     let partition = broker.group_coordinator.partition_for(&request.group_id);
     let partition = TopicPartition::new(GROUP_METADATA_TOPIC, partition);
-    let transaction = Transaction {
-        transactional_id: request.transactional_id.0.clone(),
-        producer: ProducerIdAndEpoch {
-            producer_id: request.producer_id.0,
-            producer_epoch: request.producer_epoch,
-        },
-    };
-    const NO_SEQUENCE: i32 = -1;
+    let (producer_id, epoch) = (request.producer_id.0, request.producer_epoch);
+    let transaction = Transaction::new(&request.transactional_id, producer_id, epoch);
+
     let mut verified = broker
         .transaction_verifier
         .verify(
@@ -71,7 +62,7 @@ async fn commit(
         )
         .await;
     if let Some(error) = verified.errors.remove(&partition) {
-        return Err(crate::coordinator::group::operation_error(error));
+        return Err(coordinator_error(error));
     }
     let guard = verified.guards.remove(&partition);
     broker
@@ -88,8 +79,8 @@ fn supported_operation(api_version: i16) -> SupportedOperation {
     }
 }
 
-/// Producers before Kafka 2.0 may crash when they are told of a coordinator that loads.
-fn tell_old_clients(api_version: i16, mut response: TxnOffsetCommitResponse) -> TxnOffsetCommitResponse {
+/// Producers before Kafka 2.0 can crash on COORDINATOR_LOAD_IN_PROGRESS.
+fn in_version(api_version: i16, mut response: TxnOffsetCommitResponse) -> TxnOffsetCommitResponse {
     if api_version < 2 {
         let topics = response.topics.iter_mut();
         for partition in topics.flat_map(|topic| &mut topic.partitions) {

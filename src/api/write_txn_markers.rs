@@ -1,8 +1,7 @@
-//! WriteTxnMarkers (key 27), versions 1-2: ends transactions on partitions of this node.
+//! WriteTxnMarkers (key 27), versions 1-2: ends transactions on partitions that this broker leads.
 //!
-//! - 1: flexible. 2: the transaction version, by which the log checks the marker's epoch (KIP-1228).
-//!
-//! Transaction coordinators send it, and administrators to abort a transaction that hangs.
+//! Version 2 adds the transaction version, by which the log checks the marker's epoch (KIP-1228).
+//! Coordinators send this request, and so do administrators who abort a hanging transaction.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -10,7 +9,7 @@ use std::sync::Arc;
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::futures::join_all;
-use crate::coordinator::runtime::{TransactionEnd, TransactionalProducer};
+use crate::coordinator::runtime::{ProducerIdAndEpoch, TransactionEnd};
 use crate::log::TopicPartition;
 use crate::protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use crate::protocol::messages::write_txn_markers_response::{
@@ -23,7 +22,7 @@ pub async fn handle(
     context: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> Result<Reply<WriteTxnMarkersResponse>, ApiError> {
-    let mut answer = Answer::default();
+    let mut answer = MarkerResults::default();
     let mut remaining = &request.markers[..];
     while !remaining.is_empty() {
         // Markers wait for replication together, but those of one producer must keep their order.
@@ -49,7 +48,7 @@ pub async fn handle(
 
 fn end_of(marker: &WritableTxnMarker) -> TransactionEnd {
     TransactionEnd {
-        producer: TransactionalProducer {
+        producer: ProducerIdAndEpoch {
             producer_id: marker.producer_id.0,
             producer_epoch: marker.producer_epoch,
         },
@@ -69,19 +68,18 @@ fn partitions_of(marker: &WritableTxnMarker) -> Vec<TopicPartition> {
     partitions
 }
 
-/// The answer as it grows, and where in it things are.
+/// Builds a response in which each producer, topic and partition appears once. The maps hold their indexes.
 #[derive(Default)]
-struct Answer {
+struct MarkerResults {
     value: WriteTxnMarkersResponse,
     producers: HashMap<i64, usize>,
-    /// By the place of the producer.
+    /// The key begins with the producer's index.
     topics: HashMap<(usize, Arc<str>), usize>,
-    /// By the places of the producer and the topic.
+    /// The key begins with the indexes of the producer and the topic.
     partitions: HashMap<(usize, usize, i32), usize>,
 }
 
-impl Answer {
-    /// A producer is in the answer once, and so is a topic of it.
+impl MarkerResults {
     fn add(&mut self, producer_id: ProducerId, partition: &TopicPartition, error: ErrorCode) {
         let producers = &mut self.value.markers;
         let producer = *self.producers.entry(producer_id.0).or_insert_with(|| {
@@ -106,7 +104,7 @@ impl Answer {
             error_code: error.code(),
             ..Default::default()
         };
-        // Of two markers for one partition the answer tells of the last.
+        // Of two markers for one partition, the response reports the last.
         match self.partitions.entry((producer, topic, partition.partition)) {
             Entry::Occupied(place) => partitions[*place.get()] = result,
             Entry::Vacant(place) => {
@@ -119,7 +117,7 @@ impl Answer {
 
 impl ErrorResponse<WriteTxnMarkersRequest> for WriteTxnMarkersResponse {
     fn error_response(_: &RequestContext, request: &WriteTxnMarkersRequest, error: &ApiError) -> Self {
-        let mut answer = Answer::default();
+        let mut answer = MarkerResults::default();
         for marker in &request.markers {
             for partition in partitions_of(marker) {
                 answer.add(marker.producer_id, &partition, error.code);

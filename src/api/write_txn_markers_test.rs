@@ -1,6 +1,6 @@
 use super::*;
 
-fn add(answer: &mut Answer, producer_id: i64, topic: &str, partition: i32, error: ErrorCode) {
+fn add(answer: &mut MarkerResults, producer_id: i64, topic: &str, partition: i32, error: ErrorCode) {
     answer.add(
         ProducerId(producer_id),
         &TopicPartition::new(topic, partition),
@@ -9,7 +9,7 @@ fn add(answer: &mut Answer, producer_id: i64, topic: &str, partition: i32, error
 }
 
 /// Producer, topic, partition and error, in the order of the answer.
-fn told(answer: &Answer) -> Vec<(i64, String, i32, i16)> {
+fn told(answer: &MarkerResults) -> Vec<(i64, String, i32, i16)> {
     let mut told = Vec::new();
     for marker in &answer.value.markers {
         for topic in &marker.topics {
@@ -29,7 +29,7 @@ fn told(answer: &Answer) -> Vec<(i64, String, i32, i16)> {
 
 #[test]
 fn partition_is_in_the_answer_once_with_what_came_last() {
-    let mut answer = Answer::default();
+    let mut answer = MarkerResults::default();
     let (none, unknown) = (ErrorCode::None, ErrorCode::UnknownTopicOrPartition);
     add(&mut answer, 7, "b", 1, none);
     add(&mut answer, 5, "b", 1, none);
@@ -55,7 +55,7 @@ const MANY: i32 = 200_000;
 
 #[test]
 fn answer_grows_with_the_request_however_many_producers_topics_and_partitions() {
-    let mut answer = Answer::default();
+    let mut answer = MarkerResults::default();
     for number in 0..MANY {
         add(&mut answer, 1, "t", number, ErrorCode::None);
         add(&mut answer, 2, &number.to_string(), 0, ErrorCode::None);

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::task::Poll;
 
-/// `None`: it panicked. What it held is dropped; what it shares with others must be sound in between.
+/// Returns `None` if the future panics. State that it shares with others must stay valid at any panic.
 pub(crate) async fn without_panic<T>(work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     poll_fn(|context| {

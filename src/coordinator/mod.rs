@@ -1,11 +1,8 @@
-//! STATE ON A PARTITION: the group and the transaction coordinator (later: share) over one runtime.
+//! STATE ON A PARTITION: the group coordinator and the transaction coordinator.
 //!
-//! ```text
-//! partition_for   which partition, and so which broker, keeps a key; topic_partitions: of how many
-//! runtime/        one task a partition: loads, appends, waits for the high watermark, keeps timers
-//! group/          what a group is and who is in it; committed offsets
-//! transaction/    which transaction a transactional id has open, and how it ends
-//! ```
+//! Each group id and transactional id belongs to one partition of an internal topic (`partition_for`), and
+//! the leader of that partition is its coordinator. `group/` and `transaction/` hold the rules. `runtime/`
+//! loads their state, writes their records and waits for replication.
 
 pub(crate) mod futures;
 pub mod group;

@@ -1,14 +1,11 @@
-//! Which partition of a coordinator's topic a key belongs to: Java's `String.hashCode`, as every client and broker has it.
-//!
-//! Pure.
+//! Maps a group id or a transactional id to its partition, exactly as every Apache Kafka broker does. Pure.
 
-/// `Utils.abs(key.hashCode()) % partition_count`.
 pub fn partition_for(key: &str, partition_count: i32) -> i32 {
     // i32::MIN has no absolute value; Kafka takes 0.
     java_hash_code(key).checked_abs().unwrap_or(0) % partition_count.max(1)
 }
 
-/// Over UTF-16 units.
+/// Java's `String.hashCode`.
 pub fn java_hash_code(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(i32::from(unit))

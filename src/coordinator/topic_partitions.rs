@@ -1,7 +1,7 @@
-//! How many partitions a coordinator's topic has for its keys.
+//! The number of partitions over which a coordinator's keys are spread.
 //!
-//! Invariant: a key does not move while the node runs. The count is that of the first image that has the topic; as in Kafka
-//! partitions that are added later count from the next start on, where state that was kept under the old count is not found.
+//! A key must not move while the node runs, so the first count that is seen stays in force. As in Kafka,
+//! partitions that are added later take effect at the next start, and existing state is then not found.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,11 +11,11 @@ use crate::metadata::{MetadataCache, MetadataImage};
 
 pub struct CoordinatorPartitions {
     topic: &'static str,
-    /// While there is no such topic.
+    /// Is used until the topic exists.
     configured: i32,
     metadata: MetadataCache,
     count: OnceLock<i32>,
-    is_difference_told: AtomicBool,
+    is_change_logged: AtomicBool,
 }
 
 impl CoordinatorPartitions {
@@ -25,11 +25,10 @@ impl CoordinatorPartitions {
             configured,
             metadata,
             count: OnceLock::new(),
-            is_difference_told: AtomicBool::new(false),
+            is_change_logged: AtomicBool::new(false),
         }
     }
 
-    /// The partition that keeps `key`.
     pub fn partition_for(&self, key: &str) -> i32 {
         partition_for(key, self.count_in(&self.metadata.load()))
     }
@@ -40,11 +39,11 @@ impl CoordinatorPartitions {
         };
         let now = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let count = *self.count.get_or_init(|| now);
-        if count != now && !self.is_difference_told.swap(true, Ordering::Relaxed) {
+        if count != now && !self.is_change_logged.swap(true, Ordering::Relaxed) {
             tracing::error!(
                 topic = self.topic,
-                "the number of partitions has changed from {count} to {now}: coordinators keep to {count} until this node \
-                 starts anew, and do not find then what is stored by it"
+                "the number of partitions has changed from {count} to {now}: coordinators use {count} until \
+                 this node restarts, and will then not find the state that they have stored"
             );
         }
         count

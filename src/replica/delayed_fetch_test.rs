@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::*;
-use crate::coordinator::runtime::context::marker_batch;
-use crate::coordinator::runtime::{TransactionEnd, TransactionalProducer};
+use crate::coordinator::runtime::driver::marker_batch;
+use crate::coordinator::runtime::{ProducerIdAndEpoch, TransactionEnd};
 use crate::log::FetchIsolation;
 
 use crate::record::BatchOptions;
@@ -219,7 +219,7 @@ fn begin_transaction(fixture: &Fixture, value: &[u8]) -> usize {
 }
 
 async fn commit(fixture: &Fixture) {
-    let producer = TransactionalProducer {
+    let producer = ProducerIdAndEpoch {
         producer_id: 7,
         producer_epoch: 0,
     };

@@ -1,22 +1,63 @@
-//! State with a recent past: what a log's records made of it, at the end of the log and at its last committed offset.
+//! The coordinators' one way to undo uncommitted changes. Pure.
 //!
-//! Pure. A change is made at the offset of the record that caused it. Until that offset is committed, the change can be
-//! looked past (`get_at`) and taken back (`revert`); a commit forgets how it was before.
+//! A shard applies a record before it is appended. The change is noted in an [`UndoLog`] under the record's
+//! offset, so that it can be reverted if the append fails; the note is dropped once the record is committed.
+//! A [`TimelineMap`] does this for a map, and can also be read as it was at the committed offset.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeBounds;
 
-/// A map with versions. Changes must come in the order of their offsets.
+/// Says how to undo each uncommitted change, in the order of the offsets.
+#[derive(Debug, Clone)]
+pub struct UndoLog<U> {
+    entries: VecDeque<(i64, U)>,
+    committed: i64,
+}
+
+impl<U> Default for UndoLog<U> {
+    fn default() -> Self {
+        Self {
+            entries: VecDeque::new(),
+            committed: 0,
+        }
+    }
+}
+
+impl<U> UndoLog<U> {
+    /// During a load, records are known to be committed before they are applied. They need no undo.
+    pub fn is_committed(&self, offset: i64) -> bool {
+        offset < self.committed
+    }
+
+    pub fn push(&mut self, offset: i64, undo: U) {
+        debug_assert!(self.entries.back().is_none_or(|(last, _)| *last <= offset));
+        if !self.is_committed(offset) {
+            self.entries.push_back((offset, undo));
+        }
+    }
+
+    /// Removes the entries below `committed` and yields them, oldest first.
+    pub fn commit(&mut self, committed: i64) -> impl Iterator<Item = U> {
+        self.committed = self.committed.max(committed);
+        let end = self.entries.partition_point(|(offset, _)| *offset < committed);
+        self.entries.drain(..end).map(|(_, undo)| undo)
+    }
+
+    /// Removes the entries at and above `from` and yields them, newest first.
+    pub fn revert(&mut self, from: i64) -> impl Iterator<Item = U> {
+        let start = self.entries.partition_point(|(offset, _)| *offset < from);
+        self.entries.drain(start..).rev().map(|(_, undo)| undo)
+    }
+}
+
+/// A map that remembers its uncommitted changes, which must be made in the order of their offsets.
 #[derive(Debug, Clone)]
 pub struct TimelineMap<K, V> {
     latest: BTreeMap<K, V>,
-    /// For each key with uncommitted changes: what it was before each of them, oldest first.
+    /// For each key with uncommitted changes: their offsets and the value before each, oldest first.
     before: BTreeMap<K, VecDeque<(i64, Option<V>)>>,
-    /// The uncommitted changes in order.
-    changes: VecDeque<(i64, K)>,
-    /// Changes below are committed, those to come too: while a log is read, what is known to be committed needs no past.
-    committed: i64,
+    changes: UndoLog<K>,
 }
 
 impl<K, V> Default for TimelineMap<K, V> {
@@ -24,13 +65,12 @@ impl<K, V> Default for TimelineMap<K, V> {
         Self {
             latest: BTreeMap::new(),
             before: BTreeMap::new(),
-            changes: VecDeque::new(),
-            committed: 0,
+            changes: UndoLog::default(),
         }
     }
 }
 
-impl<K: Ord + Clone, V: Clone> TimelineMap<K, V> {
+impl<K: Ord + Clone, V> TimelineMap<K, V> {
     /// The latest value.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
@@ -39,14 +79,7 @@ impl<K: Ord + Clone, V: Clone> TimelineMap<K, V> {
         self.latest.get(key)
     }
 
-    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
-    where
-        K: Borrow<Q>,
-    {
-        self.latest.contains_key(key)
-    }
-
-    /// The value once the records below `committed` were applied, and no others.
+    /// The value after the records below `committed`.
     pub fn get_at<Q: Ord + ?Sized>(&self, key: &Q, committed: i64) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -74,7 +107,7 @@ impl<K: Ord + Clone, V: Clone> TimelineMap<K, V> {
         self.latest.range(range)
     }
 
-    /// Entries of a range of keys once the records below `committed` were applied, and no others.
+    /// The entries of a range of keys after the records below `committed`.
     pub fn range_at<R: RangeBounds<K> + Clone>(&self, range: R, committed: i64) -> Vec<(&K, &V)> {
         let mut keys: Vec<&K> = self
             .latest
@@ -98,65 +131,47 @@ impl<K: Ord + Clone, V: Clone> TimelineMap<K, V> {
     }
 
     fn remember(&mut self, offset: i64, key: K, previous: Option<V>) {
-        debug_assert!(self.changes.back().is_none_or(|(last, _)| *last <= offset));
-        self.before
-            .entry(key.clone())
-            .or_default()
-            .push_back((offset, previous));
-        self.changes.push_back((offset, key));
+        let history = self.before.entry(key.clone()).or_default();
+        history.push_back((offset, previous));
+        self.changes.push(offset, key);
     }
 
-    /// Returns the value before.
-    pub fn insert(&mut self, offset: i64, key: K, value: V) -> Option<V> {
-        if offset < self.committed {
-            return self.latest.insert(key, value);
+    pub fn insert(&mut self, offset: i64, key: K, value: V) {
+        if self.changes.is_committed(offset) {
+            self.latest.insert(key, value);
+        } else {
+            let previous = self.latest.insert(key.clone(), value);
+            self.remember(offset, key, previous);
         }
-        let previous = self.latest.insert(key.clone(), value);
-        self.remember(offset, key, previous.clone());
-        previous
     }
 
-    /// Returns the value before.
-    pub fn remove(&mut self, offset: i64, key: &K) -> Option<V> {
-        let previous = self.latest.remove(key)?;
-        if offset < self.committed {
-            return Some(previous);
+    pub fn remove(&mut self, offset: i64, key: &K) {
+        let previous = self.latest.remove(key);
+        if previous.is_some() && !self.changes.is_committed(offset) {
+            self.remember(offset, key.clone(), previous);
         }
-        self.remember(offset, key.clone(), Some(previous.clone()));
-        Some(previous)
     }
 
-    /// Records below `committed` are committed, also those that are applied later: their changes cannot be taken back.
+    /// Makes the changes below `committed` final, including those that are applied later.
     pub fn commit(&mut self, committed: i64) {
-        self.committed = self.committed.max(committed);
-        while self
-            .changes
-            .front()
-            .is_some_and(|(offset, _)| *offset < committed)
-        {
-            let Some((_, key)) = self.changes.pop_front() else {
-                return;
-            };
-            if let Some(changes) = self.before.get_mut(&key) {
-                changes.pop_front();
-                if changes.is_empty() {
+        for key in self.changes.commit(committed) {
+            if let Some(history) = self.before.get_mut(&key) {
+                history.pop_front();
+                if history.is_empty() {
                     self.before.remove(&key);
                 }
             }
         }
     }
 
-    /// Takes back what records at `offset` and above changed.
+    /// Undoes the changes at and above `offset`.
     pub fn revert(&mut self, offset: i64) {
-        while self.changes.back().is_some_and(|(changed, _)| *changed >= offset) {
-            let Some((_, key)) = self.changes.pop_back() else {
-                return;
-            };
-            let Some(changes) = self.before.get_mut(&key) else {
+        for key in self.changes.revert(offset) {
+            let Some(history) = self.before.get_mut(&key) else {
                 continue;
             };
-            let previous = changes.pop_back().and_then(|(_, previous)| previous);
-            if changes.is_empty() {
+            let previous = history.pop_back().and_then(|(_, previous)| previous);
+            if history.is_empty() {
                 self.before.remove(&key);
             }
             match previous {

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::consumer_group::ConsumerGroup;
-use super::consumer_protocol::HeartbeatContext;
+use super::consumer::group::ConsumerGroup;
+use super::consumer::heartbeat::HeartbeatClient;
 use super::fixture_test::*;
-use crate::coordinator::runtime::shard::{CoordinatorShard, TopicChanges};
+use super::shard::groups::Group;
+use crate::coordinator::runtime::{CoordinatorShard, TopicChanges};
 use crate::metadata::{MetadataDelta, MetadataImage, MetadataProvenance};
 use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use crate::protocol::messages::{
@@ -141,7 +142,7 @@ impl Fixture {
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
         let context = self.context();
-        let client = HeartbeatContext {
+        let client = HeartbeatClient {
             client_id: text("client"),
             client_host: text("/127.0.0.1"),
             new_member_id: text("made-up"),
@@ -195,7 +196,7 @@ impl Fixture {
         let replayed = replayed.shard.groups.get_mut("group".as_bytes());
         let live = self.shard.groups.get("group".as_bytes());
         match (replayed, live) {
-            (Some(super::shard::Group::Consumer(replayed)), Some(super::shard::Group::Consumer(live))) => {
+            (Some(Group::Consumer(replayed)), Some(Group::Consumer(live))) => {
                 let mut live = (**live).clone();
                 live.request_metadata_refresh();
                 replayed.request_metadata_refresh();

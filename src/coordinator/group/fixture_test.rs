@@ -6,13 +6,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::GroupConfig;
-use super::classic_protocol::JoinContext;
-use super::operation_error;
+use super::classic::group::ClassicGroup;
+use super::classic::join::{JoiningClient, ParkedJoin};
+use super::config::GroupConfig;
+use super::consumer::group::ConsumerGroup;
 use super::records::GroupRecord;
-use super::shard::{GroupOutcome, GroupPending, GroupReply, GroupShard, GroupTimer};
-use crate::coordinator::runtime::shard::{CoordinatorShard, Effect, OperationContext, Token};
-use crate::coordinator::runtime::timer::{TimerEvent, TimerQueue};
+use super::shard::groups::{Group, MemberClaim};
+use super::shard::timers::GroupTimer;
+use super::shard::{GroupOutcome, GroupPending, GroupReply, GroupShard};
+use crate::config::KafkaConfig;
+use crate::coordinator::runtime::timer::TimerQueue;
+use crate::coordinator::runtime::{
+    CoordinatorShard, Effect, OperationContext, TimerEvent, Token, coordinator_error,
+};
 use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use crate::protocol::messages::leave_group_request::MemberIdentity;
 use crate::protocol::messages::offset_commit_request::{
@@ -28,6 +34,29 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 pub fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_string())
+}
+
+impl Default for GroupConfig {
+    /// Kafka's defaults.
+    fn default() -> Self {
+        static DEFAULTS: std::sync::LazyLock<KafkaConfig> = std::sync::LazyLock::new(|| {
+            KafkaConfig::development_with(&[("group.initial.rebalance.delay.ms", "3000")]).unwrap()
+        });
+        Self::new(&DEFAULTS)
+    }
+}
+
+impl GroupShard {
+    pub fn classic_group(&self, group_id: &str) -> Option<&ClassicGroup> {
+        match self.groups.get(group_id.as_bytes()) {
+            Some(Group::Classic(group)) => Some(group),
+            _ => None,
+        }
+    }
+
+    pub fn consumer_group(&self, group_id: &str) -> Option<&ConsumerGroup> {
+        self.known_consumer_group(&text(group_id)).ok()
+    }
 }
 
 pub struct Fixture {
@@ -54,8 +83,7 @@ impl Fixture {
     }
 
     pub fn with(config: GroupConfig) -> Self {
-        let mut shard = GroupShard::new(Arc::new(config));
-        shard.is_loaded = true;
+        let shard = GroupShard::new(Arc::new(config));
         Self {
             shard,
             now_ms: 1_000_000,
@@ -161,7 +189,7 @@ impl Fixture {
 
     pub fn try_join(&mut self, request: JoinGroupRequest) -> Result<Token, ApiError> {
         let token = self.token();
-        let join_context = JoinContext {
+        let join_context = JoiningClient {
             client_id: text("client"),
             client_host: text("/127.0.0.1"),
             requires_known_member_id: self.requires_known_member_id,
@@ -169,7 +197,14 @@ impl Fixture {
             random: Uuid::from_u128(u128::from(token)),
         };
         let context = self.context();
-        let outcome = self.shard.join_group(&context, &join_context, &request, token)?;
+        let outcome = self.shard.join_group(
+            &context,
+            ParkedJoin {
+                client: &join_context,
+                request: &request,
+                token,
+            },
+        )?;
         self.apply_parked(outcome, token)
     }
 
@@ -205,12 +240,13 @@ impl Fixture {
         self.apply_parked(outcome, token)
     }
 
-    /// As in the runtime who waits for a reply is told that the records of its operation failed, if it has no reply then.
+    /// As in the runtime who waits for a reply is told that the records of its operation failed, if it has no
+    /// reply then.
     fn apply_parked(&mut self, outcome: GroupOutcome<()>, token: Token) -> Result<Token, ApiError> {
         let failed = self.fail.filter(|_| !outcome.records.is_empty());
         self.apply(outcome);
         match failed {
-            Some(error) if !self.replies.contains_key(&token) => Err(operation_error(error).into()),
+            Some(error) if !self.replies.contains_key(&token) => Err(coordinator_error(error).into()),
             _ => Ok(token),
         }
     }
@@ -246,9 +282,7 @@ impl Fixture {
         let outcome = self.shard.heartbeat(
             &context,
             &text("group"),
-            member_id,
-            instance.as_ref(),
-            generation_id,
+            MemberClaim::new(member_id, instance.as_ref(), generation_id),
         );
         self.apply(outcome)
     }
@@ -337,13 +371,13 @@ impl Fixture {
         reloaded.now_ms = self.now_ms;
         // Ids of members are made of tokens.
         reloaded.next_token = self.next_token;
-        reloaded.shard.is_loaded = false;
+        reloaded.shard.commit(self.log.len() as i64);
         for (offset, record) in self.log.iter().enumerate() {
             reloaded.shard.replay(offset as i64, -1, record.clone());
         }
         reloaded.log = self.log.clone();
         reloaded.committed = self.log.len();
-        reloaded.shard.commit(self.log.len() as i64);
+
         let context = reloaded.context();
         let outcome = reloaded.shard.on_loaded(&context, &self.shard.image.clone());
         reloaded.apply(outcome);

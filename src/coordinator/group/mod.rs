@@ -1,79 +1,77 @@
-//! Groups and their committed offsets, on the partitions of `__consumer_offsets`.
+//! The group coordinator: groups and their committed offsets, stored in `__consumer_offsets`.
 //!
-//! ```text
-//! service           the async front: which partition, which operation, errors as answers
-//! shard*            the state machine of one partition: groups by id; list, describe, delete, expire, replay
-//!   classic_protocol* the classic protocol's requests and timers on it
-//!     classic_join* classic_rebalance*   its rules
-//!   classic_group*  one classic group: members, protocols, generation, the states and their transitions
-//!   consumer_groups*    the consumer protocol's requests and timers (KIP-848): which group, in and out of it
-//!   consumer_protocol*  one such operation on its group
-//!     consumer_regexes* subscriptions by pattern      consumer_classic* members of the classic protocol among others
-//!     consumer_migration*  from the classic protocol and back   consumer_requests, consumer_describe*   judging, telling
-//!   consumer_group* consumer_member*   one consumer group, one member
-//!     current_assignment*  how a member gets to its target    target_assignment*  what assignors are told, and answer
-//!     metadata_hash* group_settings* embedded_protocol*
-//!   other_group*    share and streams groups: kept, listed, deleted when empty; not served yet
-//!   assignor/*      who reads what in a group of the consumer protocol
-//!   subscription_regex*   topics by regular expression, in the syntax of RE2/J
-//!   offsets*        committed offsets, those of open transactions, expiry
-//!   offset_delete*  deleting offsets on request
-//!   transactional_offsets*   commits in a transaction
-//! records* consumer_records*   the records of all this
-//! config            the settings that matter here
-//! ```
-//! `*` = pure.
+//! | module | job |
+//! | --- | --- |
+//! | `service` | the async entry: finds a group's partition and runs an operation on its shard |
+//! | `shard/` | the state of one partition: its groups, replay, undo, timers; listing and deleting |
+//! | `classic/` | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
+//! | `consumer/` | the consumer protocol (KIP-848): ConsumerGroupHeartbeat |
+//! | `assignor/` | the assignors of the consumer protocol |
+//! | `migration/` | groups with members of both protocols, and the conversion in each direction |
+//! | `offsets/` | committing, fetching, deleting and expiring offsets |
+//! | `unserved_group` | share and streams groups, which are stored but not served |
+//! | `records` | the records of classic groups and of offsets |
+//! | `subscription_regex` | regular expressions in Kafka's syntax |
+//! | `config` | the settings |
 
-pub mod assignor;
-pub mod classic_group;
-mod classic_join;
-mod classic_protocol;
-mod classic_rebalance;
-pub mod config;
-mod consumer_classic;
-mod consumer_describe;
-pub mod consumer_group;
-mod consumer_groups;
-pub mod consumer_member;
-mod consumer_migration;
-pub mod consumer_protocol;
-mod consumer_records;
-mod consumer_regexes;
-mod consumer_requests;
-mod current_assignment;
-mod embedded_protocol;
-mod group_settings;
-mod metadata_hash;
-mod offset_delete;
-mod offset_replay;
-pub mod offsets;
-pub mod other_group;
-pub mod records;
-pub mod service;
-pub mod shard;
+mod assignor;
+mod classic;
+mod config;
+mod consumer;
+mod migration;
+mod offsets;
+mod records;
+mod service;
+mod shard;
 pub mod subscription_regex;
-pub mod target_assignment;
-mod transactional_offsets;
+mod unserved_group;
 
+pub use classic::join::JoiningClient;
 pub use config::GroupConfig;
-pub use records::GroupRecord;
-pub use service::GroupCoordinatorService;
-pub use service::operation_error;
-pub use shard::GroupShard;
+pub use service::{GroupCoordinatorService, random_uuid};
 
-use crate::protocol::StrBytes;
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
-/// The internal topic.
-pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
+use super::partition_for::java_hash_code;
+use crate::protocol::StrBytes;
 
-/// A copy that does not keep the request's frame alive.
+/// Copies a string, so that storing it does not keep a whole request or log buffer alive.
 fn owned(text: &StrBytes) -> StrBytes {
     StrBytes::from_string(text.to_string())
 }
 
 fn owned_bytes(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
+}
+
+/// For each name (of a protocol, an assignor or a pattern), the number of members that use it.
+pub type NameCounts = BTreeMap<StrBytes, usize>;
+
+/// Counts one member more or less for each of the names. A name without members is removed.
+pub fn count_names<'a>(counts: &mut NameCounts, names: impl IntoIterator<Item = &'a StrBytes>, add: bool) {
+    for name in names {
+        let count = counts.entry(name.clone()).or_default();
+        *count = if add { *count + 1 } else { count.saturating_sub(1) };
+        if *count == 0 {
+            counts.remove(name);
+        }
+    }
+}
+
+/// Returns the name with the most votes. Kafka breaks a tie by the iteration order of a Java `HashMap`, which
+/// has 16 buckets and doubles them when it is three quarters full.
+pub fn most_voted(votes: impl ExactSizeIterator<Item = (StrBytes, usize)>) -> Option<StrBytes> {
+    let buckets = (votes.len() * 4).div_ceil(3).next_power_of_two().max(16);
+    let winner = votes.min_by_key(|(name, count)| {
+        let hash = java_hash_code(name) as u32;
+        (
+            std::cmp::Reverse(*count),
+            (hash ^ (hash >> 16)) as usize % buckets,
+        )
+    });
+    winner.map(|(name, _)| name)
 }
 
 #[cfg(test)]

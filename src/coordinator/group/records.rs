@@ -1,17 +1,19 @@
-//! The records of `__consumer_offsets` that classic groups and offsets are made of, in the versions Kafka 4.4 writes. Pure.
+//! The records of classic groups and of offsets, in the versions that Kafka 4.4 writes. Pure.
 
+use std::collections::HashMap;
+
+use bytes::Bytes;
 use uuid::Uuid;
 
-use super::classic_group::ClassicGroup;
+use super::classic::group::ClassicGroup;
 use super::offsets::{OffsetAndMetadata, OffsetKey};
+use super::owned;
 use crate::protocol::StrBytes;
 use crate::protocol::records::group::group_metadata_value::MemberMetadata;
 use crate::protocol::records::group::{
     GroupMetadataKey, GroupMetadataValue, GroupRecordKey, GroupRecordValue, OffsetCommitKey,
     OffsetCommitValue,
 };
-use bytes::Bytes;
-use std::collections::HashMap;
 
 /// A key, and a value with its version; `None` is a tombstone.
 #[derive(Debug, Clone, PartialEq)]
@@ -33,19 +35,10 @@ impl GroupRecord {
         }
     }
 
-    pub fn offset_commit(key: &OffsetKey, offset: &OffsetAndMetadata) -> Self {
-        let value = OffsetCommitValue {
-            offset: offset.committed_offset,
-            leader_epoch: offset.leader_epoch,
-            metadata: offset.metadata.clone(),
-            commit_timestamp: offset.commit_timestamp_ms,
-            expire_timestamp: offset.expire_timestamp_ms.unwrap_or(-1),
-            topic_id: offset.topic_id,
-            ..Default::default()
-        };
-        let version = match offset.expire_timestamp_ms {
-            Some(_) => OFFSET_COMMIT_VALUE_VERSION_WITH_EXPIRY,
-            None => OFFSET_COMMIT_VALUE_VERSION,
+    pub fn offset_commit(key: &OffsetKey, value: OffsetCommitValue) -> Self {
+        let version = match value.expire_timestamp {
+            -1 => OFFSET_COMMIT_VALUE_VERSION,
+            _ => OFFSET_COMMIT_VALUE_VERSION_WITH_EXPIRY,
         };
         Self {
             key: offset_commit_key(key).into(),
@@ -57,7 +50,7 @@ impl GroupRecord {
         Self::tombstone(offset_commit_key(key))
     }
 
-    /// What a group is once its members have these assignments.
+    /// Describes the group as it will be once its members have these assignments.
     pub fn group_metadata(group: &ClassicGroup, assignments: &HashMap<StrBytes, Bytes>) -> Self {
         let protocol = group.protocol_name().cloned();
         let members = group
@@ -86,25 +79,15 @@ impl GroupRecord {
             members,
             ..Default::default()
         };
-        Self::group_metadata_value(group.group_id(), value)
-    }
-
-    /// What is written for a group that has just been created and has no member yet.
-    pub fn empty_group_metadata(group: &ClassicGroup) -> Self {
-        let value = GroupMetadataValue {
-            protocol: None,
-            leader: None,
-            current_state_timestamp: group.current_state_timestamp_ms().unwrap_or(-1),
-            ..Default::default()
-        };
-        Self::group_metadata_value(group.group_id(), value)
-    }
-
-    fn group_metadata_value(group_id: &StrBytes, value: GroupMetadataValue) -> Self {
         Self {
-            key: group_metadata_key(group_id).into(),
+            key: group_metadata_key(group.group_id()).into(),
             value: Some((value.into(), GROUP_METADATA_VALUE_VERSION)),
         }
+    }
+
+    /// Describes a group that was just created.
+    pub fn empty_group_metadata(group_id: &StrBytes, now_ms: i64) -> Self {
+        Self::group_metadata(&ClassicGroup::new(group_id.clone(), now_ms), &HashMap::new())
     }
 
     pub fn group_tombstone(group_id: &StrBytes) -> Self {
@@ -141,31 +124,27 @@ fn offset_commit_key(key: &OffsetKey) -> OffsetCommitKey {
 }
 
 impl OffsetAndMetadata {
-    pub fn from_record(record_offset: i64, value: OffsetCommitValue) -> Self {
-        Self {
-            record_offset,
-            committed_offset: value.offset,
-            leader_epoch: value.leader_epoch,
-            metadata: super::owned(&value.metadata),
-            commit_timestamp_ms: value.commit_timestamp,
-            expire_timestamp_ms: (value.expire_timestamp != -1).then_some(value.expire_timestamp),
-            topic_id: value.topic_id,
-        }
-    }
-
-    /// An offset of the time before leader epochs and topic ids.
-    pub fn from_legacy_record(
-        record_offset: i64,
-        value: crate::protocol::records::group::LegacyOffsetCommitValue,
-    ) -> Self {
-        Self {
-            record_offset,
-            committed_offset: value.offset,
-            leader_epoch: -1,
-            metadata: super::owned(&value.metadata),
-            commit_timestamp_ms: value.commit_timestamp,
-            expire_timestamp_ms: None,
-            topic_id: Uuid::nil(),
+    pub fn from_record(record_offset: i64, value: &GroupRecordValue) -> Option<Self> {
+        match value {
+            GroupRecordValue::OffsetCommit(value) => Some(Self {
+                record_offset,
+                committed_offset: value.offset,
+                leader_epoch: value.leader_epoch,
+                metadata: owned(&value.metadata),
+                commit_timestamp_ms: value.commit_timestamp,
+                expire_timestamp_ms: (value.expire_timestamp != -1).then_some(value.expire_timestamp),
+                topic_id: value.topic_id,
+            }),
+            GroupRecordValue::LegacyOffsetCommit(value) => Some(Self {
+                record_offset,
+                committed_offset: value.offset,
+                leader_epoch: -1,
+                metadata: owned(&value.metadata),
+                commit_timestamp_ms: value.commit_timestamp,
+                expire_timestamp_ms: None,
+                topic_id: Uuid::nil(),
+            }),
+            _ => None,
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The group coordinator's front: finds the partition, runs the operation, turns errors into the answers Kafka gives.
+//! The async entry to the group coordinator: finds a group's partition and runs an operation on its shard.
 //!
-//! Knows no request versions: what depends on them comes as an argument. Follows the metadata to learn which partitions
-//! of `__consumer_offsets` this node leads, and which topics are gone.
+//! The handlers in `api/` deal with request versions and with topics that do not exist. An `Err` from here
+//! applies to the whole request, or in OffsetFetch to the whole group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,42 +9,33 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
-use super::GROUP_METADATA_TOPIC;
-use super::classic_protocol::JoinContext;
+use super::classic::join::{JoiningClient, ParkedJoin};
+use super::classic::session::leave_each;
 use super::config::GroupConfig;
 use super::offsets::DeletedTopic;
-use super::shard::{GroupReply, GroupShard};
-use crate::coordinator::runtime::context::ContextConfig;
-use crate::coordinator::runtime::shard::{Outcome, TopicChanges};
-use crate::coordinator::runtime::{CoordinatorRuntime, PartitionLog, RuntimeConfig, TransactionEnd};
+use super::shard::groups::MemberClaim;
+use super::shard::{GroupOutcome, GroupReply, GroupShard};
+use crate::coordinator::runtime::driver::AppendConfig;
+use crate::coordinator::runtime::{
+    CoordinatorRuntime, OperationContext, Outcome, PartitionLog, RuntimeConfig, TopicChanges, TransactionEnd,
+    coordinator_error,
+};
 use crate::coordinator::topic_partitions::CoordinatorPartitions;
 use crate::io::clock::Clock;
 use crate::log::VerificationGuard;
 use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
 use crate::protocol::messages::describe_groups_response::DescribedGroup;
-use crate::protocol::messages::leave_group_response::MemberResponse;
 use crate::protocol::messages::list_groups_response::ListedGroup;
 use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use crate::protocol::messages::{
-    GroupId, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
-    SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+    GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
+    SyncGroupResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
-
-/// Who joins, and what its version of JoinGroup can do.
-#[derive(Debug, Clone)]
-pub struct JoiningClient {
-    pub client_id: StrBytes,
-    /// As Java prints an address: `/127.0.0.1`.
-    pub client_host: StrBytes,
-    /// From version 4.
-    pub requires_known_member_id: bool,
-    /// From version 9.
-    pub supports_skipping_assignment: bool,
-}
 
 pub struct GroupCoordinatorService {
     node_id: i32,
@@ -56,7 +47,7 @@ pub struct GroupCoordinatorService {
 }
 
 impl GroupCoordinatorService {
-    /// Tasks run on `executor` (the data plane's: they append). Register it as a metadata publisher after the replica manager.
+    /// Register the service as a metadata publisher after the replica manager.
     pub fn new(
         node_id: i32,
         config: GroupConfig,
@@ -68,7 +59,7 @@ impl GroupCoordinatorService {
         let config = Arc::new(config);
         let runtime_config = RuntimeConfig {
             topic: GROUP_METADATA_TOPIC.into(),
-            context: ContextConfig {
+            append: AppendConfig {
                 compression: config.offsets_topic_compression,
                 base_sequence: 0,
                 write_timeout_ms: i64::from(config.offsets_commit_timeout_ms),
@@ -114,6 +105,18 @@ impl GroupCoordinatorService {
         self.partitions.partition_for(group_id)
     }
 
+    /// Runs an operation on the group's shard, and returns its response once its records are committed.
+    async fn write<T: Send + 'static>(
+        &self,
+        group_id: GroupId,
+        operation: impl FnOnce(&mut GroupShard, &OperationContext) -> Result<GroupOutcome<T>, ApiError>
+        + Send
+        + 'static,
+    ) -> Result<T, ErrorCode> {
+        let written = self.runtime.write(self.partition_for(&group_id), operation);
+        written.await.map_err(|error| coordinator_error(error.code))
+    }
+
     pub async fn join_group(&self, client: JoiningClient, request: JoinGroupRequest) -> JoinGroupResponse {
         let error = |error: ErrorCode| {
             JoinGroupResponse::default()
@@ -128,128 +131,88 @@ impl GroupCoordinatorService {
             return error(ErrorCode::InvalidSessionTimeout);
         }
         let partition = self.partition_for(&request.group_id);
-        let context = JoinContext {
-            client_id: client.client_id,
-            client_host: client.client_host,
-            requires_known_member_id: client.requires_known_member_id,
-            supports_skipping_assignment: client.supports_skipping_assignment,
-            random: random_uuid(),
-        };
         let joined = self
             .runtime
-            .write_parked(partition, move |shard, operation, token| {
-                shard.join_group(operation, &context, &request, token)
-            })
-            .await;
-        match joined {
-            Ok(GroupReply::Join(response)) => response,
-            Ok(GroupReply::Sync(_)) => {
-                JoinGroupResponse::default().with_error_code(ErrorCode::UnknownServerError.code())
-            }
-            Err(error) => JoinGroupResponse::default().with_error_code(operation_error(error.code).code()),
-        }
+            .write_parked(partition, move |shard, context, token| {
+                shard.join_group(
+                    context,
+                    ParkedJoin {
+                        client: &client,
+                        request: &request,
+                        token,
+                    },
+                )
+            });
+        let error = match joined.await {
+            Ok(GroupReply::Join(response)) => return response,
+            Ok(GroupReply::Sync(_)) => ErrorCode::UnknownServerError,
+            Err(error) => coordinator_error(error.code),
+        };
+        JoinGroupResponse::default().with_error_code(error.code())
     }
 
-    pub async fn sync_group(&self, request: SyncGroupRequest) -> SyncGroupResponse {
-        let error = |error: ErrorCode| SyncGroupResponse::default().with_error_code(error.code());
-        if request.group_id.is_empty() {
-            return error(ErrorCode::InvalidGroupId);
-        }
-        let partition = self.partition_for(&request.group_id);
+    pub async fn sync_group(&self, request: SyncGroupRequest) -> Result<SyncGroupResponse, ErrorCode> {
+        let partition = self.partition_for(&not_empty(&request.group_id)?);
         let synced = self
             .runtime
-            .write_parked(partition, move |shard, operation, token| {
-                shard.sync_group(operation, &request, token)
-            })
-            .await;
-        match synced {
-            Ok(GroupReply::Sync(response)) => response,
-            Ok(GroupReply::Join(_)) => error(ErrorCode::UnknownServerError),
-            Err(failed) => error(operation_error(failed.code)),
+            .write_parked(partition, move |shard, context, token| {
+                shard.sync_group(context, &request, token)
+            });
+        match synced.await.map_err(|error| coordinator_error(error.code))? {
+            GroupReply::Sync(response) => Ok(response),
+            GroupReply::Join(_) => Err(ErrorCode::UnknownServerError),
         }
     }
 
-    pub async fn heartbeat(&self, request: HeartbeatRequest) -> HeartbeatResponse {
-        let response = |error: ErrorCode| HeartbeatResponse::default().with_error_code(error.code());
-        if request.group_id.is_empty() {
-            return response(ErrorCode::InvalidGroupId);
-        }
-        let partition = self.partition_for(&request.group_id);
-        let result = self.runtime.write(partition, move |shard, operation| {
-            Ok(shard.heartbeat(
-                operation,
-                &request.group_id.0,
-                &request.member_id,
-                request.group_instance_id.as_ref(),
-                request.generation_id,
-            ))
+    pub async fn heartbeat(&self, request: HeartbeatRequest) -> Result<(), ErrorCode> {
+        let result = self.write(not_empty(&request.group_id)?, move |shard, context| {
+            let instance_id = request.group_instance_id.as_ref();
+            let sender = MemberClaim::new(&request.member_id, instance_id, request.generation_id);
+            Ok(shard.heartbeat(context, &request.group_id, sender))
         });
         match result.await {
-            Ok(error) => response(error),
-            // While the group loads nobody is known to be gone.
-            Err(error) if error.code == ErrorCode::CoordinatorLoadInProgress => response(ErrorCode::None),
-            Err(error) => response(operation_error(error.code)),
+            // As in Kafka, members are not disturbed while their group loads.
+            Ok(ErrorCode::None) | Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
+            Ok(error) | Err(error) => Err(error),
         }
     }
 
-    /// The members are in `members`, whatever the version.
-    pub async fn leave_group(&self, request: LeaveGroupRequest) -> LeaveGroupResponse {
-        let error = |error: ErrorCode| LeaveGroupResponse::default().with_error_code(error.code());
-        if request.group_id.is_empty() {
-            return error(ErrorCode::InvalidGroupId);
-        }
-        let partition = self.partition_for(&request.group_id);
+    pub async fn leave_group(&self, request: LeaveGroupRequest) -> Result<LeaveGroupResponse, ErrorCode> {
         let members = request.members.clone();
-        let result = self.runtime.write(partition, move |shard, operation| {
-            shard.leave_group(operation, &request.group_id.0, &request.members)
+        let result = self.write(not_empty(&request.group_id)?, move |shard, context| {
+            shard.leave_group(context, &request.group_id, &request.members)
         });
         match result.await {
-            Ok(response) => response,
-            Err(failed) if failed.code == ErrorCode::UnknownMemberId => {
-                let unknown = members.into_iter().map(|member| {
-                    MemberResponse::default()
-                        .with_member_id(member.member_id)
-                        .with_group_instance_id(member.group_instance_id)
-                        .with_error_code(ErrorCode::UnknownMemberId.code())
-                });
-                LeaveGroupResponse::default().with_members(unknown.collect())
-            }
-            Err(failed) => error(operation_error(failed.code)),
+            // An unknown group is reported for each member.
+            Err(error @ ErrorCode::UnknownMemberId) => Ok(leave_each(&members, |_| Err(error))),
+            result => result,
         }
     }
 
-    /// Topics have names and ids, and exist. An error is one of the whole commit.
     pub async fn commit_offsets(
         &self,
         request: OffsetCommitRequest,
         knows_group_id_not_found: bool,
     ) -> Result<OffsetCommitResponse, ErrorCode> {
-        let partition = self.partition_for(&request.group_id);
-        let result = self.runtime.write(partition, move |shard, operation| {
+        let result = self.write(request.group_id.clone(), move |shard, operation| {
             shard.commit_offsets(operation, &request, knows_group_id_not_found)
         });
-        result.await.map_err(|error| operation_error(error.code))
+        result.await
     }
 
-    /// Topics have names and ids, and exist; the partition is in the producer's transaction, which `guard` shows if it is not open there
-    /// yet. An error is one of the whole commit. `knows_member_epochs`: from version 6.
     pub async fn commit_transactional_offsets(
         &self,
         request: TxnOffsetCommitRequest,
         guard: Option<VerificationGuard>,
         knows_member_epochs: bool,
     ) -> Result<TxnOffsetCommitResponse, ErrorCode> {
-        if request.group_id.is_empty() {
-            return Err(ErrorCode::InvalidGroupId);
-        }
-        let partition = self.partition_for(&request.group_id);
-        let result = self.runtime.write(partition, move |shard, operation| {
+        let result = self.write(not_empty(&request.group_id)?, move |shard, operation| {
             shard.commit_transactional_offsets(operation, &request, guard, knows_member_epochs)
         });
-        result.await.map_err(|error| operation_error(error.code))
+        result.await
     }
 
-    /// Writes a transaction's marker to a partition of `__consumer_offsets` and applies it. Errors as of a partition's leader.
+    /// Writes and applies a transaction marker. Its sender expects the errors of a partition leader.
     pub async fn end_transaction(&self, partition: i32, end: TransactionEnd) -> Result<(), ErrorCode> {
         let written = self.runtime.end_transaction(partition, end).await;
         written.map_err(|error| match error.code {
@@ -260,7 +223,6 @@ impl GroupCoordinatorService {
         })
     }
 
-    /// One group of an OffsetFetch; topics have their names set. An error is one of the whole group.
     pub async fn fetch_offsets(
         &self,
         request: OffsetFetchRequestGroup,
@@ -268,16 +230,17 @@ impl GroupCoordinatorService {
     ) -> Result<OffsetFetchResponseGroup, ErrorCode> {
         let partition = self.partition_for(&request.group_id);
         if require_stable {
-            // A write that writes nothing: it waits for what is being written.
+            // A write without records waits until the state that it has read is committed.
             let result = self.runtime.write(partition, move |shard, _| {
                 shard.fetch_offsets(&request, None).map(Outcome::of)
             });
             return result.await.map_err(|error| match error.code {
-                // Consumers before 3.9 know none of these.
+                // These would become COORDINATOR_NOT_AVAILABLE, which consumers before 3.9 do not expect
+                // here.
                 ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::NotEnoughReplicas
                 | ErrorCode::RequestTimedOut => ErrorCode::NotCoordinator,
-                code => operation_error(code),
+                code => coordinator_error(code),
             });
         }
         let result = self.runtime.read(partition, move |shard, committed| {
@@ -294,19 +257,8 @@ impl GroupCoordinatorService {
         states: Vec<StrBytes>,
         types: Vec<StrBytes>,
     ) -> Result<Vec<ListedGroup>, ErrorCode> {
-        let mut groups = Vec::new();
-        for partition in self.runtime.partition_ids() {
-            let (states, types) = (states.clone(), types.clone());
-            let listed = self
-                .runtime
-                .read(partition, move |shard, _| shard.list_groups(&states, &types));
-            match listed.await {
-                Ok(listed) => groups.extend(listed),
-                Err(error) if error.code == ErrorCode::NotCoordinator => {}
-                Err(error) => return Err(operation_error(error.code)),
-            }
-        }
-        Ok(groups)
+        let list = move |shard: &GroupShard, _| shard.list_groups(&states, &types);
+        self.runtime.read_all(list).await
     }
 
     pub async fn describe_groups(
@@ -314,20 +266,28 @@ impl GroupCoordinatorService {
         group_ids: Vec<GroupId>,
         knows_group_id_not_found: bool,
     ) -> Vec<DescribedGroup> {
+        let describe = move |shard: &GroupShard, id: &_| shard.describe_group(id, knows_group_id_not_found);
+        let failed = |id, code| DescribedGroup::default().with_group_id(id).with_error_code(code);
+        self.describe_each(group_ids, describe, failed).await
+    }
+
+    /// Describes groups partition by partition. `failed` makes the entry of a group whose shard is
+    /// unavailable.
+    pub(super) async fn describe_each<T: Send + 'static>(
+        &self,
+        group_ids: Vec<GroupId>,
+        describe: impl Fn(&GroupShard, &StrBytes) -> T + Copy + Send + 'static,
+        failed: fn(GroupId, i16) -> T,
+    ) -> Vec<T> {
         let mut described = Vec::with_capacity(group_ids.len());
-        for (partition, group_ids) in self.by_partition(group_ids) {
-            let asked = group_ids.clone();
+        for (partition, ids) in self.by_partition(group_ids) {
+            let asked = ids.clone();
             let result = self.runtime.read(partition, move |shard, _| {
-                let describe = |group_id: &StrBytes| shard.describe_group(group_id, knows_group_id_not_found);
-                asked.iter().map(describe).collect::<Vec<_>>()
+                asked.iter().map(|id| describe(shard, id)).collect::<Vec<_>>()
             });
-            match result.await {
+            match result.await.map_err(|error| error.code.code()) {
                 Ok(groups) => described.extend(groups),
-                Err(error) => described.extend(group_ids.into_iter().map(|group_id| {
-                    DescribedGroup::default()
-                        .with_group_id(GroupId(group_id))
-                        .with_error_code(operation_error(error.code).code())
-                })),
+                Err(code) => described.extend(ids.into_iter().map(|id| failed(GroupId(id), code))),
             }
         }
         described
@@ -345,34 +305,29 @@ impl GroupCoordinatorService {
                 Err(error) => deleted.extend(group_ids.into_iter().map(|group_id| {
                     DeletableGroupResult::default()
                         .with_group_id(GroupId(group_id))
-                        .with_error_code(operation_error(error.code).code())
+                        .with_error_code(coordinator_error(error.code).code())
                 })),
             }
         }
         deleted
     }
 
-    /// Topics and partitions exist. An error is one of the whole group.
     pub async fn delete_offsets(
         &self,
         request: OffsetDeleteRequest,
     ) -> Result<OffsetDeleteResponse, ErrorCode> {
-        if request.group_id.is_empty() {
-            return Err(ErrorCode::InvalidGroupId);
-        }
-        let partition = self.partition_for(&request.group_id);
-        let result = self.runtime.write(partition, move |shard, _| {
+        let result = self.write(not_empty(&request.group_id)?, move |shard, _| {
             shard.delete_offsets(&request).map_err(ApiError::from)
         });
-        result.await.map_err(|error| operation_error(error.code))
+        result.await
     }
 
-    /// Groups as they are described: partition by partition.
-    pub fn in_order_of_answer(&self, group_ids: Vec<GroupId>) -> impl Iterator<Item = StrBytes> {
+    /// Sorts group ids into the order in which they are described, which is by partition.
+    pub fn in_response_order(&self, group_ids: Vec<GroupId>) -> impl Iterator<Item = StrBytes> {
         self.by_partition(group_ids).into_values().flatten()
     }
 
-    pub(super) fn by_partition(&self, group_ids: Vec<GroupId>) -> BTreeMap<i32, Vec<StrBytes>> {
+    fn by_partition(&self, group_ids: Vec<GroupId>) -> BTreeMap<i32, Vec<StrBytes>> {
         let mut by_partition: BTreeMap<i32, Vec<StrBytes>> = BTreeMap::new();
         for group_id in group_ids {
             let partition = self.partition_for(&group_id);
@@ -381,8 +336,7 @@ impl GroupCoordinatorService {
         by_partition
     }
 
-    /// Groups forget what they committed of these topics.
-    pub fn on_topics_deleted(&self, topics: Vec<DeletedTopic>) {
+    fn on_topics_deleted(&self, topics: Vec<DeletedTopic>) {
         let topics = Arc::new(topics);
         for partition in self.runtime.partition_ids() {
             let (runtime, topics) = (self.runtime.clone(), topics.clone());
@@ -428,21 +382,13 @@ impl MetadataPublisher for GroupCoordinatorService {
     }
 }
 
-/// What clients are told of an operation that failed (`CoordinatorOperationExceptionHelper`).
-pub fn operation_error(error: ErrorCode) -> ErrorCode {
-    match error {
-        ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
-        ErrorCode::UnknownTopicOrPartition | ErrorCode::NotEnoughReplicas | ErrorCode::RequestTimedOut => {
-            ErrorCode::CoordinatorNotAvailable
-        }
-        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidFetchSize => {
-            ErrorCode::UnknownServerError
-        }
-        other => other,
-    }
+pub fn random_uuid() -> Uuid {
+    uuid::Builder::from_random_bytes(fastrand::u128(..).to_be_bytes()).into_uuid()
 }
 
-pub(super) fn random_uuid() -> Uuid {
-    uuid::Builder::from_random_bytes(fastrand::u128(..).to_be_bytes()).into_uuid()
+fn not_empty(group_id: &GroupId) -> Result<GroupId, ErrorCode> {
+    match group_id.is_empty() {
+        true => Err(ErrorCode::InvalidGroupId),
+        false => Ok(group_id.clone()),
+    }
 }

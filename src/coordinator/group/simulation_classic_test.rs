@@ -1,12 +1,13 @@
-//! The same for a classic group: members that join, sync, stay, leave and crash while answers are lost, appends fail and the
-//! coordinator changes. Invariants as in `simulation_test`: no partition with two clients that do as they are told;
-//! committed offsets never go back; in the end everybody is in one generation and every partition has one owner.
+//! The same for a classic group: members that join, sync, stay, leave and crash while answers are lost,
+//! appends fail and the coordinator changes. Invariants as in `simulation_test`: no partition with two
+//! clients that do as they are told; committed offsets never go back; in the end everybody is in one
+//! generation and every partition has one owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::fixture_test::*;
 use super::simulation_test::seeds;
-use crate::coordinator::runtime::shard::Token;
+use crate::coordinator::runtime::Token;
 use crate::protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use crate::protocol::{ErrorCode, StrBytes};
 

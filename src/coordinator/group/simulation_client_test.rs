@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::assignor::TopicPartitions;
-use super::classic_group::ClassicGroupState;
+use super::classic::group::ClassicGroupState;
 use super::consumer_fixture_test::*;
-use super::embedded_protocol as embedded;
 use super::fixture_test::*;
+use super::migration::embedded_protocol as embedded;
 use super::simulation_test::{Mix, Simulation};
-use crate::coordinator::runtime::shard::Token;
+use crate::coordinator::runtime::Token;
 use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use crate::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use crate::protocol::messages::{
@@ -163,7 +163,8 @@ impl Simulation {
                 _,
             ) => self.clients[index].forget(),
             (ErrorCode::UnreleasedInstanceId, _) => {}
-            // A classic group that is not far enough to be upgraded. A client ends there; somebody starts it again.
+            // A classic group that is not far enough to be upgraded. A client ends there; somebody starts it
+            // again.
             (ErrorCode::UnknownServerError, _) if self.mix != Mix::Consumer && client.epoch == 0 => {
                 self.crash(index);
             }
@@ -339,7 +340,8 @@ impl Simulation {
         }
     }
 
-    /// What a leader makes of it: ranges; a partition that another one has it gets when that one has given it up.
+    /// What a leader makes of it: ranges; a partition that another one has it gets when that one has given it
+    /// up.
     fn assign(&self, response: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
         let image = &self.fixture.shard.image;
         let mut members = BTreeMap::new();
@@ -351,7 +353,7 @@ impl Simulation {
                     owners.insert((topic_id, partition), member.member_id.clone());
                 }
             }
-            members.insert(member.member_id.clone(), embedded::topics(&subscription));
+            members.insert(member.member_id.clone(), BTreeSet::from_iter(subscription.topics));
         }
         let mut assigned: BTreeMap<StrBytes, TopicPartitions> = members
             .keys()

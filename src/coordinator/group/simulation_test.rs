@@ -1,11 +1,12 @@
-//! A coordinator and its clients under everything that goes wrong: lost answers, crashes, failed appends, fail-overs by
-//! replay, changing subscriptions (by name and by pattern), topics that come, grow and go; members of the consumer protocol,
-//! and members of both, which change their protocol one by one: the group is upgraded and downgraded under them. One seed, one run.
+//! A coordinator and its clients under everything that goes wrong: lost answers, crashes, failed appends,
+//! fail-overs by replay, changing subscriptions (by name and by pattern), topics that come, grow and go;
+//! members of the consumer protocol, and members of both, which change their protocol one by one: the group
+//! is upgraded and downgraded under them. One seed, one run.
 //!
-//! Invariants, after every step: no partition is with two members; no two clients that do as they are told have one;
-//! a committed offset is the last one that was acknowledged. In the end, once nothing goes wrong any more: every client
-//! is a member, every partition of a topic that somebody wants is with one who wants it, the group is of the kind that its
-//! members ask for, and the log says the same as memory.
+//! Invariants, after every step: no partition is with two members; no two clients that do as they are told
+//! have one; a committed offset is the last one that was acknowledged. In the end, once nothing goes wrong
+//! any more: every client is a member, every partition of a topic that somebody wants is with one who wants
+//! it, the group is of the kind that its members ask for, and the log says the same as memory.
 //!
 //! `KAVKA_GROUP_SIMULATION_SEEDS` is the number of seeds; a failing run names its own.
 
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::consumer_fixture_test::*;
 use super::fixture_test::*;
 use super::offsets::DeletedTopic;
-use super::shard::Group;
+use super::shard::groups::Group;
 use super::simulation_client_test::{Client, Protocol};
 use crate::protocol::ErrorCode;
 
@@ -306,11 +307,13 @@ impl Simulation {
                 let protocol = self.any_protocol();
                 self.start(index, protocol);
             }
-            // A leader that came back without a rebalance may not know that it leads, and then nobody looks at the topics.
+            // A leader that came back without a rebalance may not know that it leads, and then nobody looks
+            // at the topics.
             self.clients[index].join_again();
         }
         self.settle();
-        // One by one they become classic, and the group with the last one; then one by one they become consumers.
+        // One by one they become classic, and the group with the last one; then one by one they become
+        // consumers.
         let roll = match (self.mix, self.seed % 3) {
             (Mix::Consumer, _) | (_, 0) => return,
             (_, 1) => vec![Protocol::Classic, Protocol::Consumer],
@@ -350,7 +353,8 @@ impl Simulation {
     /// Sessions of those who crashed end, everybody becomes a member and gets what it is to have.
     fn settle(&mut self) {
         self.go_on_for(100);
-        // Whether such a member wants what it wanted before Kafka does not ask: the next rebalance finds it out.
+        // Whether such a member wants what it wanted before Kafka does not ask: the next rebalance finds it
+        // out.
         if std::mem::take(&mut self.was_replaced_quietly) {
             self.clients.iter_mut().for_each(Client::join_again);
             self.go_on_for(100);

@@ -1,15 +1,16 @@
-//! What the timers of many groups cost: nothing but a look into a map for each heartbeat, and one move of an entry for each
-//! session timeout that passes. Operations are counted, not time.
+//! What the timers of many groups cost: nothing but a look into a map for each heartbeat, and one move of an
+//! entry for each session timeout that passes. Operations are counted, not time.
 
 use std::cell::Cell;
 use std::hash::{Hash, Hasher};
 
+use super::consumer::heartbeat::HeartbeatClient;
 use super::consumer_fixture_test::*;
-use super::consumer_protocol::HeartbeatContext;
 use super::fixture_test::*;
-use super::shard::{GroupTimer, GroupTimerKey};
-use crate::coordinator::runtime::shard::{Effect, OperationContext, Token};
-use crate::coordinator::runtime::timer::{TimerEvent, TimerQueue};
+use super::shard::groups::MemberClaim;
+use super::shard::timers::GroupTimer;
+use crate::coordinator::runtime::timer::TimerQueue;
+use crate::coordinator::runtime::{Effect, OperationContext, TimerEvent, Token};
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId, JoinGroupResponse};
 use crate::protocol::{ErrorCode, StrBytes};
 
@@ -32,7 +33,7 @@ thread_local! {
 struct Counted(GroupTimer);
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct CountedKey(GroupTimerKey);
+struct CountedKey(GroupTimer);
 
 impl Clone for CountedKey {
     fn clone(&self) -> Self {
@@ -149,7 +150,7 @@ fn heartbeats_of_ten_thousand_groups_leave_their_timers_where_they_are() {
     let mut fixture = Fixture::new();
     let classic = classic_groups(&mut fixture);
     let consumers = consumer_groups(&mut fixture);
-    let client = HeartbeatContext {
+    let client = HeartbeatClient {
         client_id: text("client"),
         client_host: text("/127.0.0.1"),
         new_member_id: text("none"),
@@ -165,10 +166,11 @@ fn heartbeats_of_ten_thousand_groups_leave_their_timers_where_they_are() {
         ENTRIES.set(0);
         for (group, member) in &classic {
             let context = timers.context();
-            let outcome =
-                fixture
-                    .shard
-                    .heartbeat(&context, group, &member.member_id, None, member.generation_id);
+            let outcome = fixture.shard.heartbeat(
+                &context,
+                group,
+                MemberClaim::new(&member.member_id, None, member.generation_id),
+            );
             assert_eq!(outcome.response, ErrorCode::None);
             timers.take(outcome.effects);
         }

@@ -10,7 +10,6 @@ use crate::record::control_record::{ControlRecordType, end_transaction_marker_of
 use crate::record::record::parse_record;
 use crate::record::{BatchHeader, Batches, InvalidRecord, RECORD_BATCH_OVERHEAD, RecordError, records_of};
 
-/// Why a partition could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     #[error("reading the log: {0}")]
@@ -25,28 +24,27 @@ pub enum LoadError {
     Stopped,
 }
 
-/// Where loading ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Loaded {
+pub struct LoadedLog {
     /// Offset after the last record of the log.
     pub end_offset: i64,
     pub high_watermark: i64,
     pub records: u64,
 }
 
-/// Replays all there is. Blocks on the disk. `is_stopped` is asked between reads.
+/// Replays the log to its end, including uncommitted records. It blocks on the disk.
 pub fn load<S: CoordinatorShard>(
     shard: &mut S,
     log: &dyn PartitionLog,
     topic_partition: &TopicPartition,
     buffer_bytes: usize,
     is_stopped: &dyn Fn() -> bool,
-) -> Result<Loaded, LoadError> {
+) -> Result<LoadedLog, LoadError> {
     let offsets = |log: &dyn PartitionLog| {
         log.leader_offsets(topic_partition)
             .map_err(|error| LoadError::Log(error_code(&error)))
     };
-    let mut loaded = Loaded {
+    let mut loaded = LoadedLog {
         end_offset: offsets(log)?.log_start_offset,
         high_watermark: 0,
         records: 0,
@@ -61,7 +59,7 @@ pub fn load<S: CoordinatorShard>(
         if bytes.is_empty() {
             break;
         }
-        // Told before they are replayed: a shard need not remember how it was before a record that is committed.
+        // The commit comes first, so that the shard keeps no undo entries for committed records.
         shard.commit(offsets(log)?.high_watermark);
         for batch in Batches::of_bytes(&bytes) {
             let (header, batch) = match batch {
@@ -100,7 +98,7 @@ fn replay_batch<S: CoordinatorShard>(
     if header.magic < 2 || header.is_compressed() || header.records_count < 0 {
         return replay_records(shard, batch, producer_id);
     }
-    // Millions of them: nothing is allocated for a record before it is known what it says.
+    // There can be millions of records, so they are parsed in place.
     let mut rest = &batch[RECORD_BATCH_OVERHEAD..];
     for _ in 0..header.records_count {
         let (record, size) = parse_record(rest).map_err(RecordError::from)?;
@@ -118,7 +116,7 @@ fn replay_batch<S: CoordinatorShard>(
     Ok(u64::from(header.records_count.unsigned_abs()))
 }
 
-/// Of a batch that has to be inflated, or of an old format.
+/// The slower path for batches that are compressed or of an old format.
 fn replay_records<S: CoordinatorShard>(
     shard: &mut S,
     batch: &Bytes,
@@ -146,7 +144,7 @@ fn replay_record<S: CoordinatorShard>(
 ) -> Result<(), LoadError> {
     match S::decode(key, value) {
         Ok(Some(record)) => shard.replay(offset, producer_id, record),
-        // Written by a newer version; Kafka passes over it too.
+        // A newer version wrote the record. Kafka skips it too.
         Ok(None) => tracing::warn!(offset, "ignoring a record of an unknown type"),
         Err(error) => return Err(LoadError::Record { offset, error }),
     }

@@ -1,4 +1,4 @@
-//! The door to the log under a coordinator. The replica manager is behind it; tests put a vector there.
+//! A coordinator's access to its log, and the mapping of the log's errors to those that clients see.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,9 +9,9 @@ use crate::log::{LogError, TopicPartition, TransactionCheck};
 use crate::protocol::ErrorCode;
 use crate::replica::{DiskGate, LeaderOffsets, PartitionListener, ReplicaError, ReplicaManager};
 
-/// A partition's log as its leader's coordinator sees it.
+/// Implemented by the replica manager, and in tests by a vector.
 pub trait PartitionLog: Send + Sync + 'static {
-    /// Appends a ready batch; returns the offset after it. `check` says what is known of the transaction that it is part of, or ends.
+    /// Appends a batch if the replica leads in exactly `leader_epoch`. Returns the new log end offset.
     fn append(
         &self,
         topic_partition: &TopicPartition,
@@ -19,7 +19,7 @@ pub trait PartitionLog: Send + Sync + 'static {
         batch: Bytes,
         check: TransactionCheck,
     ) -> Result<i64, ReplicaError>;
-    /// Whole batches from `start_offset`, at least one; empty at the log's end.
+    /// Returns at least one whole batch from `start_offset`, or nothing at the end of the log.
     fn read(
         &self,
         topic_partition: &TopicPartition,
@@ -29,7 +29,7 @@ pub trait PartitionLog: Send + Sync + 'static {
     fn leader_offsets(&self, topic_partition: &TopicPartition) -> Result<LeaderOffsets, ReplicaError>;
     /// The leader epoch of the local replica, or an error if it does not lead.
     fn leader_epoch(&self, topic_partition: &TopicPartition) -> Result<i32, ReplicaError>;
-    /// What stands before the files, and the directory that the partition lies in. `None`: nothing can hang.
+    /// The disk gate and the partition's log directory, or `None` for a log that cannot stall.
     fn gate(&self, _topic_partition: &TopicPartition) -> Option<(&DiskGate, Arc<Path>)> {
         None
     }
@@ -39,7 +39,6 @@ pub trait PartitionLog: Send + Sync + 'static {
     fn remove_listener(&self, topic_partition: &TopicPartition, listener: &Arc<dyn PartitionListener>);
 }
 
-/// The real one. Coordinators run on the workers that the replica manager's gate counts.
 pub struct ReplicaLog {
     replica_manager: Arc<ReplicaManager>,
 }
@@ -110,10 +109,10 @@ impl PartitionLog for ReplicaLog {
     }
 }
 
-/// The error that Kafka's partition writer gives for a failed append or load.
+/// The error code of a failed append or read, as a partition leader reports it.
 pub fn error_code(error: &ReplicaError) -> ErrorCode {
     match error {
-        // The leader moved under the coordinator: its own appends carry the epoch it was elected with.
+        // The leader epoch has changed, and the coordinator has not learned of it yet.
         ReplicaError::FencedLeaderEpoch { .. } | ReplicaError::UnknownLeaderEpoch { .. } => {
             ErrorCode::NotLeaderOrFollower
         }
@@ -135,7 +134,7 @@ fn log_error_code(error: &LogError) -> ErrorCode {
         | LogError::NoLogDirectory
         | LogError::ShuttingDown
         | LogError::Closed { .. } => ErrorCode::KafkaStorageError,
-        // What remains would be a mistake of ours: the batch is made here.
+        // The coordinator builds its own batches, so these mean a bug or a damaged log.
         LogError::CorruptRecord { .. }
         | LogError::Validation(_)
         | LogError::InvalidRecord { .. }
@@ -144,5 +143,21 @@ fn log_error_code(error: &LogError) -> ErrorCode {
         | LogError::InconsistentTopicId { .. }
         | LogError::LockHeld { .. }
         | LogError::InvalidLogDirectory { .. } => ErrorCode::UnknownServerError,
+    }
+}
+
+/// Turns the error of a failed operation into one that makes the client retry, or look for the coordinator.
+pub fn coordinator_error(error: ErrorCode) -> ErrorCode {
+    match error {
+        ErrorCode::NetworkException => ErrorCode::CoordinatorLoadInProgress,
+        ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::NotEnoughReplicas
+        | ErrorCode::NotEnoughReplicasAfterAppend
+        | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
+        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
+        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge | ErrorCode::InvalidFetchSize => {
+            ErrorCode::UnknownServerError
+        }
+        other => other,
     }
 }

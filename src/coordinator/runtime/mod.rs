@@ -1,20 +1,17 @@
-//! The machinery under every coordinator: a state machine for each partition of an internal topic, kept on its log.
+//! Runs a state machine, called a shard, for each partition of an internal topic that this node leads.
 //!
-//! ```text
-//! shard     what a state machine is (the trait) and what its operations yield
-//! runtime   which partitions are coordinated here; hands operations to them
-//!   context one partition's task: loads, runs operations, appends, answers once committed, fires timers
-//!     loader  replays a partition's log into a shard
-//!     timer   deadlines by key
-//! log       the door to the partition's log, and the replica manager behind it
-//! without_panic  keeps a panic from ending the task around it
-//! ```
+//! | module | job |
+//! | --- | --- |
+//! | `shard` | the trait of a shard, and the outcome of its operations |
+//! | `runtime` | starts and stops the partitions' tasks, and hands operations to them |
+//! | `task` | the life of one partition: load, serve, load again |
+//! | `driver` | runs operations, appends their records, responds when those are committed |
+//! | `loader`, `timer`, `log` | replay of the log, deadlines, access to the log |
 //!
-//! An operation reads and changes the shard, and yields records. Those are replayed into the shard, appended to the log as
-//! one batch with those of the operations next to it, and the operation's answer leaves when the high watermark passes
-//! them. An append that fails takes the changes back. An operation without records waits for what it may have seen.
+//! An operation returns records and a response. The records are applied to the shard at once and appended
+//! together with those of neighbouring operations. The response is sent when the high watermark passes them.
 
-pub mod context;
+pub mod driver;
 pub mod loader;
 pub mod log;
 #[allow(clippy::module_inception)]
@@ -23,10 +20,10 @@ pub mod shard;
 mod task;
 pub mod timer;
 
-pub use log::{PartitionLog, ReplicaLog};
+pub use log::{PartitionLog, ReplicaLog, coordinator_error};
 pub use runtime::{CoordinatorRuntime, RuntimeConfig};
 pub use shard::{
-    CoordinatorShard, Effect, OperationContext, Outcome, TransactionEnd, TransactionalAppend,
-    TransactionalProducer,
+    CoordinatorShard, Effect, OperationContext, Outcome, ProducerIdAndEpoch, Token, TopicChanges,
+    TransactionEnd, TransactionalAppend,
 };
 pub use timer::TimerEvent;

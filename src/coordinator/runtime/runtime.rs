@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::context::{Answer, ContextConfig, Event};
-use super::log::PartitionLog;
+use super::driver::{AppendConfig, Completion, ShardEvent};
+use super::log::{PartitionLog, coordinator_error};
 use super::shard::{CoordinatorShard, OperationContext, Outcome, Token, TopicChanges, TransactionEnd};
 use super::task::{LoadSummary, PartitionTask, TaskControl, TaskEnvironment};
 use crate::io::clock::Clock;
@@ -22,18 +22,17 @@ use crate::protocol::{ApiError, ErrorCode};
 pub struct RuntimeConfig {
     /// The internal topic.
     pub topic: Arc<str>,
-    pub context: ContextConfig,
+    pub append: AppendConfig,
     pub load_buffer_bytes: usize,
-    /// Partitions that load at one time.
     pub loads_at_once: usize,
 }
 
-/// Operations that wait for a partition's task; beyond that, who asks waits.
+/// When this many operations are queued for a partition, further callers wait.
 const QUEUE_LENGTH: usize = 1024;
 
 struct PartitionHandle<S: CoordinatorShard> {
     control: Arc<TaskControl>,
-    events: mpsc::Sender<Event<S>>,
+    events: mpsc::Sender<ShardEvent<S>>,
 }
 
 impl<S: CoordinatorShard> Drop for PartitionHandle<S> {
@@ -50,7 +49,8 @@ pub struct CoordinatorRuntime<S: CoordinatorShard> {
 }
 
 impl<S: CoordinatorShard> CoordinatorRuntime<S> {
-    /// Tasks run on `executor`; `new_shard` is called for every load, with the partition and its leader epoch.
+    /// Tasks run on `executor`; `new_shard` is called for every load, with the partition and its leader
+    /// epoch.
     pub fn new(
         config: RuntimeConfig,
         log: Arc<dyn PartitionLog>,
@@ -142,7 +142,7 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         self.partitions.lock().clear();
     }
 
-    async fn send(&self, partition: i32, event: Event<S>) -> Result<(), ApiError> {
+    async fn send(&self, partition: i32, event: ShardEvent<S>) -> Result<(), ApiError> {
         let events = {
             let partitions = self.partitions.lock();
             let handle = partitions.get(&partition).ok_or(ErrorCode::NotCoordinator)?;
@@ -160,18 +160,16 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         operation: impl FnOnce(&mut S, &OperationContext) -> Result<Outcome<S, T>, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
         let (sender, receiver) = oneshot::channel();
-        let event = Event::Write {
+        let event = ShardEvent::Write {
             parked: None,
-            operation: Box::new(move |shard, context| finish(operation(shard, context), sender)),
+            operation: Box::new(move |shard, context| respond_on_commit(operation(shard, context), sender)),
         };
         self.send(partition, event).await?;
-        receiver
-            .await
-            .unwrap_or_else(|_| Err(ErrorCode::NotCoordinator.into()))
+        receiver.await.map_err(|_| ErrorCode::NotCoordinator)?
     }
 
-    /// Runs an operation that is answered by a parked reply, whenever the shard gives it. An error comes only if there
-    /// has been no reply.
+    /// Runs an operation whose reply is parked under a token. The shard sends it with `Effect::Reply`,
+    /// possibly during a later operation. If the operation fails before that, its error is returned.
     pub async fn write_parked(
         &self,
         partition: i32,
@@ -180,54 +178,59 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         + 'static,
     ) -> Result<S::Reply, ApiError> {
         let token = self.next_token.fetch_add(1, Ordering::Relaxed);
-        let (parked, mut reply) = oneshot::channel();
-        let (sender, mut written) = oneshot::channel();
-        let event = Event::Write {
+        let (parked, reply) = oneshot::channel();
+        let (sender, written) = oneshot::channel();
+        let event = ShardEvent::Write {
             parked: Some((token, parked)),
-            operation: Box::new(move |shard, context| finish(operation(shard, context, token), sender)),
+            operation: Box::new(move |shard, context| {
+                respond_on_commit(operation(shard, context, token), sender)
+            }),
         };
         self.send(partition, event).await?;
-        let not_coordinator = || ErrorCode::NotCoordinator.into();
-        let failed = tokio::select! {
-            biased;
-            reply = &mut reply => match reply {
-                Ok(reply) => return Ok(reply),
-                // It will not come any more: the operation has failed, and says why.
-                Err(_) => written.await,
-            },
-            written = &mut written => match written {
-                Ok(Ok(())) => return reply.await.map_err(|_| not_coordinator()),
-                failed => failed,
-            },
-        };
-        match failed {
-            Ok(Err(error)) => Err(error),
-            Ok(Ok(())) | Err(_) => Err(not_coordinator()),
+        if let Ok(reply) = reply.await {
+            return Ok(reply);
         }
+        // The driver drops the parked reply when the operation fails or the shard is unloaded.
+        let error = written.await.ok().and_then(Result::err);
+        Err(error.unwrap_or(ErrorCode::NotCoordinator.into()))
     }
 
-    /// Writes a transaction's marker; the shard hears of it. Comes back once the marker is committed.
+    /// Writes a transaction marker and applies it to the shard. Returns once the marker is committed.
     pub async fn end_transaction(&self, partition: i32, end: TransactionEnd) -> Result<(), ApiError> {
         let (sender, receiver) = oneshot::channel();
-        let answer: Answer = Box::new(move |result| {
+        let answer: Completion = Box::new(move |result| {
             let _ = sender.send(result.map_err(ApiError::from));
         });
-        self.send(partition, Event::EndTransaction { end, answer })
+        self.send(partition, ShardEvent::EndTransaction { end, answer })
             .await?;
-        receiver
-            .await
-            .unwrap_or_else(|_| Err(ErrorCode::NotCoordinator.into()))
+        receiver.await.map_err(|_| ErrorCode::NotCoordinator)?
     }
 
-    /// Reads what is committed.
+    /// Reads every partition that this node coordinates. Fails if one of them is still loading.
+    pub async fn read_all<T: Send + 'static>(
+        &self,
+        operation: impl FnOnce(&S, i64) -> Vec<T> + Clone + Send + 'static,
+    ) -> Result<Vec<T>, ErrorCode> {
+        let mut all = Vec::new();
+        for partition in self.partition_ids() {
+            match self.read(partition, operation.clone()).await {
+                Ok(found) => all.extend(found),
+                Err(error) if error.code == ErrorCode::NotCoordinator => {}
+                Err(error) => return Err(coordinator_error(error.code)),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Runs a read without waiting. The operation is given the committed offset, at which it can read
+    /// timelines.
     pub async fn read<T: Send + 'static>(
         &self,
         partition: i32,
         operation: impl FnOnce(&S, i64) -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         let (sender, receiver) = oneshot::channel();
-        let event = Event::Read(Box::new(move |shard, committed| {
-            // Who asked may be gone.
+        let event = ShardEvent::Read(Box::new(move |shard, committed| {
             let _ = sender.send(operation(shard, committed));
         }));
         self.send(partition, event).await?;
@@ -235,14 +238,14 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
     }
 }
 
-/// Ties an operation's response to the fate of its records.
-fn finish<S: CoordinatorShard, T: Send + 'static>(
+/// Sends an operation's error at once, or its response when its records are committed.
+fn respond_on_commit<S: CoordinatorShard, T: Send + 'static>(
     result: Result<Outcome<S, T>, ApiError>,
     sender: oneshot::Sender<Result<T, ApiError>>,
-) -> Outcome<S, Option<Answer>> {
+) -> Outcome<S, Option<Completion>> {
     match result {
         Ok(outcome) => outcome.map(|response| {
-            let answer: Answer = Box::new(move |result| {
+            let answer: Completion = Box::new(move |result| {
                 let _ = sender.send(result.map(|()| response).map_err(ApiError::from));
             });
             Some(answer)

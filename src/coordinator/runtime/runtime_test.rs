@@ -1,5 +1,5 @@
-//! Partitions from their election to their resignation. One whose log is not there or does not decode, or under which
-//! something panics, does not stay without a coordinator.
+//! Partitions from their election to their resignation. One whose log is not there or does not decode, or
+//! under which something panics, does not stay without a coordinator.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,11 +9,11 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::super::context::context_test::{MemoryLog, Numbers, batch, partition, set};
+use super::super::driver::driver_test::{MemoryLog, Numbers, batch, partition, set};
 use super::super::loader::LoadError;
 use super::super::shard::Effect;
 use super::super::task::{LOAD_RETRY, retry_after};
-use super::{ContextConfig, CoordinatorRuntime, Outcome, RuntimeConfig};
+use super::{AppendConfig, CoordinatorRuntime, Outcome, RuntimeConfig};
 use crate::io::clock::SystemClock;
 use crate::metadata::{LocalReplicaChanges, MetadataCache, PartitionInfo, PartitionRegistration};
 use crate::protocol::{ApiError, ErrorCode};
@@ -35,7 +35,7 @@ fn log() -> Arc<MemoryLog> {
 fn runtime(log: Arc<MemoryLog>, executor: &Handle) -> CoordinatorRuntime<Numbers> {
     let config = RuntimeConfig {
         topic: "numbers".into(),
-        context: ContextConfig {
+        append: AppendConfig {
             compression: Compression::None,
             base_sequence: 0,
             write_timeout_ms: 60_000,

@@ -1,4 +1,4 @@
-//! What a coordinator's state machine is, seen from the runtime. Pure.
+//! The interface between the runtime and a coordinator's state machine. Pure.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -12,35 +12,42 @@ use crate::log::VerificationGuard;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::protocol::{ErrorCode, WireError};
 
-/// Identifies a parked reply.
+/// Identifies a parked reply: the response to a request that waits for a later operation, such as JoinGroup.
 pub type Token = u64;
 
-/// The producer in whose transaction records are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TransactionalProducer {
+pub struct ProducerIdAndEpoch {
     pub producer_id: i64,
     pub producer_epoch: i16,
+}
+
+impl ProducerIdAndEpoch {
+    pub fn new(producer_id: i64, producer_epoch: i16) -> Self {
+        Self {
+            producer_id,
+            producer_epoch,
+        }
+    }
 }
 
 /// The transaction that records are part of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionalAppend {
-    pub producer: TransactionalProducer,
-    /// With what the records may be the first; `None`: the transaction is open on the partition.
+    pub producer: ProducerIdAndEpoch,
+    /// Allows the records to open the transaction on this partition. It is `None` if that is already open.
     pub guard: Option<VerificationGuard>,
 }
 
-/// What ends a transaction on a partition.
+/// The content of a transaction marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionEnd {
-    pub producer: TransactionalProducer,
+    pub producer: ProducerIdAndEpoch,
     pub coordinator_epoch: i32,
     pub committed: bool,
-    /// 2: the marker's epoch must be above that of the transaction (KIP-890).
+    /// From version 2, the marker's epoch must be above that of the transaction's records (KIP-890).
     pub transaction_version: i16,
 }
 
-/// What an operation is told beside its arguments.
 #[derive(Debug, Clone, Copy)]
 pub struct OperationContext {
     pub now_ms: i64,
@@ -48,20 +55,20 @@ pub struct OperationContext {
     pub next_offset: i64,
 }
 
-/// What an operation wants done at once, whatever becomes of its records.
+/// An action that the runtime takes at once, whether or not the operation's records are committed.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect<T, R> {
-    /// Replaces a timer with the same key.
+    /// Starts a timer, replacing one with the same key.
     Schedule { after_ms: i64, event: T },
-    /// Leaves a timer with the same key as it is.
+    /// Starts a timer unless one with the same key is running.
     ScheduleIfAbsent { after_ms: i64, event: T },
     /// Cancels the timer with the key of this event.
     Cancel(T),
-    /// Completes a parked reply; one that is gone is no mistake.
+    /// Sends a parked reply, unless it was already sent or dropped.
     Reply(Token, R),
 }
 
-/// Topics that changed in the metadata, those that were created or deleted too.
+/// The topics that a metadata update created, changed or deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicChanges {
     pub topics: BTreeMap<Uuid, Arc<str>>,
@@ -84,26 +91,25 @@ impl TopicChanges {
         }
     }
 
-    /// Both, one after the other.
     pub fn merge(&mut self, later: TopicChanges) {
         self.topics.extend(later.topics);
         self.has_new_topics |= later.has_new_topics;
     }
 }
 
-/// What an operation yields.
+/// The result of an operation.
 pub struct Outcome<S: CoordinatorShard, T> {
     pub records: Vec<S::Record>,
-    /// The records have not been applied yet: replay them.
+    /// False if the operation has already changed the shard itself, so that the records are only written.
     pub replay: bool,
-    /// The records go into one batch or nowhere.
+    /// True if the records must all be in one batch.
     pub atomic: bool,
-    /// The records are part of this transaction, in a batch without others.
+    /// Set if the records are part of a producer's transaction.
     pub transaction: Option<TransactionalAppend>,
-    /// Comes back by `on_appended` once the records are committed, or could not be.
+    /// Is handed to `on_appended` when the records are committed or have failed.
     pub pending: Option<S::Pending>,
     pub effects: Vec<Effect<S::Timer, S::Reply>>,
-    /// Leaves once the records are committed.
+    /// Is sent when the records are committed.
     pub response: T,
 }
 
@@ -127,7 +133,11 @@ impl<S: CoordinatorShard, T> Outcome<S, T> {
         }
     }
 
-    /// The same with another response.
+    pub fn with_effects(mut self, effects: impl IntoIterator<Item = Effect<S::Timer, S::Reply>>) -> Self {
+        self.effects.extend(effects);
+        self
+    }
+
     pub fn map<U>(self, map: impl FnOnce(T) -> U) -> Outcome<S, U> {
         Outcome {
             records: self.records,
@@ -141,38 +151,54 @@ impl<S: CoordinatorShard, T> Outcome<S, T> {
     }
 }
 
-/// A state machine on a partition. Not a word of it blocks, waits, reads a clock or draws a random number.
+impl<S: CoordinatorShard> Outcome<S, ()> {
+    /// For independent records, such as tombstones, that may be too many for one batch.
+    pub fn splittable(records: Vec<S::Record>) -> Self {
+        Self {
+            atomic: false,
+            ..Self::with_records(records, ())
+        }
+    }
+}
+
+impl<S: CoordinatorShard> Default for Outcome<S, ()> {
+    fn default() -> Self {
+        Self::of(())
+    }
+}
+
+/// The state machine of one partition. It never blocks, reads a clock or draws a random number.
 pub trait CoordinatorShard: Send + Sized + 'static {
     type Record: Debug + Send;
     type Timer: TimerEvent;
     type Reply: Debug + Send;
-    /// What an operation keeps until its records are committed.
-    type Pending: Debug + Send;
+    /// The work that an operation postpones until its records are committed.
+    type Pending: Send;
 
-    /// Key and value of a record.
+    /// Returns the key and the value.
     fn encode(record: &Self::Record) -> Result<(Bytes, Option<Bytes>), WireError>;
-    /// `None`: a record of a kind that is not known, passed over.
+    /// Returns `None` for a record of an unknown type, which is skipped.
     fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self::Record>, WireError>;
 
-    /// Applies a committed record as it lies in the log, if that is possible without decoding it in full. False: decode it.
+    /// A fast path for loading that applies a record without `decode`. Returns false if it cannot.
     fn replay_raw(&mut self, _offset: i64, _producer_id: i64, _key: &[u8], _value: Option<&[u8]>) -> bool {
         false
     }
-    /// Applies a record, from the log or one about to be written.
+    /// Applies a record that was loaded or is about to be appended. `producer_id` is -1 outside transactions.
     fn replay(&mut self, offset: i64, producer_id: i64, record: Self::Record);
-    /// Applies a transaction's marker.
     fn replay_end_transaction_marker(&mut self, offset: i64, producer_id: i64, committed: bool);
     /// Records below this offset are committed.
     fn commit(&mut self, offset: i64);
-    /// Records from this offset on will not be written: takes their changes back.
+    /// Undoes the records from this offset on, which could not be appended.
     fn revert(&mut self, offset: i64) -> Vec<Effect<Self::Timer, Self::Reply>>;
 
-    /// The log has been replayed: the shard is live.
+    /// Called once after the load, before any operation.
     fn on_loaded(&mut self, context: &OperationContext, image: &Arc<MetadataImage>) -> Outcome<Self, ()>;
-    /// The cluster's metadata changed. What comes of that for the log, comes with later operations.
     fn on_metadata_update(&mut self, _image: &Arc<MetadataImage>, _changes: &TopicChanges) {}
-    /// The shard is about to go.
-    fn on_unloaded(&mut self, context: &OperationContext) -> Vec<Effect<Self::Timer, Self::Reply>>;
+    /// Called last, before the shard is dropped.
+    fn on_unloaded(&mut self) -> Vec<Effect<Self::Timer, Self::Reply>> {
+        Vec::new()
+    }
     fn on_timer(&mut self, context: &OperationContext, event: Self::Timer) -> Outcome<Self, ()>;
     fn on_appended(
         &mut self,

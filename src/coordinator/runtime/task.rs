@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc};
 
 use super::RuntimeConfig;
-use super::context::{Event, PartitionContext};
-use super::loader::{LoadError, Loaded, load};
+use super::driver::{ShardDriver, ShardEvent};
+use super::loader::{LoadError, LoadedLog, load};
 use super::log::{PartitionLog, error_code};
 use super::shard::{CoordinatorShard, TopicChanges};
 use crate::coordinator::futures::without_panic;
@@ -186,7 +186,7 @@ pub(super) struct PartitionTask<S: CoordinatorShard> {
     pub environment: Arc<TaskEnvironment<S>>,
     pub partition: TopicPartition,
     pub control: Arc<TaskControl>,
-    pub events: mpsc::Receiver<Event<S>>,
+    pub events: mpsc::Receiver<ShardEvent<S>>,
     /// Held until the first load has succeeded or failed.
     pub summary: Option<Arc<LoadSummary>>,
 }
@@ -278,23 +278,23 @@ impl<S: CoordinatorShard> PartitionTask<S> {
             return Ok(());
         }
         shard.commit(loaded.end_offset);
-        let mut context = PartitionContext::new(
+        let mut driver = ShardDriver::new(
             self.partition.clone(),
             leader_epoch,
-            self.environment.config.context.clone(),
+            self.environment.config.append.clone(),
             log,
             self.environment.clock.clone(),
             shard,
             loaded.end_offset,
         );
-        context.start(&self.environment.metadata.image());
+        driver.start(&self.environment.metadata.image());
         *self.control.state.lock() = TaskState::Active;
-        self.serve(&mut context, term).await;
-        context.unload();
+        self.serve(&mut driver, term).await;
+        driver.unload();
         Ok(())
     }
 
-    async fn load(&self, leader_epoch: i32, term: Arc<CoordinatorTerm>) -> Result<(S, Loaded), LoadError> {
+    async fn load(&self, leader_epoch: i32, term: Arc<CoordinatorTerm>) -> Result<(S, LoadedLog), LoadError> {
         let _permit = self.environment.loads.acquire().await;
         let (environment, partition) = (self.environment.clone(), self.partition.clone());
         let loading = tokio::task::spawn_blocking(move || {
@@ -313,7 +313,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
     }
 
     /// Runs turns until the term is over or the shard disagrees with the log.
-    async fn serve(&mut self, context: &mut PartitionContext<S>, term: &CoordinatorTerm) {
+    async fn serve(&mut self, driver: &mut ShardDriver<S>, term: &CoordinatorTerm) {
         let high_watermark = || term.high_watermark.load(SeqCst);
         let mut arrived = Vec::new();
         while !term.is_over() {
@@ -324,17 +324,17 @@ impl<S: CoordinatorShard> PartitionTask<S> {
                 }
                 let metadata = term.control.metadata.lock().take();
                 if let Some((image, changes)) = metadata {
-                    context.on_metadata_update(&image, &changes);
+                    driver.on_metadata_update(&image, &changes);
                 }
-                context.set_leader_epoch(term.control.leader_epoch());
-                context.on_high_watermark(high_watermark());
+                driver.set_leader_epoch(term.control.leader_epoch());
+                driver.on_high_watermark(high_watermark());
                 for event in arrived.drain(..) {
-                    context.handle(event);
+                    driver.handle(event);
                     report_progress();
                 }
-                context.on_time();
+                driver.on_time();
                 report_progress();
-                context.settle(&high_watermark).is_ok()
+                driver.settle(&high_watermark).is_ok()
             };
             term.is_task_awake.store(true, SeqCst);
             let may_go_on = self.run_behind_disk_gate(turn).await;
@@ -342,14 +342,15 @@ impl<S: CoordinatorShard> PartitionTask<S> {
             if !may_go_on {
                 return;
             }
-            if !context.is_behind(high_watermark()) {
-                self.wait_for_work(context.next_deadline_ms(), &mut arrived).await;
+            if !driver.is_behind(high_watermark()) {
+                self.wait_for_work(driver.next_deadline_ms(), &mut arrived).await;
             }
         }
     }
 
-    /// A turn appends, so it may hang on a disk. It reports progress between operations, or the gate would take
-    /// a long turn for a stalled disk. A single long operation, such as a huge assignment, still looks like one.
+    /// A turn appends, so it may hang on a disk. It reports progress between operations, or the gate would
+    /// take a long turn for a stalled disk. A single long operation, such as a huge assignment, still looks
+    /// like one.
     async fn run_behind_disk_gate<T>(&self, turn: impl FnOnce(&dyn Fn()) -> T) -> T {
         let Some((gate, log_dir)) = self.environment.log.gate(&self.partition) else {
             return turn(&|| {});
@@ -361,7 +362,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         }
     }
 
-    async fn wait_for_work(&mut self, deadline_ms: Option<i64>, arrived: &mut Vec<Event<S>>) {
+    async fn wait_for_work(&mut self, deadline_ms: Option<i64>, arrived: &mut Vec<ShardEvent<S>>) {
         let wait = deadline_ms.map_or(IDLE_WAIT, |deadline_ms| {
             Duration::from_millis((deadline_ms - self.environment.clock.monotonic_ms()).max(0) as u64)
         });

@@ -1,25 +1,40 @@
-//! Deadlines by key. Pure.
+//! A queue of timers that can be replaced or cancelled by key. Pure.
 //!
-//! A heartbeat moves a deadline far more often than one is reached. So moving one later costs a map write only: its entry
-//! in the heap stays where it was, and finds out when it comes up that it came too early.
+//! Heartbeats postpone timers far more often than timers fire. Postponing therefore only updates the map. The
+//! entry in the heap keeps its old deadline, and is queued again when that is reached.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
 
-/// So few entries of timers that are gone are not worth the work.
-const STALE_ENTRIES_FEW: usize = 64;
+use super::Effect;
 
-/// What a timer says when it fires. Two events with one key are one timer.
+const STALE_ENTRIES_TOLERATED: usize = 64;
+
+/// The event that a timer delivers. Two events with the same key are the same timer.
 pub trait TimerEvent: Clone + Debug + Send + 'static {
     type Key: Clone + Debug + Eq + Hash + Ord + Send;
 
     fn key(&self) -> Self::Key;
+
+    fn after<R>(self, ms: impl Into<i64>) -> Effect<Self, R> {
+        let (after_ms, event) = (ms.into(), self);
+        Effect::Schedule { after_ms, event }
+    }
+
+    fn after_if_absent<R>(self, ms: impl Into<i64>) -> Effect<Self, R> {
+        let (after_ms, event) = (ms.into(), self);
+        Effect::ScheduleIfAbsent { after_ms, event }
+    }
+
+    fn cancel<R>(self) -> Effect<Self, R> {
+        Effect::Cancel(self)
+    }
 }
 
 #[derive(Debug)]
-struct Scheduled<T> {
+struct ScheduledTimer<T> {
     deadline_ms: i64,
     /// Deadline of the timer's entry in the heap; never after `deadline_ms`.
     queued_ms: i64,
@@ -28,7 +43,7 @@ struct Scheduled<T> {
 
 #[derive(Debug)]
 pub struct TimerQueue<T: TimerEvent> {
-    timers: HashMap<T::Key, Scheduled<T>>,
+    timers: HashMap<T::Key, ScheduledTimer<T>>,
     heap: BinaryHeap<Reverse<(i64, T::Key)>>,
 }
 
@@ -52,7 +67,7 @@ impl<T: TimerEvent> TimerQueue<T> {
             }
             _ => {
                 self.heap.push(Reverse((deadline_ms, key.clone())));
-                let timer = Scheduled {
+                let timer = ScheduledTimer {
                     deadline_ms,
                     queued_ms: deadline_ms,
                     event,
@@ -75,17 +90,16 @@ impl<T: TimerEvent> TimerQueue<T> {
         self.compact();
     }
 
-    /// Timers that were cancelled or brought forward leave entries that may lie there for weeks: once they are most of the
-    /// heap, it is made anew.
+    /// Rebuilds the heap when most of its entries are stale. Those of cancelled timers could stay for weeks.
     fn compact(&mut self) {
-        if self.heap.len() <= 2 * self.timers.len() + STALE_ENTRIES_FEW {
+        if self.heap.len() <= 2 * self.timers.len() + STALE_ENTRIES_TOLERATED {
             return;
         }
-        let queued = |(key, timer): (&T::Key, &Scheduled<T>)| Reverse((timer.queued_ms, key.clone()));
+        let queued = |(key, timer): (&T::Key, &ScheduledTimer<T>)| Reverse((timer.queued_ms, key.clone()));
         self.heap = self.timers.iter().map(queued).collect();
     }
 
-    /// When to look again: no timer is due before. May be too early, never too late.
+    /// No timer is due before this time, although none may be due then either.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         self.heap.peek().map(|Reverse((deadline, _))| *deadline)
     }
@@ -99,7 +113,7 @@ impl<T: TimerEvent> TimerQueue<T> {
             }
             let Reverse((queued_ms, key)) = self.heap.pop()?;
             match self.timers.get_mut(&key) {
-                // An entry that a cancelled or an earlier timer left behind.
+                // The entry is stale: its timer was cancelled or brought forward.
                 None => {}
                 Some(timer) if timer.queued_ms != queued_ms => {}
                 Some(timer) if timer.deadline_ms > now_ms => {

@@ -1,8 +1,8 @@
 //! Sends one kind of request to other brokers, with many transactions in each request.
 //!
 //! Every broker has its own queue and connection, so a slow broker delays no other. One request is in flight
-//! at a time, and the entries that arrive meanwhile form the next. Nothing is retried here, because the caller
-//! has to look up the leader again first.
+//! at a time, and the entries that arrive meanwhile form the next. Nothing is retried here, because the
+//! caller has to look up the leader again first.
 
 use std::collections::HashMap;
 use std::hash::Hash;

@@ -13,20 +13,6 @@ pub struct TransactionConfig {
     pub load_buffer_bytes: usize,
 }
 
-impl Default for TransactionConfig {
-    /// Kafka's defaults.
-    fn default() -> Self {
-        Self {
-            max_timeout_ms: 15 * 60 * 1000,
-            transactional_id_expiration_ms: 7 * 24 * 3600 * 1000,
-            abort_timed_out_interval_ms: 10_000,
-            remove_expired_interval_ms: 3600 * 1000,
-            write_timeout_ms: 30_000,
-            load_buffer_bytes: 5 * 1024 * 1024,
-        }
-    }
-}
-
 impl TransactionConfig {
     pub fn new(config: &KafkaConfig) -> Self {
         Self {
@@ -39,7 +25,7 @@ impl TransactionConfig {
                 config.transaction_remove_expired_transaction_cleanup_interval_ms,
             ),
             load_buffer_bytes: usize::try_from(config.transaction_state_log_load_buffer_size).unwrap_or(1),
-            ..Self::default()
+            write_timeout_ms: 30_000,
         }
     }
 }

@@ -18,17 +18,17 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::shard::{MarkerSink, TransactionMarkers, TransactionShard};
-use super::transaction_state::{ProducerIdAndEpoch, TransactionVersion};
+use super::transaction_state::TransactionVersion;
 use super::{PartitionErrors, leader_of};
 use crate::coordinator::futures::{join_all, without_panic};
-use crate::coordinator::runtime::{CoordinatorRuntime, TransactionEnd, TransactionalProducer};
+use crate::coordinator::runtime::{CoordinatorRuntime, ProducerIdAndEpoch, TransactionEnd};
 use crate::log::TopicPartition;
 use crate::metadata::MetadataCache;
 use crate::protocol::{ErrorCode, StrBytes};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type BoxedFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 pub trait MarkerWriter: Send + Sync + 'static {
     /// Writes a marker to partitions of the broker `leader`. Returns when each is replicated or refused.
@@ -37,7 +37,7 @@ pub trait MarkerWriter: Send + Sync + 'static {
         leader: i32,
         end: TransactionEnd,
         partitions: Vec<TopicPartition>,
-    ) -> Boxed<'_, PartitionErrors>;
+    ) -> BoxedFuture<'_, PartitionErrors>;
 }
 
 /// For each transactional id whose markers are being written, a channel that closes when that is done.
@@ -91,10 +91,7 @@ impl MarkerSender {
             producer_epoch: markers.producer_epoch,
         };
         let end = TransactionEnd {
-            producer: TransactionalProducer {
-                producer_id: markers.producer_id,
-                producer_epoch: markers.producer_epoch,
-            },
+            producer,
             coordinator_epoch,
             committed: markers.commit,
             transaction_version: markers.transaction_version.level(),
@@ -127,7 +124,7 @@ impl MarkerSender {
         &self,
         end: TransactionEnd,
         mut remaining: Vec<TopicPartition>,
-    ) -> Boxed<'_, Result<(), ErrorCode>> {
+    ) -> BoxedFuture<'_, Result<(), ErrorCode>> {
         Box::pin(async move {
             loop {
                 let mut by_leader = self.by_leader(remaining);

@@ -8,15 +8,17 @@ use std::sync::Arc;
 use super::PartitionErrors;
 use super::broker_channel::{BrokerChannel, BrokerDirectory};
 use super::broker_requests::MarkerEntry;
-use super::marker_sender::{Boxed, MarkerWriter};
-use crate::coordinator::group::{GROUP_METADATA_TOPIC, GroupCoordinatorService};
+use super::marker_sender::{BoxedFuture, MarkerWriter};
+use crate::coordinator::futures::join_all;
+use crate::coordinator::group::GroupCoordinatorService;
 use crate::coordinator::runtime::TransactionEnd;
-use crate::coordinator::runtime::context::marker_batch;
+use crate::coordinator::runtime::driver::marker_batch;
 use crate::coordinator::runtime::log::error_code;
 use crate::io::clock::Clock;
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
-use crate::replica::{ReplicaError, ReplicaManager, TopicIdPartition};
+use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
+use crate::replica::{ReplicaManager, TopicIdPartition};
 
 pub struct LocalMarkerWriter {
     replica_manager: Arc<ReplicaManager>,
@@ -41,68 +43,39 @@ impl LocalMarkerWriter {
         }
     }
 
-    /// In the order of `partitions`. One that is not hosted here and online is UNKNOWN_TOPIC_OR_PARTITION.
+    /// Returns when all markers are replicated or refused, with the results in the order of `partitions`.
     pub async fn write_here(&self, end: TransactionEnd, partitions: Vec<TopicPartition>) -> PartitionErrors {
-        let mut results = Vec::with_capacity(partitions.len());
-        let mut appends = Vec::new();
-        let mut groups = Vec::new();
-        for topic_partition in partitions {
-            let Ok(partition) = self.replica_manager.get_partition(&topic_partition) else {
-                results.push((topic_partition, ErrorCode::UnknownTopicOrPartition));
-                continue;
-            };
-            let index = results.len();
-            if &*topic_partition.topic == GROUP_METADATA_TOPIC {
-                groups.push((index, topic_partition.partition));
-            } else {
-                let topic_id = partition.topic_id().unwrap_or_default();
-                appends.push((
-                    index,
-                    TopicIdPartition::new(topic_id, topic_partition.topic.clone(), topic_partition.partition),
-                ));
-            }
-            results.push((topic_partition, ErrorCode::None));
-        }
-        let written = self.append(end, appends);
-        let ended = self.end_in_groups(end, groups);
-        let (written, ended) = tokio::join!(written, ended);
-        for (index, error) in written.into_iter().chain(ended) {
-            results[index].1 = error;
-        }
-        results
+        let writes = partitions
+            .iter()
+            .map(|partition| self.write_one(end, partition))
+            .collect();
+        let results = join_all(writes).await.into_iter();
+        let errors = results.map(|result| result.err().unwrap_or(ErrorCode::None));
+        partitions.into_iter().zip(errors).collect()
     }
 
-    async fn append(
-        &self,
-        end: TransactionEnd,
-        appends: Vec<(usize, TopicIdPartition)>,
-    ) -> Vec<(usize, ErrorCode)> {
-        if appends.is_empty() {
-            return Vec::new();
+    async fn write_one(&self, end: TransactionEnd, partition: &TopicPartition) -> Result<(), ErrorCode> {
+        if self.replica_manager.get_partition(partition).is_err() {
+            return Err(ErrorCode::UnknownTopicOrPartition);
         }
-        let (indices, partitions): (Vec<_>, Vec<_>) = appends.into_iter().unzip();
-        let batch = match marker_batch(end, self.clock.now_ms()) {
-            Ok(batch) => batch,
-            Err(error) => return indices.into_iter().map(|index| (index, error)).collect(),
-        };
-        let entries = partitions.into_iter().map(|partition| (partition, batch.clone()));
-        let appended = self
+        if &*partition.topic == GROUP_METADATA_TOPIC {
+            return self
+                .group_coordinator
+                .end_transaction(partition.partition, end)
+                .await;
+        }
+        let by_name = TopicIdPartition::new(uuid::Uuid::nil(), partition.topic.clone(), partition.partition);
+        let entries = vec![(by_name, marker_batch(end, self.clock.now_ms())?)];
+        let append = self
             .replica_manager
-            .append_markers(self.timeout_ms, end.transaction_version, entries.collect())
-            .await;
-        let results = appended.completed().await;
-        let code = |error: Option<ReplicaError>| error.map_or(ErrorCode::None, |error| error_code(&error));
-        let codes = results.into_iter().map(|(_, result)| code(result.error));
-        indices.into_iter().zip(codes).collect()
-    }
-
-    async fn end_in_groups(&self, end: TransactionEnd, groups: Vec<(usize, i32)>) -> Vec<(usize, ErrorCode)> {
-        let mut results = Vec::with_capacity(groups.len());
-        for (index, partition) in groups {
-            let ended = self.group_coordinator.end_transaction(partition, end).await;
-            results.push((index, ended.err().unwrap_or(ErrorCode::None)));
-        }
-        results
+            .append_markers(self.timeout_ms, end.transaction_version, entries);
+        let error = append
+            .await
+            .completed()
+            .await
+            .pop()
+            .and_then(|(_, result)| result.error);
+        error.map_or(Ok(()), |error| Err(error_code(&error)))
     }
 }
 
@@ -125,7 +98,7 @@ impl MarkerWriter for MarkerRouter {
         leader: i32,
         end: TransactionEnd,
         partitions: Vec<TopicPartition>,
-    ) -> Boxed<'_, PartitionErrors> {
+    ) -> BoxedFuture<'_, PartitionErrors> {
         match leader == self.remote.brokers.node_id {
             true => Box::pin(self.local.write_here(end, partitions)),
             false => Box::pin(self.remote.send(leader, MarkerEntry { end, partitions })),

@@ -1,16 +1,15 @@
-//! Transactions by transactional id, on the partitions of `__transaction_state`.
+//! The transaction coordinator, whose state is stored in `__transaction_state`.
 //!
-//! ```text
-//! service            the async front: which partition, which operation, errors as answers; late transactions
-//!   marker_sender    carries a decided transaction to its partitions, until all have its marker
-//!     local_markers  writes markers to the partitions of this node
-//! verifier           asks whether a producer may write to partitions of this node
-//! shard*             the state machine of one partition: transactional ids; init, add, end, complete, list, expire
-//!   transaction_state*   one transactional id: its states and their transitions
-//! records*           the records of all this
-//! config             the settings that matter here
-//! ```
-//! `*` = pure.
+//! | module | job |
+//! | --- | --- |
+//! | `service` | the async entry: finds an id's partition and runs an operation on its shard |
+//! | `shard` | the transactional ids of one partition |
+//! | `transaction_state` | one transactional id: its states and transitions |
+//! | `marker_sender` | retries the markers of a decided transaction until all are written |
+//! | `marker_writer` | writes a marker here, or sends it to another broker |
+//! | `verifier` | on a partition leader: asks the coordinator whether a producer may write |
+//! | `broker_channel`, `request_queue`, `broker_requests` | batched requests to other brokers |
+//! | `records`, `config` | the record format and the settings |
 
 mod broker_channel;
 mod broker_requests;
@@ -31,28 +30,15 @@ pub use records::TransactionRecord;
 pub use service::{Transaction, TransactionCoordinatorParts, TransactionCoordinatorService};
 pub use shard::{MarkerSink, TransactionMarkers, TransactionShard, TransactionShardConfig};
 pub use transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionState, TransactionVersion};
-pub use verifier::{SupportedOperation, TransactionVerifier, Verified};
+pub use verifier::{SupportedOperation, TransactionVerifier, VerifiedPartitions};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::topic_partitions::CoordinatorPartitions;
 use crate::log::TopicPartition;
-use crate::metadata::{MetadataCache, MetadataImage};
+use crate::metadata::MetadataImage;
+use crate::protocol::internal_topics::TRANSACTION_STATE_TOPIC;
 use crate::protocol::{ErrorCode, StrBytes};
-
-/// The internal topic.
-pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
-
-/// `__transaction_state` and its partitions; before there is one, as many as Kafka makes unless told otherwise.
-fn transaction_state_partitions(metadata: MetadataCache) -> Arc<CoordinatorPartitions> {
-    const KAFKA_DEFAULT: i32 = 50;
-    Arc::new(CoordinatorPartitions::new(
-        TRANSACTION_STATE_TOPIC,
-        KAFKA_DEFAULT,
-        metadata,
-    ))
-}
 
 /// The result for each partition; `ErrorCode::None` means success.
 pub type PartitionErrors = Vec<(TopicPartition, ErrorCode)>;
@@ -65,7 +51,7 @@ fn same_error(partitions: &[TopicPartition], error: ErrorCode) -> PartitionError
 }
 
 /// Groups partitions by topic name, as requests and records list them.
-fn by_topic<'a>(
+pub fn by_topic<'a>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
 ) -> impl Iterator<Item = (StrBytes, Vec<i32>)> {
     let mut topics: BTreeMap<Arc<str>, Vec<i32>> = BTreeMap::new();

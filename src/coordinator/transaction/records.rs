@@ -1,10 +1,10 @@
-//! The records of `__transaction_state`: one key type, values of version 0 (before KIP-915's flexible ones) and 1. Pure.
+//! The records of `__transaction_state`. Values have version 0 or the flexible version 1 (KIP-915). Pure.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::by_topic;
 use super::transaction_state::{
     NO_PRODUCER_EPOCH, TransactionMetadata, TransactionState, TransactionVersion,
 };
@@ -15,12 +15,12 @@ use crate::protocol::records::transaction::{
 };
 use crate::protocol::{StrBytes, WireError};
 
-/// What became of a transactional id; `None` is a tombstone.
+/// The new state of a transactional id. Without `metadata` it is a tombstone.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TransactionRecord {
     pub transactional_id: StrBytes,
     pub metadata: Option<Arc<TransactionMetadata>>,
-    /// Of the value.
+    /// The version in which the value is encoded.
     pub version: i16,
 }
 
@@ -51,14 +51,14 @@ impl TransactionRecord {
         Ok((key.encode()?, value.transpose()?))
     }
 
-    /// `None`: a record of a kind, or in a state, that is not known.
+    /// Returns `None` if the record's type or transaction state is unknown.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, WireError> {
         let key = TransactionRecordKey::decode(key)?;
         let record_type = key.record_type();
         let TransactionRecordKey::TransactionLog(key) = key else {
             return Ok(None);
         };
-        let transactional_id = owned(&key.transactional_id);
+        let transactional_id = StrBytes::from_string(key.transactional_id.to_string());
         let Some(value) = value else {
             return Ok(Some(Self::tombstone(transactional_id)));
         };
@@ -77,11 +77,6 @@ impl TransactionRecord {
     }
 }
 
-/// A copy that does not keep the log's buffer alive.
-fn owned(text: &StrBytes) -> StrBytes {
-    StrBytes::from_string(text.to_string())
-}
-
 fn value_of(metadata: &TransactionMetadata, version: i16) -> TransactionLogValue {
     let mut value = TransactionLogValue {
         producer_id: metadata.producer_id,
@@ -97,26 +92,13 @@ fn value_of(metadata: &TransactionMetadata, version: i16) -> TransactionLogValue
         value.next_producer_id = metadata.next_producer_id;
         value.client_transaction_version = metadata.client_version.level();
     }
-    value.transaction_partitions = match metadata.state {
-        TransactionState::Empty => None,
-        _ => Some(partitions_of(metadata)),
-    };
+    let topics = by_topic(&metadata.partitions).map(|(topic, partition_ids)| PartitionsSchema {
+        topic,
+        partition_ids,
+        ..Default::default()
+    });
+    value.transaction_partitions = (metadata.state != TransactionState::Empty).then(|| topics.collect());
     value
-}
-
-fn partitions_of(metadata: &TransactionMetadata) -> Vec<PartitionsSchema> {
-    let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for TopicPartition { topic, partition } in &metadata.partitions {
-        by_topic.entry(topic).or_default().push(*partition);
-    }
-    let topics = by_topic
-        .into_iter()
-        .map(|(topic, partition_ids)| PartitionsSchema {
-            topic: StrBytes::from_string(topic.to_owned()),
-            partition_ids,
-            ..Default::default()
-        });
-    topics.collect()
 }
 
 fn metadata_of(transactional_id: &StrBytes, value: TransactionLogValue) -> Option<TransactionMetadata> {

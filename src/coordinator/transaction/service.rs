@@ -1,10 +1,8 @@
-//! The transaction coordinator's front: finds the partition, runs the operation, turns errors into the answers Kafka gives.
-//!
-//! Knows no request versions: what depends on them comes as an argument. Follows the metadata to learn which partitions of
-//! `__transaction_state` this node leads. Aborts transactions that are open for longer than their producers said.
+//! The async entry to the transaction coordinator: finds an id's partition and runs an operation on its
+//! shard. It also aborts the transactions that exceed their timeout.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -12,11 +10,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::marker_sender::{EndingTransactions, MarkerSender, MarkerWriter, ShardMarkerSink};
-use super::shard::{Answer, TransactionShard, TransactionShardConfig};
+use super::shard::{Attempt, TransactionOutcome, TransactionShard, TransactionShardConfig};
 use super::transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionVersion};
-use super::{TRANSACTION_STATE_TOPIC, TransactionConfig, transaction_state_partitions};
-use crate::coordinator::runtime::context::ContextConfig;
-use crate::coordinator::runtime::{CoordinatorRuntime, PartitionLog, RuntimeConfig};
+use super::{TRANSACTION_STATE_TOPIC, TransactionConfig};
+use crate::coordinator::runtime::driver::AppendConfig;
+use crate::coordinator::runtime::{
+    CoordinatorRuntime, OperationContext, PartitionLog, RuntimeConfig, coordinator_error,
+};
 use crate::coordinator::topic_partitions::CoordinatorPartitions;
 use crate::io::clock::Clock;
 use crate::log::TopicPartition;
@@ -25,25 +25,38 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 use crate::record::{Compression, NO_SEQUENCE};
 use crate::replica::ProducerIdManager;
 
+/// Kafka's default. It is used only until the topic exists, when no broker coordinates anything.
+const DEFAULT_PARTITIONS: i32 = 50;
+
+type Attempted<T> = Result<TransactionOutcome<Attempt<T>>, ApiError>;
+
 pub struct TransactionCoordinatorService {
     node_id: i32,
     config: TransactionConfig,
     metadata: MetadataCache,
-    partitions: Arc<CoordinatorPartitions>,
+    partitions: CoordinatorPartitions,
     clock: Arc<dyn Clock>,
     producer_ids: Arc<ProducerIdManager>,
     runtime: Arc<CoordinatorRuntime<TransactionShard>>,
     ending: Arc<EndingTransactions>,
 }
 
-/// What a transaction is asked for by: AddPartitionsToTxn, EndTxn and the like.
+/// Identifies the transaction that a request is about.
 #[derive(Debug, Clone)]
 pub struct Transaction {
     pub transactional_id: StrBytes,
     pub producer: ProducerIdAndEpoch,
 }
 
-/// The parts that the coordinator is built on.
+impl Transaction {
+    pub fn new(transactional_id: &StrBytes, producer_id: i64, producer_epoch: i16) -> Self {
+        Self {
+            transactional_id: transactional_id.clone(),
+            producer: ProducerIdAndEpoch::new(producer_id, producer_epoch),
+        }
+    }
+}
+
 pub struct TransactionCoordinatorParts {
     pub node_id: i32,
     pub config: TransactionConfig,
@@ -52,14 +65,18 @@ pub struct TransactionCoordinatorParts {
     pub metadata: MetadataCache,
     pub producer_ids: Arc<ProducerIdManager>,
     pub marker_writer: Arc<dyn MarkerWriter>,
-    /// The data plane's: coordinators and markers append.
+    /// The data runtime, because the tasks append to logs.
     pub executor: Handle,
 }
 
 impl TransactionCoordinatorService {
     /// Register it as a metadata publisher after the replica manager.
     pub fn new(parts: TransactionCoordinatorParts) -> Arc<Self> {
-        let partitions = transaction_state_partitions(parts.metadata.clone());
+        let partitions = CoordinatorPartitions::new(
+            TRANSACTION_STATE_TOPIC,
+            DEFAULT_PARTITIONS,
+            parts.metadata.clone(),
+        );
         let ending = Arc::<EndingTransactions>::default();
         let shard_config = Arc::new(TransactionShardConfig {
             transactional_id_expiration_ms: parts.config.transactional_id_expiration_ms,
@@ -67,7 +84,7 @@ impl TransactionCoordinatorService {
         });
         let runtime_config = RuntimeConfig {
             topic: TRANSACTION_STATE_TOPIC.into(),
-            context: ContextConfig {
+            append: AppendConfig {
                 compression: Compression::None,
                 base_sequence: NO_SEQUENCE,
                 write_timeout_ms: parts.config.write_timeout_ms,
@@ -111,13 +128,19 @@ impl TransactionCoordinatorService {
             runtime,
             ending,
         });
-        parts
-            .executor
-            .spawn(abort_late_transactions(Arc::downgrade(&service)));
+        let interval = Duration::from_millis(service.config.abort_timed_out_interval_ms);
+        let weak = Arc::downgrade(&service);
+        parts.executor.spawn(async move {
+            loop {
+                tokio::time::sleep(interval).await;
+                let Some(service) = weak.upgrade() else { return };
+                service.abort_timed_out().await;
+            }
+        });
         service
     }
 
-    /// The partition of `__transaction_state` that a transactional id belongs to; its leader is the id's coordinator.
+    /// The partition of `__transaction_state` whose leader coordinates this id.
     pub fn partition_for(&self, transactional_id: &str) -> i32 {
         self.partitions.partition_for(transactional_id)
     }
@@ -127,36 +150,45 @@ impl TransactionCoordinatorService {
         TransactionVersion::finalized_in(&self.metadata.load())
     }
 
-    async fn new_producer_id(&self) -> Result<i64, ErrorCode> {
-        let id = self.producer_ids.generate().await;
-        id.ok_or(ErrorCode::CoordinatorLoadInProgress)
+    /// Runs an operation. If it needs a producer id, it runs a second time with one.
+    async fn write_with_producer_id<T: Send + 'static>(
+        &self,
+        partition: i32,
+        operation: impl Fn(&TransactionShard, &OperationContext, Option<i64>) -> Attempted<T>
+        + Clone
+        + Send
+        + 'static,
+    ) -> Result<T, ErrorCode> {
+        let mut new_id = None;
+        loop {
+            let operation = operation.clone();
+            let attempt = self
+                .runtime
+                .write(partition, move |shard, context| operation(shard, context, new_id));
+            if let Attempt::Ready(response) = attempt.await.map_err(|error| coordinator_error(error.code))? {
+                return Ok(response);
+            }
+            let generated = self.producer_ids.generate().await;
+            new_id = Some(generated.ok_or(ErrorCode::CoordinatorLoadInProgress)?);
+        }
     }
 
-    /// Of a transactional id that is not null.
     pub async fn init_producer_id(
         &self,
         transactional_id: StrBytes,
         timeout_ms: i32,
         expected: Option<ProducerIdAndEpoch>,
     ) -> Result<ProducerIdAndEpoch, ErrorCode> {
-        if transactional_id.is_empty() {
-            return Err(ErrorCode::InvalidRequest);
-        }
+        let partition = self.checked_partition(&transactional_id)?;
         if timeout_ms <= 0 || timeout_ms > self.config.max_timeout_ms {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
-        let partition = self.partition_for(&transactional_id);
-        let mut new_producer_id = None;
-        loop {
-            let (id, version) = (transactional_id.clone(), self.transaction_version());
-            let answer = self.runtime.write(partition, move |shard, context| {
-                shard.init_producer_id(context, &id, timeout_ms, expected, new_producer_id, version)
-            });
-            match answer.await.map_err(operation_error)? {
-                Answer::Ready(answer) => return answer,
-                Answer::NeedsProducerId => new_producer_id = Some(self.new_producer_id().await?),
-            }
-        }
+
+        let version = self.transaction_version();
+        let written = self.write_with_producer_id(partition, move |shard, context, new_id| {
+            shard.init_producer_id(context, &transactional_id, timeout_ms, expected, new_id, version)
+        });
+        written.await?
     }
 
     pub async fn add_partitions(
@@ -165,32 +197,26 @@ impl TransactionCoordinatorService {
         partitions: BTreeSet<TopicPartition>,
         client_version: TransactionVersion,
     ) -> Result<(), ErrorCode> {
-        let partition = self.check(&transaction)?;
+        let partition = self.checked_partition(&transaction.transactional_id)?;
         let version = self.transaction_version();
         let added = self.runtime.write(partition, move |shard, context| {
-            shard.add_partitions(
-                context,
-                &transaction.transactional_id,
-                transaction.producer,
-                &partitions,
-                client_version,
-                version,
-            )
+            let (id, producer) = (&transaction.transactional_id, transaction.producer);
+            shard.add_partitions(context, id, producer, &partitions, client_version, version)
         });
-        added.await.map_err(operation_error)
+        added.await.map_err(|error| coordinator_error(error.code))
     }
 
-    /// Whether the partitions are in the transaction. An error is one of all of them.
+    /// Checks whether each partition is in the transaction. An `Err` applies to all of them.
     pub async fn verify_partitions(
         &self,
         transaction: Transaction,
         partitions: BTreeSet<TopicPartition>,
     ) -> Result<Vec<(TopicPartition, ErrorCode)>, ErrorCode> {
-        let partition = self.check(&transaction)?;
+        let partition = self.checked_partition(&transaction.transactional_id)?;
         let verified = self.runtime.write(partition, move |shard, _| {
             shard.verify_partitions(&transaction.transactional_id, transaction.producer, &partitions)
         });
-        verified.await.map_err(operation_error)
+        verified.await.map_err(|error| coordinator_error(error.code))
     }
 
     /// Answers once the decision is committed; the markers follow.
@@ -200,84 +226,59 @@ impl TransactionCoordinatorService {
         commit: bool,
         client_version: TransactionVersion,
     ) -> Result<ProducerIdAndEpoch, ErrorCode> {
-        let partition = self.check(&transaction)?;
-        let mut new_producer_id = None;
-        loop {
-            let (transaction, version) = (transaction.clone(), self.transaction_version());
-            let answer = self.runtime.write(partition, move |shard, context| {
-                shard.end(
-                    context,
-                    &transaction.transactional_id,
-                    transaction.producer,
-                    commit,
-                    client_version,
-                    new_producer_id,
-                    version,
-                )
-            });
-            match answer.await.map_err(operation_error)? {
-                Answer::Ready(producer) => return Ok(producer),
-                Answer::NeedsProducerId => new_producer_id = Some(self.new_producer_id().await?),
-            }
-        }
+        let partition = self.checked_partition(&transaction.transactional_id)?;
+        let version = self.transaction_version();
+        let written = self.write_with_producer_id(partition, move |shard, context, new_id| {
+            let (id, producer) = (&transaction.transactional_id, transaction.producer);
+            shard.end(context, id, producer, commit, client_version, new_id, version)
+        });
+        written.await
     }
 
-    /// If this id's markers are being written, returns a channel that closes when its transaction is complete.
+    /// If this id's markers are being written, returns a channel that closes when its transaction is
+    /// complete.
     pub fn ended(&self, transactional_id: &StrBytes) -> Option<watch::Receiver<()>> {
         self.ending.lock().get(transactional_id).cloned()
     }
 
-    fn check(&self, transaction: &Transaction) -> Result<i32, ErrorCode> {
-        match transaction.transactional_id.is_empty() {
+    fn checked_partition(&self, transactional_id: &str) -> Result<i32, ErrorCode> {
+        match transactional_id.is_empty() {
             true => Err(ErrorCode::InvalidRequest),
-            false => Ok(self.partition_for(&transaction.transactional_id)),
+            false => Ok(self.partition_for(transactional_id)),
         }
     }
 
     pub async fn describe(&self, transactional_id: StrBytes) -> Result<Arc<TransactionMetadata>, ErrorCode> {
-        if transactional_id.is_empty() {
-            return Err(ErrorCode::InvalidRequest);
-        }
-        let partition = self.partition_for(&transactional_id);
+        let partition = self.checked_partition(&transactional_id)?;
+
         let found = self.runtime.read(partition, move |shard, committed| {
             shard.get_at(&transactional_id, committed).cloned()
         });
-        let found = found.await.map_err(operation_error)?;
+        let found = found.await.map_err(|error| coordinator_error(error.code))?;
         found.ok_or(ErrorCode::TransactionalIdNotFound)
     }
 
-    /// All that are coordinated here and pass.
+    /// Lists the matching transactional ids that this node coordinates.
     pub async fn list(
         &self,
         filter: impl Fn(&TransactionMetadata) -> bool + Clone + Send + 'static,
     ) -> Result<Vec<Arc<TransactionMetadata>>, ErrorCode> {
-        let mut all = Vec::new();
-        for partition in self.runtime.partition_ids() {
-            let filter = filter.clone();
-            let listed = self
-                .runtime
-                .read(partition, move |shard, committed| shard.list(committed, filter));
-            match listed.await {
-                Ok(listed) => all.extend(listed),
-                Err(error) if error.code == ErrorCode::NotCoordinator => {}
-                Err(error) => return Err(operation_error(error)),
-            }
-        }
-        Ok(all)
+        let list = move |shard: &TransactionShard, committed| shard.list(committed, filter);
+        self.runtime.read_all(list).await
     }
 
-    /// One round over all partitions, at the same time: one that hangs holds up no other, and the round no longer than an operation may take.
+    /// Checks all partitions concurrently and with a timeout, so that a stalled one holds up no other.
     async fn abort_timed_out(self: &Arc<Self>) {
-        let patience = Duration::from_millis(u64::try_from(self.config.write_timeout_ms).unwrap_or(0));
+        let timeout = Duration::from_millis(u64::try_from(self.config.write_timeout_ms).unwrap_or(0));
         let mut rounds = JoinSet::new();
         for partition in self.runtime.partition_ids() {
             let service = self.clone();
             rounds.spawn(async move {
-                let round = service.abort_timed_out_of(partition);
-                if tokio::time::timeout(patience, round).await.is_err() {
+                let round = service.abort_timed_out_in(partition);
+                if tokio::time::timeout(timeout, round).await.is_err() {
                     tracing::warn!(
                         partition,
-                        "late transactions could not be aborted in time; they are tried again"
+                        "timed-out transactions could not be aborted in time; they are tried again"
                     );
                 }
             });
@@ -285,7 +286,7 @@ impl TransactionCoordinatorService {
         while rounds.join_next().await.is_some() {}
     }
 
-    async fn abort_timed_out_of(&self, partition: i32) {
+    async fn abort_timed_out_in(&self, partition: i32) {
         let now_ms = self.clock.now_ms();
         let late = self
             .runtime
@@ -294,62 +295,18 @@ impl TransactionCoordinatorService {
             return;
         };
         for (transactional_id, producer) in late {
-            if let Err(error) = self.abort_late(partition, &transactional_id, producer).await {
-                tracing::info!(%transactional_id, %error, "a late transaction could not be aborted");
-            }
-        }
-    }
-
-    async fn abort_late(
-        &self,
-        partition: i32,
-        transactional_id: &StrBytes,
-        producer: ProducerIdAndEpoch,
-    ) -> Result<(), ErrorCode> {
-        let mut new_producer_id = None;
-        loop {
             let (id, version) = (transactional_id.clone(), self.transaction_version());
-            let answer = self.runtime.write(partition, move |shard, context| {
-                shard.abort_timed_out(context, &id, producer, new_producer_id, version)
+            let aborted = self.write_with_producer_id(partition, move |shard, context, new_id| {
+                shard.abort_timed_out(context, &id, producer, new_id, version)
             });
-            match answer.await.map_err(operation_error)? {
-                Answer::Ready(()) => return Ok(()),
-                Answer::NeedsProducerId => new_producer_id = Some(self.new_producer_id().await?),
+            if let Err(error) = aborted.await {
+                tracing::info!(%transactional_id, %error, "a timed-out transaction could not be aborted");
             }
         }
     }
 
     pub fn shutdown(&self) {
         self.runtime.shutdown();
-    }
-}
-
-async fn abort_late_transactions(service: Weak<TransactionCoordinatorService>) {
-    loop {
-        let Some(interval_ms) = service
-            .upgrade()
-            .map(|service| service.config.abort_timed_out_interval_ms)
-        else {
-            return;
-        };
-        tokio::time::sleep(Duration::from_millis(interval_ms)).await;
-        let Some(service) = service.upgrade() else {
-            return;
-        };
-        service.abort_timed_out().await;
-    }
-}
-
-/// What clients are told of an operation that failed (`TransactionStateManager.appendTransactionToLog`).
-fn operation_error(error: ApiError) -> ErrorCode {
-    match error.code {
-        ErrorCode::UnknownTopicOrPartition
-        | ErrorCode::NotEnoughReplicas
-        | ErrorCode::NotEnoughReplicasAfterAppend
-        | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
-        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
-        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => ErrorCode::UnknownServerError,
-        other => other,
     }
 }
 

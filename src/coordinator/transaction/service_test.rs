@@ -12,8 +12,9 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::*;
+use crate::config::KafkaConfig;
 use crate::coordinator::runtime::TransactionEnd;
-use crate::coordinator::runtime::context::context_test::MemoryLog;
+use crate::coordinator::runtime::driver::driver_test::MemoryLog;
 use crate::coordinator::transaction::{PartitionErrors, TransactionState};
 use crate::log::TransactionCheck;
 use crate::metadata::MetadataProvenance;
@@ -234,7 +235,7 @@ impl Fixture {
         let clock = Arc::new(TestClock::default());
         let service = TransactionCoordinatorService::new(TransactionCoordinatorParts {
             node_id: 1,
-            config: TransactionConfig::default(),
+            config: TransactionConfig::new(&KafkaConfig::development_defaults().unwrap()),
             log,
             clock: clock.clone(),
             metadata: MetadataCache::new(image(version, coordinator_partitions)),
@@ -438,8 +439,8 @@ async fn behind_those_that_are_ready() {
     .await;
 }
 
-/// Ends a transaction, lets its task go on for so many turns, and then begins and ends another with the same epoch at once, in the same
-/// millisecond. Whether it could begin.
+/// Ends a transaction, lets its task go on for so many turns, and then begins and ends another with the same
+/// epoch at once, in the same millisecond. Whether it could begin.
 async fn end_another_after(turns: usize) -> bool {
     let fixture = Fixture::new(0).await;
     fixture.init().await.unwrap();

@@ -1,10 +1,10 @@
-//! The state machine of one partition of `__transaction_state`: its transactional ids. Pure.
+//! The transactional ids of one partition of `__transaction_state`. Pure.
 //!
-//! A decision is a record; state changes by its replay alone. What is decided about a transaction is carried out (markers)
-//! only once its record is committed: `Pending` comes back then, and the sink is told. So it is after loading, too.
+//! An operation returns a record, and the state changes only when that is replayed. The markers of a
+//! transaction are handed to the [`MarkerSink`] once its decision to commit or abort is committed.
 //!
-//! Kafka answers CONCURRENT_TRANSACTIONS while a transition is being written. Here a request that comes meanwhile sees the state
-//! after it, and its answer waits until that is committed; if it cannot be written both are taken back.
+//! Kafka answers CONCURRENT_TRANSACTIONS while a transition is being written. Here a request that arrives
+//! meanwhile sees the new state, and succeeds only when that state is committed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,8 @@ use bytes::Bytes;
 
 use super::records::TransactionRecord;
 use super::transaction_state::{
-    Decision, NO_PRODUCER_ID, ProducerIdAndEpoch, TransactionMetadata, TransactionState, TransactionVersion,
+    NO_PRODUCER_ID, ProducerIdAndEpoch, TransactionDecision, TransactionMetadata, TransactionState,
+    TransactionVersion,
 };
 use crate::coordinator::runtime::shard::{CoordinatorShard, Effect, OperationContext, Outcome};
 use crate::coordinator::runtime::timer::TimerEvent;
@@ -24,20 +25,20 @@ use crate::timeline::TimelineMap;
 
 pub type TransactionOutcome<T> = Outcome<TransactionShard, T>;
 
-/// A decided transaction that its partitions have to hear of.
+/// A decided transaction whose partitions need markers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TransactionMarkers {
     pub transactional_id: StrBytes,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// Tells it from the others of its producer, which may keep its epoch: the last update of the prepared state.
+    /// The time of the decision, which distinguishes the transactions of a producer that keeps its epoch.
     pub decided_ms: i64,
     pub commit: bool,
     pub transaction_version: TransactionVersion,
     pub partitions: BTreeSet<TopicPartition>,
 }
 
-/// Takes decided transactions. Must return at once.
+/// Starts writing the markers of a transaction. It must not block.
 pub trait MarkerSink: Send + Sync + 'static {
     fn send(&self, markers: TransactionMarkers);
 }
@@ -49,14 +50,13 @@ pub struct TransactionShardConfig {
     pub expiration_check_interval_ms: i64,
 }
 
-/// An answer, or the wish for a producer id that only the controller can give.
+/// The response of an operation, or its request to be run again with a fresh producer id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer<T> {
+pub enum Attempt<T> {
     Ready(T),
     NeedsProducerId,
 }
 
-/// Time to look for ids that expired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExpirationTimer;
 
@@ -66,18 +66,9 @@ impl TimerEvent for ExpirationTimer {
     fn key(&self) {}
 }
 
-/// Decided transactions whose records are being written: the producer, and when it was decided, which tells its transactions of one epoch apart.
+/// Decided transactions whose markers are due as soon as the decision is committed.
 #[derive(Debug, Clone, PartialEq)]
-pub struct MarkersDue(Vec<(StrBytes, ProducerIdAndEpoch, i64)>);
-
-fn due(metadata: &TransactionMetadata) -> (StrBytes, ProducerIdAndEpoch, i64) {
-    let decided_ms = metadata.last_update_timestamp_ms;
-    (
-        metadata.transactional_id.clone(),
-        producer_of(metadata),
-        decided_ms,
-    )
-}
+pub struct MarkersDue(Vec<Arc<TransactionMetadata>>);
 
 pub struct TransactionShard {
     config: Arc<TransactionShardConfig>,
@@ -103,37 +94,27 @@ impl TransactionShard {
         self.transactions.get_at(transactional_id, committed)
     }
 
-    /// A transactional id that is not known has no producer.
     fn known(&self, transactional_id: &StrBytes) -> Result<&Arc<TransactionMetadata>, ApiError> {
         let known = self.transactions.get(transactional_id);
         known.ok_or_else(|| ErrorCode::InvalidProducerIdMapping.into())
     }
 }
 
-fn producer_of(metadata: &TransactionMetadata) -> ProducerIdAndEpoch {
-    ProducerIdAndEpoch {
-        producer_id: metadata.producer_id,
-        producer_epoch: metadata.producer_epoch,
-    }
-}
-
-/// The record of a transition; of one to a prepared state the markers come due with it.
+/// Writes the new state. If that is a prepared state, its markers become due.
 fn transition<T>(
     metadata: TransactionMetadata,
     server_version: TransactionVersion,
     answer: T,
 ) -> TransactionOutcome<T> {
-    let due = metadata
-        .state
-        .is_prepared()
-        .then(|| MarkersDue(vec![due(&metadata)]));
-    let mut outcome =
-        TransactionOutcome::with_records(vec![TransactionRecord::new(metadata, server_version)], answer);
-    outcome.pending = due;
+    let record = TransactionRecord::new(metadata, server_version);
+    let decided = record.metadata.clone().filter(|new| new.state.is_prepared());
+    let mut outcome = TransactionOutcome::with_records(vec![record], answer);
+    outcome.pending = decided.map(|decided| MarkersDue(vec![decided]));
     outcome
 }
 
-/// A record of version 0 cannot say that its client raises epochs.
+/// A record of version 0 cannot store that the client uses version 2. The transaction stays usable after this
+/// error, whereas Apache Kafka answers CONCURRENT_TRANSACTIONS for the id until it restarts.
 fn check_recordable(
     client_version: TransactionVersion,
     server_version: TransactionVersion,
@@ -144,9 +125,9 @@ fn check_recordable(
     }
 }
 
-/// Requests.
+/// `client_version` follows from the request's version; `server_version` is the finalized
+/// `transaction.version`.
 impl TransactionShard {
-    /// `new_producer_id` is used if one is needed; else the answer asks for one.
     pub fn init_producer_id(
         &self,
         context: &OperationContext,
@@ -155,13 +136,13 @@ impl TransactionShard {
         expected: Option<ProducerIdAndEpoch>,
         new_producer_id: Option<i64>,
         server_version: TransactionVersion,
-    ) -> Result<TransactionOutcome<Answer<Result<ProducerIdAndEpoch, ErrorCode>>>, ApiError> {
+    ) -> Result<TransactionOutcome<Attempt<Result<ProducerIdAndEpoch, ErrorCode>>>, ApiError> {
         let created;
         let (metadata, new_producer_id) = match self.transactions.get(transactional_id) {
             Some(metadata) => (metadata.as_ref(), new_producer_id),
             None => {
                 let Some(producer_id) = new_producer_id else {
-                    return Ok(Outcome::of(Answer::NeedsProducerId));
+                    return Ok(Outcome::of(Attempt::NeedsProducerId));
                 };
                 let id = StrBytes::from_string(transactional_id.to_string());
                 created = TransactionMetadata::new(id, producer_id, timeout_ms, context.now_ms);
@@ -175,17 +156,17 @@ impl TransactionShard {
             server_version,
             context.now_ms,
         ) {
-            Decision::Transition(next) => {
+            TransactionDecision::Transition(next) => {
                 let answer = match next.state.is_prepared() {
-                    // The open transaction goes first: the client has to come again.
+                    // The open transaction is aborted first, and the client has to retry.
                     true => Err(ErrorCode::ConcurrentTransactions),
-                    false => Ok(producer_of(&next)),
+                    false => Ok(next.producer()),
                 };
-                Ok(transition(next, server_version, Answer::Ready(answer)))
+                Ok(transition(next, server_version, Attempt::Ready(answer)))
             }
-            Decision::Done => Ok(Outcome::of(Answer::Ready(Ok(producer_of(metadata))))),
-            Decision::NeedsProducerId => Ok(Outcome::of(Answer::NeedsProducerId)),
-            Decision::Refused(error) => Err(error.into()),
+            TransactionDecision::Done => Ok(Outcome::of(Attempt::Ready(Ok(metadata.producer())))),
+            TransactionDecision::NeedsProducerId => Ok(Outcome::of(Attempt::NeedsProducerId)),
+            TransactionDecision::Refused(error) => Err(error.into()),
         }
     }
 
@@ -200,17 +181,17 @@ impl TransactionShard {
     ) -> Result<TransactionOutcome<()>, ApiError> {
         let metadata = self.known(transactional_id)?;
         match metadata.add_partitions(producer, partitions, client_version, context.now_ms) {
-            Decision::Transition(next) => {
+            TransactionDecision::Transition(next) => {
                 check_recordable(client_version, server_version)?;
                 Ok(transition(next, server_version, ()))
             }
-            Decision::Done => Ok(Outcome::of(())),
-            Decision::NeedsProducerId => Err(ErrorCode::UnknownServerError.into()),
-            Decision::Refused(error) => Err(error.into()),
+            TransactionDecision::Done => Ok(Outcome::of(())),
+            TransactionDecision::NeedsProducerId => Err(ErrorCode::UnknownServerError.into()),
+            TransactionDecision::Refused(error) => Err(error.into()),
         }
     }
 
-    /// Which of `partitions` are in the producer's transaction; the others are answered TRANSACTION_ABORTABLE.
+    /// A partition that is not in the producer's transaction gets TRANSACTION_ABORTABLE.
     pub fn verify_partitions(
         &self,
         transactional_id: &StrBytes,
@@ -238,21 +219,21 @@ impl TransactionShard {
         client_version: TransactionVersion,
         new_producer_id: Option<i64>,
         server_version: TransactionVersion,
-    ) -> Result<TransactionOutcome<Answer<ProducerIdAndEpoch>>, ApiError> {
+    ) -> Result<TransactionOutcome<Attempt<ProducerIdAndEpoch>>, ApiError> {
         let metadata = self.known(transactional_id)?;
         match metadata.end(producer, commit, client_version, new_producer_id, context.now_ms) {
-            Decision::Transition(next) => {
+            TransactionDecision::Transition(next) => {
                 check_recordable(client_version, server_version)?;
-                let answer = ended(&next);
-                Ok(transition(next, server_version, Answer::Ready(answer)))
+                let answer = next_producer(&next);
+                Ok(transition(next, server_version, Attempt::Ready(answer)))
             }
-            Decision::Done => Ok(Outcome::of(Answer::Ready(producer_of(metadata)))),
-            Decision::NeedsProducerId => Ok(Outcome::of(Answer::NeedsProducerId)),
-            Decision::Refused(error) => Err(error.into()),
+            TransactionDecision::Done => Ok(Outcome::of(Attempt::Ready(metadata.producer()))),
+            TransactionDecision::NeedsProducerId => Ok(Outcome::of(Attempt::NeedsProducerId)),
+            TransactionDecision::Refused(error) => Err(error.into()),
         }
     }
 
-    /// Aborts a transaction that has been open for too long, if it still is the same and still late.
+    /// Aborts a timed-out transaction, unless it has ended since `timed_out` listed it.
     pub fn abort_timed_out(
         &self,
         context: &OperationContext,
@@ -260,20 +241,20 @@ impl TransactionShard {
         producer: ProducerIdAndEpoch,
         new_producer_id: Option<i64>,
         server_version: TransactionVersion,
-    ) -> Result<TransactionOutcome<Answer<()>>, ApiError> {
+    ) -> Result<TransactionOutcome<Attempt<()>>, ApiError> {
         let metadata = self.known(transactional_id)?;
-        if producer_of(metadata) != producer || !metadata.is_timed_out(context.now_ms) {
-            return Ok(Outcome::of(Answer::Ready(())));
+        if metadata.producer() != producer || !metadata.is_timed_out(context.now_ms) {
+            return Ok(Outcome::of(Attempt::Ready(())));
         }
         match metadata.fence(server_version, new_producer_id, context.now_ms) {
-            Decision::Transition(next) => Ok(transition(next, server_version, Answer::Ready(()))),
-            Decision::Done => Ok(Outcome::of(Answer::Ready(()))),
-            Decision::NeedsProducerId => Ok(Outcome::of(Answer::NeedsProducerId)),
-            Decision::Refused(error) => Err(error.into()),
+            TransactionDecision::Transition(next) => Ok(transition(next, server_version, Attempt::Ready(()))),
+            TransactionDecision::Done => Ok(Outcome::of(Attempt::Ready(()))),
+            TransactionDecision::NeedsProducerId => Ok(Outcome::of(Attempt::NeedsProducerId)),
+            TransactionDecision::Refused(error) => Err(error.into()),
         }
     }
 
-    /// All partitions have the markers of the transaction that this producer and epoch had decided then; whatever came after it goes on.
+    /// Completes the transaction that was decided at `decided_ms`, now that all its markers are written.
     pub fn complete(
         &self,
         context: &OperationContext,
@@ -283,7 +264,7 @@ impl TransactionShard {
         server_version: TransactionVersion,
     ) -> Result<TransactionOutcome<()>, ApiError> {
         let metadata = self.known(transactional_id)?;
-        if producer_of(metadata) != producer || metadata.last_update_timestamp_ms != decided_ms {
+        if metadata.producer() != producer || metadata.last_update_timestamp_ms != decided_ms {
             return Ok(Outcome::of(()));
         }
         Ok(match metadata.complete(context.now_ms) {
@@ -293,10 +274,10 @@ impl TransactionShard {
     }
 }
 
-/// What EndTxn tells: with what to go on. A new producer id takes over when the markers are written; the client learns it now.
-fn ended(next: &TransactionMetadata) -> ProducerIdAndEpoch {
+/// The id and epoch for the producer's next transaction. The client learns a new id before it takes effect.
+fn next_producer(next: &TransactionMetadata) -> ProducerIdAndEpoch {
     match next.next_producer_id {
-        NO_PRODUCER_ID => producer_of(next),
+        NO_PRODUCER_ID => next.producer(),
         producer_id => ProducerIdAndEpoch {
             producer_id,
             producer_epoch: 0,
@@ -304,14 +285,13 @@ fn ended(next: &TransactionMetadata) -> ProducerIdAndEpoch {
     }
 }
 
-/// Looking at transactions.
 impl TransactionShard {
     pub fn timed_out(&self, now_ms: i64) -> Vec<(StrBytes, ProducerIdAndEpoch)> {
         let late = self
             .transactions
             .iter()
             .filter(|(_, metadata)| metadata.is_timed_out(now_ms));
-        late.map(|(id, metadata)| (id.clone(), producer_of(metadata)))
+        late.map(|(id, metadata)| (id.clone(), metadata.producer()))
             .collect()
     }
 
@@ -343,10 +323,7 @@ impl TransactionShard {
     }
 
     fn next_expiration(&self) -> Effect<ExpirationTimer, ()> {
-        Effect::Schedule {
-            after_ms: self.config.expiration_check_interval_ms,
-            event: ExpirationTimer,
-        }
+        ExpirationTimer.after(self.config.expiration_check_interval_ms)
     }
 }
 
@@ -366,13 +343,10 @@ impl CoordinatorShard for TransactionShard {
 
     fn replay(&mut self, offset: i64, _producer_id: i64, record: TransactionRecord) {
         match record.metadata {
-            Some(metadata) => {
-                self.transactions
-                    .insert(offset, record.transactional_id, metadata);
-            }
-            None => {
-                self.transactions.remove(offset, &record.transactional_id);
-            }
+            Some(metadata) => self
+                .transactions
+                .insert(offset, record.transactional_id, metadata),
+            None => self.transactions.remove(offset, &record.transactional_id),
         }
     }
 
@@ -388,7 +362,7 @@ impl CoordinatorShard for TransactionShard {
         Vec::new()
     }
 
-    /// Transactions that were decided before go on to their end.
+    /// Resumes the transactions that the previous coordinator decided but did not complete.
     fn on_loaded(
         &mut self,
         _context: &OperationContext,
@@ -398,44 +372,32 @@ impl CoordinatorShard for TransactionShard {
             .transactions
             .iter()
             .filter(|(_, metadata)| metadata.state.is_prepared());
-        let due: Vec<_> = prepared.map(|(_, metadata)| due(metadata)).collect();
+        let due: Vec<_> = prepared.map(|(_, metadata)| metadata.clone()).collect();
         let mut outcome = TransactionOutcome::of(());
         outcome.pending = (!due.is_empty()).then_some(MarkersDue(due));
         outcome.effects = vec![self.next_expiration()];
         outcome
     }
 
-    fn on_unloaded(&mut self, _context: &OperationContext) -> Vec<Effect<ExpirationTimer, ()>> {
-        Vec::new()
-    }
-
     fn on_timer(&mut self, context: &OperationContext, _event: ExpirationTimer) -> TransactionOutcome<()> {
-        let mut outcome = TransactionOutcome::with_records(self.expired(context.now_ms), ());
-        outcome.atomic = false;
-        outcome.effects = vec![self.next_expiration()];
-        outcome
+        Outcome::splittable(self.expired(context.now_ms)).with_effects([self.next_expiration()])
     }
 
     fn on_appended(
         &mut self,
         _context: &OperationContext,
-        pending: MarkersDue,
+        MarkersDue(mut due): MarkersDue,
         result: Result<(), ErrorCode>,
     ) -> TransactionOutcome<()> {
-        let still_due = |noted: &(StrBytes, ProducerIdAndEpoch, i64)| {
-            let metadata = self.transactions.get(&noted.0);
-            metadata.is_some_and(|metadata| metadata.state.is_prepared() && due(metadata) == *noted)
-        };
-        let due: Vec<_> = pending.0.into_iter().filter(still_due).collect();
+        // A decision that was undone needs no markers.
+        due.retain(|decided| {
+            self.get(&decided.transactional_id)
+                .is_some_and(|now| Arc::ptr_eq(now, decided))
+        });
         let mut outcome = TransactionOutcome::of(());
         match result {
-            Ok(()) => {
-                for metadata in due.iter().filter_map(|(id, ..)| self.transactions.get(id)) {
-                    self.sink.send(markers_of(metadata));
-                }
-            }
-            // It is on the log and may yet be committed (the wait was too long): the wait goes on. Of what was taken back
-            // nothing is due.
+            Ok(()) => due.iter().for_each(|decided| self.sink.send(markers_of(decided))),
+            // The write timed out, but it is in the log and may still be committed, so the wait continues.
             Err(_) if !due.is_empty() => outcome.pending = Some(MarkersDue(due)),
             Err(_) => {}
         }

@@ -79,7 +79,7 @@ impl Fixture {
         let (answer, pending) = self.write(outcome.unwrap());
         self.commit(pending);
         match answer {
-            Answer::Ready(Ok(producer)) => producer,
+            Attempt::Ready(Ok(producer)) => producer,
             other => panic!("{other:?}"),
         }
     }
@@ -99,8 +99,8 @@ impl Fixture {
         let ended = self.shard.end(&context, &id(), producer, true, V2, None, V2);
         let (answer, pending) = self.write(ended.unwrap());
         match answer {
-            Answer::Ready(producer) => (producer, pending),
-            Answer::NeedsProducerId => panic!("needs a producer id"),
+            Attempt::Ready(producer) => (producer, pending),
+            Attempt::NeedsProducerId => panic!("needs a producer id"),
         }
     }
 
@@ -121,7 +121,7 @@ fn new_transactional_id_needs_a_producer_id() {
     let fixture = Fixture::new();
     let context = fixture.context(NOW);
     let outcome = fixture.shard.init_producer_id(&context, &id(), 1, None, None, V2);
-    assert_eq!(outcome.unwrap().response, Answer::NeedsProducerId);
+    assert_eq!(outcome.unwrap().response, Attempt::NeedsProducerId);
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn init_while_a_transaction_is_open_aborts_it() {
         .unwrap();
     assert_eq!(
         outcome.response,
-        Answer::Ready(Err(ErrorCode::ConcurrentTransactions))
+        Attempt::Ready(Err(ErrorCode::ConcurrentTransactions))
     );
     let (_, pending) = fixture.write(outcome);
     fixture.commit(pending);

@@ -1,18 +1,19 @@
-//! Producers, the transaction coordinator and partitions in one seeded world, whose network loses, repeats and reorders every message,
-//! whose coordinator crashes, and where producers are replaced while they live (zombies) or are too slow.
+//! Producers, the transaction coordinator and partitions in one seeded world, whose network loses, repeats
+//! and reorders every message, whose coordinator crashes, and where producers are replaced while they live
+//! (zombies) or are too slow.
 //!
-//! What must hold: a transaction is all or nothing on every partition; what was answered as committed is read, once, in order; what was
-//! answered as aborted is not; epochs never go down; nothing stays open.
+//! What must hold: a transaction is all or nothing on every partition; what was answered as committed is
+//! read, once, in order; what was answered as aborted is not; epochs never go down; nothing stays open.
 //!
-//! A run that fails prints its seed. With `transaction.version` 0 the same world breaks its promise (a delayed EndTxn ends a later
-//! transaction): so the checks can fail.
+//! A run that fails prints its seed. With `transaction.version` 0 the same world breaks its promise (a
+//! delayed EndTxn ends a later transaction): so the checks can fail.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 
 use super::TransactionRecord;
 use super::shard::{
-    Answer, MarkerSink, TransactionMarkers, TransactionOutcome, TransactionShard, TransactionShardConfig,
+    Attempt, MarkerSink, TransactionMarkers, TransactionOutcome, TransactionShard, TransactionShardConfig,
 };
 use super::transaction_state::{ProducerIdAndEpoch, TransactionVersion};
 use crate::coordinator::runtime::shard::{CoordinatorShard, OperationContext};
@@ -347,7 +348,8 @@ impl World {
         }
     }
 
-    /// Another coordinator takes over: it knows what is on the log, and that what was decided has to be carried out.
+    /// Another coordinator takes over: it knows what is on the log, and that what was decided has to be
+    /// carried out.
     fn crash_coordinator(&mut self) {
         self.coordinator_epoch += 1;
         self.tasks.iter_mut().for_each(|task| task.is_over = true);
@@ -373,8 +375,8 @@ impl World {
             .shard
             .init_producer_id(&context, &id, 60_000, None, new_id, self.version);
         match self.apply(NOW_MS, outcome.map_err(|error| error.code)?) {
-            Answer::Ready(answer) => answer,
-            Answer::NeedsProducerId => panic!("it was given one"),
+            Attempt::Ready(answer) => answer,
+            Attempt::NeedsProducerId => panic!("it was given one"),
         }
     }
 
@@ -413,8 +415,8 @@ impl World {
             self.version,
         );
         match self.apply(NOW_MS, ended.map_err(|error| error.code)?) {
-            Answer::Ready(producer) => Ok(producer),
-            Answer::NeedsProducerId => panic!("it was given one"),
+            Attempt::Ready(producer) => Ok(producer),
+            Attempt::NeedsProducerId => panic!("it was given one"),
         }
     }
 
@@ -648,7 +650,8 @@ impl World {
         }
     }
 
-    /// Nothing is lost any more: all that is under way arrives, what is open is aborted, what was decided is carried out.
+    /// Nothing is lost any more: all that is under way arrives, what is open is aborted, what was decided is
+    /// carried out.
     fn heal(&mut self) {
         while let Some(message) = self.network.pop() {
             self.deliver(message);

@@ -1,4 +1,3 @@
-use super::TransactionState::*;
 use super::*;
 
 const NOW: i64 = 1_000_000;
@@ -42,12 +41,12 @@ fn producer(producer_id: i64, producer_epoch: i16) -> ProducerIdAndEpoch {
 type Short = Result<(TransactionState, i64, i16), ErrorCode>;
 
 /// `Done` leaves all as it was, and is marked by the epoch -2.
-fn short(decision: Decision) -> Short {
+fn short(decision: TransactionDecision) -> Short {
     match decision {
-        Decision::Transition(next) => Ok((next.state, next.producer_id, next.producer_epoch)),
-        Decision::Done => Ok((Empty, 0, -2)),
-        Decision::NeedsProducerId => Ok((Empty, 0, -3)),
-        Decision::Refused(error) => Err(error),
+        TransactionDecision::Transition(next) => Ok((next.state, next.producer_id, next.producer_epoch)),
+        TransactionDecision::Done => Ok((Empty, 0, -2)),
+        TransactionDecision::NeedsProducerId => Ok((Empty, 0, -3)),
+        TransactionDecision::Refused(error) => Err(error),
     }
 }
 
@@ -58,7 +57,10 @@ const CONCURRENT: Short = Err(ErrorCode::ConcurrentTransactions);
 const FENCED: Short = Err(ErrorCode::ProducerFenced);
 const MAPPING: Short = Err(ErrorCode::InvalidProducerIdMapping);
 
-fn each_state(version: TransactionVersion, decide: impl Fn(TransactionMetadata) -> Decision) -> Vec<Short> {
+fn each_state(
+    version: TransactionVersion,
+    decide: impl Fn(TransactionMetadata) -> TransactionDecision,
+) -> Vec<Short> {
     STATES
         .iter()
         .map(|state| short(decide(metadata(*state, version))))
@@ -91,7 +93,7 @@ fn init_without_expectation_raises_the_epoch_or_fences() {
 
 #[test]
 fn init_with_the_current_epoch_remembers_it_for_a_retry() {
-    let Decision::Transition(next) =
+    let TransactionDecision::Transition(next) =
         metadata(Empty, V0).init_producer_id(30_000, Some(producer(7, 5)), None, V0, NOW)
     else {
         panic!("refused");
@@ -117,7 +119,7 @@ fn init_with_an_exhausted_epoch_takes_a_new_producer_id() {
     assert_eq!(short(init(None)), NEEDS_ID);
     assert_eq!(short(init(Some(9))), Ok((Empty, 9, 0)));
     // The producer that exhausted it may ask again with what it has.
-    let Decision::Transition(next) =
+    let TransactionDecision::Transition(next) =
         exhausted.init_producer_id(1, Some(producer(7, i16::MAX - 1)), Some(9), V0, NOW)
     else {
         panic!("refused");
@@ -153,13 +155,13 @@ fn add_partitions_in_each_state() {
 
 #[test]
 fn add_partitions_starts_the_clock_once_and_keeps_what_was_added() {
-    let Decision::Transition(first) =
+    let TransactionDecision::Transition(first) =
         metadata(CompleteAbort, V0).add_partitions(producer(7, 5), &[partition(0)].into(), V0, NOW)
     else {
         panic!("refused");
     };
     assert_eq!(first.start_timestamp_ms, NOW);
-    let Decision::Transition(second) =
+    let TransactionDecision::Transition(second) =
         first.add_partitions(producer(7, 5), &[partition(1)].into(), V0, NOW + 5)
     else {
         panic!("refused");
@@ -170,7 +172,7 @@ fn add_partitions_starts_the_clock_once_and_keeps_what_was_added() {
     );
     assert_eq!(second.partitions, [partition(0), partition(1)].into());
     let known = second.add_partitions(producer(7, 5), &[partition(1)].into(), V0, NOW);
-    assert_eq!(known, Decision::Done);
+    assert_eq!(known, TransactionDecision::Done);
 }
 
 #[test]
@@ -245,11 +247,11 @@ fn end_of_version_2_that_comes_again_in_each_state() {
 #[test]
 fn late_end_of_an_earlier_transaction_never_ends_a_later_one() {
     let ongoing = metadata(Ongoing, V2);
-    let Decision::Transition(prepared) = ongoing.end(producer(7, 5), true, V2, None, NOW) else {
+    let TransactionDecision::Transition(prepared) = ongoing.end(producer(7, 5), true, V2, None, NOW) else {
         panic!("refused");
     };
     let complete = prepared.complete(NOW).unwrap();
-    let Decision::Transition(second) =
+    let TransactionDecision::Transition(second) =
         complete.add_partitions(producer(7, 6), &[partition(3)].into(), V2, NOW)
     else {
         panic!("refused");
@@ -264,7 +266,7 @@ fn end_with_an_exhausted_epoch_goes_on_with_a_new_producer_id() {
     ongoing.producer_epoch = i16::MAX - 1;
     let last = producer(7, i16::MAX - 1);
     assert_eq!(short(ongoing.end(last, true, V2, None, NOW)), NEEDS_ID);
-    let Decision::Transition(prepared) = ongoing.end(last, true, V2, Some(9), NOW) else {
+    let TransactionDecision::Transition(prepared) = ongoing.end(last, true, V2, Some(9), NOW) else {
         panic!("refused");
     };
     assert_eq!(
@@ -285,14 +287,15 @@ fn end_with_an_exhausted_epoch_goes_on_with_a_new_producer_id() {
         (9, 0, -1)
     );
     // Asked again.
-    assert_eq!(complete.end(last, true, V2, None, NOW), Decision::Done);
+    assert_eq!(complete.end(last, true, V2, None, NOW), TransactionDecision::Done);
     assert_eq!(short(complete.end(last, false, V2, None, NOW)), INVALID);
 }
 
 #[test]
 fn fence_raises_the_epoch_once_whatever_the_version() {
     for version in [V0, TransactionVersion::V1, V2] {
-        let Decision::Transition(fenced) = metadata(Ongoing, version).fence(version, None, NOW) else {
+        let TransactionDecision::Transition(fenced) = metadata(Ongoing, version).fence(version, None, NOW)
+        else {
             panic!("refused");
         };
         assert_eq!((fenced.state, fenced.producer_epoch), (PrepareAbort, 6));
@@ -333,7 +336,7 @@ fn only_an_open_transaction_times_out() {
 #[test]
 fn each_decision_of_an_epoch_has_a_time_of_its_own() {
     let next = |decision| match decision {
-        Decision::Transition(next) => next,
+        TransactionDecision::Transition(next) => next,
         other => panic!("{other:?}"),
     };
     let mut current = metadata(Empty, V0);

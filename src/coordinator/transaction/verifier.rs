@@ -22,12 +22,12 @@ use crate::metadata::NO_LEADER;
 use crate::protocol::ErrorCode;
 use crate::replica::{ReplicaError, ReplicaManager, VerificationGuards};
 
-/// What a client's version of a request lets the broker do (`TransactionSupportedOperation`).
+/// What the client's request version supports (Kafka's `TransactionSupportedOperation`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SupportedOperation {
-    /// Partitions must have been added; the client takes INVALID_TXN_STATE for one that was not.
+    /// The client adds partitions itself, and gets INVALID_TXN_STATE for one that it did not add.
     DefaultError,
-    /// The same, and the client takes TRANSACTION_ABORTABLE.
+    /// The client adds partitions itself, and understands TRANSACTION_ABORTABLE.
     GenericError,
     /// The write itself adds the partition (`transaction.version` 2).
     AddPartition,
@@ -40,9 +40,9 @@ impl SupportedOperation {
 }
 
 #[derive(Debug, Default)]
-pub struct Verified {
+pub struct VerifiedPartitions {
     pub guards: VerificationGuards,
-    /// Partitions that may not be written to, by the word of their transaction coordinator or their own.
+    /// The partitions that the producer may not write to.
     pub errors: HashMap<TopicPartition, ErrorCode>,
 }
 
@@ -50,12 +50,12 @@ pub struct TransactionVerifier {
     replica_manager: Arc<ReplicaManager>,
     coordinator: Arc<TransactionCoordinatorService>,
     remote: BrokerChannel<VerificationEntry>,
-    /// `add.partitions.to.txn.retry.backoff.ms`, and for how long.
+    /// The longest pause between two tries, and (`retry_max`) the time after which no try follows.
     retry_backoff: Duration,
     retry_max: Duration,
 }
 
-/// After the first time, which comes at once.
+/// The first retry is immediate. The pause before the next ones starts at this value and doubles.
 const FIRST_BACKOFF: Duration = Duration::from_millis(1);
 
 impl TransactionVerifier {
@@ -76,31 +76,31 @@ impl TransactionVerifier {
         }
     }
 
-    /// `partitions` are led here, each with the first sequence that is to be written (-1: none).
+    /// Each partition comes with the first sequence number to be written, or -1.
     pub async fn verify(
         &self,
         transaction: Transaction,
         operation: SupportedOperation,
         partitions: &[(TopicPartition, i32)],
-    ) -> Verified {
+    ) -> VerifiedPartitions {
         if !self.replica_manager.verifies_transactions() && !operation.supports_epoch_bump() {
-            return Verified::default();
+            return VerifiedPartitions::default();
         }
         let deadline = Instant::now() + self.retry_max;
         let mut backoff = Duration::ZERO;
         loop {
             let requests = requests(&transaction, operation, partitions);
-            let begun = self.begin(&requests).await;
-            if begun.guards.is_empty() {
-                return begun;
+            let verified = self.take_guards(&requests).await;
+            if verified.guards.is_empty() {
+                return verified;
             }
-            let asked = begun.guards.keys().cloned().collect();
-            let mut answers = self.ask(transaction.clone(), operation, asked).await;
+            let asked = verified.guards.keys().cloned().collect();
+            let mut answers = self.ask_coordinator(transaction.clone(), operation, asked).await;
             if !operation.supports_epoch_bump() {
-                return sorted_out(begun, answers, operation);
+                return apply_answers(verified, answers, operation);
             }
             let is_accepted = answers.iter().all(|(_, error)| *error == ErrorCode::None);
-            if is_accepted && self.has_lost_guards(&requests, &begun.guards).await {
+            if is_accepted && self.has_lost_guards(&requests, &verified.guards).await {
                 // The append would fail with INVALID_TXN_STATE, which is fatal to the producer.
                 for (_, error) in &mut answers {
                     *error = ErrorCode::ConcurrentTransactions;
@@ -110,75 +110,56 @@ impl TransactionVerifier {
                 .iter()
                 .any(|(_, error)| *error == ErrorCode::ConcurrentTransactions);
             if !must_retry || Instant::now() >= deadline {
-                return sorted_out(begun, answers, operation);
+                return apply_answers(verified, answers, operation);
             }
-            self.wait_for_end(&transaction, &mut backoff).await;
+            // The producer's previous transaction is still ending. A local coordinator tells when it has.
+            match self.coordinator.ended(&transaction.transactional_id) {
+                Some(mut ended) => drop(tokio::time::timeout(self.retry_backoff, ended.changed()).await),
+                None if backoff.is_zero() => {}
+                None => tokio::time::sleep(backoff).await,
+            }
+            backoff = (backoff * 2).min(self.retry_backoff).max(FIRST_BACKOFF);
         }
     }
 
-    /// The markers of a transaction are mostly written in no time: who asks meanwhile goes on when they are.
-    async fn wait_for_end(&self, transaction: &Transaction, backoff: &mut Duration) {
-        let ended = self.coordinator.ended(&transaction.transactional_id);
-        match ended {
-            // It has ended, or is given up, or takes long: the coordinator is asked again.
-            Some(mut ended) => drop(tokio::time::timeout(self.retry_backoff, ended.changed()).await),
-            // It has ended since, or this is not its coordinator any more.
-            None => return self.pause(backoff).await,
-        }
-        self.lengthen(backoff);
-    }
-
-    /// Not at all the first time.
-    async fn pause(&self, backoff: &mut Duration) {
-        if !backoff.is_zero() {
-            tokio::time::sleep(*backoff).await;
-        }
-        self.lengthen(backoff);
-    }
-
-    fn lengthen(&self, backoff: &mut Duration) {
-        *backoff = (*backoff * 2).clamp(FIRST_BACKOFF, self.retry_backoff.max(FIRST_BACKOFF));
-    }
-
-    /// Guards, and the partitions that know a later epoch of the producer.
-    async fn begin(&self, requests: &[(TopicPartition, VerificationRequest)]) -> Verified {
-        let mut begun = Verified::default();
+    async fn take_guards(&self, requests: &[(TopicPartition, VerificationRequest)]) -> VerifiedPartitions {
+        let mut verified = VerifiedPartitions::default();
         for (partition, request) in requests {
             let started = self.replica_manager.start_verification(partition, *request);
             match started.await {
                 Ok(Some(guard)) => {
-                    begun.guards.insert(partition.clone(), guard);
+                    verified.guards.insert(partition.clone(), guard);
                 }
                 Err(ReplicaError::Log(LogError::InvalidProducerEpoch { .. })) => {
                     let error = ErrorCode::InvalidProducerEpoch;
-                    begun.errors.insert(partition.clone(), error);
+                    verified.errors.insert(partition.clone(), error);
                 }
                 // If this node became the leader before the append, the missing guard would be fatal.
                 Err(ReplicaError::NotLeaderOrFollower { .. }) => {
-                    begun
+                    verified
                         .errors
                         .insert(partition.clone(), ErrorCode::NotLeaderOrFollower);
                 }
-                // Open; or it cannot be begun: then the append fails, too, and says why.
+                // The transaction is already open, or the append will fail with the same error.
                 Ok(None) | Err(_) => {}
             }
         }
-        begun
+        verified
     }
 
-    /// With version 2 a producer goes on at once after a transaction's end. Then the marker of that end may come after the guard was taken and
-    /// before the coordinator is ready for the next transaction: the guard is gone, and another is needed.
+    /// In version 2 a producer starts its next transaction before the markers of the last one are written.
+    /// Such a marker can remove a guard that was just taken, and the verification must then be repeated.
     async fn has_lost_guards(
         &self,
         requests: &[(TopicPartition, VerificationRequest)],
         guards: &VerificationGuards,
     ) -> bool {
-        let now = self.begin(requests).await.guards;
+        let now = self.take_guards(requests).await.guards;
         now.iter()
             .any(|(partition, guard)| guards.get(partition) != Some(guard))
     }
 
-    async fn ask(
+    async fn ask_coordinator(
         &self,
         transaction: Transaction,
         operation: SupportedOperation,
@@ -228,26 +209,24 @@ fn requests(
     partitions.iter().map(request).collect()
 }
 
-fn sorted_out(
-    mut verified: Verified,
+fn apply_answers(
+    mut verified: VerifiedPartitions,
     answers: Vec<(TopicPartition, ErrorCode)>,
     operation: SupportedOperation,
-) -> Verified {
+) -> VerifiedPartitions {
     for (partition, error) in answers {
         if error != ErrorCode::None {
             verified.guards.remove(&partition);
-            verified.errors.insert(partition, told(error, operation));
+            verified.errors.insert(partition, client_error(error, operation));
         }
     }
     verified
 }
 
-/// What becomes of a coordinator's answer on its way to a client.
-fn told(error: ErrorCode, operation: SupportedOperation) -> ErrorCode {
+/// Replaces the coordinator's errors that a producer does not expect from a partition leader.
+fn client_error(error: ErrorCode, operation: SupportedOperation) -> ErrorCode {
     match error {
-        // Producers expect this one here.
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-        // And older ones do not know this one.
         ErrorCode::TransactionAbortable if operation == SupportedOperation::DefaultError => {
             ErrorCode::InvalidTxnState
         }

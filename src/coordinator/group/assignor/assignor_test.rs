@@ -201,8 +201,8 @@ fn uniform_takes_nothing_that_no_target_assignment_can_have() {
     assert_eq!(sizes(&assignment), [1, 1]);
 }
 
-/// A thousand members and ten thousand partitions, and one member more: what an assignor costs is counted here, so that
-/// one that became quadratic is noticed. The limit is far above what is measured.
+/// A thousand members and ten thousand partitions, and one member more: what an assignor costs is counted
+/// here, so that one that became quadratic is noticed. The limit is far above what is measured.
 #[test]
 fn large_group_is_assigned_in_milliseconds() {
     for assignor in Assignor::ALL {

@@ -1,5 +1,5 @@
-//! The same answers as Apache Kafka 4.4.0 for 800 groups (tests/golden/assignor). Equal, not only as balanced and as sticky: the
-//! generator makes Apache Kafka walk its maps in the order that is used here.
+//! The same answers as Apache Kafka 4.4.0 for 800 groups (tests/golden/assignor). Equal, not only as balanced
+//! and as sticky: the generator makes Apache Kafka walk its maps in the order that is used here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;

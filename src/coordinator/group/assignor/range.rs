@@ -1,16 +1,15 @@
-//! The assignor `range`. Pure.
+//! The `range` assignor. Pure.
 //!
-//! Each topic's partitions are cut into as many contiguous ranges as it has subscribers, the first ones longer by one, and
-//! dealt in the order of members. Topics with as many partitions and the same subscribers are cut alike: joins find the
-//! same partition number of each at one member.
+//! Each topic is cut into one contiguous range for each subscriber; the first ranges are one partition longer
+//! if needed. Topics with the same size and subscribers are cut alike, so a member that joins their records
+//! finds the same partition numbers of each.
 //!
-//! Members stand in the order of their instance ids, those without one after them by member id: a static member that
-//! comes back under another member id has the same place, and so the same partitions. What members have now counts for
-//! nothing.
+//! Members are sorted by instance id, so a static member gets the same partitions after a restart. Dynamic
+//! members follow, sorted by member id. The previous assignment is ignored.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -18,51 +17,47 @@ use uuid::Uuid;
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions};
 use crate::protocol::StrBytes;
 
-/// A topic while its ranges are dealt.
-struct Topic {
+/// Hands out the partitions of one topic.
+#[derive(Default)]
+struct TopicRanges {
     partition_count: i32,
     subscribers: i32,
-    /// Subscribers that have been dealt a range.
-    dealt: i32,
+    /// The number of subscribers that have their range.
+    served: i32,
     next: i32,
 }
 
-impl Topic {
-    /// The next range; empty once the partitions are at an end.
-    fn deal(&mut self) -> std::ops::Range<i32> {
-        let extra = i32::from(self.dealt < self.partition_count % self.subscribers);
+impl TopicRanges {
+    /// The range is empty if no partition is left.
+    fn next_range(&mut self) -> std::ops::Range<i32> {
+        let extra = i32::from(self.served < self.partition_count % self.subscribers);
         let start = self.next;
         self.next = self
             .partition_count
             .min(start + self.partition_count / self.subscribers + extra);
-        self.dealt += 1;
+        self.served += 1;
         start..self.next
     }
 }
 
 pub fn assign(group: &GroupSpec) -> GroupAssignment {
-    let mut dealing: HashMap<Uuid, Topic> = HashMap::new();
+    let mut ranges: HashMap<Uuid, TopicRanges> = HashMap::new();
     for member in group.members.values() {
         for topic_id in member.subscribed_topic_ids.iter() {
-            match dealing.entry(*topic_id) {
-                Entry::Occupied(mut topic) => topic.get_mut().subscribers += 1,
-                Entry::Vacant(place) => {
-                    place.insert(Topic {
-                        partition_count: group.partition_count(topic_id),
-                        subscribers: 1,
-                        dealt: 0,
-                        next: 0,
-                    });
-                }
-            }
+            let topic = ranges.entry(*topic_id).or_default();
+            topic.partition_count = group.partition_count(topic_id);
+            topic.subscribers += 1;
         }
     }
 
     let mut assignment = GroupAssignment::new();
-    for (member_id, member) in in_dealing_order(group) {
+    for (member_id, member) in sorted_members(group) {
         let mut partitions = TopicPartitions::new();
         for topic_id in member.subscribed_topic_ids.iter() {
-            let range = dealing.get_mut(topic_id).map(Topic::deal).unwrap_or_default();
+            let range = ranges
+                .get_mut(topic_id)
+                .map(TopicRanges::next_range)
+                .unwrap_or_default();
             if !range.is_empty() {
                 partitions.insert(*topic_id, range.collect());
             }
@@ -72,7 +67,7 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
     assignment
 }
 
-fn in_dealing_order(group: &GroupSpec) -> Vec<(&StrBytes, &MemberSpec)> {
+fn sorted_members(group: &GroupSpec) -> Vec<(&StrBytes, &MemberSpec)> {
     let mut members: Vec<_> = group.members.iter().collect();
     members.sort_by(
         |(left_id, left), (right_id, right)| match (&left.instance_id, &right.instance_id) {

@@ -1,12 +1,8 @@
-//! The assignor `uniform` for a group whose members are all subscribed to the same topics. Pure.
+//! The `uniform` assignor for a group whose members all subscribe to the same topics. Pure.
 //!
-//! Balance before stickiness: each member's quota is the number of partitions by the number of members, and one more for
-//! as many members as there are partitions left over: for those that have one more already, as far as their places in the order of
-//! members allow, else for the last. A member keeps what it has up to its quota; what it gives up and what nobody has goes to
-//! members below theirs, in the order of members.
-//!
-//! The cost is that of what is unassigned and of one look at each member's topics: assignments that stay are shared, not
-//! copied.
+//! Each member's quota is the number of partitions divided by the number of members. The remainder raises
+//! some quotas by one, preferably those of members that already have that many partitions. A member keeps its
+//! partitions up to its quota. The rest, and those without an owner, go to the members below their quota.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +27,7 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
         let may_have_extra = extra > 0;
         let mut room = least + usize::from(may_have_extra);
         let kept = keep(&member.assignment, subscribed, &mut room, &mut unassigned);
-        // Who does not fill the larger quota leaves it to a member that may, while enough of them follow.
+        // A member that does not fill the larger quota passes it on, as long as enough members follow.
         let leaves_extra = room > 0 && may_have_extra && group.members.len() - index > extra;
         room -= usize::from(leaves_extra);
         extra -= usize::from(may_have_extra && !leaves_extra);
@@ -55,7 +51,7 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
     assignment
 }
 
-/// The partitions that no member has, and the number of all.
+/// Returns the partitions without an owner, and the number of all partitions.
 fn unassigned_partitions(group: &GroupSpec, subscribed: &BTreeSet<Uuid>) -> (Vec<(Uuid, i32)>, usize) {
     let mut assigned: BTreeMap<Uuid, Vec<bool>> = BTreeMap::new();
     let mut total = 0;
@@ -88,8 +84,8 @@ fn unassigned_partitions(group: &GroupSpec, subscribed: &BTreeSet<Uuid>) -> (Vec
     (unassigned, total)
 }
 
-/// What a member keeps of what it has: of the subscribed topics, as many partitions as it has room for. The rest of them
-/// goes to `unassigned`.
+/// Returns up to `room` of the member's partitions of subscribed topics, and reduces `room` by as many. The
+/// surplus is added to `unassigned`.
 fn keep(
     present: &Arc<TopicPartitions>,
     subscribed: &BTreeSet<Uuid>,
@@ -106,7 +102,6 @@ fn keep(
             *room -= partitions.len();
             continue;
         }
-        // What is over is a tail of the set.
         let surplus = partitions
             .iter()
             .skip(*room)

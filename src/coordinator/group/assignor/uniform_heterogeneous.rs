@@ -1,18 +1,12 @@
-//! The assignor `uniform` for a group whose members are subscribed to different topics. Pure.
+//! The `uniform` assignor for a group whose members subscribe to different topics. Pure.
 //!
-//! ```text
-//! keep       what members have of what they are still subscribed to
-//! assign     what nobody has, topic by topic, to the subscriber that has least
-//! balance    topic by topic, from the subscribers that have most to those that have least, until no partition moves or
-//!            the turns are used up
-//! ```
-//! Topics come in the order of partitions a subscriber, most first: those that few can take are dealt before those that
-//! can fill the gaps. Where subscribers of a topic have the same subscriptions the outcome is balanced; where subscriptions
-//! overlap otherwise it is nearly so.
+//! 1. Members keep their partitions of the topics that they still subscribe to.
+//! 2. Each partition without an owner goes to the subscriber with the fewest partitions.
+//! 3. Partitions move from the most loaded subscribers to the least loaded, topic by topic.
 //!
-//! Members and topics are numbers in here, so that the loops look into arrays.
-
-mod level;
+//! Topics with the most partitions per subscriber come first, so that the others can fill the gaps. The
+//! result is balanced if the subscribers of each topic have equal subscriptions, and nearly balanced
+//! otherwise. Members and topics are referred to by their index, for speed.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
@@ -20,35 +14,34 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use self::level::Balancer;
+use super::balancer::Balancer;
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, compare_topic_ids};
 use crate::protocol::StrBytes;
 
-/// Turns over all topics. One is enough, and one to see it, unless subscriptions overlap in odd ways; then each is taken to
-/// halve the imbalance.
-const TURNS_MAX: usize = 16;
+/// Limits the passes over all topics. Two are enough unless subscriptions overlap in unusual ways.
+const PASSES_MAX: usize = 16;
 
-const NOBODY: usize = usize::MAX;
+const UNASSIGNED: usize = usize::MAX;
 
-struct Topic {
+struct TopicOwners {
     id: Uuid,
-    /// Members by number, ascending.
+    /// Member indexes in ascending order.
     subscribers: Vec<usize>,
-    /// The member that has each partition, or `NOBODY`.
+    /// The member that has each partition, or `UNASSIGNED`.
     owners: Vec<usize>,
 }
 
-struct Builder<'a> {
+struct AssignmentBuilder<'a> {
     members: Vec<(&'a StrBytes, &'a MemberSpec)>,
-    topics: Vec<Topic>,
+    topics: Vec<TopicOwners>,
     /// How many partitions each member has.
     sizes: Vec<usize>,
-    /// Whether a member has other partitions than before.
+    /// True for each member whose partitions differ from its previous target.
     changed: Vec<bool>,
 }
 
 pub fn assign(group: &GroupSpec) -> GroupAssignment {
-    let mut builder = Builder::new(group);
+    let mut builder = AssignmentBuilder::new(group);
     builder.keep();
     let mut balancer = Balancer::default();
     builder.assign_unassigned(&mut balancer);
@@ -56,10 +49,10 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
     builder.into_assignment()
 }
 
-impl<'a> Builder<'a> {
+impl<'a> AssignmentBuilder<'a> {
     fn new(group: &'a GroupSpec) -> Self {
         let members: Vec<_> = group.members.iter().collect();
-        let mut topics: BTreeMap<Uuid, Topic> = BTreeMap::new();
+        let mut topics: BTreeMap<Uuid, TopicOwners> = BTreeMap::new();
         for (number, (_, member)) in members.iter().enumerate() {
             for topic_id in member.subscribed_topic_ids.iter() {
                 if let Some(topic) = topics.get_mut(topic_id) {
@@ -67,15 +60,15 @@ impl<'a> Builder<'a> {
                     continue;
                 }
                 let count = group.partition_count(topic_id);
-                let topic = Topic {
+                let topic = TopicOwners {
                     id: *topic_id,
                     subscribers: vec![number],
-                    owners: vec![NOBODY; usize::try_from(count).unwrap_or_default()],
+                    owners: vec![UNASSIGNED; usize::try_from(count).unwrap_or_default()],
                 };
                 topics.insert(*topic_id, topic);
             }
         }
-        let mut topics: Vec<Topic> = topics.into_values().collect();
+        let mut topics: Vec<TopicOwners> = topics.into_values().collect();
         topics.sort_by(compare_topics);
         Self {
             sizes: vec![0; members.len()],
@@ -99,11 +92,11 @@ impl<'a> Builder<'a> {
                 for partition in partitions {
                     let index = usize::try_from(*partition).unwrap_or(usize::MAX);
                     match topic.owners.get_mut(index) {
-                        Some(owner) if *owner == NOBODY => {
+                        Some(owner) if *owner == UNASSIGNED => {
                             *owner = number;
                             self.sizes[number] += 1;
                         }
-                        // No such partition, or one that another member has: does not come from a target assignment.
+                        // The partition does not exist or already has an owner.
                         _ => self.changed[number] = true,
                     }
                 }
@@ -113,12 +106,12 @@ impl<'a> Builder<'a> {
 
     fn assign_unassigned(&mut self, balancer: &mut Balancer) {
         for topic in 0..self.topics.len() {
-            if !self.topics[topic].owners.contains(&NOBODY) {
+            if !self.topics[topic].owners.contains(&UNASSIGNED) {
                 continue;
             }
             balancer.begin(&self.topics[topic].subscribers, &self.sizes);
             for partition in 0..self.topics[topic].owners.len() {
-                if self.topics[topic].owners[partition] == NOBODY {
+                if self.topics[topic].owners[partition] == UNASSIGNED {
                     let member = balancer.next_least_loaded(&self.sizes);
                     self.give(topic, partition, member);
                 }
@@ -130,9 +123,9 @@ impl<'a> Builder<'a> {
         let shared: Vec<usize> = (0..self.topics.len())
             .filter(|topic| self.topics[*topic].subscribers.len() >= 2)
             .collect();
-        // The last topic of which a partition moved: to come back to it without another move is the end.
+        // The work is done when a whole pass returns to the topic of the last move.
         let mut last_moved = None;
-        for _ in 0..TURNS_MAX {
+        for _ in 0..PASSES_MAX {
             for topic in &shared {
                 if last_moved == Some(*topic) {
                     return;
@@ -145,13 +138,13 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Whether a partition has moved.
+    /// Returns true if a partition has moved.
     fn balance_topic(&mut self, topic: usize, balancer: &mut Balancer) -> bool {
         let imbalance = balancer.begin(&self.topics[topic].subscribers, &self.sizes);
         if imbalance <= 1 {
             return false;
         }
-        // What each member has of the topic as the turn begins, given up from the last.
+        // Each member gives up its highest partitions first.
         let mut owned: HashMap<usize, Vec<usize>> = HashMap::new();
         for (partition, owner) in self.topics[topic].owners.iter().enumerate() {
             owned.entry(*owner).or_default().push(partition);
@@ -177,7 +170,7 @@ impl<'a> Builder<'a> {
 
     fn give(&mut self, topic: usize, partition: usize, member: usize) {
         let owner = std::mem::replace(&mut self.topics[topic].owners[partition], member);
-        if owner != NOBODY {
+        if owner != UNASSIGNED {
             self.sizes[owner] -= 1;
             self.changed[owner] = true;
         }
@@ -186,19 +179,19 @@ impl<'a> Builder<'a> {
     }
 
     fn into_assignment(self) -> GroupAssignment {
-        let mut anew: Vec<TopicPartitions> = vec![TopicPartitions::new(); self.members.len()];
+        let mut rebuilt: Vec<TopicPartitions> = vec![TopicPartitions::new(); self.members.len()];
         for topic in &self.topics {
             for (partition, owner) in (0..).zip(&topic.owners) {
-                if *owner != NOBODY && self.changed[*owner] {
-                    anew[*owner].entry(topic.id).or_default().insert(partition);
+                if *owner != UNASSIGNED && self.changed[*owner] {
+                    rebuilt[*owner].entry(topic.id).or_default().insert(partition);
                 }
             }
         }
-        let members = self.members.iter().zip(self.changed).zip(anew);
+        let members = self.members.iter().zip(self.changed).zip(rebuilt);
         members
-            .map(|(((id, member), changed), anew)| {
+            .map(|(((id, member), changed), rebuilt)| {
                 let partitions = match changed {
-                    true => Arc::new(anew),
+                    true => Arc::new(rebuilt),
                     false => member.assignment.clone(),
                 };
                 ((*id).clone(), partitions)
@@ -207,9 +200,9 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// By partitions a subscriber, most first; then by number of subscribers, fewest first; then by id.
-fn compare_topics(left: &Topic, right: &Topic) -> Ordering {
-    let weight = |topic: &Topic| topic.owners.len() as f64 / topic.subscribers.len() as f64;
+/// Orders by partitions per subscriber (most first), then by subscribers (fewest first), then by id.
+fn compare_topics(left: &TopicOwners, right: &TopicOwners) -> Ordering {
+    let weight = |topic: &TopicOwners| topic.owners.len() as f64 / topic.subscribers.len() as f64;
     weight(right)
         .total_cmp(&weight(left))
         .then_with(|| left.subscribers.len().cmp(&right.subscribers.len()))

@@ -1,0 +1,105 @@
+//! Picks the subscriber of a topic that takes the next partition, and the one that gives one up. Pure.
+//!
+//! The subscribers are sorted once by load, which is their number of partitions. The least loaded ones form a
+//! range at the front, all at the same level. They take one partition each in turn; then the level is one
+//! higher, and the range grows by the members that already had that load. The most loaded members give
+//! partitions up in the same way from the back.
+//!
+//! A member outside both ranges still has the load that it had at `begin`, so nothing is sorted again.
+
+#[derive(Default)]
+pub struct Balancer {
+    /// Member indexes, sorted by load and then by index.
+    members: Vec<usize>,
+    least: LeastLoaded,
+    most: MostLoaded,
+}
+
+/// The range `members[..end]`, in which `next` takes the next partition.
+#[derive(Default)]
+struct LeastLoaded {
+    end: usize,
+    level: isize,
+    next: usize,
+}
+
+/// The range `members[start..end]`. The members after it have no partition of this topic left.
+#[derive(Default)]
+struct MostLoaded {
+    start: usize,
+    end: usize,
+    level: isize,
+    /// The member just before this position gives up the next partition.
+    next_end: usize,
+}
+
+impl Balancer {
+    /// Starts on a topic that has at least one subscriber. Returns the highest load minus the lowest.
+    pub fn begin(&mut self, subscribers: &[usize], sizes: &[usize]) -> isize {
+        self.members.clear();
+        self.members.extend_from_slice(subscribers);
+        self.members.sort_by_key(|member| (sizes[*member], *member));
+        let count = self.members.len();
+        let (lowest, highest) = (self.load(0, sizes), self.load(count - 1, sizes));
+        self.least = LeastLoaded {
+            end: 0,
+            level: lowest - 1,
+            next: 0,
+        };
+        self.most = MostLoaded {
+            start: count,
+            end: count,
+            level: highest + 1,
+            next_end: count,
+        };
+        highest - lowest
+    }
+
+    fn load(&self, place: usize, sizes: &[usize]) -> isize {
+        sizes[self.members[place]].cast_signed()
+    }
+
+    /// Returns the member that takes the next partition, and assumes that it does.
+    pub fn next_least_loaded(&mut self, sizes: &[usize]) -> usize {
+        if self.least.next >= self.least.end {
+            self.least.level += 1;
+            while self.least.end < self.members.len() && self.load(self.least.end, sizes) == self.least.level
+            {
+                self.least.end += 1;
+            }
+            self.least.next = 0;
+        }
+        let member = self.members[self.least.next];
+        self.least.next += 1;
+        member
+    }
+
+    /// Returns the member that gives up the next partition, and assumes that it does.
+    pub fn next_most_loaded(&mut self, sizes: &[usize]) -> Option<usize> {
+        if self.most.next_end <= self.most.start {
+            let emptied = self.most.end <= self.most.start;
+            self.most.level = match self.most.start.checked_sub(1) {
+                // The whole range was excluded, so the next lower load becomes the level.
+                Some(below) if emptied => self.load(below, sizes),
+                _ => self.most.level - 1,
+            };
+            while self.most.start > 0 && self.load(self.most.start - 1, sizes) == self.most.level {
+                self.most.start -= 1;
+            }
+            self.most.next_end = self.most.end;
+        }
+        self.most.next_end = self.most.next_end.checked_sub(1)?;
+        Some(self.members[self.most.next_end])
+    }
+
+    /// Drops the member that `next_most_loaded` just returned, because it has no partition of this topic.
+    pub fn exclude_most_loaded(&mut self) {
+        self.most.end -= 1;
+        self.members.swap(self.most.next_end, self.most.end);
+    }
+
+    /// True if another move would not improve the balance.
+    pub fn is_balanced(&self) -> bool {
+        self.most.level - self.least.level <= 1
+    }
+}

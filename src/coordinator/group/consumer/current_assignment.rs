@@ -1,0 +1,153 @@
+//! Moves a member one step from its current assignment towards its target. Pure.
+//!
+//! The member first revokes the partitions that it loses, and stays in its epoch until it confirms that. It
+//! then enters the target's epoch and gets the partitions that are free. The others follow once their owners
+//! have revoked them. No partition therefore ever has two owners.
+//!
+//! | state | takes the next step when |
+//! | --- | --- |
+//! | Stable | the target has a newer epoch |
+//! | UnrevokedPartitions | a heartbeat no longer lists any of the partitions to revoke |
+//! | UnreleasedPartitions | any heartbeat arrives |
+//! | Unknown | it rejoins without partitions; otherwise it is fenced |
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::member::{ConsumerMember, MemberState, PartitionEpochs};
+use crate::coordinator::group::assignor::TopicPartitions;
+use crate::protocol::{ApiError, ErrorCode};
+
+/// The inputs of one step.
+pub struct Reconciliation<'a> {
+    pub target_epoch: i32,
+    pub target: &'a TopicPartitions,
+    pub subscribed_topic_ids: &'a BTreeSet<Uuid>,
+    pub has_subscription_changed: bool,
+    /// The partitions that the member reports. `None` means that they are unchanged.
+    pub owned: Option<&'a TopicPartitions>,
+    /// Tells whether any member, including this one, is assigned a partition or has yet to revoke it.
+    pub is_held: &'a dyn Fn(Uuid, i32) -> bool,
+}
+
+impl Reconciliation<'_> {
+    /// Returns the member after the step, which may be unchanged.
+    pub fn next(&self, member: &ConsumerMember) -> Result<ConsumerMember, ApiError> {
+        match member.state {
+            MemberState::Stable if member.member_epoch != self.target_epoch => {
+                Ok(self.step(member, member.member_epoch))
+            }
+            MemberState::UnrevokedPartitions if !self.owns_any_of(&member.pending_revocation) => {
+                Ok(self.step(member, member.member_epoch))
+            }
+            MemberState::Stable | MemberState::UnrevokedPartitions if self.has_subscription_changed => {
+                Ok(self.drop_unsubscribed(member))
+            }
+            MemberState::Stable | MemberState::UnrevokedPartitions => Ok(member.clone()),
+            MemberState::UnreleasedPartitions => Ok(self.step(member, member.member_epoch)),
+            MemberState::Unknown if self.owned.is_some_and(|owned| owned.is_empty()) => {
+                Ok(self.step(member, self.target_epoch))
+            }
+            MemberState::Unknown => Err(ApiError::new(
+                ErrorCode::FencedMemberEpoch,
+                "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin.",
+            )),
+        }
+    }
+
+    /// A member that reports nothing is assumed to own the partitions still.
+    fn owns_any_of(&self, revoked: &PartitionEpochs) -> bool {
+        let Some(owned) = self.owned else { return true };
+        owned.iter().any(|(topic_id, partitions)| {
+            let revoked = revoked.get(topic_id);
+            revoked.is_some_and(|revoked| partitions.iter().any(|partition| revoked.contains_key(partition)))
+        })
+    }
+
+    /// Revokes the topics that the member no longer subscribes to, without waiting for the next target.
+    fn drop_unsubscribed(&self, member: &ConsumerMember) -> ConsumerMember {
+        let mut assigned = (*member.assigned).clone();
+        let mut revoked = (*member.pending_revocation).clone();
+        // Kafka treats a member without subscriptions as changed even if it had no partitions.
+        let has_nothing = self.subscribed_topic_ids.is_empty() && revoked.is_empty();
+        for (topic_id, partitions) in &*member.assigned {
+            if !self.subscribed_topic_ids.contains(topic_id) {
+                assigned.remove(topic_id);
+                revoked.entry(*topic_id).or_default().extend(partitions);
+            }
+        }
+        if assigned.len() == member.assigned.len() && !has_nothing {
+            return member.clone();
+        }
+        let mut next = member.clone();
+        next.advance_to(member.member_epoch);
+        next.assigned = Arc::new(assigned);
+        if !revoked.is_empty() && self.owns_any_of(&revoked) {
+            next.state = MemberState::UnrevokedPartitions;
+            next.pending_revocation = Arc::new(revoked);
+        }
+        next
+    }
+
+    fn step(&self, member: &ConsumerMember, member_epoch: i32) -> ConsumerMember {
+        let none = BTreeSet::new();
+        let mut kept = PartitionEpochs::new();
+        let mut revoked = PartitionEpochs::new();
+        let mut added: Vec<(Uuid, i32)> = Vec::new();
+        let mut has_unreleased = false;
+        let topic_ids: BTreeSet<&Uuid> = self.target.keys().chain(member.assigned.keys()).collect();
+        for topic_id in topic_ids {
+            let is_subscribed = self.subscribed_topic_ids.contains(topic_id);
+            let target = self
+                .target
+                .get(topic_id)
+                .filter(|_| is_subscribed)
+                .unwrap_or(&none);
+            let assigned = member.assigned.get(topic_id);
+            for (partition, epoch) in assigned.into_iter().flatten() {
+                let side = match target.contains(partition) {
+                    true => &mut kept,
+                    false => &mut revoked,
+                };
+                side.entry(*topic_id).or_default().insert(*partition, *epoch);
+            }
+            let had_until_now = member.pending_revocation.get(topic_id);
+            for partition in target {
+                if assigned.is_some_and(|assigned| assigned.contains_key(partition)) {
+                    continue;
+                }
+                let was_its_own = had_until_now.is_some_and(|partitions| partitions.contains_key(partition));
+                match (self.is_held)(*topic_id, *partition) && !was_its_own {
+                    true => has_unreleased = true,
+                    false => added.push((*topic_id, *partition)),
+                }
+            }
+        }
+        let mut next = member.clone();
+        if !revoked.is_empty() && self.owns_any_of(&revoked) {
+            next.advance_to(member_epoch);
+            next.state = MemberState::UnrevokedPartitions;
+            next.assigned = Arc::new(kept);
+            next.pending_revocation = Arc::new(revoked);
+            return next;
+        }
+        for (topic_id, partition) in added {
+            let partitions = kept.entry(topic_id).or_default();
+            partitions.insert(partition, self.target_epoch);
+        }
+        next.advance_to(self.target_epoch);
+        next.state = match has_unreleased {
+            true => MemberState::UnreleasedPartitions,
+            false => MemberState::Stable,
+        };
+        next.assigned = Arc::new(kept);
+        next.pending_revocation = Arc::default();
+        next
+    }
+}
+
+#[cfg(test)]
+#[path = "current_assignment_test.rs"]
+mod current_assignment_test;

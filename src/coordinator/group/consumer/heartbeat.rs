@@ -1,0 +1,371 @@
+//! The ConsumerGroupHeartbeat of a member that joins or stays. Pure.
+//!
+//! 1. `find_member` identifies the sender and checks its epoch.
+//! 2. `change_member` writes the member if it changed, and a new group epoch if the subscriptions did.
+//! 3. `target_for` computes a new target assignment if the group epoch is ahead of it.
+//! 4. `reconcile` moves the member one step towards its target.
+//!
+//! No request waits for another member: each one advances through its own heartbeats.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::current_assignment::Reconciliation;
+use super::group::is_homogeneous;
+use super::leave::revocation_deadline;
+use super::member::{
+    ConsumerMember, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, PartitionEpochs,
+};
+use super::target_assignment::subscribed_topic_ids;
+use super::{ConsumerOperation, records};
+use crate::coordinator::group::assignor::{Assignor, TopicPartitions};
+use crate::coordinator::group::owned;
+use crate::coordinator::group::shard::groups::MemberClaim;
+use crate::coordinator::group::shard::timers::MemberDeadline;
+use crate::coordinator::runtime::TimerEvent;
+use crate::protocol::messages::consumer_group_heartbeat_response::{
+    Assignment, TopicPartitions as ResponseTopic,
+};
+use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+/// The sender of a heartbeat.
+#[derive(Debug, Clone)]
+pub struct HeartbeatClient {
+    pub client_id: StrBytes,
+    pub client_host: StrBytes,
+    /// Becomes the member id if the request has none, which version 0 allows.
+    pub new_member_id: StrBytes,
+}
+
+/// The group's subscriptions after a member's request.
+pub struct SubscriptionChange {
+    pub is_subscription_changed: bool,
+    pub group_epoch: i32,
+    /// Whether all members subscribe to the same topics. `None` means that this has not changed.
+    pub is_homogeneous: Option<bool>,
+}
+
+pub fn heartbeat_error(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
+    // As in Kafka, clients get no details of an internal error.
+    let has_message = error.code != ErrorCode::UnknownServerError;
+    let message = has_message.then(|| StrBytes::from_string(error.message_or_default().to_owned()));
+    ConsumerGroupHeartbeatResponse::default()
+        .with_error_code(error.code.code())
+        .with_error_message(message)
+        .with_member_id(None)
+}
+
+impl ConsumerOperation<'_> {
+    pub fn heartbeat(
+        &mut self,
+        context: &HeartbeatClient,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> Result<ConsumerGroupHeartbeatResponse, ApiError> {
+        let instance_id = request.instance_id.as_ref().map(owned);
+        self.check_capacity(&request.member_id, instance_id.as_ref())?;
+        let member_id = match request.member_id.is_empty() {
+            true => context.new_member_id.clone(),
+            false => owned(&request.member_id),
+        };
+        let owned_partitions = request.topic_partitions.as_ref().map(|topics| {
+            let mut owned_partitions = TopicPartitions::new();
+            for topic in topics {
+                let partitions = owned_partitions.entry(topic.topic_id).or_default();
+                partitions.extend(&topic.partitions);
+            }
+            owned_partitions
+        });
+        let owned_partitions = owned_partitions.as_ref();
+        let sender = MemberClaim::new(&member_id, instance_id.as_ref(), request.member_epoch);
+        let member = self.find_member(sender, owned_partitions)?;
+        let updated = updated_member(&member, context, request);
+        let change = self.change_member(&member, &updated)?;
+        let target = self.target_for(&change, &member, &updated);
+        let updated = self.reconcile(updated, target, &change, owned_partitions)?;
+        let session = MemberDeadline::Session.of(self.group.group_id(), &updated.member_id);
+        self.effects.push(session.after(self.settings.session_timeout_ms));
+
+        let is_subscribing =
+            request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+        let is_full_request =
+            request.rebalance_timeout_ms != -1 && is_subscribing && request.topic_partitions.is_some();
+        let sends_assignment = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH
+            || is_full_request
+            || member.assigned != updated.assigned;
+        Ok(ConsumerGroupHeartbeatResponse::default()
+            .with_error_message(None)
+            .with_member_id(Some(updated.member_id.clone()))
+            .with_member_epoch(updated.member_epoch)
+            .with_heartbeat_interval_ms(self.settings.heartbeat_interval_ms as i32)
+            .with_assignment(sends_assignment.then(|| assignment(&updated.assigned))))
+    }
+
+    pub fn check_capacity(
+        &self,
+        member_id: &StrBytes,
+        instance_id: Option<&StrBytes>,
+    ) -> Result<(), ApiError> {
+        let is_replacement = instance_id.is_some_and(|instance| self.group.static_member(instance).is_some());
+        let max = self.config.consumer_group_max_size;
+        if is_replacement || self.group.len() < max || self.group.member(member_id).is_some() {
+            return Ok(());
+        }
+        let message = format!("The consumer group has reached its maximum capacity of {max} members.");
+        Err(ApiError::new(ErrorCode::GroupMaxSizeReached, message))
+    }
+
+    /// Returns the member that sent the heartbeat. A joining member is new, or takes over a static member's
+    /// place.
+    fn find_member(
+        &mut self,
+        sender: MemberClaim,
+        owned: Option<&TopicPartitions>,
+    ) -> Result<ConsumerMember, ApiError> {
+        let (group, member_id) = (self.group, sender.member_id);
+        if sender.epoch != JOIN_GROUP_MEMBER_EPOCH {
+            let member = group.sender(member_id, sender.instance_id)?;
+            check_member_epoch(member, sender.epoch, owned)?;
+            return Ok((**member).clone());
+        }
+        let existing = sender.instance_id.and_then(|id| group.static_member(id));
+        let Some((existing, instance_id)) = existing.zip(sender.instance_id) else {
+            return Ok(group.member_or_new(member_id));
+        };
+        if !existing.uses_classic_protocol() && existing.member_epoch != LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+            let message = format!(
+                "Static member {member_id} with instance id {instance_id} cannot join the group because the \
+                 instance id is owned by {} member.",
+                existing.member_id
+            );
+            return Err(ApiError::new(ErrorCode::UnreleasedInstanceId, message));
+        }
+        Ok(self.replace_member(existing, member_id))
+    }
+
+    /// Moves the assignment of a restarted static member to its new id, in epoch 0.
+    pub fn replace_member(&mut self, existing: &ConsumerMember, member_id: &StrBytes) -> ConsumerMember {
+        let mut member = existing.clone();
+        member.member_id = member_id.clone();
+        member.member_epoch = 0;
+        member.previous_member_epoch = 0;
+        let group_id = self.group.group_id().clone();
+        self.remove_member(&existing.member_id);
+        self.records.push(records::member_metadata(&group_id, &member));
+        let target = self.group.target(&existing.member_id);
+        self.records.push(records::target(&group_id, member_id, &target));
+        self.records.push(records::current_assignment(&group_id, &member));
+        member
+    }
+}
+
+/// Also accepts the previous epoch, because the response that raised it may have been lost.
+fn check_member_epoch(
+    member: &ConsumerMember,
+    member_epoch: i32,
+    owned: Option<&TopicPartitions>,
+) -> Result<(), ApiError> {
+    let current = member.member_epoch;
+    if member_epoch == current {
+        return Ok(());
+    }
+    let comparison = if member_epoch > current {
+        "greater"
+    } else {
+        "smaller"
+    };
+    let missed_response = member_epoch == member.previous_member_epoch && is_subset(owned, &member.assigned);
+    if member_epoch < current && missed_response {
+        return Ok(());
+    }
+    let message = format!(
+        "The consumer group member has a {comparison} member epoch ({member_epoch}) than the one known by the group \
+         coordinator ({current}). The member must abandon all its partitions and rejoin."
+    );
+    Err(ApiError::new(ErrorCode::FencedMemberEpoch, message))
+}
+
+fn is_subset(owned: Option<&TopicPartitions>, assigned: &PartitionEpochs) -> bool {
+    owned.is_some_and(|owned| {
+        owned.iter().all(|(topic_id, partitions)| {
+            let assigned = assigned.get(topic_id);
+            assigned.is_some_and(|assigned| {
+                partitions
+                    .iter()
+                    .all(|partition| assigned.contains_key(partition))
+            })
+        })
+    })
+}
+
+/// Steps 2 to 4, which the JoinGroup of a classic member also takes.
+impl ConsumerOperation<'_> {
+    pub fn change_member(
+        &mut self,
+        member: &ConsumerMember,
+        updated: &ConsumerMember,
+    ) -> Result<SubscriptionChange, ApiError> {
+        let group_id = self.group.group_id().clone();
+        let mut is_names_changed = false;
+        if updated != member {
+            self.records.push(records::member_metadata(&group_id, updated));
+            is_names_changed = updated.subscribed_topic_names != member.subscribed_topic_names;
+        }
+        let is_regex_changed = member.subscribed_topic_regex != updated.subscribed_topic_regex;
+        let is_regex_resolved = self.update_regexes(member, updated)?;
+        // A new pattern raises the epoch only once it is resolved. A classic member can only drop a pattern.
+        let bump = match updated.uses_classic_protocol() {
+            true => is_names_changed || is_regex_changed,
+            false => is_names_changed || is_regex_resolved || self.is_assignor_changed(member, updated),
+        };
+        let mut change = SubscriptionChange {
+            is_subscription_changed: is_names_changed || is_regex_changed,
+            group_epoch: self.group.group_epoch(),
+            is_homogeneous: None,
+        };
+        if bump || self.group.has_metadata_expired(self.now_ms) {
+            self.update_subscription_metadata(bump, member, updated, &mut change);
+        }
+        Ok(change)
+    }
+
+    fn is_assignor_changed(&self, member: &ConsumerMember, updated: &ConsumerMember) -> bool {
+        let default = || StrBytes::from_static_str(self.config.default_assignor().name());
+        let current = self.group.preferred_server_assignor(None, None);
+        let next = self.group.preferred_server_assignor(Some(member), Some(updated));
+        current.unwrap_or_else(default) != next.unwrap_or_else(default)
+    }
+
+    fn update_subscription_metadata(
+        &mut self,
+        bump: bool,
+        member: &ConsumerMember,
+        updated: &ConsumerMember,
+        change: &mut SubscriptionChange,
+    ) {
+        let regexes = self.group.regexes_with(member, updated);
+        let topics = self.group.topics_with(member, updated);
+        let hash = self.hashes.group_hash(&topics, self.image);
+        let is_replacement = updated
+            .instance_id
+            .as_ref()
+            .is_some_and(|instance| self.group.static_member(instance).is_some());
+        let is_new = self.group.member(&updated.member_id).is_none() && !is_replacement;
+        let members = self.group.len() + usize::from(is_new);
+        change.is_homogeneous = Some(is_homogeneous(&regexes, &topics, members));
+        if bump || hash != self.group.metadata_hash() {
+            change.group_epoch += 1;
+            let record = records::group_epoch(self.group.group_id(), change.group_epoch, hash);
+            self.records.push(record);
+            tracing::info!(
+                group = %self.group.group_id(), epoch = change.group_epoch, hash, "the group is in a new epoch"
+            );
+        }
+        self.group.set_refreshed(self.now_ms, change.group_epoch);
+        if self.group.has_subscription_metadata_record() {
+            let record = records::subscription_metadata_tombstone(self.group.group_id());
+            self.records.push(record);
+        }
+    }
+
+    /// Returns the assignment epoch and the member's target. A new target waits for the assignment interval.
+    pub fn target_for(
+        &mut self,
+        change: &SubscriptionChange,
+        member: &ConsumerMember,
+        updated: &ConsumerMember,
+    ) -> (i32, Arc<TopicPartitions>) {
+        let current_epoch = self.group.assignment_epoch();
+        let last_ms = self.group.assignment_timestamp_ms();
+        let interval_ms = self.settings.assignment_interval_ms;
+        // If the clock was set back, `last_ms` is in the future and must not delay the assignment.
+        let waits = (last_ms..last_ms.saturating_add(interval_ms)).contains(&self.now_ms);
+        let may_assign = last_ms == 0 || !waits;
+        if current_epoch >= change.group_epoch || !may_assign {
+            return (current_epoch, self.group.target_of(updated));
+        }
+        let preferred = self.group.preferred_server_assignor(Some(member), Some(updated));
+        let assignor = preferred.and_then(|name| Assignor::from_name(&name));
+        let assignor = assignor.unwrap_or_else(|| self.config.default_assignor());
+        (change.group_epoch, self.next_target(assignor, change, updated))
+    }
+
+    /// Returns the member after its next step towards the target.
+    pub fn reconcile(
+        &mut self,
+        member: ConsumerMember,
+        (target_epoch, target): (i32, Arc<TopicPartitions>),
+        change: &SubscriptionChange,
+        owned: Option<&TopicPartitions>,
+    ) -> Result<ConsumerMember, ApiError> {
+        if !change.is_subscription_changed && member.is_reconciled_to(target_epoch) {
+            return Ok(member);
+        }
+        let subscribed = subscribed_topic_ids(&member, self.group.regexes(), self.image);
+        let reconciliation = Reconciliation {
+            target_epoch,
+            target: &target,
+            subscribed_topic_ids: &subscribed,
+            has_subscription_changed: change.is_subscription_changed,
+            owned,
+            is_held: &|topic_id, partition| self.group.is_held(topic_id, partition),
+        };
+        let next = reconciliation.next(&member)?;
+        if next == member {
+            return Ok(member);
+        }
+        let record = records::current_assignment(self.group.group_id(), &next);
+        self.records.push(record);
+        if !next.uses_classic_protocol() {
+            self.effects.push(revocation_deadline(self.group, &next));
+        }
+        Ok(next)
+    }
+}
+
+fn assignment(partitions: &PartitionEpochs) -> Assignment {
+    let topics = partitions.iter().map(|(topic_id, partitions)| {
+        ResponseTopic::default()
+            .with_topic_id(*topic_id)
+            .with_partitions(partitions.keys().copied().collect())
+    });
+    Assignment::default().with_topic_partitions(topics.collect())
+}
+
+/// Fields that the request leaves out keep their values.
+fn updated_member(
+    member: &ConsumerMember,
+    context: &HeartbeatClient,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> ConsumerMember {
+    let mut updated = member.clone();
+    let set = |field: &mut Option<StrBytes>, value: &Option<StrBytes>| {
+        if let Some(value) = value {
+            *field = Some(owned(value));
+        }
+    };
+    set(&mut updated.instance_id, &request.instance_id);
+    set(&mut updated.rack_id, &request.rack_id);
+    set(&mut updated.server_assignor, &request.server_assignor);
+    set(
+        &mut updated.subscribed_topic_regex,
+        &request.subscribed_topic_regex,
+    );
+    if request.rebalance_timeout_ms != -1 {
+        updated.rebalance_timeout_ms = request.rebalance_timeout_ms;
+    }
+    if let Some(names) = &request.subscribed_topic_names {
+        let names: BTreeSet<StrBytes> = names.iter().map(|name| owned(&name.0)).collect();
+        if names != *updated.subscribed_topic_names {
+            updated.subscribed_topic_names = Arc::new(names);
+        }
+    }
+    updated.client_id = context.client_id.clone();
+    updated.client_host = context.client_host.clone();
+    updated.classic = None;
+    updated
+}
+
+#[cfg(test)]
+#[path = "heartbeat_test.rs"]
+mod heartbeat_test;

@@ -1,0 +1,163 @@
+//! How a member leaves a consumer group: by its own request, or by missing a deadline. Pure.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::group::ConsumerGroup;
+use super::member::{
+    ConsumerMember, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState, with_epoch, without_epochs,
+};
+use super::{ConsumerOperation, records};
+use crate::coordinator::group::config::GroupSettings;
+use crate::coordinator::group::count_names;
+use crate::coordinator::group::migration::downgrade::may_downgrade_without;
+use crate::coordinator::group::shard::timers::MemberDeadline;
+use crate::coordinator::group::shard::{GroupEffect, GroupOutcome, GroupShard};
+use crate::coordinator::runtime::{OperationContext, TimerEvent};
+use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use crate::protocol::{ApiError, StrBytes};
+
+/// If a member cannot be removed, its deadline fires again after this long.
+const DEADLINE_RETRY_MS: i32 = 500;
+
+impl GroupShard {
+    pub(super) fn consumer_group_leave(
+        &mut self,
+        context: &OperationContext,
+        group_id: &StrBytes,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> Result<GroupOutcome<ConsumerGroupHeartbeatResponse>, ApiError> {
+        let group = self.known_consumer_group(group_id)?;
+        let instance_id = request.instance_id.as_ref();
+        let member = group.sender(&request.member_id, instance_id)?.clone();
+        let response = ConsumerGroupHeartbeatResponse::default()
+            .with_error_message(None)
+            .with_member_id(Some(member.member_id.clone()))
+            .with_member_epoch(request.member_epoch);
+        if instance_id.is_some() && request.member_epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+            // The member intends to return, so it keeps its partitions until its session expires.
+            let mut absent = (*member).clone();
+            absent.member_epoch = LEAVE_GROUP_STATIC_MEMBER_EPOCH;
+            absent.pending_revocation = Arc::default();
+            absent.assigned = Arc::new(with_epoch(&without_epochs(&member.assigned), 0));
+            let record = records::current_assignment(group_id, &absent);
+            return Ok(GroupOutcome::with_records(vec![record], response));
+        }
+        tracing::info!(group = %group_id, member = %member.member_id, "a member has left");
+        let outcome = self.fence_consumer_members(context, group_id, &[member])?;
+        Ok(outcome.map(|()| response))
+    }
+
+    pub fn on_member_deadline(
+        &mut self,
+        context: &OperationContext,
+        group_id: &StrBytes,
+        member_id: &StrBytes,
+        deadline: MemberDeadline,
+    ) -> GroupOutcome<()> {
+        let group = self.known_consumer_group(group_id).ok();
+        let Some(member) = group.and_then(|group| group.member(member_id)).cloned() else {
+            return GroupOutcome::of(());
+        };
+        if matches!(deadline, MemberDeadline::Revocation(epoch) if epoch != member.member_epoch) {
+            return GroupOutcome::of(());
+        }
+        tracing::info!(group = %group_id, member = %member_id, ?deadline, "removing a member that timed out");
+        let retry = deadline
+            .of(group_id, member_id)
+            .after_if_absent(DEADLINE_RETRY_MS);
+        match self.fence_consumer_members(context, group_id, &[member]) {
+            Ok(mut outcome) => {
+                outcome.pending = Some(Box::new(|_, _, result| {
+                    GroupOutcome::of(()).with_effects(result.is_err().then_some(retry))
+                }));
+                outcome
+            }
+            Err(error) => {
+                tracing::warn!(group = %group_id, member = %member_id, %error, "cannot remove the member");
+                GroupOutcome::of(()).with_effects([retry])
+            }
+        }
+    }
+
+    /// Removes members. If only members of the classic protocol remain, the group is downgraded, which can
+    /// fail.
+    pub fn fence_consumer_members(
+        &mut self,
+        context: &OperationContext,
+        group_id: &StrBytes,
+        members: &[Arc<ConsumerMember>],
+    ) -> Result<GroupOutcome<()>, ApiError> {
+        if members.is_empty() {
+            return Ok(GroupOutcome::of(()));
+        }
+        let mut consumer = self.consumer(None, group_id, context.now_ms)?;
+        if may_downgrade_without(consumer.group, members, consumer.config) {
+            let reason = "the last member of the consumer protocol has left";
+            return self.downgrade(context, group_id, members, None, Some(reason));
+        }
+        consumer.fence_members(members);
+        Ok(consumer.finish(()))
+    }
+}
+
+impl ConsumerOperation<'_> {
+    /// Removes the members and the patterns that only they used, and raises the group epoch.
+    fn fence_members(&mut self, members: &[Arc<ConsumerMember>]) {
+        let (group, group_id) = (self.group, self.group.group_id());
+        let mut remaining = group.subscribed_regexes().clone();
+        for member in members {
+            self.remove_member(&member.member_id);
+            count_names(&mut remaining, member.regex(), false);
+        }
+        let mut unused: BTreeSet<StrBytes> = group.subscribed_regexes().keys().cloned().collect();
+        unused.retain(|regex| !remaining.contains_key(regex));
+        let tombstone = |regex| records::regular_expression_tombstone(group_id, regex);
+        self.records.extend(unused.iter().map(tombstone));
+        let topics = group.topics_without(members, &unused);
+        let hash = self.hashes.group_hash(&topics, self.image);
+        let epoch = group.group_epoch() + 1;
+        self.records.push(records::group_epoch(group_id, epoch, hash));
+        if group.len() == members.len() {
+            self.records.push(records::target_metadata(group_id, epoch, 0));
+        }
+    }
+
+    pub(super) fn remove_member(&mut self, member_id: &StrBytes) {
+        let group_id = self.group.group_id();
+        self.records
+            .extend(records::member_tombstones(group_id, member_id));
+        self.effects.extend(cancel_deadlines(group_id, member_id));
+    }
+}
+
+/// Cancels all deadlines but the session, which must still expire if the member's removal is undone.
+pub fn cancel_deadlines(group_id: &StrBytes, member_id: &StrBytes) -> [GroupEffect; 3] {
+    [
+        MemberDeadline::Revocation(0),
+        MemberDeadline::Join,
+        MemberDeadline::Sync,
+    ]
+    .map(|deadline| deadline.of(group_id, member_id).cancel())
+}
+
+/// Gives a member its rebalance timeout to revoke partitions, or cancels that deadline if it has none to
+/// revoke.
+pub fn revocation_deadline(group: &ConsumerGroup, member: &ConsumerMember) -> GroupEffect {
+    let timer = MemberDeadline::Revocation(member.member_epoch).of(group.group_id(), &member.member_id);
+    match member.state == MemberState::UnrevokedPartitions {
+        true => timer.after(member.rebalance_timeout_ms),
+        false => timer.cancel(),
+    }
+}
+
+/// Starts the deadlines of a group that was just loaded.
+pub fn member_deadlines(group: &ConsumerGroup, settings: GroupSettings) -> Vec<GroupEffect> {
+    let mut effects = Vec::new();
+    for (member_id, member) in group.members() {
+        let session = MemberDeadline::Session.of(group.group_id(), member_id);
+        effects.push(session.after(settings.session_timeout_ms));
+        effects.push(revocation_deadline(group, member));
+    }
+    effects
+}

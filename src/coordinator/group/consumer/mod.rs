@@ -1,0 +1,136 @@
+//! The consumer group protocol (KIP-848), in which the coordinator computes the assignment. Pure.
+//!
+//! A ConsumerGroupHeartbeat passes `service`, which validates it, and this file, which finds or creates its
+//! group. `leave` or `heartbeat` then handles it, the latter with the help of `regexes`, `metadata_hash`,
+//! `target_assignment` and `current_assignment`. `group`, `member` and `records` hold the data.
+
+mod current_assignment;
+mod describe;
+pub mod group;
+pub mod heartbeat;
+pub mod leave;
+pub mod member;
+pub mod metadata_hash;
+pub mod records;
+mod regexes;
+mod service;
+mod target_assignment;
+
+use self::group::ConsumerGroup;
+use self::heartbeat::{HeartbeatClient, heartbeat_error};
+use self::member::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
+use self::metadata_hash::TopicHashes;
+use super::classic::fail_parked_requests;
+use super::config::{GroupConfig, GroupSettings};
+use super::migration::upgrade::{upgrade, validate_upgrade};
+use super::owned;
+use super::records::GroupRecord;
+use super::shard::groups::Group;
+use super::shard::{GroupEffect, GroupOutcome, GroupShard};
+use crate::coordinator::runtime::OperationContext;
+use crate::metadata::MetadataImage;
+use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+/// One request or timer at work on a consumer group. It only reads the group and collects records and timers.
+/// The group changes afterwards, when the runtime replays those records.
+pub struct ConsumerOperation<'a> {
+    pub group: &'a ConsumerGroup,
+    pub config: &'a GroupConfig,
+    pub image: &'a MetadataImage,
+    settings: GroupSettings,
+    hashes: &'a mut TopicHashes,
+    new_topics_version: i64,
+    now_ms: i64,
+    records: Vec<GroupRecord>,
+    effects: Vec<GroupEffect>,
+}
+
+impl ConsumerOperation<'_> {
+    pub fn finish<T>(self, response: T) -> GroupOutcome<T> {
+        GroupOutcome::with_records(self.records, response).with_effects(self.effects)
+    }
+}
+
+impl GroupShard {
+    pub fn consumer_group_heartbeat(
+        &mut self,
+        context: &OperationContext,
+        client: &HeartbeatClient,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> Result<GroupOutcome<ConsumerGroupHeartbeatResponse>, ApiError> {
+        let group_id = owned(&request.group_id);
+        if let LEAVE_GROUP_MEMBER_EPOCH | LEAVE_GROUP_STATIC_MEMBER_EPOCH = request.member_epoch {
+            return self.consumer_group_leave(context, &group_id, request);
+        }
+        let is_joining = request.member_epoch == JOIN_GROUP_MEMBER_EPOCH;
+        let mut replies = Vec::new();
+        let creation = match self.groups.get_mut(&group_id) {
+            Some(Group::Consumer(_)) => Ok(GroupOutcome::of(None)),
+            None if is_joining => Ok(GroupOutcome::of(Some(ConsumerGroup::new(group_id.clone())))),
+            Some(Group::Classic(classic)) if is_joining => {
+                validate_upgrade(classic, &self.config)?;
+                // As in Kafka, parked requests are told to join again even if the upgrade then fails.
+                replies = fail_parked_requests(classic, ErrorCode::RebalanceInProgress);
+                upgrade(classic, &self.image, &mut self.topic_hashes).map(|outcome| outcome.map(Some))
+            }
+            Some(_) => Err(not_a_consumer_group(&group_id)),
+            None => {
+                let message = format!("Consumer group {group_id} not found.");
+                Err(ApiError::new(ErrorCode::GroupIdNotFound, message))
+            }
+        };
+        let result = creation.and_then(|creation| {
+            let mut consumer = self.consumer(creation.response.as_ref(), &group_id, context.now_ms)?;
+            (consumer.records, consumer.effects) = (creation.records, creation.effects);
+            let response = consumer.heartbeat(client, request)?;
+            Ok(consumer.finish(response))
+        });
+        match result {
+            Ok(outcome) => Ok(outcome.with_effects(replies)),
+            Err(error) if replies.is_empty() => Err(error),
+            Err(error) => Ok(GroupOutcome::of(heartbeat_error(&error)).with_effects(replies)),
+        }
+    }
+
+    /// Begins an operation on the group with this id, or on `created`, whose records are not replayed yet.
+    pub fn consumer<'a>(
+        &'a mut self,
+        created: Option<&'a ConsumerGroup>,
+        group_id: &StrBytes,
+        now_ms: i64,
+    ) -> Result<ConsumerOperation<'a>, ApiError> {
+        let group = match (created, self.groups.get(group_id)) {
+            (Some(group), _) => group,
+            (None, Some(Group::Consumer(group))) => group,
+            (None, _) => return Err(not_a_consumer_group(group_id)),
+        };
+        Ok(ConsumerOperation {
+            group,
+            config: &self.config,
+            image: &self.image,
+            settings: self.config.of_group(group_id, &self.image),
+            hashes: &mut self.topic_hashes,
+            new_topics_version: self.new_topics_version,
+            now_ms,
+            records: Vec::new(),
+            effects: Vec::new(),
+        })
+    }
+
+    pub fn known_consumer_group(&self, group_id: &StrBytes) -> Result<&ConsumerGroup, ApiError> {
+        match self.groups.get(group_id) {
+            Some(Group::Consumer(group)) => Ok(group),
+            Some(_) => Err(not_a_consumer_group(group_id)),
+            None => Err(ApiError::new(
+                ErrorCode::GroupIdNotFound,
+                format!("Group {group_id} not found."),
+            )),
+        }
+    }
+}
+
+fn not_a_consumer_group(group_id: &StrBytes) -> ApiError {
+    let message = format!("Group {group_id} is not a consumer group.");
+    ApiError::new(ErrorCode::GroupIdNotFound, message)
+}

@@ -1,0 +1,133 @@
+//! The async entry of ConsumerGroupHeartbeat and ConsumerGroupDescribe, with the checks that need no group.
+
+use super::heartbeat::{HeartbeatClient, heartbeat_error};
+use super::member::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
+use crate::coordinator::group::assignor::Assignor;
+use crate::coordinator::group::config::GroupConfig;
+use crate::coordinator::group::migration::classic_members::uuid_text;
+use crate::coordinator::group::service::{GroupCoordinatorService, random_uuid};
+use crate::coordinator::group::shard::GroupShard;
+use crate::coordinator::runtime::coordinator_error;
+use crate::protocol::messages::consumer_group_describe_response::DescribedGroup;
+use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+fn check_assignor(name: &str, assignors: &[Assignor]) -> Result<(), ApiError> {
+    if assignors.iter().any(|assignor| assignor.name() == name) {
+        return Ok(());
+    }
+    // Kafka's message lists them in this order, whatever the order in the configuration.
+    let supported = Assignor::ALL
+        .iter()
+        .filter(|assignor| assignors.contains(assignor));
+    let supported: Vec<&str> = supported.map(|assignor| assignor.name()).collect();
+    let message = format!(
+        "ServerAssignor {name} is not supported. Supported assignors: {}.",
+        supported.join(", ")
+    );
+    Err(ApiError::new(ErrorCode::UnsupportedAssignor, message))
+}
+
+/// The checks are in Kafka's order, so that a request with several faults gets the same message.
+pub fn validate_heartbeat(
+    request: &ConsumerGroupHeartbeatRequest,
+    needs_member_id: bool,
+    config: &GroupConfig,
+) -> Result<(), ApiError> {
+    let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
+    let is_blank = |text: &StrBytes| text.trim().is_empty();
+    let epoch = request.member_epoch;
+    let names_member = needs_member_id || epoch > 0 || epoch == LEAVE_GROUP_MEMBER_EPOCH;
+    if names_member && is_blank(&request.member_id) {
+        return invalid("MemberId can't be empty.");
+    }
+    if is_blank(&request.group_id.0) {
+        return invalid("GroupId can't be empty.");
+    }
+    if request.instance_id.as_ref().is_some_and(is_blank) {
+        return invalid("InstanceId can't be empty.");
+    }
+    if request.rack_id.as_ref().is_some_and(is_blank) {
+        return invalid("RackId can't be empty.");
+    }
+    if epoch == JOIN_GROUP_MEMBER_EPOCH {
+        if request.rebalance_timeout_ms == -1 {
+            return invalid("RebalanceTimeoutMs must be provided in first request.");
+        }
+        if request
+            .topic_partitions
+            .as_ref()
+            .is_none_or(|topics| !topics.is_empty())
+        {
+            return invalid("TopicPartitions must be empty when (re-)joining.");
+        }
+        if request.subscribed_topic_names.is_none() && request.subscribed_topic_regex.is_none() {
+            return invalid(
+                "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
+            );
+        }
+    } else if epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+        if request.instance_id.is_none() {
+            return invalid("InstanceId can't be null.");
+        }
+    } else if epoch < LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+        return invalid("MemberEpoch is invalid.");
+    }
+    match &request.server_assignor {
+        Some(name) => check_assignor(name, &config.consumer_group_assignors),
+        None => Ok(()),
+    }
+}
+
+impl GroupCoordinatorService {
+    pub fn serves_consumer_protocol(&self) -> bool {
+        let features = &self.metadata.image().features;
+        features.level("group.version") >= 1 && self.config.serves_consumer_protocol
+    }
+
+    /// `needs_member_id` is true from version 1, in which the client generates its own id.
+    pub async fn consumer_group_heartbeat(
+        &self,
+        client_id: StrBytes,
+        client_host: StrBytes,
+        needs_member_id: bool,
+        request: ConsumerGroupHeartbeatRequest,
+    ) -> ConsumerGroupHeartbeatResponse {
+        if let Err(error) = validate_heartbeat(&request, needs_member_id, &self.config) {
+            return heartbeat_error(&error);
+        }
+        let partition = self.partition_for(&request.group_id);
+        let client = HeartbeatClient {
+            client_id,
+            client_host,
+            new_member_id: uuid_text(random_uuid()),
+        };
+        let result = self.runtime.write(partition, move |shard, operation| {
+            shard.consumer_group_heartbeat(operation, &client, &request)
+        });
+        result
+            .await
+            .unwrap_or_else(|error| match coordinator_error(error.code) {
+                code if code == error.code => heartbeat_error(&error),
+                // The message of a failed append would mislead the client.
+                code => heartbeat_error(&code.into()).with_error_message(None),
+            })
+    }
+
+    pub async fn describe_consumer_groups(&self, group_ids: Vec<GroupId>) -> Vec<DescribedGroup> {
+        let failed = |id, code| DescribedGroup::default().with_group_id(id).with_error_code(code);
+        let (named, nameless): (Vec<GroupId>, Vec<GroupId>) =
+            group_ids.into_iter().partition(|group_id| !group_id.is_empty());
+        let mut described: Vec<DescribedGroup> = nameless
+            .into_iter()
+            .map(|group_id| failed(group_id, ErrorCode::InvalidGroupId.code()))
+            .collect();
+        let describe = GroupShard::describe_consumer_group;
+        described.extend(self.describe_each(named, describe, failed).await);
+        described
+    }
+}
+
+#[cfg(test)]
+#[path = "service_test.rs"]
+mod service_test;

@@ -1,0 +1,226 @@
+//! Serves JoinGroup, SyncGroup, Heartbeat and LeaveGroup for classic members of a consumer group. Pure.
+//!
+//! Such a member sees its member epoch as the generation, never becomes the leader and waits for no other
+//! member. JoinGroup does the work of a ConsumerGroupHeartbeat, SyncGroup returns the resulting assignment,
+//! and Heartbeat tells the member to join again whenever its assignment can move on.
+
+use indexmap::IndexMap;
+use uuid::Uuid;
+
+use super::downgrade::may_downgrade_with_replaced;
+use super::embedded_protocol as embedded;
+use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroupMember, MemberProtocol};
+use crate::coordinator::group::classic::join::ParkedJoin;
+use crate::coordinator::group::classic::session::leave_each;
+use crate::coordinator::group::classic::sync_error;
+use crate::coordinator::group::consumer::ConsumerOperation;
+use crate::coordinator::group::consumer::group::ConsumerGroup;
+use crate::coordinator::group::consumer::member::{
+    ClassicMemberMetadata, ConsumerMember, MemberState, without_epochs,
+};
+use crate::coordinator::group::owned;
+use crate::coordinator::group::shard::groups::MemberClaim;
+use crate::coordinator::group::shard::timers::MemberDeadline;
+use crate::coordinator::group::shard::{GroupEffect, GroupOutcome, GroupReply, GroupShard};
+use crate::coordinator::runtime::{Effect, OperationContext, TimerEvent, Token};
+use crate::protocol::messages::leave_group_request::MemberIdentity;
+use crate::protocol::messages::{JoinGroupResponse, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+/// Formats an id as Kafka's `Uuid.toString` does.
+pub fn uuid_text(id: Uuid) -> StrBytes {
+    use base64::Engine;
+    let text = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(id.as_bytes());
+    StrBytes::from_string(text)
+}
+
+impl GroupShard {
+    pub fn join_consumer_group(
+        &mut self,
+        context: &OperationContext,
+        join: ParkedJoin,
+    ) -> Result<GroupOutcome<()>, ApiError> {
+        let (group_id, mut joining) = (owned(&join.request.group_id), join.member());
+        let is_new = joining.member_id.is_empty();
+        if is_new {
+            joining.member_id = uuid_text(join.client.random);
+        }
+        let (member_id, instance_id) = (&joining.member_id, joining.group_instance_id.as_ref());
+        let mut consumer = self.consumer(None, &group_id, context.now_ms)?;
+        let group = consumer.group;
+        let protocol = consumer.admit_classic_member(&joining, &join.request.protocol_type)?;
+        if join.client.requires_known_member_id && is_new && instance_id.is_none() {
+            return Ok(join.refused(member_id, ErrorCode::MemberIdRequired));
+        }
+        let replaced = instance_id.and_then(|id| group.static_member(id));
+        let member = match replaced {
+            _ if instance_id.is_some() && !is_new => (**group.sender(member_id, instance_id)?).clone(),
+            Some(replaced) => consumer.replace_member(replaced, member_id),
+            None => group.member_or_new(member_id),
+        };
+        let subscription =
+            embedded::subscription(&protocol.metadata).map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
+        let mut updated = member.clone();
+        updated.update_from_classic(&joining, &subscription);
+        let change = consumer.change_member(&member, &updated)?;
+        let owned_partitions = embedded::owned_partitions(&subscription, consumer.image);
+
+        let mut effects = vec![MemberDeadline::Join.of(&group_id, member_id).cancel()];
+        let last_consumer = replaced.filter(|old| may_downgrade_with_replaced(group, old, consumer.config));
+        let outcome = if let Some(replaced) = last_consumer {
+            let is_target_stale = group.assignment_epoch() < change.group_epoch;
+            if !is_target_stale {
+                let target = (group.assignment_epoch(), group.target_of(&updated));
+                updated = consumer.reconcile(updated, target, &change, Some(&owned_partitions))?;
+            }
+            // A stable classic group hands out the target at once, even if another member still consumes some
+            // of it. Kafka lets that happen.
+            let must_rebalance = is_target_stale || !group.is_reconciled_except(replaced);
+            let reason = must_rebalance.then_some("the group was downgraded during a reassignment");
+            let joined = consumer.finish(());
+            let mut outcome = self.downgrade(context, &group_id, &[], Some(&updated), reason)?;
+            outcome.records.splice(0..0, joined.records);
+            outcome.with_effects(joined.effects)
+        } else {
+            let target = consumer.target_for(&change, &member, &updated);
+            updated = consumer.reconcile(updated, target, &change, Some(&owned_partitions))?;
+            let timer = |deadline: MemberDeadline| deadline.of(&group_id, member_id);
+            effects.push(timer(MemberDeadline::Session).after(joining.session_timeout_ms));
+            effects.push(timer(MemberDeadline::Sync).after(joining.rebalance_timeout_ms));
+            consumer.finish(())
+        };
+        let response = JoinGroupResponse::default()
+            .with_member_id(updated.member_id)
+            .with_generation_id(updated.member_epoch)
+            .with_protocol_type(Some(StrBytes::from_static_str(CONSUMER_PROTOCOL_TYPE)))
+            .with_protocol_name(Some(protocol.name));
+        effects.push(Effect::Reply(join.token, GroupReply::Join(response)));
+        Ok(once_committed(outcome, effects))
+    }
+
+    pub fn sync_consumer_group(
+        &self,
+        request: &SyncGroupRequest,
+        sender: MemberClaim,
+        token: Token,
+    ) -> Result<GroupOutcome<()>, ApiError> {
+        let group = self.known_consumer_group(&request.group_id)?;
+        let (member, classic) = classic_sender(group, sender)?;
+        let protocol = classic.protocols.first().ok_or(ErrorCode::UnknownServerError)?;
+        let differs = |asked: Option<&StrBytes>, own: &str| asked.is_some_and(|asked| **asked != *own);
+        if differs(request.protocol_type.as_ref(), CONSUMER_PROTOCOL_TYPE)
+            || differs(request.protocol_name.as_ref(), &protocol.name)
+        {
+            return Err(ErrorCode::InconsistentGroupProtocol.into());
+        }
+        let timer = |deadline: MemberDeadline| deadline.of(group.group_id(), &member.member_id);
+        if group.assignment_epoch() > member.member_epoch && member.state != MemberState::UnrevokedPartitions
+        {
+            return Ok(GroupOutcome::of(()).with_effects([
+                timer(MemberDeadline::Join).after_if_absent(member.rebalance_timeout_ms),
+                Effect::Reply(token, sync_error(ErrorCode::RebalanceInProgress)),
+            ]));
+        }
+        let assigned = without_epochs(&member.assigned);
+        let assignment = embedded::version(&protocol.metadata)
+            .and_then(|version| embedded::serialize_assignment(&assigned, version, &self.image))
+            .map_err(|_| ErrorCode::UnknownServerError)?;
+        let response = SyncGroupResponse::default()
+            .with_protocol_type(request.protocol_type.clone())
+            .with_protocol_name(request.protocol_name.clone())
+            .with_assignment(assignment);
+        let effects = vec![
+            timer(MemberDeadline::Sync).cancel(),
+            timer(MemberDeadline::Session).after(classic.session_timeout_ms),
+            Effect::Reply(token, GroupReply::Sync(response)),
+        ];
+        Ok(once_committed(GroupOutcome::of(()), effects))
+    }
+
+    /// Removes members of either protocol, because an administrator sends LeaveGroup for both.
+    pub fn leave_consumer_group(
+        &mut self,
+        context: &OperationContext,
+        group_id: &StrBytes,
+        identities: &[MemberIdentity],
+    ) -> Result<GroupOutcome<LeaveGroupResponse>, ApiError> {
+        let group = self.known_consumer_group(group_id)?;
+        let mut leaving = IndexMap::new();
+        let response = leave_each(identities, |identity| {
+            let (member_id, instance_id) = (&identity.member_id, identity.group_instance_id.as_ref());
+            let member = match instance_id.and_then(|id| group.static_member(id)) {
+                Some(member) if member_id.is_empty() => member,
+                _ => group.sender(member_id, instance_id).map_err(|error| error.code)?,
+            };
+            leaving.insert(member.member_id.clone(), member.clone());
+            Ok(())
+        });
+        let outcome =
+            self.fence_consumer_members(context, group_id, &Vec::from_iter(leaving.into_values()))?;
+        Ok(outcome.map(|()| response))
+    }
+}
+
+impl ConsumerOperation<'_> {
+    /// Checks that the member may join. Returns its preferred protocol, which carries its subscription.
+    fn admit_classic_member(
+        &self,
+        member: &ClassicGroupMember,
+        protocol_type: &StrBytes,
+    ) -> Result<MemberProtocol, ApiError> {
+        if self.config.consumer_group_migration_policy.is_disabled() {
+            let group_id = self.group.group_id();
+            let message = format!(
+                "Cannot join the consumer group {group_id} with the classic protocol because the group \
+                 migration is disabled."
+            );
+            return Err(ApiError::new(ErrorCode::InconsistentGroupProtocol, message));
+}
+        self.check_capacity(&member.member_id, member.group_instance_id.as_ref())?;
+        let protocols = &member.protocols;
+        match protocols.first() {
+            Some(first) if self.group.supports_classic_protocols(protocol_type, protocols) => {
+                Ok(first.clone())
+            }
+            _ => Err(ErrorCode::InconsistentGroupProtocol.into()),
+        }
+    }
+}
+
+pub fn classic_heartbeat(
+    group: &ConsumerGroup,
+    sender: MemberClaim,
+) -> Result<GroupOutcome<ErrorCode>, ApiError> {
+    let (member, classic) = classic_sender(group, sender)?;
+    let timer = |deadline: MemberDeadline| deadline.of(group.group_id(), &member.member_id);
+    let session = timer(MemberDeadline::Session).after(classic.session_timeout_ms);
+    let must_rejoin = member.member_epoch < group.assignment_epoch()
+        || member.state == MemberState::UnrevokedPartitions
+        || member.state == MemberState::UnreleasedPartitions && !group.waits_for_unreleased_partition(member);
+    if !must_rejoin {
+        return Ok(GroupOutcome::of(ErrorCode::None).with_effects([session]));
+    }
+    // The time to rejoin runs from the first response that asks for it.
+    let rejoin = timer(MemberDeadline::Join).after_if_absent(member.rebalance_timeout_ms);
+    Ok(GroupOutcome::of(ErrorCode::RebalanceInProgress).with_effects([session, rejoin]))
+}
+
+fn classic_sender<'a>(
+    group: &'a ConsumerGroup,
+    sender: MemberClaim,
+) -> Result<(&'a ConsumerMember, &'a ClassicMemberMetadata), ApiError> {
+    let member = &**group.sender(sender.member_id, sender.instance_id)?;
+    let classic = member.classic.as_deref().ok_or(ErrorCode::UnknownMemberId)?;
+    match member.member_epoch == sender.epoch {
+        true => Ok((member, classic)),
+        false => Err(ErrorCode::IllegalGeneration.into()),
+    }
+}
+
+/// Holds `effects` back until the outcome is committed. If it fails, the runtime answers with the error.
+fn once_committed(mut outcome: GroupOutcome<()>, effects: Vec<GroupEffect>) -> GroupOutcome<()> {
+    outcome.pending = Some(Box::new(|_, _, result| {
+        GroupOutcome::of(()).with_effects(result.map_or(Vec::new(), |()| effects))
+    }));
+    outcome
+}

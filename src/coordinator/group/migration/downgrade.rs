@@ -1,0 +1,127 @@
+//! Converts a consumer group whose remaining members all use the classic protocol into a classic group. Pure.
+//!
+//! The group epoch becomes the generation, and each member's target becomes its assignment.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use super::embedded_protocol as embedded;
+use crate::coordinator::group::classic::ClassicOperation;
+use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupMember};
+use crate::coordinator::group::config::GroupConfig;
+use crate::coordinator::group::consumer::group::ConsumerGroup;
+use crate::coordinator::group::consumer::leave::cancel_deadlines;
+use crate::coordinator::group::consumer::member::ConsumerMember;
+use crate::coordinator::group::consumer::records;
+use crate::coordinator::group::records::GroupRecord;
+use crate::coordinator::group::shard::groups::Group;
+use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
+use crate::coordinator::runtime::OperationContext;
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+/// True if the group should be downgraded when the members in `leaving` are removed.
+pub fn may_downgrade_without(
+    group: &ConsumerGroup,
+    leaving: &[Arc<ConsumerMember>],
+    config: &GroupConfig,
+) -> bool {
+    let left = group.len() - leaving.len();
+    group.all_use_classic_protocol_except(leaving) && left > 0 && may_downgrade(group, left, config)
+}
+
+/// True if the group should be downgraded when the static member `replaced` returns with the classic
+/// protocol.
+pub fn may_downgrade_with_replaced(
+    group: &ConsumerGroup,
+    replaced: &Arc<ConsumerMember>,
+    config: &GroupConfig,
+) -> bool {
+    !replaced.uses_classic_protocol()
+        && group.all_use_classic_protocol_except(std::slice::from_ref(replaced))
+        && may_downgrade(group, group.len(), config)
+}
+
+fn may_downgrade(group: &ConsumerGroup, members: usize, config: &GroupConfig) -> bool {
+    let why_not = if !config.consumer_group_migration_policy.downgrade {
+        "the online downgrade is disabled"
+    } else if members > config.group_max_size {
+        "its group size is greater than classic group max size"
+    } else {
+        return true;
+    };
+    tracing::info!(group = %group.group_id(), why_not, "a consumer group cannot become a classic group");
+    false
+}
+
+impl GroupShard {
+    /// Replaces the group by a classic one without the members in `leaving`. A static member in `joining`
+    /// takes the place of its instance. As for every classic group, the records are written but not replayed.
+    pub fn downgrade(
+        &mut self,
+        context: &OperationContext,
+        group_id: &StrBytes,
+        leaving: &[Arc<ConsumerMember>],
+        joining: Option<&ConsumerMember>,
+        rebalance_reason: Option<&str>,
+    ) -> Result<GroupOutcome<()>, ApiError> {
+        let group = self.known_consumer_group(group_id)?;
+        let replaced = joining.and_then(|joining| group.static_member(joining.instance_id.as_ref()?));
+        let renamed = replaced
+            .zip(joining)
+            .map(|(old, new)| (&old.member_id, &new.member_id));
+        let gone: HashSet<_> = leaving
+            .iter()
+            .chain(replaced)
+            .map(|gone| &gone.member_id)
+            .collect();
+        let staying = group.members().values().map(|member| &**member);
+        let members = staying
+            .filter(|member| !gone.contains(&member.member_id))
+            .chain(joining);
+
+        let mut classic = Box::new(ClassicGroup::new(group_id.clone(), context.now_ms));
+        classic.adopt_consumers(group.group_epoch(), members.clone().map(classic_member));
+        let protocol = classic.protocol_name().cloned().unwrap_or_default();
+        for member in members {
+            if let Some(converted) = classic.member_mut(&member.member_id) {
+                let target = group.target_of(member);
+                converted.assignment = embedded::version(&converted.metadata(&protocol).unwrap_or_default())
+                    .and_then(|version| embedded::serialize_assignment(&target, version, &self.image))
+                    .map_err(|_| cannot_downgrade(group_id))?;
+            }
+        }
+
+        let mut written = records::group_tombstones(group, renamed);
+        written.push(GroupRecord::group_metadata(&classic, &classic.assignments()));
+        let member_ids = group.members().keys();
+        let mut outcome = GroupOutcome::with_records(written, ())
+            .with_effects(member_ids.flat_map(|member_id| cancel_deadlines(group_id, member_id)))
+            .with_effects(
+                ClassicOperation::new(&mut classic, &self.config, context).activate(rebalance_reason),
+            );
+        outcome.replay = false;
+        self.set_group(context.next_offset, group_id, Some(Group::Classic(classic)));
+        tracing::info!(group = %group_id, "converted a consumer group to a classic group");
+        Ok(outcome)
+    }
+}
+
+fn cannot_downgrade(group_id: &StrBytes) -> ApiError {
+    let text = format!("Cannot downgrade the classic group {group_id}: the consumer protocol is malformed.");
+    ApiError::new(ErrorCode::GroupIdNotFound, text)
+}
+
+fn classic_member(member: &ConsumerMember) -> ClassicGroupMember {
+    let classic = member.classic.as_deref();
+    ClassicGroupMember {
+        member_id: member.member_id.clone(),
+        group_instance_id: member.instance_id.clone(),
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        rebalance_timeout_ms: member.rebalance_timeout_ms,
+        session_timeout_ms: classic.map_or(0, |classic| classic.session_timeout_ms),
+        protocols: classic.map_or(Vec::new(), |classic| classic.protocols.clone()),
+        held: Some(member.held_partitions()),
+        ..Default::default()
+    }
+}

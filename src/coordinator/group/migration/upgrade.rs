@@ -1,0 +1,227 @@
+//! Converts a classic group into a consumer group. Pure.
+//!
+//! The group keeps its members and their assignments, and its generation becomes its epoch.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::embedded_protocol as embedded;
+use crate::coordinator::group::assignor::TopicPartitions;
+use crate::coordinator::group::classic::group::ClassicGroupState::Empty;
+use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupMember};
+use crate::coordinator::group::classic::rebalance::cancel_rebalance_timers;
+use crate::coordinator::group::config::GroupConfig;
+use crate::coordinator::group::consumer::group::{ConsumerGroup, GroupChange};
+use crate::coordinator::group::consumer::member::{ConsumerMember, MemberState, with_epoch};
+use crate::coordinator::group::consumer::metadata_hash::TopicHashes;
+use crate::coordinator::group::consumer::records;
+use crate::coordinator::group::records::GroupRecord;
+use crate::coordinator::group::shard::GroupOutcome;
+use crate::coordinator::group::shard::timers::MemberDeadline;
+use crate::coordinator::runtime::TimerEvent;
+use crate::metadata::MetadataImage;
+use crate::protocol::records::consumer_protocol::ConsumerProtocolSubscription;
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+fn cannot_upgrade(group: &ClassicGroup, why: &str) -> ApiError {
+    let group_id = group.group_id();
+    tracing::info!(group = %group_id, why, "a classic group cannot become a consumer group");
+    let message = format!("Cannot upgrade classic group {group_id} to consumer group because {why}.");
+    ApiError::new(ErrorCode::GroupIdNotFound, message)
+}
+
+pub fn validate_upgrade(group: &ClassicGroup, config: &GroupConfig) -> Result<(), ApiError> {
+    let why = if group.is_in(Empty) {
+        return Ok(());
+    } else if !config.consumer_group_migration_policy.upgrade {
+        "online upgrade is disabled"
+    } else if !group.uses_consumer_group_protocol() {
+        "the group does not use the consumer embedded protocol"
+    } else if group.len() > config.consumer_group_max_size {
+        "the group size exceeds the consumer group maximum size"
+    } else {
+        return Ok(());
+    };
+    Err(cannot_upgrade(group, why))
+}
+
+/// Returns the consumer group that replaces `classic`, with the records and timers that make the change.
+pub fn upgrade(
+    classic: &ClassicGroup,
+    image: &MetadataImage,
+    hashes: &mut TopicHashes,
+) -> Result<GroupOutcome<ConsumerGroup>, ApiError> {
+    let (group_id, epoch) = (classic.group_id(), classic.generation_id());
+    let mut group = ConsumerGroup::new(group_id.clone());
+    let mut written = vec![GroupRecord::group_tombstone(group_id)];
+    if !classic.is_in(Empty) {
+        add_members(&mut group, classic, image)?;
+        let hash = match is_target_up_to_date(&group, image) {
+            true => hashes.group_hash(group.subscribed_topics(), image),
+            false => STALE_METADATA_HASH,
+        };
+        group.apply(GroupChange::Epoch(epoch, hash));
+        group.apply(GroupChange::TargetMetadata(epoch, 0));
+        written.extend(records::whole_group(&group));
+        tracing::info!(group = %group_id, "converted a classic group to a consumer group");
+    }
+    let sessions = classic.members().map(|member| {
+        let session = MemberDeadline::Session.of(group_id, &member.member_id);
+        session.after(member.session_timeout_ms)
+    });
+    let effects = sessions.chain(cancel_rebalance_timers(classic));
+    Ok(GroupOutcome::with_records(written, group).with_effects(effects))
+}
+
+fn add_members(
+    group: &mut ConsumerGroup,
+    classic: &ClassicGroup,
+    image: &MetadataImage,
+) -> Result<(), ApiError> {
+    let epoch = classic.generation_id();
+    let (mut members, mut owners, mut claims) = (BTreeMap::new(), HashMap::new(), BTreeSet::new());
+    for old in classic.members() {
+        let assigned = assigned_partitions(classic, old, image)?;
+        let subscription = subscription_of(classic, old)?;
+        if each_partition(&assigned).any(|partition| owners.insert(partition, &old.member_id).is_some()) {
+            // A client's assignor did this, and both members would keep the partition. Kafka fails here too.
+            tracing::warn!(group = %classic.group_id(), "cannot upgrade: a partition is assigned twice");
+            return Err(ErrorCode::UnknownServerError.into());
+        }
+        let mut claimed = match &old.held {
+            Some(held) => held.clone(),
+            None if is_eager(classic) => TopicPartitions::new(),
+            None => embedded::owned_partitions(&subscription, image),
+        };
+        claimed.retain(|topic_id, _| image.topics.by_id(*topic_id).is_some());
+        claims.extend(each_partition(&claimed).map(|partition| (&old.member_id, partition)));
+        let mut member = ConsumerMember::new(old.member_id.clone());
+        member.update_from_classic(old, &subscription);
+        (member.member_epoch, member.previous_member_epoch) = (epoch, epoch);
+        member.assigned = Arc::new(with_epoch(&assigned, epoch));
+        members.insert(old.member_id.clone(), member);
+        let target = Some(Arc::new(assigned));
+        group.apply(GroupChange::Target(old.member_id.clone(), target));
+    }
+    keep_unrevoked_partitions(&mut members, owners, &claims);
+    for (member_id, member) in members {
+        group.apply(GroupChange::Member(member_id, Some(Arc::new(member))));
+    }
+    Ok(())
+}
+
+fn each_partition(topics: &TopicPartitions) -> impl Iterator<Item = (Uuid, i32)> {
+    let topics = topics.iter();
+    topics.flat_map(|(topic_id, partitions)| partitions.iter().map(|partition| (*topic_id, *partition)))
+}
+
+/// Differs from the hash of any topics, so the next heartbeat raises the group epoch.
+const STALE_METADATA_HASH: i64 = 0;
+
+/// True if the classic assignment covers exactly the partitions that are subscribed to now. That is not so in
+/// the middle of a rebalance, or before the leader has noticed a changed topic. Kafka computes a new target
+/// only if the upgrading member changes a subscription, and can otherwise leave partitions unassigned.
+fn is_target_up_to_date(group: &ConsumerGroup, image: &MetadataImage) -> bool {
+    let mut assigned: BTreeMap<Uuid, usize> = BTreeMap::new();
+    for (member_id, target) in group.targets() {
+        let names = group
+            .member(member_id)
+            .map(|member| &*member.subscribed_topic_names);
+        for (topic_id, partitions) in &**target {
+            let topic = image.topics.by_id(*topic_id);
+            let is_wanted = topic.zip(names).is_some_and(|(topic, names)| {
+                let exists = |partition| topic.partitions.contains_key(partition);
+                names.contains(topic.name.as_bytes()) && partitions.iter().all(exists)
+            });
+            if !is_wanted {
+                return false;
+            }
+            *assigned.entry(*topic_id).or_default() += partitions.len();
+        }
+    }
+    let mut topics = group
+        .subscribed_topics()
+        .keys()
+        .filter_map(|name| image.topics.by_name(name));
+    topics.all(|topic| assigned.get(&topic.id).copied().unwrap_or_default() == topic.partitions.len())
+}
+
+/// With these assignors a member revokes everything before it joins, so the partitions that it claims are
+/// ignored. librdkafka claims some if a rebalance begins before the application has taken the last
+/// assignment.
+const EAGER_PROTOCOLS: [&str; 3] = ["range", "roundrobin", "sticky"];
+
+fn is_eager(group: &ClassicGroup) -> bool {
+    group
+        .protocol_name()
+        .is_some_and(|protocol| EAGER_PROTOCOLS.contains(&&**protocol))
+}
+
+/// A cooperative member that has not received its assignment yet still consumes the partitions that it
+/// claimed when it joined. It keeps them as pending revocations, and the members that they are assigned to
+/// (`owners`) have to wait. Kafka hands them out at once, so that two members consume them for a while.
+fn keep_unrevoked_partitions<'a>(
+    members: &mut BTreeMap<StrBytes, ConsumerMember>,
+    mut owners: HashMap<(Uuid, i32), &'a StrBytes>,
+    claims: &BTreeSet<(&'a StrBytes, (Uuid, i32))>,
+) {
+    for &(member_id, key @ (topic_id, partition)) in claims {
+        let owner = owners.get(&key).copied();
+        if owner.is_some_and(|owner| claims.contains(&(owner, key))) {
+            continue;
+        }
+        owners.insert(key, member_id);
+        if let Some(waiting) = owner.and_then(|owner| members.get_mut(owner)) {
+            let assigned = Arc::make_mut(&mut waiting.assigned);
+            let partitions = assigned.entry(topic_id).or_default();
+            partitions.remove(&partition);
+            if partitions.is_empty() {
+                assigned.remove(&topic_id);
+            }
+            if waiting.state == MemberState::Stable {
+                waiting.state = MemberState::UnreleasedPartitions;
+            }
+        }
+        if let Some(keeping) = members.get_mut(member_id) {
+            let pending = Arc::make_mut(&mut keeping.pending_revocation).entry(topic_id);
+            pending.or_default().insert(partition, keeping.member_epoch);
+            keeping.state = MemberState::UnrevokedPartitions;
+        }
+    }
+}
+
+const MALFORMED: &str = "the embedded consumer protocol is malformed";
+
+fn assigned_partitions(
+    classic: &ClassicGroup,
+    member: &ClassicGroupMember,
+    image: &MetadataImage,
+) -> Result<TopicPartitions, ApiError> {
+    if member.assignment.is_empty() {
+        return Ok(TopicPartitions::new());
+    }
+    let assignment =
+        embedded::assignment(&member.assignment).map_err(|_| cannot_upgrade(classic, MALFORMED))?;
+    if assignment.user_data.as_ref().is_some_and(|data| !data.is_empty()) {
+        // A consumer group has no place for the user data.
+        let group_id = classic.group_id();
+        let message = format!(
+            "Cannot upgrade classic group {group_id} to consumer group because an unsupported custom assignor is in \
+             use. Please refer to the documentation or switch to a default assignor before re-attempting the upgrade."
+        );
+        return Err(ApiError::new(ErrorCode::GroupIdNotFound, message));
+    }
+    Ok(embedded::assigned_partitions(&assignment, image))
+}
+
+fn subscription_of(
+    classic: &ClassicGroup,
+    classic_member: &ClassicGroupMember,
+) -> Result<ConsumerProtocolSubscription, ApiError> {
+    // A group has no protocol before its first generation. Kafka fails here too.
+    let protocol = classic.protocol_name().ok_or(ErrorCode::UnknownServerError)?;
+    let metadata = classic_member.metadata(protocol).unwrap_or_default();
+    embedded::subscription(&metadata).map_err(|_| cannot_upgrade(classic, MALFORMED))
+}

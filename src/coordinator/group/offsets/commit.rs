@@ -1,0 +1,194 @@
+//! OffsetCommit and TxnOffsetCommit. Pure.
+//!
+//! Both write the same records. Those of TxnOffsetCommit go into a transactional batch of the producer, and
+//! count only once its commit marker arrives. The handlers have checked that all partitions exist, and have
+//! filled in both the name and the id of each topic.
+
+use std::sync::Arc;
+
+use super::OffsetKey;
+use crate::coordinator::group::consumer::member::ConsumerMember;
+use crate::coordinator::group::owned;
+use crate::coordinator::group::records::GroupRecord;
+use crate::coordinator::group::shard::groups::{Group, MemberClaim};
+use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
+use crate::coordinator::runtime::{OperationContext, ProducerIdAndEpoch, TransactionalAppend};
+use crate::log::VerificationGuard;
+use crate::protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use crate::protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use crate::protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use crate::protocol::records::group::OffsetCommitValue;
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+/// Turns the partitions of one request into records.
+struct CommitWriter {
+    group_id: StrBytes,
+    metadata_length_max: usize,
+    /// A member of a consumer group and the outdated epoch that it sent. It may commit only the partitions
+    /// that it has held since that epoch (KIP-1251).
+    outdated: Option<(Arc<ConsumerMember>, i32)>,
+    records: Vec<GroupRecord>,
+}
+
+impl CommitWriter {
+    /// Returns the partition's error code. An `Err` fails the whole request.
+    fn write(
+        &mut self,
+        topic: &StrBytes,
+        partition: i32,
+        value: OffsetCommitValue,
+    ) -> Result<i16, ErrorCode> {
+        // Kafka measures the length of the Java string.
+        if value.metadata.encode_utf16().count() > self.metadata_length_max {
+            return Ok(ErrorCode::OffsetMetadataTooLarge.code());
+        }
+        if let Some((member, epoch)) = &self.outdated {
+            let held_since = member.epoch_of(value.topic_id, partition);
+            if held_since.is_none_or(|held_since| *epoch < held_since) {
+                return Err(member.stale_epoch_error());
+            }
+        }
+        let key = OffsetKey::new(&self.group_id, topic, partition);
+        self.records.push(GroupRecord::offset_commit(&key, value));
+        Ok(ErrorCode::None.code())
+    }
+}
+
+impl GroupShard {
+    /// `knows_member_epochs` is true from version 9.
+    pub fn commit_offsets(
+        &mut self,
+        context: &OperationContext,
+        request: &OffsetCommitRequest,
+        knows_member_epochs: bool,
+    ) -> Result<GroupOutcome<OffsetCommitResponse>, ApiError> {
+        let (group_id, epoch) = (&request.group_id, request.generation_id_or_member_epoch);
+        let sender = MemberClaim::new(&request.member_id, request.group_instance_id.as_ref(), epoch);
+        let mut writer = self.begin_commit(context, group_id, sender, false, knows_member_epochs)?;
+        let mut response = OffsetCommitResponse::default();
+        for topic in &request.topics {
+            let mut results = OffsetCommitResponseTopic::default();
+            (results.name, results.topic_id) = (topic.name.clone(), topic.topic_id);
+            for partition in &topic.partitions {
+                let value = OffsetCommitValue {
+                    offset: partition.committed_offset,
+                    leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.committed_metadata.clone().unwrap_or_default(),
+                    commit_timestamp: context.now_ms,
+                    expire_timestamp: match request.retention_time_ms {
+                        -1 => -1,
+                        retention_ms => context.now_ms.saturating_add(retention_ms),
+                    },
+                    topic_id: topic.topic_id,
+                    ..Default::default()
+                };
+                let result = OffsetCommitResponsePartition::default()
+                    .with_partition_index(partition.partition_index)
+                    .with_error_code(writer.write(&topic.name, partition.partition_index, value)?);
+                results.partitions.push(result);
+            }
+            response.topics.push(results);
+        }
+        // In the classic protocol a commit also counts as a heartbeat.
+        let renewal = self.with_classic(context, group_id, |group| group.renew_session(sender.member_id));
+        let effects = renewal.unwrap_or_default().effects;
+        Ok(GroupOutcome::with_records(writer.records, response).with_effects(effects))
+    }
+
+    /// `guard` proves to the log that the transaction was verified. `knows_member_epochs` is true from
+    /// version 6.
+    pub fn commit_transactional_offsets(
+        &mut self,
+        context: &OperationContext,
+        request: &TxnOffsetCommitRequest,
+        guard: Option<VerificationGuard>,
+        knows_member_epochs: bool,
+    ) -> Result<GroupOutcome<TxnOffsetCommitResponse>, ApiError> {
+        let for_version = |error| match error {
+            ErrorCode::StaleMemberEpoch if !knows_member_epochs => ErrorCode::IllegalGeneration,
+            error => error,
+        };
+        let (group_id, epoch) = (&request.group_id, request.generation_id_or_member_epoch);
+        let sender = MemberClaim::new(&request.member_id, request.group_instance_id.as_ref(), epoch);
+        let writer = self.begin_commit(context, group_id, sender, true, knows_member_epochs);
+        let mut writer = writer.map_err(for_version)?;
+        let mut response = TxnOffsetCommitResponse::default();
+        for topic in &request.topics {
+            let mut results = TxnOffsetCommitResponseTopic::default();
+            (results.name, results.topic_id) = (topic.name.clone(), topic.topic_id);
+            for partition in &topic.partitions {
+                let value = OffsetCommitValue {
+                    offset: partition.committed_offset,
+                    leader_epoch: partition.committed_leader_epoch,
+                    metadata: partition.committed_metadata.clone().unwrap_or_default(),
+                    commit_timestamp: context.now_ms,
+                    expire_timestamp: -1,
+                    topic_id: topic.topic_id,
+                    ..Default::default()
+                };
+                let written = writer.write(&topic.name, partition.partition_index, value);
+                results.partitions.push(TxnOffsetCommitResponsePartition {
+                    partition_index: partition.partition_index,
+                    error_code: written.map_err(for_version)?,
+                    ..Default::default()
+                });
+            }
+            response.topics.push(results);
+        }
+        let mut outcome = GroupOutcome::with_records(writer.records, response);
+        let producer = ProducerIdAndEpoch::new(request.producer_id.0, request.producer_epoch);
+        outcome.transaction = Some(TransactionalAppend { producer, guard });
+        Ok(outcome)
+    }
+
+    /// Checks that the sender may commit for the group. A negative epoch comes from an admin client or from a
+    /// consumer that assigns its partitions itself; they may commit while the group has no members.
+    fn begin_commit(
+        &mut self,
+        context: &OperationContext,
+        group_id: &StrBytes,
+        sender: MemberClaim,
+        is_transactional: bool,
+        knows_member_epochs: bool,
+    ) -> Result<CommitWriter, ErrorCode> {
+        let mut outdated = None;
+        match self.groups.get(group_id) {
+            None if sender.epoch < 0 => {
+                self.create_classic_group(context.next_offset, context.now_ms, &owned(group_id))
+            }
+            None if knows_member_epochs => return Err(ErrorCode::GroupIdNotFound),
+            None => return Err(ErrorCode::IllegalGeneration),
+            Some(Group::Classic(group)) => group.validate_offset_commit(sender, is_transactional)?,
+            Some(group) if sender.epoch < 0 && group.is_unused() => {}
+            Some(Group::Unserved(group)) => group.validate_member(sender.member_id, sender.epoch)?,
+            // A producer that names no member is fenced by its producer epoch alone (KIP-447).
+            Some(Group::Consumer(_)) if is_transactional && sender.epoch == -1 && sender.is_anonymous() => {}
+            Some(Group::Consumer(group)) => {
+                let member = group.member(sender.member_id).ok_or(ErrorCode::UnknownMemberId)?;
+                if !is_transactional && !member.uses_classic_protocol() && !knows_member_epochs {
+                    return Err(ErrorCode::UnsupportedVersion);
+                }
+                if sender.epoch > member.member_epoch {
+                    return Err(member.stale_epoch_error());
+                }
+                outdated = (sender.epoch < member.member_epoch).then(|| (member.clone(), sender.epoch));
+            }
+        }
+        Ok(CommitWriter {
+            group_id: group_id.clone(),
+            metadata_length_max: self.config.offset_metadata_max_bytes,
+            outdated,
+            records: Vec::new(),
+        })
+    }
+}
+
+#[cfg(test)]
+#[path = "commit_test.rs"]
+mod commit_test;

@@ -1,0 +1,211 @@
+//! The store of a shard's committed offsets, and of those that wait in open transactions. Pure.
+
+mod commit;
+mod delete;
+mod fetch;
+mod replay;
+
+use std::cmp::Ordering;
+use std::collections::{BTreeSet, HashMap};
+
+use uuid::Uuid;
+
+use super::records::GroupRecord;
+use crate::protocol::StrBytes;
+use crate::timeline::TimelineMap;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct OffsetKey {
+    pub group: StrBytes,
+    pub topic: StrBytes,
+    pub partition: i32,
+}
+
+/// Orders by group, topic and partition. Most keys share their strings, so addresses are compared first.
+impl Ord for OffsetKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        fn names(one: &StrBytes, other: &StrBytes) -> Ordering {
+            match one.as_ptr() == other.as_ptr() && one.len() == other.len() {
+                true => Ordering::Equal,
+                false => one.as_bytes().cmp(other.as_bytes()),
+            }
+        }
+        names(&self.group, &other.group)
+            .then_with(|| names(&self.topic, &other.topic))
+            .then_with(|| self.partition.cmp(&other.partition))
+    }
+}
+
+impl PartialOrd for OffsetKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl OffsetKey {
+    pub fn new(group: &StrBytes, topic: &StrBytes, partition: i32) -> Self {
+        Self {
+            group: group.clone(),
+            topic: topic.clone(),
+            partition,
+        }
+    }
+
+    /// The smallest key of a group.
+    fn first_of(group: &StrBytes) -> Self {
+        Self::new(group, &StrBytes::new(), i32::MIN)
+    }
+
+    fn range_of(group: &StrBytes) -> std::ops::Range<OffsetKey> {
+        Self::first_of(group)..Self::first_of(&StrBytes::from_string(format!("{group}\0")))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct OffsetAndMetadata {
+    /// The offset of the commit's own record. The later record wins, whichever transaction ends first.
+    pub record_offset: i64,
+    pub committed_offset: i64,
+    /// -1 if the consumer did not send one.
+    pub leader_epoch: i32,
+    pub metadata: StrBytes,
+    pub commit_timestamp_ms: i64,
+    /// Set if the request had a retention time of its own.
+    pub expire_timestamp_ms: Option<i64>,
+    /// Nil in records from before topic ids.
+    pub topic_id: Uuid,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeletedTopic {
+    pub id: Uuid,
+    pub name: StrBytes,
+}
+
+#[derive(Debug, Default)]
+pub struct OffsetStore {
+    committed: TimelineMap<OffsetKey, OffsetAndMetadata>,
+    /// The offsets of open transactions, by producer id.
+    pending: TimelineMap<(i64, OffsetKey), OffsetAndMetadata>,
+    /// An index of `pending` by partition.
+    open: TimelineMap<(OffsetKey, i64), ()>,
+}
+
+impl OffsetStore {
+    pub fn get(&self, key: &OffsetKey) -> Option<&OffsetAndMetadata> {
+        self.committed.get(key)
+    }
+
+
+    #[cfg(test)]
+    pub fn is_empty(&self) -> bool {
+        self.committed.is_empty()
+    }
+
+    pub fn of_group(&self, group: &StrBytes) -> impl Iterator<Item = (&OffsetKey, &OffsetAndMetadata)> {
+        self.committed.range(OffsetKey::range_of(group))
+    }
+
+    fn open_of(&self, key: &OffsetKey) -> impl Iterator<Item = &(OffsetKey, i64)> {
+        let range = (key.clone(), i64::MIN)..=(key.clone(), i64::MAX);
+        self.open.range(range).map(|(open, ())| open)
+    }
+
+    pub fn is_in_open_transaction(&self, key: &OffsetKey) -> bool {
+        self.open_of(key).next().is_some()
+    }
+
+    fn open_of_group(&self, group: &StrBytes) -> impl Iterator<Item = &OffsetKey> {
+        let range = OffsetKey::range_of(group);
+        let range = (range.start, i64::MIN)..(range.end, i64::MIN);
+        self.open.range(range).map(|((key, _), ())| key)
+    }
+
+    pub fn has_open_transaction(&self, group: &StrBytes) -> bool {
+        self.open_of_group(group).next().is_some()
+    }
+
+    /// `producer_id` is -1 outside of transactions.
+    pub fn replay(
+        &mut self,
+        offset: i64,
+        producer_id: i64,
+        key: OffsetKey,
+        value: Option<OffsetAndMetadata>,
+    ) {
+        match value {
+            Some(value) if producer_id == -1 => {
+                self.committed.insert(offset, key, value);
+            }
+            Some(value) => {
+                self.open.insert(offset, (key.clone(), producer_id), ());
+                self.pending.insert(offset, (producer_id, key), value);
+            }
+            None => {
+                self.committed.remove(offset, &key);
+                let open: Vec<_> = self.open_of(&key).cloned().collect();
+                for (key, producer_id) in open {
+                    self.pending.remove(offset, &(producer_id, key.clone()));
+                    self.open.remove(offset, &(key, producer_id));
+                }
+            }
+        }
+    }
+
+    pub fn end_transaction(&mut self, offset: i64, producer_id: i64, committed: bool) {
+        let before_all = OffsetKey::first_of(&StrBytes::new());
+        let range = (producer_id, before_all.clone())..(producer_id.saturating_add(1), before_all);
+        let ended: Vec<(OffsetKey, OffsetAndMetadata)> = self
+            .pending
+            .range(range)
+            .map(|((_, key), value)| (key.clone(), value.clone()))
+            .collect();
+        for (key, value) in ended {
+            self.pending.remove(offset, &(producer_id, key.clone()));
+            self.open.remove(offset, &(key.clone(), producer_id));
+            let newer = |existing: &OffsetAndMetadata| existing.record_offset >= value.record_offset;
+            if committed && !self.committed.get(&key).is_some_and(newer) {
+                self.committed.insert(offset, key, value);
+            }
+        }
+    }
+
+    pub fn commit(&mut self, offset: i64) {
+        self.committed.commit(offset);
+        self.pending.commit(offset);
+        self.open.commit(offset);
+    }
+
+    pub fn revert(&mut self, offset: i64) {
+        self.committed.revert(offset);
+        self.pending.revert(offset);
+        self.open.revert(offset);
+    }
+
+    pub fn tombstones_of_group(&self, group: &StrBytes) -> Vec<GroupRecord> {
+        let committed = self.of_group(group).map(|(key, _)| key);
+        tombstones(committed.chain(self.open_of_group(group)))
+    }
+
+    /// Spares offsets that were committed for a newer topic of the same name.
+    pub fn tombstones_of_topics(&self, topics: &[DeletedTopic]) -> Vec<GroupRecord> {
+        let by_name: HashMap<&StrBytes, Uuid> = topics.iter().map(|topic| (&topic.name, topic.id)).collect();
+        let gone = |key: &OffsetKey, value: &OffsetAndMetadata| {
+            let id = by_name.get(&key.topic);
+            id.is_some_and(|id| value.topic_id.is_nil() || value.topic_id == *id)
+        };
+        let committed = self.committed.iter();
+        let pending = self.pending.iter().map(|((_, key), value)| (key, value));
+        let deleted = committed.chain(pending).filter(|(key, value)| gone(key, value));
+        tombstones(deleted.map(|(key, _)| key))
+    }
+}
+
+/// One tombstone for each distinct key, in the order of the keys.
+fn tombstones<'a>(keys: impl Iterator<Item = &'a OffsetKey>) -> Vec<GroupRecord> {
+    let keys: BTreeSet<_> = keys.collect();
+    keys.into_iter().map(GroupRecord::offset_tombstone).collect()
+}
+
+#[cfg(test)]
+mod offsets_test;

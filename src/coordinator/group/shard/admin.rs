@@ -1,0 +1,103 @@
+//! ListGroups, DescribeGroups and DeleteGroups on one shard. Pure.
+//!
+//! Listing and describing show the latest state, which can include changes that are not committed yet.
+
+use std::collections::HashSet;
+
+use super::groups::Group;
+use super::{GroupOutcome, GroupShard};
+use crate::coordinator::group::classic::group::ClassicGroupState::{Empty, Stable};
+use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup};
+use crate::protocol::messages::GroupId;
+use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
+use crate::protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use crate::protocol::messages::list_groups_response::ListedGroup;
+use crate::protocol::{ErrorCode, StrBytes};
+
+impl GroupShard {
+    /// An empty filter matches every group. Filters ignore case.
+    pub fn list_groups(&self, states: &[StrBytes], types: &[StrBytes]) -> Vec<ListedGroup> {
+        let lower = |names: &[StrBytes]| -> HashSet<String> {
+            names.iter().map(|name| name.to_lowercase()).collect()
+        };
+        let states: HashSet<String> = lower(states).into_iter().map(|name| name.trim().into()).collect();
+        let types = lower(types);
+        let wanted = |group: &Group| {
+            (states.is_empty() || states.contains(&group.state().to_lowercase()))
+                && (types.is_empty() || types.contains(group.type_name()))
+        };
+        let listed = self.groups.iter().filter(|(_, group)| wanted(group));
+        listed
+            .map(|(group_id, group)| {
+                let protocol_type = match group {
+                    Group::Classic(group) => group.protocol_type().cloned().unwrap_or_default(),
+                    Group::Consumer(_) => StrBytes::from_static_str(CONSUMER_PROTOCOL_TYPE),
+                    Group::Unserved(group) => StrBytes::from_static_str(group.kind().name()),
+                };
+                ListedGroup::default()
+                    .with_group_id(GroupId(group_id.clone()))
+                    .with_protocol_type(protocol_type)
+                    .with_group_state(StrBytes::from_static_str(group.state()))
+                    .with_group_type(StrBytes::from_static_str(group.type_name()))
+            })
+            .collect()
+    }
+
+    /// `knows_group_id_not_found` is true from version 6. Before that, an unknown group is only called Dead.
+    pub fn describe_group(&self, group_id: &StrBytes, knows_group_id_not_found: bool) -> DescribedGroup {
+        let described = DescribedGroup::default().with_group_id(GroupId(group_id.clone()));
+        let reason = match self.groups.get(group_id) {
+            Some(Group::Classic(group)) => return describe_classic(group, described),
+            Some(Group::Consumer(_) | Group::Unserved(_)) => {
+                format!("Group {group_id} is not a classic group.")
+            }
+            None => format!("Group {group_id} not found."),
+        };
+        let dead = described.with_group_state(StrBytes::from_static_str("Dead"));
+        match knows_group_id_not_found {
+            true => dead
+                .with_error_code(ErrorCode::GroupIdNotFound.code())
+                .with_error_message(Some(StrBytes::from_string(reason))),
+            false => dead,
+        }
+    }
+
+    pub fn delete_groups(&self, group_ids: &[StrBytes]) -> GroupOutcome<Vec<DeletableGroupResult>> {
+        let (mut records, mut results) = (Vec::new(), Vec::new());
+        for group_id in group_ids {
+            let error = match self.groups.get(group_id) {
+                None => ErrorCode::GroupIdNotFound,
+                Some(group) if group.state() != Empty.name() => ErrorCode::NonEmptyGroup,
+                // Its state in `__share_group_state` would have to be deleted first.
+                Some(Group::Unserved(group)) if group.has_share_state() => ErrorCode::GroupDeletionFailed,
+                Some(group) => {
+                    records.extend(self.offsets.tombstones_of_group(group_id));
+                    records.extend(group.tombstones());
+                    ErrorCode::None
+                }
+            };
+            let result = DeletableGroupResult::default().with_group_id(GroupId(group_id.clone()));
+            results.push(result.with_error_code(error.code()));
+        }
+        GroupOutcome::with_records(records, results)
+    }
+}
+
+fn describe_classic(group: &ClassicGroup, described: DescribedGroup) -> DescribedGroup {
+    let protocol = group.protocol_name().filter(|_| group.is_in(Stable));
+    let members = group.members().map(|member| {
+        let metadata = protocol.and_then(|protocol| member.metadata(protocol));
+        DescribedGroupMember::default()
+            .with_member_id(member.member_id.clone())
+            .with_group_instance_id(member.group_instance_id.clone())
+            .with_client_id(member.client_id.clone())
+            .with_client_host(member.client_host.clone())
+            .with_member_metadata(metadata.unwrap_or_default())
+            .with_member_assignment(member.assignment.clone())
+    });
+    described
+        .with_group_state(StrBytes::from_static_str(group.state().name()))
+        .with_protocol_type(group.protocol_type().cloned().unwrap_or_default())
+        .with_protocol_data(protocol.cloned().unwrap_or_default())
+        .with_members(members.collect())
+}

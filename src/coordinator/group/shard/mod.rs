@@ -1,0 +1,213 @@
+//! The state of one partition of `__consumer_offsets`: its groups and their offsets. Pure.
+//!
+//! This file connects the shard to the runtime. The operations are in the folder of their protocol.
+//!
+//! Consumer groups and offsets change only when a record is replayed. Classic groups are the exception, as in
+//! Kafka: an operation changes the group directly, and its records are replayed only by the next load.
+
+mod admin;
+pub mod groups;
+mod replay;
+pub mod timers;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use self::groups::{Group, GroupUndo};
+use self::timers::GroupTimer;
+use super::classic::{ClassicOperation, fail_parked_requests};
+use super::config::GroupConfig;
+use super::consumer::leave::member_deadlines;
+use super::consumer::metadata_hash::TopicHashes;
+use super::offsets::OffsetStore;
+use super::records::GroupRecord;
+use crate::coordinator::runtime::{
+    CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges,
+};
+use crate::metadata::MetadataImage;
+use crate::protocol::messages::{JoinGroupResponse, SyncGroupResponse};
+use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
+use crate::protocol::{ErrorCode, StrBytes, WireError};
+use crate::timeline::UndoLog;
+
+pub type GroupOutcome<T> = Outcome<GroupShard, T>;
+pub type GroupEffect = Effect<GroupTimer, GroupReply>;
+
+/// The rest of an operation. It runs when the operation's records are committed or have failed.
+pub type GroupPending =
+    Box<dyn FnOnce(&mut GroupShard, &OperationContext, Result<(), ErrorCode>) -> GroupOutcome<()> + Send>;
+
+/// The response to a parked request.
+#[derive(Debug, Clone, PartialEq)]
+pub enum GroupReply {
+    Join(JoinGroupResponse),
+    Sync(SyncGroupResponse),
+}
+
+pub struct GroupShard {
+    pub(super) config: Arc<GroupConfig>,
+    pub(super) groups: HashMap<StrBytes, Group>,
+    undo: UndoLog<(StrBytes, GroupUndo)>,
+    pub(super) offsets: OffsetStore,
+    pub(super) image: Arc<MetadataImage>,
+    pub(super) topic_hashes: TopicHashes,
+    /// The metadata offset of the latest topic creation, or of the load. Patterns resolved before it are
+    /// stale.
+    pub(super) new_topics_version: i64,
+    /// Topic names in use, so that a million offsets of one topic share one name.
+    topics: HashSet<StrBytes>,
+}
+
+impl GroupShard {
+    pub fn new(config: Arc<GroupConfig>) -> Self {
+        Self {
+            config,
+            groups: HashMap::new(),
+            undo: UndoLog::default(),
+            offsets: OffsetStore::default(),
+            image: Arc::new(MetadataImage::empty()),
+            topic_hashes: TopicHashes::default(),
+            new_topics_version: -1,
+            topics: HashSet::new(),
+        }
+    }
+
+    pub fn intern(&mut self, topic: &str) -> StrBytes {
+        if let Some(known) = self.topics.get(topic.as_bytes()) {
+            return known.clone();
+        }
+        let topic = StrBytes::from_string(topic.to_owned());
+        self.topics.insert(topic.clone());
+        topic
+    }
+}
+
+impl CoordinatorShard for GroupShard {
+    type Record = GroupRecord;
+    type Timer = GroupTimer;
+    type Reply = GroupReply;
+    type Pending = GroupPending;
+
+    fn encode(record: &GroupRecord) -> Result<(Bytes, Option<Bytes>), WireError> {
+        let value = record.value.as_ref();
+        let value = value.map(|(value, version)| value.encode(*version)).transpose()?;
+        Ok((record.key.encode()?, value))
+    }
+
+    fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<GroupRecord>, WireError> {
+        let key = GroupRecordKey::decode(key)?;
+        if matches!(key, GroupRecordKey::Unknown(_)) {
+            return Ok(None);
+        }
+        let value = value
+            .map(|value| GroupRecordValue::decode(key.record_type(), value))
+            .transpose()?;
+        Ok(Some(GroupRecord { key, value }))
+    }
+
+    fn replay_raw(&mut self, offset: i64, producer_id: i64, key: &[u8], value: Option<&[u8]>) -> bool {
+        self.replay_raw_offset(offset, producer_id, key, value)
+    }
+
+    fn replay(&mut self, offset: i64, producer_id: i64, record: GroupRecord) {
+        self.replay_record(offset, producer_id, record);
+    }
+
+    fn replay_end_transaction_marker(&mut self, offset: i64, producer_id: i64, committed: bool) {
+        self.offsets.end_transaction(offset, producer_id, committed);
+    }
+
+    fn commit(&mut self, offset: i64) {
+        self.offsets.commit(offset);
+        self.undo.commit(offset).for_each(drop);
+    }
+
+    fn revert(&mut self, offset: i64) -> Vec<GroupEffect> {
+        self.offsets.revert(offset);
+        self.revert_groups(offset)
+    }
+
+    /// Gives every loaded member one session timeout to find this coordinator.
+    fn on_loaded(&mut self, context: &OperationContext, image: &Arc<MetadataImage>) -> GroupOutcome<()> {
+        self.image = image.clone();
+        self.new_topics_version = image.offset();
+        let mut effects = vec![GroupTimer::Expiration.after(self.config.offsets_retention_check_interval_ms)];
+        for (group_id, group) in &mut self.groups {
+            effects.extend(match group {
+                Group::Classic(group) => {
+                    let reason = "the loaded group has more members than group.max.size";
+                    let reason = (group.len() > self.config.group_max_size).then_some(reason);
+                    ClassicOperation::new(group, &self.config, context).activate(reason)
+                }
+                Group::Consumer(group) => member_deadlines(group, self.config.of_group(group_id, image)),
+                Group::Unserved(group) => group.session_timers(group_id),
+            });
+        }
+        GroupOutcome::of(()).with_effects(effects)
+    }
+
+    /// A group that subscribes to a changed topic checks it at its next heartbeat.
+    fn on_metadata_update(&mut self, image: &Arc<MetadataImage>, changes: &TopicChanges) {
+        self.image = image.clone();
+        if changes.has_new_topics {
+            self.new_topics_version = image.offset();
+        }
+        for topic in changes.topics.keys() {
+            self.topic_hashes.forget(*topic);
+        }
+        let names: HashSet<&str> = changes.topics.values().map(|name| &**name).collect();
+        for group in self.groups.values_mut() {
+            let Group::Consumer(group) = group else { continue };
+            let topics = group.subscribed_topics();
+            let is_concerned = match names.len() < topics.len() {
+                true => names.iter().any(|name| topics.contains_key(name.as_bytes())),
+                false => topics.keys().any(|topic| names.contains(&**topic)),
+            };
+            if is_concerned {
+                group.request_metadata_refresh();
+            }
+        }
+    }
+
+    fn on_unloaded(&mut self) -> Vec<GroupEffect> {
+        let mut effects = Vec::new();
+        for group in self.groups.values_mut() {
+            if let Group::Classic(group) = group {
+                effects.extend(fail_parked_requests(group, ErrorCode::NotCoordinator));
+            }
+        }
+        effects
+    }
+
+    fn on_timer(&mut self, context: &OperationContext, timer: GroupTimer) -> GroupOutcome<()> {
+        match timer {
+            GroupTimer::Classic(group_id, timer) => {
+                let outcome = self.with_classic(context, &group_id, |classic| classic.on_timer(timer));
+                outcome.unwrap_or_default()
+            }
+            GroupTimer::Member(group_id, member_id, deadline) => match self.groups.get(&group_id) {
+                Some(Group::Unserved(group)) => GroupOutcome::with_records(group.fence(&member_id), ()),
+                _ => self.on_member_deadline(context, &group_id, &member_id, deadline),
+            },
+            GroupTimer::ResolveRegexes(group_id, regexes) => {
+                self.resolve_regexes(context, &group_id, &regexes)
+            }
+            GroupTimer::Expiration => GroupOutcome::splittable(self.expire(context.now_ms))
+                .with_effects([timer.after(self.config.offsets_retention_check_interval_ms)]),
+        }
+    }
+
+    fn on_appended(
+        &mut self,
+        context: &OperationContext,
+        pending: GroupPending,
+        result: Result<(), ErrorCode>,
+    ) -> GroupOutcome<()> {
+        pending(self, context, result)
+    }
+}
+
+#[cfg(test)]
+mod shard_test;

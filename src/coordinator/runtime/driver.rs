@@ -1,0 +1,561 @@
+//! Runs the operations of one loaded shard: batches and appends their records, and responds once the records
+//! are committed. The driver is synchronous; `task` feeds it events and the high watermark.
+//!
+//! ```text
+//!       committed            written             next
+//!  ---------|--- `deferred` ----|---- `batch` ----|
+//!           high watermark      end of the log
+//! ```
+//!
+//! An operation's waiter moves from `batch` to `deferred` and then, with its result, to `completions`. A
+//! failed append is reverted in the shard. A timeout is not, because the records may still be committed.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::log::{PartitionLog, error_code};
+use super::shard::{
+    CoordinatorShard, Effect, OperationContext, Outcome, Token, TopicChanges, TransactionEnd,
+    TransactionalAppend,
+};
+use super::timer::{TimerEvent, TimerQueue};
+use crate::io::clock::Clock;
+use crate::log::{TopicPartition, TransactionCheck};
+use crate::metadata::MetadataImage;
+use crate::protocol::ErrorCode;
+use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use crate::record::{BatchBuilder, BatchOptions, Compression, RECORD_BATCH_OVERHEAD};
+
+/// Receives the result of a write: committed, or the reason why not.
+pub type Completion = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
+pub type WriteOperation<S> =
+    Box<dyn FnOnce(&mut S, &OperationContext) -> Outcome<S, Option<Completion>> + Send>;
+/// Is given the shard and the committed offset.
+pub type ReadOperation<S> = Box<dyn FnOnce(&S, i64) + Send>;
+
+pub enum ShardEvent<S: CoordinatorShard> {
+    Write {
+        /// A reply to park before the operation runs.
+        parked: Option<(Token, oneshot::Sender<S::Reply>)>,
+        operation: WriteOperation<S>,
+    },
+    Read(ReadOperation<S>),
+    EndTransaction {
+        end: TransactionEnd,
+        answer: Completion,
+    },
+}
+
+/// The parts of an operation that wait for its records to be committed.
+struct Waiter<S: CoordinatorShard> {
+    pending: Option<S::Pending>,
+    answer: Option<Completion>,
+    /// The operation's parked reply, which is dropped if the operation fails.
+    parked: Option<Token>,
+}
+
+/// Waiters that succeed when the high watermark reaches `offset`, or time out at `deadline_ms`.
+struct AwaitingCommit<S: CoordinatorShard> {
+    offset: i64,
+    deadline_ms: i64,
+    waiting: Vec<Waiter<S>>,
+}
+
+/// A key and a value.
+type EncodedRecord = (Bytes, Option<Bytes>);
+
+struct OpenBatch<S: CoordinatorShard> {
+    base_offset: i64,
+    transaction: Option<TransactionalAppend>,
+    records: Vec<EncodedRecord>,
+    size: usize,
+    waiting: Vec<Waiter<S>>,
+}
+
+/// The log has records that the shard has not seen, so the shard must be loaded again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OutOfSync;
+
+#[derive(Debug, Clone)]
+pub struct AppendConfig {
+    pub compression: Compression,
+    /// Kafka's group coordinator writes 0 into every batch, and its transaction coordinator -1.
+    pub base_sequence: i32,
+    /// An operation that is not committed within this time fails with REQUEST_TIMED_OUT.
+    pub write_timeout_ms: i64,
+}
+
+/// An upper bound for the size of a record without its key and value.
+const RECORD_OVERHEAD_MAX: usize = 32;
+/// Batches are cut here even where the topic allows more.
+const BATCH_BYTES: usize = 512 * 1024;
+const TIMERS_PER_TURN: usize = 1000;
+
+pub struct ShardDriver<S: CoordinatorShard> {
+    topic_partition: TopicPartition,
+    leader_epoch: i32,
+    config: AppendConfig,
+    log: Arc<dyn PartitionLog>,
+    clock: Arc<dyn Clock>,
+    shard: S,
+    timers: TimerQueue<S::Timer>,
+    parked: HashMap<Token, oneshot::Sender<S::Reply>>,
+    batch: Option<OpenBatch<S>>,
+    deferred: VecDeque<AwaitingCommit<S>>,
+    completions: VecDeque<(Waiter<S>, Result<(), ErrorCode>)>,
+    committed: i64,
+    written: i64,
+    next: i64,
+    out_of_sync: bool,
+}
+
+impl<S: CoordinatorShard> ShardDriver<S> {
+    /// The shard has replayed the log up to `written`, and all of that is committed.
+    pub fn new(
+        topic_partition: TopicPartition,
+        leader_epoch: i32,
+        config: AppendConfig,
+        log: Arc<dyn PartitionLog>,
+        clock: Arc<dyn Clock>,
+        shard: S,
+        written: i64,
+    ) -> Self {
+        Self {
+            topic_partition,
+            leader_epoch,
+            config,
+            log,
+            clock,
+            shard,
+            timers: TimerQueue::default(),
+            parked: HashMap::new(),
+            batch: None,
+            deferred: VecDeque::new(),
+            completions: VecDeque::new(),
+            committed: written,
+            written,
+            next: written,
+            out_of_sync: false,
+        }
+    }
+
+    pub fn shard(&self) -> &S {
+        &self.shard
+    }
+
+    pub fn set_leader_epoch(&mut self, leader_epoch: i32) {
+        self.leader_epoch = leader_epoch;
+    }
+
+    fn operation_context(&self) -> OperationContext {
+        OperationContext {
+            now_ms: self.clock.now_ms(),
+            next_offset: self.next,
+        }
+    }
+
+    pub fn start(&mut self, image: &Arc<MetadataImage>) {
+        let context = self.operation_context();
+        let outcome = self.shard.on_loaded(&context, image);
+        self.apply(outcome.map(|()| None), None);
+    }
+
+    pub fn on_metadata_update(&mut self, image: &Arc<MetadataImage>, changes: &TopicChanges) {
+        self.shard.on_metadata_update(image, changes);
+    }
+
+    pub fn handle(&mut self, event: ShardEvent<S>) {
+        match event {
+            ShardEvent::Write { parked, operation } => {
+                let parked = parked.map(|(token, sender)| {
+                    self.parked.insert(token, sender);
+                    token
+                });
+                let context = self.operation_context();
+                let outcome = operation(&mut self.shard, &context);
+                self.apply(outcome, parked);
+            }
+            ShardEvent::Read(operation) => operation(&self.shard, self.committed),
+            ShardEvent::EndTransaction { end, answer } => self.end_transaction(end, answer),
+        }
+    }
+
+    /// Fires the timers that are due, and fails the writes that have timed out.
+    pub fn on_time(&mut self) {
+        let now_ms = self.clock.monotonic_ms();
+        for _ in 0..TIMERS_PER_TURN {
+            let Some(event) = self.timers.pop_due(now_ms) else {
+                break;
+            };
+            let context = self.operation_context();
+            let outcome = self.shard.on_timer(&context, event);
+            self.apply(outcome.map(|()| None), None);
+        }
+        let late = self.deferred.partition_point(|entry| entry.deadline_ms <= now_ms);
+        self.complete_deferred(late, Err(ErrorCode::RequestTimedOut));
+    }
+
+    pub fn on_high_watermark(&mut self, high_watermark: i64) {
+        let committed = high_watermark.min(self.written);
+        if committed <= self.committed {
+            return;
+        }
+        self.committed = committed;
+        self.shard.commit(committed);
+        let done = self.deferred.partition_point(|entry| entry.offset <= committed);
+        self.complete_deferred(done, Ok(()));
+    }
+
+    /// True if `on_high_watermark` has something to do.
+    pub fn is_behind(&self, high_watermark: i64) -> bool {
+        high_watermark.min(self.written) > self.committed
+    }
+
+    /// The monotonic time at which `on_time` should be called next.
+    pub fn next_deadline_ms(&self) -> Option<i64> {
+        let waiting = self.deferred.front().map(|first| first.deadline_ms);
+        let timer = self.timers.next_deadline_ms();
+        waiting.into_iter().chain(timer).min()
+    }
+
+    /// Ends a turn: appends the batch and delivers the results. It repeats, since a result can cause new
+    /// records.
+    pub fn settle(&mut self, high_watermark: &dyn Fn() -> i64) -> Result<(), OutOfSync> {
+        loop {
+            while let Some((waiting, result)) = self.completions.pop_front() {
+                self.notify(waiting, result);
+            }
+            if self.batch.is_none() {
+                break;
+            }
+            let _ = self.flush();
+            self.on_high_watermark(high_watermark());
+        }
+        if self.out_of_sync { Err(OutOfSync) } else { Ok(()) }
+    }
+
+    /// Answers all unfinished operations with NOT_COORDINATOR.
+    pub fn unload(mut self) {
+        let effects = self.shard.on_unloaded();
+        self.run_effects(effects);
+        if let Some(batch) = self.batch.take() {
+            self.complete(batch.waiting, Err(ErrorCode::NotCoordinator));
+        }
+        self.complete_deferred(self.deferred.len(), Err(ErrorCode::NotCoordinator));
+        for (waiting, result) in std::mem::take(&mut self.completions) {
+            if let Some(answer) = waiting.answer {
+                answer(result);
+            }
+        }
+        // The remaining parked replies are dropped, which has the same effect.
+    }
+
+    fn complete_deferred(&mut self, count: usize, result: Result<(), ErrorCode>) {
+        let waiters = self.deferred.drain(..count).flat_map(|entry| entry.waiting);
+        self.completions.extend(waiters.map(|waiter| (waiter, result)));
+    }
+
+    fn complete(&mut self, waiting: Vec<Waiter<S>>, result: Result<(), ErrorCode>) {
+        self.completions
+            .extend(waiting.into_iter().map(|waiting| (waiting, result)));
+    }
+
+    fn notify(&mut self, waiting: Waiter<S>, result: Result<(), ErrorCode>) {
+        if let Some(pending) = waiting.pending {
+            let context = self.operation_context();
+            let outcome = self.shard.on_appended(&context, pending, result);
+            self.apply(outcome.map(|()| None), None);
+        }
+        if let Some(answer) = waiting.answer {
+            answer(result);
+        }
+        if result.is_err() {
+            self.forget_parked(waiting.parked);
+        }
+    }
+
+    /// Dropping the reply makes the caller return the error of the failed operation.
+    fn forget_parked(&mut self, parked: Option<Token>) {
+        if let Some(token) = parked {
+            self.parked.remove(&token);
+        }
+    }
+
+    fn run_effects(&mut self, effects: Vec<Effect<S::Timer, S::Reply>>) {
+        for effect in effects {
+            match effect {
+                Effect::Schedule { after_ms, event } => {
+                    let deadline_ms = self.clock.monotonic_ms().saturating_add(after_ms.max(0));
+                    self.timers.schedule(deadline_ms, event);
+                }
+                Effect::ScheduleIfAbsent { after_ms, event } => {
+                    let deadline_ms = self.clock.monotonic_ms().saturating_add(after_ms.max(0));
+                    self.timers.schedule_if_absent(deadline_ms, event);
+                }
+                Effect::Cancel(event) => self.timers.cancel(&event.key()),
+                Effect::Reply(token, reply) => {
+                    if let Some(sender) = self.parked.remove(&token) {
+                        // The client may have disconnected.
+                        let _ = sender.send(reply);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Runs an operation's effects at once, and adds its records to the batch.
+    fn apply(&mut self, outcome: Outcome<S, Option<Completion>>, parked: Option<Token>) {
+        self.run_effects(outcome.effects);
+        let waiting = Waiter {
+            pending: outcome.pending,
+            answer: outcome.response,
+            parked,
+        };
+        if outcome.records.is_empty() {
+            self.wait_for_earlier_records(waiting);
+            return;
+        }
+        let is_transactional = outcome.transaction.is_some();
+        let gathered = self.add_to_batch(
+            outcome.records,
+            outcome.replay,
+            outcome.atomic,
+            outcome.transaction,
+        );
+        if let Err(error) = gathered {
+            // This undoes the changes that the operation made directly.
+            let effects = self.shard.revert(self.next);
+            self.run_effects(effects);
+            self.completions.push_back((waiting, Err(error)));
+            return;
+        }
+        match &mut self.batch {
+            Some(batch) => batch.waiting.push(waiting),
+            None => self.completions.push_back((waiting, Ok(()))),
+        }
+        if is_transactional {
+            // The log may refuse this producer, so no other operation may share the batch.
+            let _ = self.flush();
+        }
+    }
+
+    /// An operation without records may have read uncommitted state, so it waits too.
+    fn wait_for_earlier_records(&mut self, waiting: Waiter<S>) {
+        if waiting.pending.is_none() && waiting.answer.is_none() {
+            // The operation was a timer, or it was refused and has already responded.
+            self.forget_parked(waiting.parked);
+            return;
+        }
+        if let Some(batch) = &mut self.batch {
+            batch.waiting.push(waiting);
+        } else if self.committed < self.written {
+            self.defer(vec![waiting]);
+        } else {
+            self.completions.push_back((waiting, Ok(())));
+        }
+    }
+
+    fn defer(&mut self, waiting: Vec<Waiter<S>>) {
+        let deadline_ms = self.clock.monotonic_ms() + self.config.write_timeout_ms;
+        self.deferred.push_back(AwaitingCommit {
+            offset: self.written,
+            deadline_ms,
+            waiting,
+        });
+    }
+
+    fn build_batch(&self, records: &[EncodedRecord], options: BatchOptions) -> Result<Bytes, ErrorCode> {
+        let (partition, now_ms) = (&self.topic_partition, self.clock.now_ms());
+        let mut builder = BatchBuilder::new(options);
+        for (key, value) in records {
+            builder.append(now_ms, Some(key), value.as_deref(), &[]);
+        }
+        let batch = builder.build().map_err(|error| {
+            tracing::error!(%partition, %error, "a batch of coordinator records cannot be built");
+            ErrorCode::UnknownServerError
+        })?;
+        if batch.len() > self.log.max_message_bytes(partition) {
+            tracing::error!(%partition, bytes = batch.len(), "a batch is larger than max.message.bytes");
+            return Err(ErrorCode::RecordListTooLarge);
+        }
+        Ok(batch)
+    }
+
+    /// Replays the records and adds them to the batch. Transactional records start a batch of their own.
+    fn add_to_batch(
+        &mut self,
+        records: Vec<S::Record>,
+        replay: bool,
+        atomic: bool,
+        transaction: Option<TransactionalAppend>,
+    ) -> Result<(), ErrorCode> {
+        let encoded: Result<Vec<_>, _> = records.iter().map(S::encode).collect();
+        let encoded = encoded.map_err(|error| {
+            tracing::error!(partition = %self.topic_partition, %error, "a record cannot be encoded");
+            ErrorCode::UnknownServerError
+        })?;
+        let atomic = atomic || transaction.is_some();
+        let bytes_max = self.log.max_message_bytes(&self.topic_partition);
+        let options = options(&self.config, transaction);
+        for together in encoded.chunks(if atomic { encoded.len().max(1) } else { 1 }) {
+            // Records that are too large are refused before they are applied, or they would fail the others
+            // in their batch. Compression may make them fit, so the batch is built on trial.
+            if RECORD_BATCH_OVERHEAD + together.iter().map(size_of_record).sum::<usize>() > bytes_max {
+                self.build_batch(together, options)?;
+            }
+        }
+        let max = bytes_max.min(BATCH_BYTES);
+        if transaction.is_some() {
+            self.flush()?;
+        }
+        if atomic {
+            self.make_room(encoded.iter().map(size_of_record).sum(), max)?;
+        }
+        for (record, pair) in records.into_iter().zip(encoded) {
+            let size = size_of_record(&pair);
+            if !atomic {
+                self.make_room(size, max)?;
+            }
+            if replay {
+                let producer_id = transaction.map_or(-1, |transaction| transaction.producer.producer_id);
+                self.shard.replay(self.next, producer_id, record);
+            }
+            let batch = self.batch.get_or_insert_with(|| OpenBatch {
+                base_offset: self.next,
+                transaction,
+                records: Vec::new(),
+                size: RECORD_BATCH_OVERHEAD,
+                waiting: Vec::new(),
+            });
+            batch.records.push(pair);
+            batch.size += size;
+            self.next += 1;
+        }
+        Ok(())
+    }
+
+    /// Appends the batch if `size` more bytes would not fit.
+    fn make_room(&mut self, size: usize, max: usize) -> Result<(), ErrorCode> {
+        match &self.batch {
+            Some(batch) if batch.size + size > max => self.flush(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Appends the batch. On failure it reverts the batch and fails its waiters, so callers may ignore the
+    /// error.
+    fn flush(&mut self) -> Result<(), ErrorCode> {
+        let Some(batch) = self.batch.take() else {
+            return Ok(());
+        };
+        let check = TransactionCheck {
+            guard: batch.transaction.and_then(|transaction| transaction.guard),
+            ..Default::default()
+        };
+        let options = options(&self.config, batch.transaction);
+        let built = self.build_batch(&batch.records, options);
+        let appended = built.and_then(|bytes| self.append(bytes, check, self.next));
+        if appended.is_ok() {
+            self.defer(batch.waiting);
+        } else {
+            let effects = self.shard.revert(batch.base_offset);
+            self.run_effects(effects);
+            self.next = batch.base_offset;
+            self.complete(batch.waiting, appended);
+        }
+        appended
+    }
+
+    /// Appends a batch, after which the log must end at `expected`.
+    fn append(&mut self, batch: Bytes, check: TransactionCheck, expected: i64) -> Result<(), ErrorCode> {
+        let partition = &self.topic_partition;
+        let appended = self.log.append(partition, self.leader_epoch, batch, check);
+        let end = appended.map_err(|error| {
+            tracing::warn!(%partition, %error, "the coordinator's records could not be written");
+            error_code(&error)
+        })?;
+        if end != expected {
+            tracing::error!(%partition, end, expected, "the log ends elsewhere; reloading the coordinator");
+            self.out_of_sync = true;
+            return Err(ErrorCode::NotCoordinator);
+        }
+        self.written = end;
+        Ok(())
+    }
+
+    /// Appends the open batch and then a transaction marker, and applies the marker.
+    fn end_transaction(&mut self, end: TransactionEnd, answer: Completion) {
+        let waiting = Waiter {
+            pending: None,
+            answer: Some(answer),
+            parked: None,
+        };
+        let _ = self.flush();
+        let check = TransactionCheck {
+            marker_version: end.transaction_version,
+            ..Default::default()
+        };
+        let marker = marker_batch(end, self.clock.now_ms());
+        match marker.and_then(|batch| self.append(batch, check, self.next + 1)) {
+            Ok(()) => {
+                let producer_id = end.producer.producer_id;
+                self.shard
+                    .replay_end_transaction_marker(self.next, producer_id, end.committed);
+                self.next += 1;
+                self.defer(vec![waiting]);
+            }
+
+            Err(error) => self.complete(vec![waiting], Err(error)),
+        }
+    }
+}
+
+/// The control batch that ends a transaction.
+pub(crate) fn marker_batch(end: TransactionEnd, now_ms: i64) -> Result<Bytes, ErrorCode> {
+    let control_type = match end.committed {
+        true => ControlRecordType::Commit,
+        false => ControlRecordType::Abort,
+    };
+    let marker = EndTransactionMarker {
+        control_type,
+        coordinator_epoch: end.coordinator_epoch,
+    };
+    let options = BatchOptions {
+        producer_id: end.producer.producer_id,
+        producer_epoch: end.producer.producer_epoch,
+        is_transactional: true,
+        ..Default::default()
+    };
+    control_batch(options, control_type, &marker.value(), now_ms).map_err(|error| {
+        tracing::error!(%error, "a marker cannot be built");
+        ErrorCode::UnknownServerError
+    })
+}
+
+fn size_of_record((key, value): &EncodedRecord) -> usize {
+    RECORD_OVERHEAD_MAX + key.len() + value.as_ref().map_or(0, Bytes::len)
+}
+
+fn options(config: &AppendConfig, transaction: Option<TransactionalAppend>) -> BatchOptions {
+    let options = BatchOptions {
+        compression: config.compression,
+        base_sequence: config.base_sequence,
+        ..Default::default()
+    };
+    match transaction {
+        None => options,
+        Some(TransactionalAppend { producer, .. }) => BatchOptions {
+            producer_id: producer.producer_id,
+            producer_epoch: producer.producer_epoch,
+            is_transactional: true,
+            ..options
+        },
+    }
+}
+
+#[cfg(test)]
+#[path = "driver_test.rs"]
+pub(crate) mod driver_test;
