@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kavka::protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -14,8 +15,9 @@ use kavka::protocol::messages::offset_commit_request::{
 use kavka::protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use kavka::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kavka::protocol::messages::{
-    DescribeGroupsRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest, JoinGroupRequest,
-    JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, OffsetFetchRequest, SyncGroupRequest,
+    ApiVersionsRequest, ConsumerGroupHeartbeatRequest, DescribeGroupsRequest, FindCoordinatorRequest,
+    GroupId, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest,
+    OffsetFetchRequest, SyncGroupRequest,
 };
 use kavka::protocol::{ErrorCode, StrBytes};
 
@@ -102,7 +104,7 @@ fn sync_request(
 }
 
 /// One member in a group of its own.
-fn join_alone(client: &mut Client, id: &str) -> JoinGroupResponse {
+pub(crate) fn join_alone(client: &mut Client, id: &str) -> JoinGroupResponse {
     let member_id = new_member_id(client, id);
     let joined = client.call(JOIN_GROUP, &join_request(id, member_id));
     assert_eq!((joined.error_code, joined.members.len()), (0, 1));
@@ -117,7 +119,7 @@ fn join_alone(client: &mut Client, id: &str) -> JoinGroupResponse {
     joined
 }
 
-fn heartbeat(client: &mut Client, id: &str, joined: &JoinGroupResponse) -> ErrorCode {
+pub(crate) fn heartbeat(client: &mut Client, id: &str, joined: &JoinGroupResponse) -> ErrorCode {
     let request = HeartbeatRequest::default()
         .with_group_id(group(id))
         .with_member_id(joined.member_id.clone())
@@ -125,7 +127,7 @@ fn heartbeat(client: &mut Client, id: &str, joined: &JoinGroupResponse) -> Error
     ErrorCode::from_code(client.call(HEARTBEAT, &request).error_code)
 }
 
-fn commit_request(id: &str, joined: &JoinGroupResponse, offset: i64) -> OffsetCommitRequest {
+pub(crate) fn commit_request(id: &str, joined: &JoinGroupResponse, offset: i64) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition::default()
         .with_committed_offset(offset)
         .with_committed_metadata(Some(text("kept")));
@@ -141,6 +143,10 @@ fn commit_request(id: &str, joined: &JoinGroupResponse, offset: i64) -> OffsetCo
 
 /// The committed offset and its metadata; waits while the coordinator loads.
 fn committed(client: &mut Client, id: &str) -> (i64, String) {
+    fetch_offset(client, id, true)
+}
+
+pub(crate) fn fetch_offset(client: &mut Client, id: &str, require_stable: bool) -> (i64, String) {
     let topic = OffsetFetchRequestTopics::default()
         .with_name(name("topic"))
         .with_partition_indexes(vec![0]);
@@ -149,7 +155,7 @@ fn committed(client: &mut Client, id: &str) -> (i64, String) {
         .with_topics(Some(vec![topic]));
     let request = OffsetFetchRequest::default()
         .with_groups(vec![asked])
-        .with_require_stable(true);
+        .with_require_stable(require_stable);
     loop {
         let response = client.call(OFFSET_FETCH, &request);
         let group = &response.groups[0];
@@ -290,4 +296,39 @@ fn node_ends_at_once_although_members_wait_to_join() {
     });
     let took = node.terminate();
     assert!(took.as_millis() < 5000, "{took:?}");
+}
+
+/// A faster response makes librdkafka lose its partitions in a quick series of changes to its subscription.
+#[test]
+fn librdkafka_gets_an_assignment_no_sooner_than_from_apache_kafka() {
+    let node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    let hello = ApiVersionsRequest::default()
+        .with_client_software_name(text("librdkafka"))
+        .with_client_software_version(text("2.15.1"));
+    client.call(3, &hello);
+    find_coordinator(&mut client, "quick");
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(group("quick"))
+        .with_member_id(text("member"))
+        .with_rebalance_timeout_ms(30_000)
+        .with_subscribed_topic_names(Some(vec![name("events")]))
+        .with_topic_partitions(Some(Vec::new()));
+    wait_until("the member has joined", || client.call(1, &join).error_code == 0);
+    for _ in 0..20 {
+        let sent = Instant::now();
+        assert!(client.call(1, &join).assignment.is_some());
+        assert!(sent.elapsed() >= Duration::from_millis(5));
+    }
+}
+
+#[test]
+fn all_partitions_of_a_coordinator_share_one_log_line() {
+    let mut node = Node::start(&[("offsets.topic.num.partitions", "50")]);
+    find_coordinator(&mut Client::connect(node.address()), "any");
+    wait_until("the load is logged", || {
+        node.output().contains("loaded a coordinator")
+    });
+    node.terminate();
+    assert_eq!(node.output().matches("loaded a coordinator").count(), 1);
 }

@@ -5,6 +5,7 @@
 
 mod bad_input;
 mod configs;
+mod coordinators;
 mod docker_run;
 mod full_disk;
 mod group_crash;

@@ -158,9 +158,12 @@ impl GroupCoordinatorService {
             .write_parked(partition, move |shard, context, token| {
                 shard.sync_group(context, &request, token)
             });
-        match synced.await.map_err(|error| coordinator_error(error.code))? {
-            GroupReply::Sync(response) => Ok(response),
-            GroupReply::Join(_) => Err(ErrorCode::UnknownServerError),
+        match synced.await.map_err(|error| coordinator_error(error.code)) {
+            Ok(GroupReply::Sync(response)) => Ok(response),
+            Ok(GroupReply::Join(_)) => Err(ErrorCode::UnknownServerError),
+            // The rebalance was lost with the previous coordinator, so the member has to join again.
+            Err(ErrorCode::CoordinatorLoadInProgress) => Err(ErrorCode::RebalanceInProgress),
+            Err(error) => Err(error),
         }
     }
 

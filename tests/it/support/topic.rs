@@ -116,7 +116,7 @@ pub fn batch(producer: Option<Producer>, values: &[String]) -> Bytes {
     builder.build().unwrap()
 }
 
-fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap()

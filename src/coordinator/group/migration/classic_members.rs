@@ -175,7 +175,7 @@ impl ConsumerOperation<'_> {
                  migration is disabled."
             );
             return Err(ApiError::new(ErrorCode::InconsistentGroupProtocol, message));
-}
+        }
         self.check_capacity(&member.member_id, member.group_instance_id.as_ref())?;
         let protocols = &member.protocols;
         match protocols.first() {

@@ -96,7 +96,6 @@ impl OffsetStore {
         self.committed.get(key)
     }
 
-
     #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.committed.is_empty()

@@ -1,0 +1,275 @@
+//! Groups and transactions in a cluster: their coordinators move, and their partitions are on other brokers.
+
+use std::thread;
+
+use kavka::protocol::ErrorCode;
+use kavka::protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use kavka::protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kavka::protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use kavka::protocol::messages::{
+    AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, JoinGroupResponse, ProducerId,
+    TransactionalId, TxnOffsetCommitRequest,
+};
+use kavka::record::{BatchBuilder, BatchOptions};
+
+use crate::groups::{
+    OFFSET_COMMIT, commit_request, fetch_offset, group, heartbeat, is_coming, join_alone, text,
+};
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
+use crate::support::node::wait_until;
+use crate::support::topic;
+
+const TOPIC: &str = "topic";
+const GROUP: &str = "group";
+/// From this version on, Produce adds its partition to the transaction. Before, the partition is only
+/// verified.
+const PRODUCE_THAT_ADDS: i16 = 12;
+
+/// Broker 1 coordinates all transactions and broker 2 all groups.
+fn cluster(replicas: &[&[i32]], overrides: &[(&str, &str)]) -> Cluster {
+    let cluster = Cluster::with_own_controller(3, overrides);
+    let configs = [("cleanup.policy", "compact"), ("min.insync.replicas", "2")];
+    cluster.create_topic(TRANSACTION_STATE_TOPIC, &[&[1, 2, 3]], &configs);
+    cluster.create_topic(GROUP_METADATA_TOPIC, &[&[2, 3, 1]], &configs);
+    cluster.create_topic(TOPIC, replicas, &[]);
+    cluster
+}
+
+/// Repeats a request to a partition's leader for as long as a client would, and returns the last error code.
+fn ask_leader(
+    cluster: &Cluster,
+    topic: &str,
+    partition: i32,
+    mut call: impl FnMut(&mut Client) -> i16,
+) -> ErrorCode {
+    use ErrorCode::{ConcurrentTransactions, NotEnoughReplicas, NotLeaderOrFollower};
+    let mut error = ErrorCode::None;
+    wait_until("the request gets a final response", || {
+        error = ErrorCode::from_code(call(&mut cluster.client(cluster.leader(topic, partition))));
+        !is_coming(error.code())
+            && !matches!(
+                error,
+                ConcurrentTransactions | NotEnoughReplicas | NotLeaderOrFollower
+            )
+    });
+    error
+}
+
+fn ask_coordinator(cluster: &Cluster, topic: &str, call: impl FnMut(&mut Client) -> i16) {
+    assert_eq!(ask_leader(cluster, topic, 0, call), ErrorCode::None);
+}
+
+/// Writes at most one record to a partition in each epoch.
+struct TransactionalProducer {
+    name: TransactionalId,
+    id: ProducerId,
+    epoch: i16,
+}
+
+impl TransactionalProducer {
+    fn start(cluster: &Cluster, name: &str) -> Self {
+        let (name, mut id, mut epoch) = (TransactionalId(text(name)), ProducerId(-1), -1);
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(name.clone()))
+            .with_transaction_timeout_ms(600_000);
+        ask_coordinator(cluster, TRANSACTION_STATE_TOPIC, |client| {
+            let response = client.call(4, &request);
+            (id, epoch) = (response.producer_id, response.producer_epoch);
+            response.error_code
+        });
+        Self { name, id, epoch }
+    }
+
+    fn produce(&self, cluster: &Cluster, version: i16, partition: i32) -> ErrorCode {
+        let mut batch = BatchBuilder::new(BatchOptions {
+            producer_id: self.id.0,
+            producer_epoch: self.epoch,
+            base_sequence: 0,
+            is_transactional: true,
+            ..Default::default()
+        });
+        batch.append(topic::now_ms(), None, Some(b"value"), &[]);
+        let request = topic::produce_request(TOPIC, partition, -1, batch.build().unwrap())
+            .with_transactional_id(Some(self.name.clone()));
+        ask_leader(cluster, TOPIC, partition, |client| {
+            client.call(version, &request).responses[0].partition_responses[0].error_code
+        })
+    }
+
+    fn commit_offset(&self, cluster: &Cluster, committed_offset: i64) {
+        let partitions = vec![TxnOffsetCommitRequestPartition {
+            committed_offset,
+            ..Default::default()
+        }];
+        let request = TxnOffsetCommitRequest {
+            transactional_id: self.name.clone(),
+            group_id: group(GROUP),
+            producer_id: self.id,
+            producer_epoch: self.epoch,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: topic::name(TOPIC),
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        ask_coordinator(cluster, GROUP_METADATA_TOPIC, |client| {
+            client.call(5, &request).topics[0].partitions[0].error_code
+        });
+    }
+
+    fn end(&mut self, cluster: &Cluster, commit: bool) {
+        let request = EndTxnRequest::default()
+            .with_transactional_id(self.name.clone())
+            .with_producer_id(self.id)
+            .with_producer_epoch(self.epoch)
+            .with_committed(commit);
+        ask_coordinator(cluster, TRANSACTION_STATE_TOPIC, |client| {
+            let response = client.call(5, &request);
+            self.epoch = response.producer_epoch;
+            response.error_code
+        });
+    }
+}
+
+/// Waits until the last stable offset has reached `offset`, and returns the number of aborted transactions.
+fn aborted_once_stable(cluster: &Cluster, partition: i32, offset: i64) -> usize {
+    let request = topic::fetch_request(TOPIC, partition, 0, 0).with_isolation_level(1);
+    let mut aborted = 0;
+    wait_until("the markers are written", || {
+        let response = cluster
+            .client(cluster.leader(TOPIC, partition))
+            .call(12, &request);
+        let fetched = &response.responses[0].partitions[0];
+        aborted = fetched.aborted_transactions.as_ref().map_or(0, Vec::len);
+        fetched.last_stable_offset >= offset && fetched.last_stable_offset == fetched.high_watermark
+    });
+    aborted
+}
+
+fn commit(client: &mut Client, member: &JoinGroupResponse, offset: i64) -> i16 {
+    let response = client.call(OFFSET_COMMIT, &commit_request(GROUP, member, offset));
+    response.topics[0].partitions[0].error_code
+}
+
+#[test]
+fn members_and_acknowledged_offsets_move_with_the_coordinator() {
+    let mut cluster = cluster(&[&[1, 2, 3]], &[]);
+    let member = join_alone(&mut cluster.client(2), GROUP);
+    for offset in 1..=3 {
+        ask_coordinator(&cluster, GROUP_METADATA_TOPIC, |client| {
+            commit(client, &member, offset)
+        });
+        let old = cluster.leader(GROUP_METADATA_TOPIC, 0);
+        cluster.node(old).kill();
+        let mut next = cluster.client(cluster.leader(GROUP_METADATA_TOPIC, 0));
+        assert_eq!(fetch_offset(&mut next, GROUP, false).0, offset);
+        assert_eq!(heartbeat(&mut next, GROUP, &member), ErrorCode::None);
+        cluster.node(old).start_again();
+        cluster.wait_for_isr(GROUP_METADATA_TOPIC, 0, &[1, 2, 3]);
+        assert_eq!(
+            heartbeat(&mut cluster.client(old), GROUP, &member),
+            ErrorCode::NotCoordinator
+        );
+    }
+}
+
+#[test]
+fn commit_that_is_not_replicated_fails_and_stays_invisible() {
+    let mut cluster = cluster(&[&[2]], &[("offsets.commit.timeout.ms", "500")]);
+    let no_member = JoinGroupResponse::default();
+    ask_coordinator(&cluster, GROUP_METADATA_TOPIC, |client| {
+        commit(client, &no_member, 1)
+    });
+    let (mut client, unavailable) = (cluster.client(2), ErrorCode::CoordinatorNotAvailable.code());
+    for follower in [1, 3] {
+        cluster.node(follower).pause();
+    }
+    assert_eq!(commit(&mut client, &no_member, 2), unavailable);
+    for follower in [1, 3] {
+        cluster.node(follower).kill();
+    }
+    cluster.wait_for_isr(GROUP_METADATA_TOPIC, 0, &[2]);
+    assert_eq!(commit(&mut client, &no_member, 3), unavailable);
+    assert_eq!(fetch_offset(&mut client, GROUP, false).0, 1);
+    cluster.node(1).start_again();
+    ask_coordinator(&cluster, GROUP_METADATA_TOPIC, |client| {
+        commit(client, &no_member, 4)
+    });
+    assert_eq!(fetch_offset(&mut client, GROUP, false).0, 4);
+}
+
+#[test]
+fn concurrent_transactions_end_on_the_partitions_of_all_brokers() {
+    const PRODUCERS: usize = 6;
+    let cluster = &cluster(&[&[1, 2], &[2, 3], &[3, 1]], &[]);
+    let run = |number: usize| {
+        let mut producer = TransactionalProducer::start(cluster, &format!("producer-{number}"));
+        for (offset, commit) in [(7, true), (8, false)] {
+            for partition in 0..3 {
+                assert_eq!(
+                    producer.produce(cluster, PRODUCE_THAT_ADDS, partition),
+                    ErrorCode::None
+                );
+            }
+            producer.commit_offset(cluster, offset);
+            producer.end(cluster, commit);
+        }
+    };
+    thread::scope(|scope| (0..PRODUCERS).for_each(|number| drop(scope.spawn(move || run(number)))));
+    for partition in 0..3 {
+        assert_eq!(
+            aborted_once_stable(cluster, partition, 4 * PRODUCERS as i64),
+            PRODUCERS
+        );
+    }
+    let mut offset = -1;
+    wait_until("the offset is stable", || {
+        offset = fetch_offset(&mut cluster.client(2), GROUP, true).0;
+        offset >= 0
+    });
+    assert_eq!(offset, 7);
+}
+
+#[test]
+fn coordinator_on_another_broker_verifies_partitions_and_fences_producers() {
+    let cluster = &cluster(&[&[3], &[2]], &[]);
+    let producer = TransactionalProducer::start(cluster, "producer");
+    assert_eq!(producer.produce(cluster, 10, 0), ErrorCode::InvalidTxnState);
+    assert_eq!(producer.produce(cluster, 11, 0), ErrorCode::TransactionAbortable);
+    let added = AddPartitionsToTxnTopic::default()
+        .with_name(topic::name(TOPIC))
+        .with_partitions(vec![0]);
+    let add = AddPartitionsToTxnRequest::default()
+        .with_v3_and_below_transactional_id(producer.name.clone())
+        .with_v3_and_below_producer_id(producer.id)
+        .with_v3_and_below_producer_epoch(producer.epoch)
+        .with_v3_and_below_topics(vec![added]);
+    cluster.client(1).call(3, &add);
+    assert_eq!(producer.produce(cluster, 11, 0), ErrorCode::None);
+    TransactionalProducer::start(cluster, "producer");
+    assert_eq!(aborted_once_stable(cluster, 0, 2), 1);
+    assert_eq!(producer.produce(cluster, 11, 1), ErrorCode::InvalidProducerEpoch);
+}
+
+#[test]
+fn next_coordinator_delivers_the_marker_that_a_dead_broker_missed() {
+    let mut cluster = cluster(&[&[3], &[2]], &[]);
+    let mut producer = TransactionalProducer::start(&cluster, "producer");
+    for partition in [0, 1] {
+        assert_eq!(
+            producer.produce(&cluster, PRODUCE_THAT_ADDS, partition),
+            ErrorCode::None
+        );
+    }
+    cluster.node(3).kill();
+    producer.end(&cluster, true);
+    assert_eq!(aborted_once_stable(&cluster, 1, 2), 0);
+    cluster.node(1).kill();
+    cluster.node(3).start_again();
+    assert_eq!(aborted_once_stable(&cluster, 0, 2), 0);
+    assert_eq!(producer.produce(&cluster, PRODUCE_THAT_ADDS, 0), ErrorCode::None);
+}
