@@ -10,7 +10,7 @@ use kavka::protocol::messages::txn_offset_commit_request::{
 };
 use kavka::protocol::messages::{
     AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, JoinGroupResponse, ProducerId,
-    TransactionalId, TxnOffsetCommitRequest,
+    SyncGroupRequest, TransactionalId, TxnOffsetCommitRequest,
 };
 use kavka::record::{BatchBuilder, BatchOptions};
 
@@ -195,6 +195,15 @@ fn commit_that_is_not_replicated_fails_and_stays_invisible() {
     cluster.wait_for_isr(GROUP_METADATA_TOPIC, 0, &[2]);
     assert_eq!(commit(&mut client, &no_member, 3), unavailable);
     assert_eq!(fetch_offset(&mut client, GROUP, false).0, 1);
+    // A coordinator that loads this log cannot know whether its last record was acknowledged.
+    cluster.node(2).terminate();
+    cluster.node(2).start_again();
+    let mut client = cluster.client(cluster.leader(GROUP_METADATA_TOPIC, 0));
+    wait_until("the coordinator is loading", || {
+        commit(&mut client, &no_member, 3) == ErrorCode::CoordinatorLoadInProgress.code()
+    });
+    let synced = client.call(4, &SyncGroupRequest::default().with_group_id(group(GROUP)));
+    assert_eq!(synced.error_code, ErrorCode::RebalanceInProgress.code());
     cluster.node(1).start_again();
     ask_coordinator(&cluster, GROUP_METADATA_TOPIC, |client| {
         commit(client, &no_member, 4)

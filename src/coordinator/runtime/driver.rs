@@ -110,6 +110,8 @@ pub struct ShardDriver<S: CoordinatorShard> {
     written: i64,
     next: i64,
     out_of_sync: bool,
+    /// Only the first of a series of failed appends is logged, because clients retry many times a second.
+    is_failing: bool,
 }
 
 impl<S: CoordinatorShard> ShardDriver<S> {
@@ -139,6 +141,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             written,
             next: written,
             out_of_sync: false,
+            is_failing: false,
         }
     }
 
@@ -473,8 +476,11 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     fn append(&mut self, batch: Bytes, check: TransactionCheck, expected: i64) -> Result<(), ErrorCode> {
         let partition = &self.topic_partition;
         let appended = self.log.append(partition, self.leader_epoch, batch, check);
+        let was_failing = std::mem::replace(&mut self.is_failing, appended.is_err());
         let end = appended.map_err(|error| {
-            tracing::warn!(%partition, %error, "the coordinator's records could not be written");
+            if !was_failing {
+                tracing::warn!(%partition, %error, "the coordinator's records could not be written");
+            }
             error_code(&error)
         })?;
         if end != expected {

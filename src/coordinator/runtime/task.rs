@@ -38,6 +38,8 @@ pub(super) const LOAD_RETRY: Duration = Duration::from_secs(1);
 const LOAD_RETRY_MAX: Duration = Duration::from_secs(60);
 /// How often the task checks whether the replica has applied the election.
 const LEADERSHIP_POLL: Duration = Duration::from_millis(10);
+/// How often a loaded coordinator logs that it still waits for its followers.
+const REPLICATION_WARNING: Duration = Duration::from_secs(60);
 const IDLE_WAIT: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -272,7 +274,13 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         // coordinator, or may yet be lost, so neither showing them nor hiding them would be right.
         term.high_watermark.fetch_max(loaded.high_watermark, SeqCst);
         while term.high_watermark.load(SeqCst) < loaded.end_offset && !term.is_over() {
-            self.control.wake.notified().await;
+            let woken = tokio::time::timeout(REPLICATION_WARNING, self.control.wake.notified());
+            if woken.await.is_err() {
+                tracing::warn!(
+                    partition = %self.partition,
+                    "the coordinator cannot serve until min.insync.replicas replicas have all of its log"
+                );
+            }
         }
         if term.is_over() {
             return Ok(());
