@@ -1,4 +1,4 @@
-//! Where a partition's leader is, for the answers that tell a client at once (KIP-951): Produce from 10 on, Fetch from 16 on.
+//! Tells a client the new leader along with an error (KIP-951), from Produce 10 and Fetch 16 on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub struct LeaderEndpoint {
     pub rack: Option<StrBytes>,
 }
 
-/// Gathers the leaders that one answer names, and their end points, as the metadata has them when the answer is made.
+/// Looks up the leaders for one response in the newest metadata, and collects their endpoints.
 pub struct CurrentLeaders {
     metadata: MetadataCache,
     listener_name: Arc<str>,
@@ -33,7 +33,7 @@ impl CurrentLeaders {
         }
     }
 
-    /// Leader id and epoch, -1 where they are not known. The leader's end point is remembered if it is alive.
+    /// The leader's id and epoch, or -1 if unknown. The endpoint of a live leader is collected.
     pub fn of(&mut self, partition: &TopicIdPartition) -> (i32, i32) {
         let (topic, index) = (
             &partition.topic_partition.topic,

@@ -1,9 +1,8 @@
-//! DeleteRecords (key 21), versions 0-2: moves log start offsets up; answered when the live replicas have followed.
+//! DeleteRecords (key 21), versions 0-2. Version 1 changed only throttling, and version 2 is flexible.
 //!
-//! - 1: nothing but how throttling is counted. 2: flexible.
-//!
-//! Records go at once for clients; their segments go with the next pass of retention. -1 stands for the high watermark. Refused: topics with
-//! `cleanup.policy=compact` alone (POLICY_VIOLATION), internal topics (INVALID_TOPIC_EXCEPTION), offsets above the high watermark.
+//! It raises log start offsets and responds when the live replicas have followed. Clients lose the records at
+//! once, and the next retention pass deletes the segments. The offset -1 stands for the high watermark. It
+//! refuses topics that are only compacted, internal topics, and offsets above the high watermark.
 
 use std::sync::Arc;
 
@@ -27,7 +26,7 @@ pub async fn handle(
 ) -> Result<Reply<DeleteRecordsResponse>, ApiError> {
     let timeout_ms = request.timeout_ms.max(0) as u64;
     let image = context.broker.metadata.image();
-    // A partition that is named twice is answered once, and what was said last counts, as in Kafka's map.
+    // If a partition is named twice, the last offset counts and it is answered once, as in Kafka.
     let mut wanted: IndexMap<TopicPartition, i64> = IndexMap::new();
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&**topic.name);
@@ -50,10 +49,10 @@ pub async fn handle(
     let (known, unknown): (Vec<_>, Vec<_>) =
         wanted.into_iter().partition(|(partition, _)| is_known(partition));
 
-    let mut answers = Answers::default();
+    let mut answers = ResultsByTopic::default();
     if !known.is_empty() {
         let replicas = context.broker.replica_manager.clone();
-        // Leader epochs are written anew where records go: no work for a thread that serves connections.
+        // This rewrites the leader epoch checkpoints, so it must not run on a worker.
         let deleted = tokio::task::spawn_blocking(move || replicas.delete_records(known)).await;
         let deleted =
             deleted.map_err(|error| ApiError::new(ErrorCode::UnknownServerError, error.to_string()))?;
@@ -69,11 +68,11 @@ pub async fn handle(
     Ok(Reply::Value(answers.into_response()))
 }
 
-/// Results by topic, in the order in which their topics came.
+/// The results by topic, in the order of the request.
 #[derive(Default)]
-struct Answers(IndexMap<Arc<str>, Vec<DeleteRecordsPartitionResult>>);
+struct ResultsByTopic(IndexMap<Arc<str>, Vec<DeleteRecordsPartitionResult>>);
 
-impl Answers {
+impl ResultsByTopic {
     fn add(&mut self, partition: &TopicPartition, low_watermark: i64, error: ErrorCode) {
         let mut result = DeleteRecordsPartitionResult::default();
         result.partition_index = partition.partition;
@@ -97,7 +96,7 @@ impl Answers {
 
 impl ErrorResponse<DeleteRecordsRequest> for DeleteRecordsResponse {
     fn error_response(_: &RequestContext, request: &DeleteRecordsRequest, error: &ApiError) -> Self {
-        let mut answers = Answers::default();
+        let mut answers = ResultsByTopic::default();
         for topic in &request.topics {
             let name: Arc<str> = Arc::from(&**topic.name);
             for partition in &topic.partitions {

@@ -5,7 +5,7 @@ use super::*;
 /// As Apache Kafka 4.4 groups them.
 #[test]
 fn results_of_a_topic_stand_together_where_it_came_first() {
-    let mut answers = Answers::default();
+    let mut answers = ResultsByTopic::default();
     for (topic, partition) in [("zz", 1), ("aa", 1), ("zz", 0)] {
         let partition = TopicPartition::new(topic, partition);
         answers.add(
@@ -32,7 +32,7 @@ fn results_of_a_topic_stand_together_where_it_came_first() {
 #[test]
 fn results_of_many_topics_take_no_longer_each() {
     let began = Instant::now();
-    let mut answers = Answers::default();
+    let mut answers = ResultsByTopic::default();
     for number in 0..200_000 {
         let partition = TopicPartition::new(format!("topic-{number}"), 0);
         answers.add(&partition, INVALID_LOW_WATERMARK, ErrorCode::None);

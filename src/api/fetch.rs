@@ -15,8 +15,6 @@
 //! | 17, 18 | a follower's directory id and high watermark: for KRaft voters only |
 //!
 //! On the controller listener it reads the metadata log: `metadata_fetch`.
-//!
-//! What we do differently: nothing on the wire. A session's partitions are looked at in memory, and no record is.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -178,13 +176,13 @@ fn params(context: &RequestContext, request: &FetchRequest) -> FetchParams {
         min_bytes: request.min_bytes.clamp(0, max_bytes) as usize,
         max_bytes: max_bytes as usize,
         isolation,
-        // From 11 on a consumer knows what to do with an answer of a follower; a debugging one may read anywhere.
+        // From version 11 on a consumer can read from a follower. The debugging consumer always can.
         allow_follower: version >= 11 || replica_id < FetchParams::ORDINARY_CONSUMER_ID,
         rack: (!request.rack_id.is_empty()).then(|| Arc::from(&*request.rack_id)),
     }
 }
 
-/// `IsolationLevel`: read_uncommitted and read_committed. Kafka takes any other for a bug, its own.
+/// Only read_uncommitted and read_committed exist. Kafka answers other levels with UNKNOWN_SERVER_ERROR.
 pub(super) fn is_isolation_level(level: i8) -> bool {
     matches!(level, 0 | 1)
 }
@@ -199,7 +197,7 @@ fn session_metadata(version: i16, request: &FetchRequest) -> FetchMetadata {
     }
 }
 
-/// By id from 13 on; the id of a topic that is not known here stays without a name.
+/// From version 13 on topics are named by id. An unknown id gets no name.
 fn topic_of(
     topic: &str,
     topic_id: Uuid,
@@ -209,12 +207,12 @@ fn topic_of(
     if uses_topic_ids {
         return (topic_id, image.topics.name_of(topic_id));
     }
-    // The image's own string where there is one: no copy.
+    // Sharing the image's string saves an allocation.
     let known = image.topics.by_name(topic).map(|topic| topic.name.clone());
     (Uuid::nil(), Some(known.unwrap_or_else(|| Arc::from(topic))))
 }
 
-/// A partition that is named twice counts once, with what was said last.
+/// If a partition is named twice, the last entry counts.
 fn requested_partitions(
     request: &FetchRequest,
     uses_topic_ids: bool,
@@ -349,7 +347,7 @@ fn resolve(partition: &SessionPartition, image: &MetadataImage) -> Result<TopicI
     ))
 }
 
-/// As Kafka answers before it reads: an empty list of aborted transactions, where an error of the read itself has none.
+/// For an unknown partition Kafka sends an empty list of aborted transactions, and null after a failed read.
 fn refused(error: ReplicaError) -> FetchPartitionData {
     FetchPartitionData {
         aborted_transactions: Some(Vec::new()),
@@ -359,7 +357,7 @@ fn refused(error: ReplicaError) -> FetchPartitionData {
 
 fn error_code(data: &FetchPartitionData, version: i16) -> ErrorCode {
     match data.error.as_ref().map_or(ErrorCode::None, replica_error) {
-        // Clients of that time take a code that they do not know for a fatal one.
+        // Old clients treat an error code that they do not know as fatal.
         ErrorCode::KafkaStorageError if version <= 5 => ErrorCode::NotLeaderOrFollower,
         error => error,
     }
@@ -405,7 +403,7 @@ fn encode(
             data: &answer.data,
         });
     }
-    // A follower knows where brokers are.
+    // A follower gets the endpoints from the metadata.
     let leaders = leaders.filter(|_| !is_from_follower);
     let node_endpoints = leaders.map(CurrentLeaders::into_endpoints).unwrap_or_default();
     FetchAnswerBody {
@@ -418,7 +416,7 @@ fn encode(
 }
 
 impl ErrorResponse<FetchRequest> for FetchResponse {
-    /// Partitions are listed up to 12 only: an answer with names to a request with ids could not be told apart from one of old.
+    /// As in Kafka, the partitions are listed only up to version 12.
     fn error_response(context: &RequestContext, request: &FetchRequest, error: &ApiError) -> Self {
         let mut response = Self::default();
         let code = error.code.code();

@@ -1,11 +1,9 @@
-//! The framing of a Fetch response (key 1, versions 4 to 18), by hand: the crate's encoder copies the records, and ours are not in memory.
+//! Encodes a Fetch response (key 1, versions 4-18) by hand. The generated encoder copies the records, and
+//! ours stay in their files.
 //!
-//! The answer is a sequence of parts, header bytes and file ranges in turn. All header bytes are written into one buffer and split off it where
-//! records stand in between, so an answer costs one allocation however many partitions it has.
-//! A test compares the bytes of every version with the crate's encoder.
-//!
-//! What the versions changed: 5 log start offset; 7 error code and session (KIP-227); 11 preferred read replica (KIP-392); 12 compact forms and tagged
-//! fields, diverging epoch (KIP-595); 13 topic ids instead of names (KIP-516); 16 current leader's end point (KIP-951).
+//! The response is a sequence of header bytes and file ranges. All header bytes share one buffer, so the
+//! number of allocations does not grow with the partitions. A test compares every version with the generated
+//! encoder, and `fetch.rs` lists what the versions changed.
 
 use bytes::{BufMut, BytesMut};
 use uuid::Uuid;
@@ -15,15 +13,15 @@ use super::current_leader::LeaderEndpoint;
 use crate::protocol::ErrorCode;
 use crate::replica::FetchPartitionData;
 
-/// One partition of the answer, with what only the wire knows.
+/// One partition of the response.
 #[derive(Debug, Clone)]
 pub struct PartitionAnswer<'a> {
-    /// Empty where the id's name is not known; not sent from 13 on.
+    /// Empty for an unknown topic id. It is not sent from version 13 on.
     pub topic: &'a str,
     pub topic_id: Uuid,
     pub partition: i32,
     pub error: ErrorCode,
-    /// Leader id and epoch, beside errors that say that this node does not lead.
+    /// The leader's id and epoch, if the error says that this broker does not lead.
     pub current_leader: Option<(i32, i32)>,
     pub data: &'a FetchPartitionData,
 }
@@ -38,7 +36,7 @@ impl PartitionAnswer<'_> {
     }
 }
 
-/// The whole answer. Partitions of one topic that follow each other share its entry; their order is kept.
+/// The whole response. Consecutive partitions of one topic share a topic entry.
 #[derive(Debug, Clone)]
 pub struct FetchAnswerBody<'a> {
     pub error: ErrorCode,
@@ -49,7 +47,7 @@ pub struct FetchAnswerBody<'a> {
 
 impl FetchAnswerBody<'_> {
     pub fn encode(&self, version: i16) -> Vec<ResponsePart> {
-        let mut writer = Writer::new(version, self.partitions.len());
+        let mut writer = FetchEncoder::new(version, self.partitions.len());
         writer.buffer.put_i32(0); // throttle time
         if version >= 7 {
             writer.buffer.put_i16(self.error.code());
@@ -65,14 +63,14 @@ impl FetchAnswerBody<'_> {
     }
 }
 
-struct Writer {
+struct FetchEncoder {
     version: i16,
     is_flexible: bool,
     buffer: BytesMut,
     parts: Vec<ResponsePart>,
 }
 
-impl Writer {
+impl FetchEncoder {
     fn new(version: i16, partitions: usize) -> Self {
         Self {
             version,
@@ -128,7 +126,7 @@ impl Writer {
         }
     }
 
-    /// Never null: Kafka sends an empty set where there is nothing.
+    /// Kafka sends empty records, never null.
     fn records(&mut self, data: &FetchPartitionData) {
         self.array_length(data.records_size());
         if data.records.iter().all(|slice| slice.length == 0) {
@@ -171,8 +169,8 @@ impl Writer {
         if self.version < 16 || node_endpoints.is_empty() {
             return self.unsigned_varint(0);
         }
-        // Few and rare: written apart to know their size.
-        let mut endpoints = Writer::new(self.version, 0);
+        // The field's size comes first, so it is encoded separately.
+        let mut endpoints = FetchEncoder::new(self.version, 0);
         endpoints.array_length(node_endpoints.len());
         for endpoint in node_endpoints {
             endpoints.buffer.put_i32(endpoint.node_id);
@@ -197,7 +195,7 @@ impl Writer {
         self.parts
     }
 
-    /// Of arrays and, in the same form, of records.
+    /// The length of records has the same encoding.
     fn array_length(&mut self, length: usize) {
         match self.is_flexible {
             true => self.unsigned_varint(length + 1),

@@ -62,7 +62,7 @@ pub async fn handle(
         }
     }
     let mut response = ListOffsetsResponse::default();
-    // Of a topic without partitions nothing is said.
+    // A topic without partitions is left out.
     for (name, partitions) in listed
         .into_iter()
         .filter(|(_, partitions)| !partitions.is_empty())
@@ -97,7 +97,7 @@ fn duplicate_partitions(request: &ListOffsetsRequest) -> HashSet<TopicPartition>
         .collect()
 }
 
-/// `None`: the version does not know it.
+/// Returns `None` for a special timestamp that this version does not have.
 fn offset_spec(timestamp: i64, version: i16) -> Option<OffsetSpec> {
     let (spec, since) = match timestamp {
         0.. => (OffsetSpec::Timestamp(timestamp), 0),
@@ -126,7 +126,7 @@ async fn list_offset(
         (CONSUMER_REPLICA_ID, _) => Some(FetchIsolation::HighWatermark),
         _ => None,
     };
-    // Any other negative epoch is one that is long over (FENCED_LEADER_EPOCH).
+    // Any other negative epoch counts as an old one (FENCED_LEADER_EPOCH).
     let current_leader_epoch =
         (partition.current_leader_epoch != -1).then_some(partition.current_leader_epoch);
     let only_from_leader = request.replica_id.0 != DEBUGGING_REPLICA_ID;
@@ -157,7 +157,7 @@ async fn list_offset(
     }
 }
 
-/// No offset: an error, or nothing at that time.
+/// A result without an offset. It also serves when no record matches the timestamp.
 fn failed(partition: &ListOffsetsPartition, error: ErrorCode) -> ListOffsetsPartitionResponse {
     let mut answer = ListOffsetsPartitionResponse::default();
     answer.partition_index = partition.partition_index;

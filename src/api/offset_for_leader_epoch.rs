@@ -37,7 +37,7 @@ pub async fn handle(
 
 fn end_offset(context: &RequestContext, topic: &str, partition: &OffsetForLeaderPartition) -> EpochEndOffset {
     let topic_partition = TopicPartition::new(topic, partition.partition);
-    // Any other negative epoch is one that is long over (FENCED_LEADER_EPOCH).
+    // Any other negative epoch counts as an old one (FENCED_LEADER_EPOCH).
     let current_leader_epoch =
         (partition.current_leader_epoch != -1).then_some(partition.current_leader_epoch);
     let found = context.broker.replica_manager.last_offset_for_leader_epoch(
@@ -58,7 +58,7 @@ fn end_offset(context: &RequestContext, topic: &str, partition: &OffsetForLeader
     }
 }
 
-/// Epoch and offset unknown.
+/// A result whose epoch and end offset are unknown.
 fn answer(partition: &OffsetForLeaderPartition, error: ErrorCode) -> EpochEndOffset {
     let mut answer = EpochEndOffset::default();
     answer.error_code = error.code();

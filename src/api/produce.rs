@@ -12,10 +12,12 @@
 //! | 12 | a transactional batch adds its partition to the transaction (KIP-890) |
 //! | 13 | topic ids (KIP-516) |
 //!
-//! Two stages: once the records are appended their order is fixed, and the connection's next request may start while this one waits
-//! for replicas. With acks=0 there is no answer; an error closes the connection, so that the client looks for its leader anew.
+//! Two stages: once the records are appended their order is fixed, and the connection's next request may
+//! start while this one waits for replicas. With acks=0 there is no response, so an error closes the
+//! connection to make the client refresh its metadata.
 //!
-//! The first transactional batch for a partition is appended once its transaction coordinator has said that it may (`produce_transaction`).
+//! The first transactional batch for a partition is appended once its transaction coordinator has said that
+//! it may (`produce_transaction`).
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -57,10 +59,11 @@ pub async fn handle(
     let timeout_ms = request.timeout_ms.max(0) as u64;
     let internal_topics_allowed = context.client_id_or_empty() == ADMIN_CLIENT_ID;
     let transactional_id = request.transactional_id.as_ref().map(|id| id.0.clone());
-    let (mut shape, mut entries) = sort_out(context.api_version, request, &context.broker.metadata.image());
+    let (mut layout, mut entries) =
+        split_request(context.api_version, request, &context.broker.metadata.image());
     let guards = match produce_transaction::verify(context, transactional_id, &entries).await {
         Ok((guards, refusals)) => {
-            shape.refuse(&mut entries, refusals);
+            layout.refuse(&mut entries, refusals);
             guards
         }
         Err(_) if acks == 0 => return Ok(Reply::CloseConnection),
@@ -71,25 +74,29 @@ pub async fn handle(
         .append_records(timeout_ms, acks, internal_topics_allowed, entries, &guards)
         .await;
     if acks == 0 {
-        return Ok(without_answer(context, &shape, appended));
+        return Ok(reply_to_acks_zero(context, &layout, appended));
     }
     let version = context.api_version;
     let leaders = CurrentLeaders::new(context);
     if appended.is_complete() {
-        return Ok(Reply::Value(shape.response(
+        return Ok(Reply::Value(layout.response(
             version,
             appended.into_results(),
             leaders,
         )));
     }
     Ok(Reply::TwoStage(Box::pin(async move {
-        shape.response(version, appended.completed().await, leaders)
+        layout.response(version, appended.completed().await, leaders)
     })))
 }
 
-fn without_answer(context: &RequestContext, shape: &Shape, appended: Appended) -> Reply<ProduceResponse> {
+fn reply_to_acks_zero(
+    context: &RequestContext,
+    layout: &ResponseLayout,
+    appended: Appended,
+) -> Reply<ProduceResponse> {
     let results = appended.into_results();
-    let refused = shape.refused().map(|(_, error)| *error);
+    let refused = layout.refused().map(|(_, error)| *error);
     let failed = results
         .iter()
         .filter_map(|(_, result)| result.error.as_ref())
@@ -107,23 +114,22 @@ fn without_answer(context: &RequestContext, shape: &Shape, appended: Appended) -
 }
 
 /// What becomes of one partition of the request.
-enum Place {
-    /// Not appended.
+enum PartitionOutcome {
     Refused(i32, ErrorCode, Option<String>),
-    /// Its result is the next of the appended.
+    /// Its result is the next one in the results of the append.
     Appended(i32),
 }
 
-/// The request's topics and partitions without its records, in order: what the answer is filled into.
-struct Shape {
-    topics: Vec<(TopicName, Uuid, Vec<Place>)>,
+/// The request's topics and partitions in order, without the records. The response follows this layout.
+struct ResponseLayout {
+    topics: Vec<(TopicName, Uuid, Vec<PartitionOutcome>)>,
 }
 
-fn sort_out(
+fn split_request(
     version: i16,
     request: ProduceRequest,
     image: &MetadataImage,
-) -> (Shape, Vec<(TopicIdPartition, Bytes)>) {
+) -> (ResponseLayout, Vec<(TopicIdPartition, Bytes)>) {
     let is_by_id = version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let is_single = matches!(request.topic_data.as_slice(), [topic] if topic.partition_data.len() == 1);
     let mut entries: Vec<(TopicIdPartition, Bytes)> = Vec::new();
@@ -136,7 +142,7 @@ fn sort_out(
         } else {
             image.topics.by_name(&topic.name)
         };
-        let mut places = Vec::with_capacity(topic.partition_data.len());
+        let mut outcomes = Vec::with_capacity(topic.partition_data.len());
         for partition in topic.partition_data {
             let index = partition.index;
             let Some(known) = known.filter(|topic| topic.partitions.contains_key(&index)) else {
@@ -147,59 +153,59 @@ fn sort_out(
                     ErrorCode::UnknownTopicOrPartition
                 };
                 if is_single || refused.insert((topic.name.clone(), topic.topic_id, index)) {
-                    places.push(Place::Refused(index, error, None));
+                    outcomes.push(PartitionOutcome::Refused(index, error, None));
                 }
                 continue;
             };
             match check_records(version, partition.records) {
                 Ok(records) => {
-                    // Of a partition that is named twice, Kafka appends what was said last, and answers once.
+                    // If a partition is named twice, Kafka appends the last records and answers once.
                     if !is_single {
                         match seen.entry((known.id, index)) {
                             Entry::Occupied(first) => {
                                 entries[*first.get()].1 = records;
                                 continue;
                             }
-                            Entry::Vacant(place) => place.insert(entries.len()),
+                            Entry::Vacant(entry) => entry.insert(entries.len()),
                         };
                     }
-                    places.push(Place::Appended(index));
+                    outcomes.push(PartitionOutcome::Appended(index));
                     let name: Arc<str> = known.name.clone();
                     entries.push((TopicIdPartition::new(known.id, name, index), records));
                 }
-                Err((error, message)) => places.push(Place::Refused(index, error, message)),
+                Err((error, message)) => outcomes.push(PartitionOutcome::Refused(index, error, message)),
             }
         }
-        topics.push((topic.name, topic.topic_id, places));
+        topics.push((topic.name, topic.topic_id, outcomes));
     }
-    (Shape { topics }, entries)
+    (ResponseLayout { topics }, entries)
 }
 
-/// Bytes that are no batch of any format.
+/// Why the bytes are not a batch of any format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-enum Corrupt {
+enum MalformedBatch {
     #[error("Record size {0} is less than the minimum record overhead (14)")]
     Length(i32),
     #[error("Invalid magic found in record: {0}")]
     Magic(i8),
 }
 
-impl Corrupt {
+impl MalformedBatch {
     fn into_error(self) -> ApiError {
         ApiError::new(ErrorCode::CorruptMessage, self.to_string())
     }
 }
 
-impl From<Corrupt> for Refusal {
-    fn from(_: Corrupt) -> Self {
+impl From<MalformedBatch> for Refusal {
+    fn from(_: MalformedBatch) -> Self {
         (ErrorCode::CorruptMessage, None)
     }
 }
 
 type Refusal = (ErrorCode, Option<String>);
 
-/// `ProduceRequest.validateRecords`: exactly one batch, of magic 2, in a codec of the version. Returns the batch without what trails it
-/// (a batch that is cut short, which Kafka trims too).
+/// `ProduceRequest.validateRecords`: there must be exactly one batch, with magic 2 and a codec that the
+/// version allows. An incomplete batch after it is trimmed, as in Kafka.
 fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal> {
     const INVALID_RECORD: Refusal = (ErrorCode::InvalidRecord, None);
     let records = records.unwrap_or_default();
@@ -213,7 +219,7 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
         match attributes(&records) & 0x07 {
             ..ZSTD => {}
             ZSTD => return Err((ErrorCode::UnsupportedCompressionType, None)),
-            // Kafka has no name for such a codec and fails in general.
+            // Kafka has no specific error for an unknown codec.
             _ => return Err((ErrorCode::UnknownServerError, None)),
         }
     }
@@ -226,8 +232,8 @@ fn check_records(version: i16, records: Option<Bytes>) -> Result<Bytes, Refusal>
 const ZSTD: i16 = 4;
 const ATTRIBUTES_OFFSET: usize = 21;
 
-/// Size and magic of the first whole batch (`ByteBufferLogInputStream`); `None` where it is cut short.
-fn first_batch(records: &[u8]) -> Result<Option<(usize, u8)>, Corrupt> {
+/// The size and magic of the first batch, or `None` if it is incomplete (`ByteBufferLogInputStream`).
+fn first_batch(records: &[u8]) -> Result<Option<(usize, u8)>, MalformedBatch> {
     const SIZE_OFFSET: usize = 8;
     const LOG_OVERHEAD: usize = 12;
     const RECORD_OVERHEAD_V0: i32 = 14;
@@ -237,19 +243,19 @@ fn first_batch(records: &[u8]) -> Result<Option<(usize, u8)>, Corrupt> {
     };
     let length = i32::from_be_bytes([a, b, c, d]);
     if length < RECORD_OVERHEAD_V0 {
-        return Err(Corrupt::Length(length));
+        return Err(MalformedBatch::Length(length));
     }
     let Some(magic) = records.get(MAGIC_OFFSET) else {
         return Ok(None);
     };
     if *magic > 2 {
-        return Err(Corrupt::Magic(*magic as i8));
+        return Err(MalformedBatch::Magic(*magic as i8));
     }
     let size = LOG_OVERHEAD + length as usize;
     Ok((size <= records.len()).then_some((size, *magic)))
 }
 
-/// Of a batch of magic 2 that `first_batch` found (it has 26 bytes at least).
+/// `first_batch` has checked that the batch is long enough.
 fn attributes(batch: &[u8]) -> i16 {
     match batch.get(ATTRIBUTES_OFFSET..ATTRIBUTES_OFFSET + 2) {
         Some(&[high, low]) => i16::from_be_bytes([high, low]),
@@ -262,12 +268,12 @@ fn is_transactional(batch: &[u8]) -> bool {
     attributes(batch) & TRANSACTIONAL != 0
 }
 
-/// Transactional records need a transactional id. Kafka looks for them in the first batch of every partition before all else, so a first
-/// batch that is none of any format fails the whole request.
+/// Transactional records need a transactional id. Kafka checks this first, on the first batch of every
+/// partition, so one unreadable batch fails the whole request.
 fn check_transactional(request: &ProduceRequest) -> Result<(), ApiError> {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     for records in partitions.filter_map(|partition| partition.records.as_ref()) {
-        let first = first_batch(records).map_err(Corrupt::into_error)?;
+        let first = first_batch(records).map_err(MalformedBatch::into_error)?;
         if matches!(first, Some((_, 2))) && is_transactional(records) {
             return match request.transactional_id {
                 Some(_) => Ok(()),
@@ -278,24 +284,25 @@ fn check_transactional(request: &ProduceRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-impl Shape {
-    /// Takes out of `entries`, which are those of the places in order, what may not be appended.
+impl ResponseLayout {
+    /// Removes the refused partitions from `entries`, which has one item for each
+    /// `PartitionOutcome::Appended`, in the same order.
     fn refuse(&mut self, entries: &mut Vec<(TopicIdPartition, Bytes)>, refusals: Refusals) {
         if refusals.is_empty() {
             return;
         }
-        let places = self.topics.iter_mut().flat_map(|(_, _, places)| places);
-        let appended = places.filter(|place| matches!(place, Place::Appended(_)));
+        let outcomes = self.topics.iter_mut().flat_map(|(_, _, outcomes)| outcomes);
+        let appended = outcomes.filter(|outcome| matches!(outcome, PartitionOutcome::Appended(_)));
         let refusals: HashMap<&TopicPartition, (ErrorCode, &Option<String>)> = refusals
             .iter()
             .map(|(partition, error, message)| (partition, (*error, message)))
             .collect();
         let mut kept = Vec::with_capacity(entries.len());
-        for (place, entry) in appended.zip(std::mem::take(entries)) {
+        for (outcome, entry) in appended.zip(std::mem::take(entries)) {
             let partition = &entry.0.topic_partition;
             match refusals.get(partition) {
                 Some((error, message)) => {
-                    *place = Place::Refused(partition.partition, *error, (*message).clone());
+                    *outcome = PartitionOutcome::Refused(partition.partition, *error, (*message).clone());
                 }
                 None => kept.push(entry),
             }
@@ -306,10 +313,10 @@ impl Shape {
     fn refused(&self) -> impl Iterator<Item = (i32, &ErrorCode)> {
         self.topics
             .iter()
-            .flat_map(|(_, _, places)| places)
-            .filter_map(|place| match place {
-                Place::Refused(index, error, _) => Some((*index, error)),
-                Place::Appended(_) => None,
+            .flat_map(|(_, _, outcomes)| outcomes)
+            .filter_map(|outcome| match outcome {
+                PartitionOutcome::Refused(index, error, _) => Some((*index, error)),
+                PartitionOutcome::Appended(_) => None,
             })
     }
 
@@ -319,26 +326,25 @@ impl Shape {
         results: Vec<(TopicIdPartition, AppendResult)>,
         mut leaders: CurrentLeaders,
     ) -> ProduceResponse {
-        // In the order of the places.
         let mut results = results.into_iter();
         let mut response = ProduceResponse::default();
-        // Of a topic without partitions nothing is said.
-        for (name, topic_id, places) in self
+        // A topic without partitions is left out.
+        for (name, topic_id, outcomes) in self
             .topics
             .into_iter()
-            .filter(|(_, _, places)| !places.is_empty())
+            .filter(|(_, _, outcomes)| !outcomes.is_empty())
         {
             let mut topic = TopicProduceResponse::default();
             topic.name = name;
             topic.topic_id = topic_id;
-            for place in places {
-                topic.partition_responses.push(match place {
-                    Place::Refused(index, error, message) => {
+            for outcome in outcomes {
+                topic.partition_responses.push(match outcome {
+                    PartitionOutcome::Refused(index, error, message) => {
                         refused(version, index, error, message.as_deref())
                     }
-                    Place::Appended(index) => match results.next() {
+                    PartitionOutcome::Appended(index) => match results.next() {
                         Some((id, result)) => appended(version, &id, result, &mut leaders),
-                        // Every entry has its result.
+                        // This cannot happen: the append returns one result for each entry.
                         None => refused(version, index, ErrorCode::UnknownServerError, None),
                     },
                 });
@@ -380,7 +386,7 @@ fn appended(
     partition.log_start_offset = result.log_start_offset;
     if version >= 8 {
         partition.error_message = result.error_message.map(StrBytes::from_string);
-        let of_wire = |error: crate::replica::RecordError| {
+        let of_wire = |error: crate::replica::RefusedRecord| {
             let mut record = BatchIndexAndErrorMessage::default();
             record.batch_index = error.batch_index;
             record.batch_index_error_message = error.message.map(StrBytes::from_string);

@@ -1,4 +1,4 @@
-//! The part of Produce that concerns transactions: which batches are part of one, and what becomes of those that may not be.
+//! The part of Produce that asks the transaction coordinator whether transactional batches may be appended.
 
 use bytes::Bytes;
 
@@ -9,10 +9,10 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 use crate::record::BatchHeader;
 use crate::replica::{TopicIdPartition, VerificationGuards};
 
-/// Why partitions are not written to.
+/// The partitions that must not be appended to, each with its error code and message.
 pub(super) type Refusals = Vec<(TopicPartition, ErrorCode, Option<String>)>;
 
-/// Asks for all transactional batches of a request (which are one producer's) whether they may be written.
+/// Verifies all transactional batches of a request. They must come from one producer.
 pub(super) async fn verify(
     context: &RequestContext,
     transactional_id: Option<StrBytes>,
@@ -30,13 +30,13 @@ pub(super) async fn verify(
     let verifier = &context.broker.transaction_verifier;
     let verified = verifier.verify(transaction, operation, &partitions).await;
     let refused = verified.errors.into_iter().map(|(partition, error)| {
-        let (error, message) = told(error, operation);
+        let (error, message) = error_for_producer(error, operation);
         (partition, error, message)
     });
     Ok((verified.guards, refused.collect()))
 }
 
-/// Where transactional batches go, with which first sequence.
+/// The partition and the base sequence of each transactional batch.
 type FirstSequences = Vec<(TopicPartition, i32)>;
 
 /// The producer of the transactional batches, and where they go.
@@ -46,7 +46,7 @@ fn transactional_batches(
     let mut producer = None;
     let mut partitions = Vec::new();
     for (id, records) in entries {
-        // What cannot be read is refused by the append.
+        // The append refuses an unreadable batch.
         let Ok(batch) = BatchHeader::parse(records) else {
             continue;
         };
@@ -77,9 +77,9 @@ fn supported_operation(api_version: i16) -> SupportedOperation {
     }
 }
 
-/// What a producer is told of a coordinator's answer: where it may try again, an error that every client tries again after, and that makes
-/// none look for another leader.
-fn told(error: ErrorCode, operation: SupportedOperation) -> (ErrorCode, Option<String>) {
+/// Translates the coordinator's error for the producer. A temporary one becomes an error that every client
+/// retries without looking for another leader.
+fn error_for_producer(error: ErrorCode, operation: SupportedOperation) -> (ErrorCode, Option<String>) {
     match error {
         ErrorCode::InvalidTxnState => {
             let message = "Partition was not added to the transaction";

@@ -34,12 +34,15 @@ fn passing_errors_of_the_coordinator_are_told_as_one_that_is_tried_again() {
     let old = SupportedOperation::DefaultError;
     let new = SupportedOperation::AddPartition;
     assert_eq!(
-        told(ErrorCode::NotCoordinator, new).0,
+        error_for_producer(ErrorCode::NotCoordinator, new).0,
         ErrorCode::NotEnoughReplicas
     );
     let concurrent = ErrorCode::ConcurrentTransactions;
-    assert_eq!(told(concurrent, old).0, ErrorCode::NotEnoughReplicas);
-    assert_eq!(told(concurrent, new), (concurrent, None));
+    assert_eq!(
+        error_for_producer(concurrent, old).0,
+        ErrorCode::NotEnoughReplicas
+    );
+    assert_eq!(error_for_producer(concurrent, new), (concurrent, None));
     let fenced = ErrorCode::InvalidProducerEpoch;
-    assert_eq!(told(fenced, old), (fenced, None));
+    assert_eq!(error_for_producer(fenced, old), (fenced, None));
 }

@@ -1,40 +1,44 @@
-//! Moves replicas between the log directories of this node while they are in use (AlterReplicaLogDirs, KIP-113 and KIP-858).
+//! Moves replicas between this broker's log directories while they are in use (KIP-113, KIP-858).
 //!
 //! ```text
-//! copying --has all that the log has--> assigning --the controller has it--> swap: under the partition's lock the last bytes are copied, and the
-//!                                                                            copy takes the log's place
+//! copy until nothing is left --> tell the controller --> lock the partition, copy the rest, swap the logs
 //! ```
 //!
-//! Threads are there only while something is moved: at most `num.replica.alter.log.dirs.threads` (one a log directory), each takes a chunk of one move,
-//! then of the next. Together they stay below `replica.alter.log.dirs.io.max.bytes.per.second`.
-//! A move goes on after a restart: its `-future` folder says where to. One that fails is tried again until it is given another target.
-//! Invariants: a partition has one move at most; the controller is told before the swap, and told back if it does not come.
+//! A partition has at most one move. If it is cancelled after the controller was told, the controller is told
+//! the old directory again. A move that fails is retried, and after a restart it continues from its `-future`
+//! folder.
+//!
+//! Up to `num.replica.alter.log.dirs.threads` threads exist while there are moves. They copy one chunk of
+//! each move in turn, and together they stay below `replica.alter.log.dirs.io.max.bytes.per.second`. During a
+//! pause for that rate a move notices neither a new rate nor an offline directory.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::log::{LogError, LogManager, TopicPartition};
 
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
-/// Bytes copied at a time, as `replica.fetch.max.bytes`.
+/// The default of `replica.fetch.max.bytes`.
 const CHUNK_BYTES: usize = 1024 * 1024;
-/// `replica.fetch.backoff.ms`.
+/// The default of `replica.fetch.backoff.ms`.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often a move looks whether it may go on.
-const LOOK: Duration = Duration::from_millis(10);
-/// A pause for the rate is cut into pieces of this length, so that the end of the node and a cancelled move are noticed.
+/// How often a move checks whether it can swap.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// A pause is cut into pieces of this length, so that a shutdown or a cancellation ends it.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// How long a stop waits for a step to end: a chunk is copied, or a log is flushed and swapped.
+/// How long a shutdown waits for the steps in progress.
 const STOP_MAX: Duration = Duration::from_secs(30);
 
 const RATE_CONFIG: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-/// Why a replica cannot be moved, by Kafka's errors.
+/// Why a replica cannot be moved.
 #[derive(Debug, thiserror::Error)]
 pub enum AlterLogDirError {
     #[error("The topic name is too long.")]
@@ -43,7 +47,7 @@ pub enum AlterLogDirError {
     LogDirNotFound { dir: PathBuf },
     #[error("Log directory {} is offline", dir.display())]
     LogDirOffline { dir: PathBuf },
-    /// Made in that directory when it comes.
+    /// If the replica is assigned to this broker later, it is created in the requested directory.
     #[error("{topic_partition} is not on this node")]
     ReplicaNotAvailable { topic_partition: TopicPartition },
     #[error(transparent)]
@@ -56,7 +60,6 @@ const NOT_ASSIGNED: u8 = 0;
 const ASSIGNING: u8 = 1;
 const ASSIGNED: u8 = 2;
 
-/// One replica on its way.
 struct Move {
     topic_partition: TopicPartition,
     from: PathBuf,
@@ -66,51 +69,43 @@ struct Move {
 }
 
 #[derive(Default)]
-struct State {
+struct MoveQueue {
     moves: HashMap<TopicPartition, Arc<Move>>,
     queue: VecDeque<Arc<Move>>,
     threads: usize,
     is_stopping: bool,
-    /// When the bytes that were copied so far are paid for (monotonic).
-    free_at_ms: f64,
+    /// The monotonic time at which the bytes copied so far would have passed at the allowed rate.
+    throttled_until_ms: f64,
 }
 
-/// What the replica manager holds of it.
+/// The moves in progress and the threads that work on them.
 #[derive(Default)]
 pub(crate) struct Moves {
-    state: Mutex<State>,
-    /// A thread ended.
-    ended: Condvar,
+    state: Mutex<MoveQueue>,
+    thread_ended: Condvar,
 }
 
 impl Moves {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns when the threads have ended: after that no log changes its directory. They end after the step that they are at; one that
-    /// panicked is not waited for for ever.
+    /// Waits until the threads have finished their current step. No log changes its directory afterwards.
     pub fn stop(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_stopping = true;
-        let ended = self
-            .ended
-            .wait_timeout_while(state, STOP_MAX, |state| state.threads > 0);
-        drop(ended.unwrap_or_else(PoisonError::into_inner));
+        self.thread_ended
+            .wait_while_for(&mut state, |state| state.threads > 0, STOP_MAX);
     }
 
     fn is_stopping(&self) -> bool {
-        self.state().is_stopping
+        self.state.lock().is_stopping
     }
 }
 
-enum Step {
+enum MoveStep {
     Again(Duration),
     Done,
 }
 
 impl ReplicaManager {
-    /// Moves the replica into `log_dir` (an absolute path), or lets it stay if it is there; returns when it has begun.
+    /// Starts to move the replica to `log_dir`, an absolute path. A move to another directory is cancelled.
     pub fn alter_replica_log_dir(
         &self,
         topic_partition: &TopicPartition,
@@ -156,7 +151,7 @@ impl ReplicaManager {
         Ok(())
     }
 
-    /// At start: moves that the last run did not end, and copies of partitions that are gone.
+    /// At the start this continues unfinished moves, and deletes the copies of partitions that are gone.
     pub(crate) fn resume_moves(&self) {
         for future in self.log_manager().all_futures() {
             let topic_partition = future.topic_partition();
@@ -167,31 +162,31 @@ impl ReplicaManager {
                         .begin_copy_anew_if_cleaned(&partition.log(), &future)
                     {
                         Ok(()) => {
-                            tracing::info!(partition = %topic_partition, to = %future.parent_dir().display(), "moving on to another log directory");
+                            tracing::info!(partition = %topic_partition, to = %future.parent_dir().display(), "the move to another log directory continues");
                             self.start_move(&partition);
                         }
                         Err(error) => {
-                            tracing::error!(partition = %topic_partition, %error, "the copy could not be begun anew, and is given up");
-                            self.give_up_copy(topic_partition);
+                            tracing::error!(partition = %topic_partition, %error, "could not restart the copy, so the move is cancelled");
+                            self.delete_copy(topic_partition);
                         }
                     }
                 }
                 // Its log's directory is offline.
                 Err(ReplicaError::KafkaStorage { .. }) => {}
-                Err(_) => self.give_up_copy(topic_partition),
+                Err(_) => self.delete_copy(topic_partition),
             }
         }
     }
 
-    fn give_up_copy(&self, topic_partition: &TopicPartition) {
+    fn delete_copy(&self, topic_partition: &TopicPartition) {
         if let Err(error) = self.log_manager().delete_future(topic_partition) {
-            tracing::warn!(partition = %topic_partition, %error, "the copy that is not wanted any more stays");
+            tracing::warn!(partition = %topic_partition, %error, "could not delete the copy of a cancelled move");
         }
     }
 
     fn start_move(&self, partition: &Arc<Partition>) {
         let topic_partition = partition.topic_partition().clone();
-        let mut state = self.moves.state();
+        let mut state = self.moves.state.lock();
         if state.moves.contains_key(&topic_partition) {
             return;
         }
@@ -211,19 +206,19 @@ impl ReplicaManager {
                 .spawn(move || run(&manager));
             match spawned {
                 Ok(_) => state.threads += 1,
-                Err(error) => tracing::error!(%error, "no thread to move replicas with"),
+                Err(error) => tracing::error!(%error, "could not start a thread to move replicas"),
             }
         }
     }
 
-    /// The move ends without a swap. `partition`: still there, so the controller is told that it stays.
+    /// Ends a move without a swap. `partition` is `None` if it is being deleted.
     pub(crate) fn cancel_move(&self, topic_partition: &TopicPartition, partition: Option<&Partition>) {
-        let Some(cancelled) = self.moves.state().moves.remove(topic_partition) else {
+        let Some(cancelled) = self.moves.state.lock().moves.remove(topic_partition) else {
             return;
         };
         cancelled.is_cancelled.store(true, Ordering::Release);
         let was_told = cancelled.assignment.load(Ordering::Acquire) != NOT_ASSIGNED;
-        // A swap that had begun is over then, and no other comes.
+        // A swap that has already begun cannot be cancelled, so its result counts.
         let stays_in =
             partition.and_then(|partition| self.directories.id_of(&partition.log_dir_after_swap()));
         if let Some(topic_id) = partition.and_then(Partition::topic_id)
@@ -236,7 +231,7 @@ impl ReplicaManager {
     }
 
     fn finish_move(&self, done: &Arc<Move>) {
-        let mut state = self.moves.state();
+        let mut state = self.moves.state.lock();
         if state
             .moves
             .get(&done.topic_partition)
@@ -246,33 +241,33 @@ impl ReplicaManager {
         }
     }
 
-    fn step(&self, moving: &Arc<Move>) -> Step {
+    fn step(&self, moving: &Arc<Move>) -> MoveStep {
         let topic_partition = &moving.topic_partition;
         let logs = self.log_manager();
         if moving.is_cancelled.load(Ordering::Acquire) {
-            return Step::Done;
+            return MoveStep::Done;
         }
         let (Ok(partition), Some(future)) =
             (self.get_partition(topic_partition), logs.future(topic_partition))
         else {
-            return Step::Done;
+            return MoveStep::Done;
         };
         if !logs.is_log_dir_online(&future.parent_dir()) {
-            tracing::warn!(partition = %topic_partition, "the log directory that it was being moved to is offline: it stays");
+            tracing::warn!(partition = %topic_partition, "the move is cancelled because its target directory is offline");
             self.cancel_move(topic_partition, Some(&partition));
             let _ = logs.delete_future(topic_partition);
-            return Step::Done;
+            return MoveStep::Done;
         }
         let outcome = match partition.copy_to_future(&future, CHUNK_BYTES) {
             Ok(0) => self.swap_when_assigned(moving, &partition, &future.parent_dir()),
-            Ok(copied) => Ok(Step::Again(self.charge(copied))),
+            Ok(copied) => Ok(MoveStep::Again(self.pause_after(copied))),
             Err(error) => Err(error),
         };
         outcome.unwrap_or_else(|error| {
             if !moving.has_failed.swap(true, Ordering::AcqRel) {
                 tracing::error!(partition = %topic_partition, %error, "could not be moved to another log directory; it is tried again");
             }
-            Step::Again(RETRY)
+            MoveStep::Again(RETRY)
         })
     }
 
@@ -281,7 +276,7 @@ impl ReplicaManager {
         moving: &Arc<Move>,
         partition: &Partition,
         target: &Path,
-    ) -> Result<Step, LogError> {
+    ) -> Result<MoveStep, LogError> {
         let supported = self
             .metadata
             .load()
@@ -302,50 +297,50 @@ impl ReplicaManager {
                             Some(Box::new(on_accepted)),
                         );
                     }
-                    // Nobody wants to know.
+                    // This metadata version does not record directories.
                     _ => moving.assignment.store(ASSIGNED, Ordering::Release),
                 }
-                Ok(Step::Again(Duration::ZERO))
+                Ok(MoveStep::Again(Duration::ZERO))
             }
-            ASSIGNING => Ok(Step::Again(LOOK)),
+            ASSIGNING => Ok(MoveStep::Again(POLL_INTERVAL)),
             _ => {
                 let is_swapped = partition.replace_with_future(self.log_manager(), CHUNK_BYTES, || {
                     !moving.is_cancelled.load(Ordering::Acquire)
                 })?;
                 if !is_swapped {
-                    return Ok(Step::Again(LOOK));
+                    return Ok(MoveStep::Again(POLL_INTERVAL));
                 }
                 tracing::info!(partition = %moving.topic_partition, from = %moving.from.display(), to = %target.display(), "moved");
-                Ok(Step::Done)
+                Ok(MoveStep::Done)
             }
         }
     }
 
-    /// How long to wait after these bytes.
-    fn charge(&self, bytes: usize) -> Duration {
+    /// The pause that keeps the moves below their rate after `bytes` more were copied.
+    fn pause_after(&self, bytes: usize) -> Duration {
         let Some(bytes_per_second) = self.context.dynamic_rate(RATE_CONFIG).filter(|rate| *rate > 0) else {
             return Duration::ZERO;
         };
         let now_ms = self.clock.monotonic_ms() as f64;
-        let mut state = self.moves.state();
-        state.free_at_ms = state.free_at_ms.max(now_ms) + bytes as f64 / bytes_per_second as f64 * 1000.0;
-        Duration::from_secs_f64(((state.free_at_ms - now_ms) / 1000.0).clamp(0.0, 3600.0))
+        let mut state = self.moves.state.lock();
+        state.throttled_until_ms =
+            state.throttled_until_ms.max(now_ms) + bytes as f64 / bytes_per_second as f64 * 1000.0;
+        Duration::from_secs_f64(((state.throttled_until_ms - now_ms) / 1000.0).clamp(0.0, 3600.0))
     }
 
-    /// Moves that are under way.
     pub fn moving_replicas(&self) -> usize {
-        self.moves.state().moves.len()
+        self.moves.state.lock().moves.len()
     }
 }
 
-/// A thread: one step of a move, then of the next, until there is none.
+/// Takes one step of each move in turn, until no move is left.
 fn run(manager: &Weak<ReplicaManager>) {
     loop {
         let Some(manager) = manager.upgrade() else {
             return;
         };
         let next = {
-            let mut state = manager.moves.state();
+            let mut state = manager.moves.state.lock();
             let next = if state.is_stopping {
                 None
             } else {
@@ -353,7 +348,7 @@ fn run(manager: &Weak<ReplicaManager>) {
             };
             if next.is_none() {
                 state.threads -= 1;
-                manager.moves.ended.notify_all();
+                manager.moves.thread_ended.notify_all();
             }
             next
         };
@@ -361,10 +356,10 @@ fn run(manager: &Weak<ReplicaManager>) {
             return;
         };
         match manager.step(&moving) {
-            Step::Done => manager.finish_move(&moving),
-            Step::Again(pause) => {
+            MoveStep::Done => manager.finish_move(&moving),
+            MoveStep::Again(pause) => {
                 wait(&manager, &moving, pause);
-                manager.moves.state().queue.push_back(moving);
+                manager.moves.state.lock().queue.push_back(moving);
             }
         }
     }

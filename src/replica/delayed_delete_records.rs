@@ -1,4 +1,5 @@
-//! DeleteRecords in two stages: the leader's log start offset moves, and the answer waits until no live replica starts below it.
+//! DeleteRecords in two stages. The leader raises its log start offset, and then the request waits until the
+//! replicas on all live brokers have followed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use crate::protocol::internal_topics;
 use crate::replica::purgatory::{Watermark, wait_for_all};
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
-/// What one partition of a DeleteRecords request comes to; the low watermark is -1 beside an error, but for a timeout.
+/// One partition's part of a DeleteRecords response. After any error but a timeout the low watermark is -1.
 #[derive(Debug, Clone)]
 pub struct DeleteRecordsResult {
     pub error: Option<ReplicaError>,
@@ -32,14 +33,14 @@ struct PendingDeletion {
     required_offset: i64,
 }
 
-/// Records that are deleted here; what is left is to wait for the followers.
+/// A deletion that is done on the leader, but not necessarily on the followers.
 pub struct DeletedRecords {
     results: Vec<(TopicPartition, DeleteRecordsResult)>,
     pending: Vec<PendingDeletion>,
 }
 
 impl DeletedRecords {
-    /// The results in the order of the entries, once every live replica has followed or the time is over.
+    /// Waits for the followers or the timeout, and returns the results in the order of the entries.
     pub async fn completed(mut self, timeout_ms: u64) -> Vec<(TopicPartition, DeleteRecordsResult)> {
         let deadline = Instant::now() + Duration::from_millis(timeout_ms);
         while !self.pending.is_empty() {
@@ -71,7 +72,7 @@ impl DeletedRecords {
         self.results
     }
 
-    /// Takes out of `pending` what is decided.
+    /// Records the result of each pending partition whose followers have caught up or that has failed.
     fn settle(&mut self) {
         let results = &mut self.results;
         self.pending
@@ -90,7 +91,7 @@ impl DeletedRecords {
 }
 
 impl ReplicaManager {
-    /// Moves the log start offsets; -1 stands for the high watermark. Does file work: for a thread that may block.
+    /// Raises the log start offsets; -1 stands for the high watermark. This writes files and can block.
     pub fn delete_records(&self, entries: Vec<(TopicPartition, i64)>) -> DeletedRecords {
         let mut results = Vec::with_capacity(entries.len());
         let mut pending = Vec::new();
@@ -120,7 +121,7 @@ impl ReplicaManager {
         DeletedRecords { results, pending }
     }
 
-    /// (partition, the offset that is meant, low watermark)
+    /// Returns the partition, the offset that the followers have to reach, and the low watermark.
     fn delete_records_of(
         &self,
         topic_partition: &TopicPartition,

@@ -1,4 +1,5 @@
-//! Produce in two stages: the append, which fixes the order, and the wait for the replicas.
+//! Produce in two stages. The append fixes the order of the records, and then the request waits for the
+//! replicas. `Appended::settle` decides each partition's result without waiting.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,12 +18,12 @@ use crate::replica::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdP
 
 /// One record that made its batch fail (KIP-467).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordError {
+pub struct RefusedRecord {
     pub batch_index: i32,
     pub message: Option<String>,
 }
 
-/// One partition's part of a produce answer. Offsets are -1 where Kafka answers -1.
+/// One partition's part of a Produce response. Unknown offsets are -1.
 #[derive(Debug, Clone)]
 pub struct AppendResult {
     pub error: Option<ReplicaError>,
@@ -31,7 +32,7 @@ pub struct AppendResult {
     /// -1 unless the topic uses LogAppendTime.
     pub log_append_time_ms: i64,
     pub log_start_offset: i64,
-    pub record_errors: Vec<RecordError>,
+    pub record_errors: Vec<RefusedRecord>,
     pub error_message: Option<String>,
 }
 
@@ -60,10 +61,10 @@ impl AppendResult {
         }
     }
 
-    /// Kafka gives the log start offset beside all but the well-known errors, and a message beside refused records only.
+    /// Kafka adds the log start offset to most errors, and a message only to errors of single records.
     fn refused(error: ReplicaError, partition: Option<&Partition>) -> Self {
         let mut result = Self::failed(error);
-        if !result.error.as_ref().is_some_and(is_well_known) {
+        if !result.error.as_ref().is_some_and(omits_log_start_offset) {
             result.log_start_offset = partition
                 .and_then(|partition| partition.leader_offsets().ok())
                 .map_or(-1, |offsets| offsets.log_start_offset);
@@ -83,7 +84,7 @@ impl AppendResult {
             result.error_message = Some(message.clone());
             result.record_errors = record_errors
                 .iter()
-                .map(|error| RecordError {
+                .map(|error| RefusedRecord {
                     batch_index: error.batch_index,
                     message: error.message.clone(),
                 })
@@ -93,8 +94,8 @@ impl AppendResult {
     }
 }
 
-/// The errors that `ReplicaManager.appendToLocalLog` answers without a log start offset.
-fn is_well_known(error: &ReplicaError) -> bool {
+/// The errors that Kafka's `ReplicaManager.appendToLocalLog` returns without a log start offset.
+fn omits_log_start_offset(error: &ReplicaError) -> bool {
     matches!(
         error,
         ReplicaError::UnknownTopicOrPartition { .. }
@@ -131,7 +132,7 @@ impl PendingAppend {
     }
 }
 
-/// An append whose order is fixed; what is left is to wait for the replicas.
+/// A produce whose records are in the leader's log, but not necessarily replicated.
 pub struct Appended {
     results: Vec<(TopicIdPartition, AppendResult)>,
     pending: Vec<PendingAppend>,
@@ -147,20 +148,20 @@ impl Appended {
         }
     }
 
-    /// Nothing to wait for: acks 0 or 1, an error, or replicated already.
+    /// True if every partition has its final result.
     pub fn is_complete(&self) -> bool {
         self.pending.is_empty()
     }
 
-    /// The results so far, in the order of the entries: final if `is_complete`.
+    /// The results in the order of the entries. They are final only if `is_complete`.
     pub fn into_results(self) -> Vec<(TopicIdPartition, AppendResult)> {
         self.results
     }
 
-    /// The results in the order of the entries, once replicated or timed out.
+    /// Waits for the replicas or the timeout, and returns the results in the order of the entries.
     pub async fn completed(mut self) -> Vec<(TopicIdPartition, AppendResult)> {
         self.settle();
-        // A change of leadership wakes too, and may have decided nothing: then it goes on to wait.
+        // A new leader epoch also ends the wait, although it may decide nothing.
         while !self.pending.is_empty() && self.changed().await {
             self.settle();
         }
@@ -171,7 +172,7 @@ impl Appended {
         self.results
     }
 
-    /// Until something happened to all that is pending. False: the deadline came first.
+    /// Waits until every pending partition has had an event. Returns false if the deadline came first.
     async fn changed(&self) -> bool {
         wait_for_all(
             &self.pending,
@@ -187,13 +188,13 @@ impl Appended {
         .await
     }
 
-    /// Takes out of `pending` what is decided.
+    /// Records the result of each pending partition that is replicated or has failed.
     pub fn settle(&mut self) {
         let results = &mut self.results;
         self.pending.retain(|pending| match pending.is_replicated() {
             Ok(is_replicated) => !is_replicated,
             Err(error) => {
-                // The offsets stay in the answer, as in Kafka.
+                // The offsets stay in the response, as in Kafka.
                 results[pending.index].1.error = Some(error);
                 false
             }
@@ -201,11 +202,11 @@ impl Appended {
     }
 }
 
-/// With what transactional batches may open their transactions, by partition.
+/// The guards that allow transactional batches to open their transactions.
 pub type VerificationGuards = HashMap<TopicPartition, VerificationGuard>;
 
 impl ReplicaManager {
-    /// Stage one of a produce: fixes the order. One append a partition, without a wait but for a disk that stalls.
+    /// The first stage of a produce: appends each entry to its partition. It waits only for the disk.
     pub async fn append_records(
         &self,
         timeout_ms: u64,
@@ -237,7 +238,7 @@ impl ReplicaManager {
         .await
     }
 
-    /// The same for the markers of a transaction, which a coordinator has made and all replicas must have.
+    /// Appends transaction markers, which need all in-sync replicas.
     pub async fn append_markers(
         &self,
         timeout_ms: u64,
@@ -254,22 +255,23 @@ impl ReplicaManager {
         .await
     }
 
-    /// `terms` says how a partition may be appended to, or that it may not.
+    /// `admit` refuses a partition or returns the origin and the transaction check for its append.
     async fn append_all(
         &self,
         timeout_ms: u64,
         required_acks: i16,
         entries: Vec<(TopicIdPartition, Bytes)>,
-        terms: impl Fn(&TopicIdPartition) -> Result<(AppendOrigin, TransactionCheck), ReplicaError>,
+        admit: impl Fn(&TopicIdPartition) -> Result<(AppendOrigin, TransactionCheck), ReplicaError>,
     ) -> Appended {
         let mut results = Vec::with_capacity(entries.len());
         let mut pending = Vec::new();
         for (id, records) in entries {
-            let result = match terms(&id) {
+            let result = match admit(&id) {
                 Err(error) => AppendResult::failed(error),
-                Ok(terms) => {
-                    let (result, partition) =
-                        self.append_to_local_log(&id, records, required_acks, terms).await;
+                Ok(admission) => {
+                    let (result, partition) = self
+                        .append_to_local_log(&id, records, required_acks, admission)
+                        .await;
                     if required_acks == ACKS_ALL
                         && let Some((partition, leader_epoch)) = partition
                     {
@@ -295,12 +297,12 @@ impl ReplicaManager {
             pending,
             deadline,
         };
-        // With one replica in sync all is replicated already.
+        // If the leader is the only in-sync replica, the records are committed already.
         appended.settle();
         appended
     }
 
-    /// The partition comes back if there is something to wait for.
+    /// After a successful append this also returns the partition and the leader epoch of the append.
     async fn append_to_local_log(
         &self,
         id: &TopicIdPartition,

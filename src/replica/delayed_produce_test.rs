@@ -232,7 +232,6 @@ async fn leadership_that_is_lost_ends_the_wait() {
     assert_eq!(refused.log_start_offset, -1);
 }
 
-/// The wait goes on when the leader stays in a new epoch: the follower that comes later completes it, and only the deadline ends it.
 #[tokio::test(start_paused = true)]
 async fn leader_epoch_that_changes_does_not_end_the_wait() {
     for follower_comes in [true, false] {

@@ -1,18 +1,17 @@
-//! Keeps a disk that stalls from holding all threads of a runtime.
+//! Keeps a stalled disk from blocking all worker threads of a runtime.
 //!
-//! Work on files runs inline on the runtime's workers: with page-cache writes a hop to another thread would cost more than
-//! the work. A directory whose disk stalls holds the worker that is in it, and without this all of them, one by one.
+//! File work normally runs inline on a worker, because a write to the page cache costs less than a hop to
+//! another thread. Without this gate, a stalled disk would catch the workers one by one.
 //!
-//! ```text
-//! directory makes progress, a slot is free    inline
-//! all slots taken by work that makes progress  wait for one, meanwhile the worker is others'
-//! else                                         on the blocking pool, a bounded number for a directory; more wait for these
-//! ```
-//! There is one slot less than the runtime has workers, over all directories: so one worker is always there for what needs
-//! no disk. Work that is known to wait for the disk (a sync with each append) goes to the pool at once.
+//! | situation | where the work runs |
+//! | --- | --- |
+//! | the directory makes progress and a slot is free | inline |
+//! | all slots are taken by work that makes progress | inline, after an async wait for a slot |
+//! | the directory or the slots are stuck, or the work syncs | on the blocking pool |
 //!
-//! Invariants: whoever entered leaves (guards); a directory that does not move takes no more workers; work is neither lost
-//! nor done twice, whichever way it goes.
+//! All directories together have one slot fewer than the runtime has workers, so one worker always remains
+//! for requests that need no disk. The gate knows only the data runtime: a stalled disk can still hold the
+//! thread for bulky requests.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -26,24 +25,24 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::io::clock::Clock;
 
-/// Work that was going on for so long without any end is taken for stuck.
+/// Work counts as stuck when it has made no progress for this long.
 const STUCK_MS: i64 = 20;
-/// Threads of the pool that one directory may hold.
+/// The number of threads of the blocking pool that one directory may hold.
 pub const POOLED_A_DIR_MAX: usize = 16;
 
-/// Something that is entered and left: does it move?
+/// How many threads are working in a directory or in the slots, and when one last made progress.
 #[derive(Debug, Default)]
-struct Traffic {
+struct Occupancy {
     inside: AtomicUsize,
     last_progress_ms: AtomicI64,
 }
 
-impl Traffic {
+impl Occupancy {
     fn enter(&self, now_ms: i64) {
         self.try_enter(usize::MAX, now_ms);
     }
 
-    /// Unless so many are inside.
+    /// Fails if `max` threads are inside.
     fn try_enter(&self, max: usize, now_ms: i64) -> bool {
         let one_more = |inside: usize| (inside < max).then_some(inside + 1);
         let before = self
@@ -55,12 +54,12 @@ impl Traffic {
         before.is_ok()
     }
 
-    fn moves(&self, now_ms: i64) {
+    fn record_progress(&self, now_ms: i64) {
         self.last_progress_ms.store(now_ms, Ordering::Release);
     }
 
     fn leave(&self, now_ms: i64) {
-        self.moves(now_ms);
+        self.record_progress(now_ms);
         self.inside.fetch_sub(1, Ordering::AcqRel);
     }
 
@@ -70,22 +69,20 @@ impl Traffic {
     }
 }
 
-/// One log directory.
 #[derive(Debug)]
 struct DirGate {
     path: PathBuf,
-    traffic: Traffic,
+    occupancy: Occupancy,
     pooled: Arc<Semaphore>,
 }
 
-/// The directories of a node, and the workers of one runtime.
 pub struct DiskGate {
     clock: Arc<dyn Clock>,
     dirs: Vec<DirGate>,
-    slots: Traffic,
+    slots: Occupancy,
     slots_max: usize,
-    /// Told of every slot that is left: who has waited longest hears of it, though a newcomer may be there first.
-    left: Notify,
+    /// Wakes the longest waiter when a slot becomes free. A newcomer can still take the slot first.
+    slot_freed: Notify,
 }
 
 impl fmt::Debug for DiskGate {
@@ -98,59 +95,59 @@ impl fmt::Debug for DiskGate {
     }
 }
 
-/// How a piece of work may be done. Held until it is.
+/// Permission to do file work. It must be held until the work is done.
 #[derive(Debug)]
 pub enum Pass<'a> {
-    Inline(Inside<'a>),
-    /// On a thread that may hang.
+    Inline(InlineSlot<'a>),
+    /// The work must run on a thread that may block for long.
     Pooled(OwnedSemaphorePermit),
 }
 
-/// A worker is in a directory.
+/// A slot that a worker holds while it works in a directory.
 #[derive(Debug)]
-pub struct Inside<'a> {
+pub struct InlineSlot<'a> {
     gate: &'a DiskGate,
     dir: &'a DirGate,
 }
 
-impl Inside<'_> {
-    /// Long work of many steps has done another one.
-    pub fn gets_on(&self) {
+impl InlineSlot<'_> {
+    /// Long work calls this after each step, so that it does not count as stuck.
+    pub fn report_progress(&self) {
         let now_ms = self.gate.clock.monotonic_ms();
-        self.dir.traffic.moves(now_ms);
-        self.gate.slots.moves(now_ms);
+        self.dir.occupancy.record_progress(now_ms);
+        self.gate.slots.record_progress(now_ms);
     }
 }
 
-impl Drop for Inside<'_> {
+impl Drop for InlineSlot<'_> {
     fn drop(&mut self) {
         let now_ms = self.gate.clock.monotonic_ms();
-        self.dir.traffic.leave(now_ms);
+        self.dir.occupancy.leave(now_ms);
         self.gate.slots.leave(now_ms);
-        self.gate.left.notify_one();
+        self.gate.slot_freed.notify_one();
     }
 }
 
-enum Attempt<'a> {
-    Inside(Inside<'a>),
+enum SlotAttempt<'a> {
+    Granted(InlineSlot<'a>),
     Busy,
     Stuck,
 }
 
 impl DiskGate {
-    /// `workers`: threads of the runtime whose tasks pass through this gate.
+    /// `workers` is the number of worker threads of the runtime that uses this gate.
     pub fn new(log_dirs: &[PathBuf], workers: usize, clock: Arc<dyn Clock>) -> Self {
         let dir = |path: &PathBuf| DirGate {
             path: path.clone(),
-            traffic: Traffic::default(),
+            occupancy: Occupancy::default(),
             pooled: Arc::new(Semaphore::new(POOLED_A_DIR_MAX)),
         };
         Self {
             clock,
             dirs: log_dirs.iter().map(dir).collect(),
-            slots: Traffic::default(),
+            slots: Occupancy::default(),
             slots_max: workers.saturating_sub(1),
-            left: Notify::new(),
+            slot_freed: Notify::new(),
         }
     }
 
@@ -161,45 +158,49 @@ impl DiskGate {
         }
     }
 
-    fn try_enter<'a>(&'a self, dir: &'a DirGate) -> Attempt<'a> {
+    fn try_enter<'a>(&'a self, dir: &'a DirGate) -> SlotAttempt<'a> {
         let now_ms = self.clock.monotonic_ms();
-        if dir.traffic.is_stuck(now_ms) {
-            return Attempt::Stuck;
+        if dir.occupancy.is_stuck(now_ms) {
+            return SlotAttempt::Stuck;
         }
         let is_stuck = self.slots.is_stuck(now_ms);
         if !self.slots.try_enter(self.slots_max, now_ms) {
-            return if is_stuck { Attempt::Stuck } else { Attempt::Busy };
+            return if is_stuck {
+                SlotAttempt::Stuck
+            } else {
+                SlotAttempt::Busy
+            };
         }
-        dir.traffic.enter(now_ms);
-        Attempt::Inside(Inside { gate: self, dir })
+        dir.occupancy.enter(now_ms);
+        SlotAttempt::Granted(InlineSlot { gate: self, dir })
     }
 
-    /// A slot, which is waited for while they make progress, and no longer than it takes to see that they do not.
-    async fn wait_for_slot<'a>(&'a self, dir: &'a DirGate) -> Option<Inside<'a>> {
-        // Mostly there is one, and neither a clock nor a place in the line is needed.
+    /// Waits at most `STUCK_MS` for a slot. `None` means that the work has to go to the pool.
+    async fn wait_for_slot<'a>(&'a self, dir: &'a DirGate) -> Option<InlineSlot<'a>> {
+        // Usually a slot is free, and no timer is needed.
         match self.try_enter(dir) {
-            Attempt::Inside(inside) => return Some(inside),
-            Attempt::Stuck => return None,
-            Attempt::Busy => {}
+            SlotAttempt::Granted(inside) => return Some(inside),
+            SlotAttempt::Stuck => return None,
+            SlotAttempt::Busy => {}
         }
         let deadline = Instant::now() + Duration::from_millis(STUCK_MS.unsigned_abs());
         loop {
-            let mut left = pin!(self.left.notified());
-            // Before the look: who leaves after it is heard.
-            left.as_mut().enable();
+            let mut slot_freed = pin!(self.slot_freed.notified());
+            // This comes before the attempt, so that a slot freed in between is not missed.
+            slot_freed.as_mut().enable();
             match self.try_enter(dir) {
-                Attempt::Inside(inside) => return Some(inside),
-                Attempt::Stuck => {
-                    // The slot that this may have been told of is for whoever is next.
-                    self.left.notify_one();
+                SlotAttempt::Granted(inside) => return Some(inside),
+                SlotAttempt::Stuck => {
+                    // This task may have used up a notification that the next waiter needs.
+                    self.slot_freed.notify_one();
                     return None;
                 }
-                Attempt::Busy => timeout_at(deadline, left).await.ok()?,
+                SlotAttempt::Busy => timeout_at(deadline, slot_freed).await.ok()?,
             }
         }
     }
 
-    /// Waits for a pass to a directory. `None`: it is none of the gate's, and needs none.
+    /// Returns `None` for a directory that the gate does not guard.
     pub async fn pass(&self, log_dir: &Path, waits_for_disk: bool) -> Option<Pass<'_>> {
         let dir = self.dir(log_dir)?;
         if !waits_for_disk
@@ -213,7 +214,7 @@ impl DiskGate {
         Some(Pass::Pooled(permit))
     }
 
-    /// Does `work`, which may wait for the disk of this directory, inline or on the pool; `None` when the runtime ends.
+    /// Runs `work` inline or on the pool. Returns `None` if the runtime shuts down first.
     pub async fn run<T: Send + 'static>(
         &self,
         log_dir: &Path,

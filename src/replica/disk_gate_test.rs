@@ -46,14 +46,14 @@ async fn stuck_directory_is_not_entered_inline_and_others_are() {
 }
 
 #[tokio::test]
-async fn long_work_that_gets_on_is_not_taken_for_stuck() {
+async fn long_work_that_reports_progress_does_not_count_as_stuck() {
     let (gate, clock) = gate(3);
     let Pass::Inline(long) = pass(&gate, "/slow").await else {
         panic!("not inline");
     };
     for _ in 0..3 {
         clock.advance(STUCK_MS);
-        long.gets_on();
+        long.report_progress();
         assert!(is_inline(&pass(&gate, "/slow").await));
     }
     clock.advance(STUCK_MS + 1);

@@ -1,8 +1,7 @@
-//! What can go wrong with a hosted partition, in Kafka's words.
+//! The errors of hosted partitions, and their Kafka error codes.
 //!
-//! `ReplicaError::code` has the wire codes, exhaustively; what is the log's own, `api::error_map` and the coordinators turn into codes,
-//! each as its requests want it. Coordinators answer with codes of their own besides (NOT_ENOUGH_REPLICAS becomes
-//! COORDINATOR_NOT_AVAILABLE there).
+//! Errors of the log get their codes from `api::error_map` or from the coordinators, because the code depends
+//! on the request.
 
 use thiserror::Error;
 
@@ -50,7 +49,7 @@ pub enum ReplicaError {
 }
 
 impl ReplicaError {
-    /// Kafka's code. `Err`: the log's own error, whose code depends on who asked.
+    /// Kafka's error code, or the log's error for the caller to map.
     #[deny(clippy::wildcard_enum_match_arm)]
     pub fn code(&self) -> Result<ErrorCode, &LogError> {
         let code = match self {

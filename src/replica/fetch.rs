@@ -1,4 +1,4 @@
-//! What a fetch, a ListOffsets and an OffsetForLeaderEpoch ask of a partition, and what they get: plain data.
+//! The parameters and results of Fetch and ListOffsets, and the rule by which a follower truncates.
 
 use std::sync::Arc;
 
@@ -6,12 +6,12 @@ use crate::io::disk::FileSlice;
 pub use crate::log::{AbortedTransaction, FetchIsolation};
 use crate::replica::{ReplicaError, TopicIdPartition};
 
-/// What holds for the whole fetch (`FetchParams`).
+/// The parameters that apply to all partitions of a fetch.
 #[derive(Debug, Clone)]
 pub struct FetchParams {
     /// -1 for consumers, a broker's id for its replica fetcher.
     pub replica_id: i32,
-    /// The broker epoch that the fetching follower says it has; -1 where it says none.
+    /// The follower's broker epoch, or -1 if the request has none.
     pub replica_epoch: i64,
     pub max_wait_ms: u64,
     pub min_bytes: usize,
@@ -63,7 +63,7 @@ impl DivergingEpoch {
     }
 }
 
-/// One partition's part of the answer (`FetchPartitionData`). Offsets are -1 where Kafka answers -1.
+/// One partition's part of a Fetch response. Unknown offsets are -1.
 #[derive(Debug, Clone)]
 pub struct FetchPartitionData {
     pub error: Option<ReplicaError>,
@@ -73,7 +73,7 @@ pub struct FetchPartitionData {
     /// `None` unless the fetch was read_committed.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
     pub diverging_epoch: Option<DivergingEpoch>,
-    /// -1: none.
+    /// The broker that the consumer should read from instead, or -1.
     pub preferred_read_replica: i32,
     /// The records, as byte ranges of files, in order.
     pub records: Vec<FileSlice>,
@@ -82,7 +82,6 @@ pub struct FetchPartitionData {
 impl FetchPartitionData {
     pub const INVALID_OFFSET: i64 = -1;
 
-    /// What Kafka answers beside an error: -1 everywhere.
     pub fn failed(error: ReplicaError) -> Self {
         Self {
             error: Some(error),
@@ -101,7 +100,7 @@ impl FetchPartitionData {
     }
 }
 
-/// The answer, in the order of the request.
+/// The partitions' results in the order of the request.
 pub type FetchResult = Vec<(TopicIdPartition, FetchPartitionData)>;
 
 /// What a ListOffsets asks for: the negative time stamps of the protocol, or a real one.
@@ -118,9 +117,9 @@ pub enum OffsetSpec {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OffsetResult {
-    /// -1: none.
+    /// -1 unless the offset was found by time.
     pub timestamp: i64,
-    /// -1: no such offset.
+    /// -1 if there is no such offset.
     pub offset: i64,
     pub leader_epoch: Option<i32>,
 }

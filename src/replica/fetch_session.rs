@@ -1,14 +1,12 @@
-//! Incremental fetch sessions (KIP-227, KIP-516), pure: who fetches what, and what changed since the last answer.
+//! The server's half of incremental fetch sessions (KIP-227, KIP-516). Pure.
 //!
-//! A session remembers the partitions of a fetcher and what it was last told of each; a request then names only what it changes,
-//! an answer only what changed. The cache is bounded by `max.incremental.fetch.session.cache.slots`; Kafka splits it into eight shards,
-//! each with its share of the slots and of the id space (`FetchSessionCacheShard`), and so do we. Their partitions are bounded, too.
+//! A session remembers a fetcher's partitions and the offsets that it was last sent. Requests and responses
+//! then name only the partitions that have changed. A partition that returned records moves to the end of the
+//! session's order, so that a busy partition cannot starve the others.
 //!
-//! Invariants: a session is in `last_used` exactly once; in `evictable_by_all` only if also in `evictable_by_privileged`;
-//! its epoch grows by one with every request that it accepts (1 follows i32::MAX); the order of partitions is the order in which they
-//! are read, and a partition that gave records moves to the end, so that no busy partition starves the others.
-//!
-//! Must never: look at the clock, make random numbers (both are handed in), or resolve names by itself.
+//! `max.incremental.fetch.session.cache.slots` limits the number of sessions. As in Kafka, they are split
+//! into eight shards, each with its share of the slots and of the session ids. Followers' sessions are
+//! *privileged*: they can evict those of consumers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -24,10 +22,10 @@ pub const FINAL_EPOCH: i32 = -1;
 pub const MIN_EVICTION_MS: i64 = 120_000;
 /// `KafkaBroker.NumFetchSessionCacheShards`.
 pub const SHARDS: i32 = 8;
-/// Partitions that all sessions of a shard may remember, about 150 bytes each and at most as many again of a name ([`NAME_MAX`]). Kafka has no such limit: its slots alone leave room for thousands
-/// of millions. A fetcher without a session names its partitions in every request, that is all.
+/// The limit on the partitions in all sessions of a shard, at about 150 bytes each plus the topic name. Kafka
+/// has no such limit. A fetcher that gets no session simply names all partitions in every request.
 pub const SHARD_PARTITIONS_MAX: usize = 250_000;
-/// No topic has a longer name (`Topic.MAX_NAME_LENGTH`): who fetches by one gets an error each time, and no session that remembers it.
+/// `Topic.MAX_NAME_LENGTH`. A fetch with a longer name gets no session, which bounds the memory.
 const NAME_MAX: usize = 249;
 /// A follower's partition may be parked after this many responses in a row without news of it.
 const QUIET_RESPONSES_TO_PARK: u8 = 8;
@@ -40,7 +38,7 @@ pub struct FetchMetadata {
 }
 
 impl FetchMetadata {
-    /// What a request older than version 7 means.
+    /// Requests before version 7 have no session.
     pub const LEGACY: Self = Self {
         session_id: INVALID_SESSION_ID,
         epoch: FINAL_EPOCH,
@@ -59,7 +57,8 @@ pub fn next_epoch(epoch: i32) -> i32 {
     }
 }
 
-/// A partition as a fetcher names it: by topic id (then the name may be unknown here), or by name (then the id is nil).
+/// A partition as the fetcher names it. If it uses a topic id, the name is `None` while that id is unknown.
+/// If it uses a name, the id is nil.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SessionPartition {
     pub topic_id: Uuid,
@@ -68,11 +67,11 @@ pub struct SessionPartition {
 }
 
 impl SessionPartition {
-    fn may_be_remembered(&self) -> bool {
+    fn is_cacheable(&self) -> bool {
         self.topic.as_ref().is_none_or(|name| name.len() <= NAME_MAX)
     }
 
-    /// With an id the name plays no part: an id with a name unknown is the same partition as the id with its name.
+    /// The name is not part of the key if there is an id, because the name can be resolved later.
     fn key(&self) -> SessionKey {
         if self.topic_id.is_nil() {
             SessionKey::Name(self.topic.clone().unwrap_or_default(), self.partition)
@@ -95,19 +94,19 @@ pub enum SessionError {
     IdNotFound,
     /// INVALID_FETCH_SESSION_EPOCH
     InvalidEpoch,
-    /// FETCH_SESSION_TOPIC_ID_ERROR: the session names topics by id and the request by name, or the other way round.
+    /// FETCH_SESSION_TOPIC_ID_ERROR: only one of the session and the request uses topic ids.
     TopicId,
 }
 
-/// What a request is about, once its session is known (`FetchContext`).
+/// The partitions that a request has to read, after its session has been looked up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchContext {
     Error(SessionError),
-    /// No session and none to be made.
+    /// The fetcher wants no session.
     Sessionless(Vec<(SessionPartition, FetchPartition)>),
-    /// All partitions named; a session is made with the answer if there is room.
+    /// The fetcher wants a new session. It is created with the response, if there is room.
     Full(Vec<(SessionPartition, FetchPartition)>),
-    /// All partitions of the session, in the order in which to read them.
+    /// The session's partitions that are not parked, in the order in which to read them.
     Incremental {
         session_id: i32,
         epoch: i32,
@@ -115,7 +114,7 @@ pub enum FetchContext {
     },
 }
 
-/// One partition of an answer with what was asked.
+/// One partition's request and result.
 #[derive(Debug, Clone)]
 pub struct FetchAnswer {
     pub partition: SessionPartition,
@@ -123,7 +122,7 @@ pub struct FetchAnswer {
     pub data: FetchPartitionData,
 }
 
-/// A partition of a session with what its fetcher last asked and heard (`CachedPartition`).
+/// A partition of a session, with the last request for it and the offsets that were last sent.
 #[derive(Debug, Clone)]
 struct CachedPartition {
     partition: SessionPartition,
@@ -134,7 +133,7 @@ struct CachedPartition {
 }
 
 impl CachedPartition {
-    /// True if the fetcher must hear of this; remembers what it hears (`maybeUpdateResponseData`).
+    /// Remembers the offsets and returns true if the response must include the partition.
     fn update_and_check(&mut self, answer: &FetchPartitionData) -> bool {
         let mut must_respond = !answer.records.is_empty()
             || answer.preferred_read_replica >= 0
@@ -211,7 +210,7 @@ struct FetchSession {
     last_used_ms: i64,
     epoch: i32,
     partitions: OrderedPartitions,
-    /// The size under which it stands in the eviction order.
+    /// The number of partitions with which the session is entered in the eviction sets.
     cached_size: usize,
 }
 
@@ -257,7 +256,7 @@ impl FetchSession {
     }
 }
 
-/// One shard of the cache: a bounded number of sessions and who of them gives way to whom.
+/// A bounded number of sessions. Each is in `last_used`, and in the `evictable_` sets that apply to it.
 #[derive(Debug)]
 pub struct FetchSessionShard {
     slots: usize,
@@ -294,12 +293,12 @@ impl FetchSessionShard {
         }
     }
 
-    /// Sessions, their partitions, and sessions evicted so far: Kafka's three metrics of a shard.
+    /// The numbers of sessions, of their partitions, and of evictions so far.
     pub fn counts(&self) -> (usize, usize, u64) {
         (self.sessions.len(), self.partitions, self.evictions)
     }
 
-    /// What a request with `metadata` is about. `fetch` holds no partition twice; `uses_topic_ids` is that of the request's version.
+    /// Applies a request to its session. `fetch` must not hold a partition twice.
     pub fn new_context(
         &mut self,
         metadata: FetchMetadata,
@@ -326,10 +325,10 @@ impl FetchSessionShard {
         if session.uses_topic_ids != uses_topic_ids {
             return FetchContext::Error(SessionError::TopicId);
         }
-        if !fetch.iter().all(|(partition, _)| partition.may_be_remembered()) {
-            return self.give_up(metadata.session_id);
+        if !fetch.iter().all(|(partition, _)| partition.is_cacheable()) {
+            return self.evict_oversized(metadata.session_id);
         }
-        // Only a request that forgets what it names can leave both the session empty and something to read.
+        // If the request empties the session, the partitions that it names are still read.
         let left = if forgotten.is_empty() {
             Vec::new()
         } else {
@@ -341,7 +340,7 @@ impl FetchSessionShard {
             return FetchContext::Sessionless(left);
         }
         if self.partitions - session.cached_size + session.partitions.len() > SHARD_PARTITIONS_MAX {
-            return self.give_up(metadata.session_id);
+            return self.evict_oversized(metadata.session_id);
         }
         session.epoch = next_epoch(session.epoch);
         let (epoch, partitions) = (session.epoch, session.active_partitions(topic_name));
@@ -353,15 +352,15 @@ impl FetchSessionShard {
         }
     }
 
-    /// As if it had been evicted: the fetcher begins anew.
-    fn give_up(&mut self, session_id: i32) -> FetchContext {
+    /// Evicts a session that has outgrown the limits. Its fetcher starts again with a full request.
+    fn evict_oversized(&mut self, session_id: i32) -> FetchContext {
         self.remove(session_id);
         self.evictions += 1;
         FetchContext::Error(SessionError::IdNotFound)
     }
 
-    /// Makes a session out of a full request and its answer, if there is room or someone gives way. Returns its id or `INVALID_SESSION_ID`.
-    /// `random` yields any number; it is asked again while the id is taken.
+    /// Creates a session from a full request and its results, if there is room or another can be evicted.
+    /// Returns its id or `INVALID_SESSION_ID`.
     pub fn maybe_create(
         &mut self,
         privileged: bool,
@@ -373,8 +372,8 @@ impl FetchSessionShard {
         if self.partitions + answers.len() > SHARD_PARTITIONS_MAX {
             self.evict_unused(now_ms);
         }
-        let may_be = |answer: &FetchAnswer| answer.partition.may_be_remembered();
-        if self.partitions + answers.len() > SHARD_PARTITIONS_MAX || !answers.iter().all(may_be) {
+        let is_cacheable = |answer: &FetchAnswer| answer.partition.is_cacheable();
+        if self.partitions + answers.len() > SHARD_PARTITIONS_MAX || !answers.iter().all(is_cacheable) {
             return INVALID_SESSION_ID;
         }
         let room = self.sessions.len() < self.slots
@@ -408,8 +407,8 @@ impl FetchSessionShard {
         id
     }
 
-    /// Drops from `answers` what the fetcher of an incremental request knows already. `epoch` is that of the context.
-    /// On an error (the session was used or closed meanwhile) the answer holds no partition.
+    /// Removes from `answers` the partitions without news, and returns those of them that may be parked. This
+    /// fails if another request has advanced the session beyond `epoch` in the meantime.
     pub fn finish_incremental(
         &mut self,
         session_id: i32,
@@ -481,8 +480,8 @@ impl FetchSessionShard {
         }
     }
 
-    /// A new session A makes an old session B give way if B was not used for long, or A is privileged and B is not, or A is larger than B
-    /// and B not young.
+    /// A new session evicts one that has long been unused, an unprivileged one if it is privileged itself, or
+    /// a smaller one that is older than `MIN_EVICTION_MS`.
     fn try_evict(&mut self, privileged: bool, key: EvictableKey, now_ms: i64) -> bool {
         let Some(&(last_used_ms, oldest)) = self.last_used.first() else {
             return false;
@@ -505,7 +504,6 @@ impl FetchSessionShard {
         true
     }
 
-    /// Those that were not used for long.
     fn evict_unused(&mut self, now_ms: i64) {
         while let Some(&(last_used_ms, oldest)) = self.last_used.first()
             && now_ms - last_used_ms > MIN_EVICTION_MS

@@ -401,7 +401,6 @@ fn no_slots_make_no_sessions() {
     );
 }
 
-/// More than a shard may remember: no session, as when there is no slot; one that grows beyond it is gone, as if evicted.
 #[test]
 fn names_that_no_topic_can_have_are_not_remembered() {
     let mut shard = FetchSessionShard::new(0, 8 * 10);

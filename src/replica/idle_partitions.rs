@@ -1,4 +1,5 @@
-//! Keeps a follower's idle partitions out of its fetches, so that a fetch costs only as much as the busy ones.
+//! Keeps a follower's idle partitions out of its fetches, so that a fetch costs only as much as the busy
+//! ones.
 //!
 //! A follower's session can hold thousands of partitions, and one busy partition makes it fetch thousands of
 //! times a second. So a partition that has had no news for a while is *parked*: the session skips it, and a

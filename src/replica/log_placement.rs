@@ -11,11 +11,11 @@ use crate::metadata::{MetadataImage, PartitionRegistration};
 use crate::replica::ReplicaManager;
 
 impl ReplicaManager {
-    /// Whether a log that was found on disk does not belong here (`LogManager.isStrayReplica`).
+    /// True if the metadata does not assign this log to this broker (`LogManager.isStrayReplica`).
     fn is_stray(&self, image: &MetadataImage, log: &UnifiedLog) -> bool {
         let TopicPartition { topic, partition } = log.topic_partition();
-        let Some(topic_id) = log.topic_id().or_else(|| self.adopt(image, log)) else {
-            tracing::warn!(%topic, partition, "log has no topic id and is none of this directory by the metadata: stray");
+        let Some(topic_id) = log.topic_id().or_else(|| self.restore_topic_id(image, log)) else {
+            tracing::warn!(%topic, partition, "the log has no topic id and matches no partition of this directory, so it is a stray");
             return true;
         };
         match image.topics.partition(topic_id, *partition) {
@@ -24,29 +24,31 @@ impl ReplicaManager {
         }
     }
 
-    /// A log whose `partition.metadata` is lost, empty or cut off belongs to the topic of its name if the metadata has that partition in its directory,
-    /// and neither what is left of the file nor the log's epochs are of an earlier topic of that name.
-    /// (Apache Kafka sets it aside when the file is lost, and then has none of its records; else it does not start.)
-    fn adopt(&self, image: &MetadataImage, log: &UnifiedLog) -> Option<Uuid> {
+    /// Restores the topic id of a log whose `partition.metadata` is missing, empty or cut off. The log gets
+    /// the id of the topic with its name, provided that the metadata has the partition in this directory and
+    /// nothing suggests that the log is from an earlier topic of that name.
+    ///
+    /// Apache Kafka sets such a log aside and serves an empty one, or it does not start.
+    fn restore_topic_id(&self, image: &MetadataImage, log: &UnifiedLog) -> Option<Uuid> {
         let TopicPartition { topic, partition } = log.topic_partition();
         let topic_id = image.topics.by_name(topic)?.id;
         let registration = image.topics.partition(topic_id, *partition)?;
         let directory = registration.directory_of(self.config.node_id)?;
-        // Of a directory that the metadata does not know yet the topic's log may be in another one.
+        // If the metadata names no directory, the topic's real log could be in any other one.
         let is_here = match directory {
             directory_id::MIGRATING | directory_id::UNASSIGNED => self.log_manager().log_dirs().len() == 1,
             directory => self.directories.id_of(&log.parent_dir()) == Some(directory),
         };
-        // An earlier topic of that name has epochs that this one has not come to, if it was led more often.
-        let is_older = log
+        // An epoch that this topic has not reached yet must come from an earlier topic.
+        let has_plausible_epochs = log
             .latest_epoch()
             .is_none_or(|epoch| epoch <= registration.leader_epoch);
-        if !is_here || !is_older || !log.may_have_told(topic_id) {
+        if !is_here || !has_plausible_epochs || !log.may_have_told(topic_id) {
             return None;
         }
         tracing::warn!(
             %topic, partition,
-            "partition.metadata is lost or cut off: by the metadata the log, which ends at offset {}, is of topic id {topic_id}",
+            "partition.metadata is lost or cut off: the log, which ends at offset {}, gets topic id {topic_id} from the metadata",
             log.log_end_offset()
         );
         if let Err(error) = log.assign_topic_id(topic_id) {
@@ -91,8 +93,10 @@ impl ReplicaManager {
         Ok(log)
     }
 
-    /// Where a log that is not there is to be made; `None` where that is left to us. An error where it may be there already, in a directory
-    /// that is offline: an empty one in its place would lose all that was acknowledged.
+    /// The directory in which to create a missing log. `None` leaves the choice to the log manager.
+    ///
+    /// This fails if the log may exist in an offline directory: an empty log in its place would lose all
+    /// acknowledged records.
     fn directory_of_new_log(
         &self,
         topic_partition: &TopicPartition,
@@ -108,7 +112,7 @@ impl ReplicaManager {
             && assigned_dir.as_deref() == Some(&*future.parent_dir())
             && future.topic_id() == Some(topic_id)
         {
-            // The controller has accepted that the copy is the log; the directory of the old one is gone.
+            // The controller had already accepted a move to this directory, and the old log is gone.
             logs.replace_current_with_future(topic_partition)?;
             return Ok(None);
         }

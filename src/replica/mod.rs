@@ -47,7 +47,7 @@ mod throttle;
 pub use alter_log_dirs::AlterLogDirError;
 pub use context::ReplicationConfig;
 pub use delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
-pub use delayed_produce::{AppendResult, Appended, RecordError, VerificationGuards};
+pub use delayed_produce::{AppendResult, Appended, RefusedRecord, VerificationGuards};
 pub use directory_assignments::{DirectoryAssigner, DirectoryAssignments};
 pub use disk_gate::{DiskGate, Pass};
 pub use error::ReplicaError;
@@ -75,7 +75,7 @@ const ACKS_ALL: i16 = -1;
 /// A topic id and a partition index.
 pub type PartitionKey = (Uuid, i32);
 
-/// A partition with its topic's id; the id is nil where a request of an old version named the topic only.
+/// A partition with its topic id. The id is nil if the request named the topic by name only.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TopicIdPartition {
     pub topic_id: Uuid,

@@ -30,7 +30,7 @@ use crate::replica::{
 /// How long a shutdown waits for a log that is being created or deleted.
 const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(30);
 
-/// Makes a topic's settings out of its overrides: the node's settings are in it.
+/// Builds a topic's log config from its overrides and the broker's defaults.
 pub type TopicLogConfig = Arc<dyn Fn(&BTreeMap<String, String>) -> LogConfig + Send + Sync>;
 
 #[derive(Debug, Clone)]
@@ -39,11 +39,11 @@ pub struct ReplicaManagerConfig {
     pub replica_lag_time_max_ms: i64,
     pub replication: ReplicationConfig,
     pub max_incremental_fetch_session_cache_slots: usize,
-    /// Threads of the runtime that requests run on.
+    /// The number of worker threads of the runtime that serves requests.
     pub data_workers: usize,
-    /// `transaction.partition.verification.enable`, until `set_transaction_verification`.
+    /// The initial value. `set_transaction_verification` changes it.
     pub transaction_partition_verification_enable: bool,
-    /// `directory.id` of the log directories.
+    /// The `directory.id` of each log directory.
     pub directory_ids: BTreeMap<PathBuf, Uuid>,
     /// `num.replica.alter.log.dirs.threads`.
     pub alter_log_dirs_threads: usize,
@@ -92,9 +92,8 @@ pub struct ReplicaManager {
     pub(super) shutdown_requested: Notify,
     verifies_transactions: AtomicBool,
     fetch_sessions: FetchSessionCache,
-    /// Between requests and the files.
     pub(crate) gate: DiskGate,
-    /// `None` until the first image was published.
+    /// `None` until the first metadata image has been applied.
     pub(super) started: watch::Sender<Option<Result<(), LogError>>>,
 }
 
@@ -132,7 +131,8 @@ impl ReplicaManager {
         })
     }
 
-    /// Returns when the first image was published, its logs are loaded and led; an error means that the node cannot start.
+    /// Waits until the logs of the first metadata image are loaded and have their roles. After an error the
+    /// node cannot start.
     pub async fn wait_until_started(&self) -> Result<(), LogError> {
         let mut started = self.started.subscribe();
         match started.wait_for(Option::is_some).await {
@@ -146,12 +146,12 @@ impl ReplicaManager {
         &self.fetch_sessions
     }
 
-    /// What the controller is told of the replicas' directories; somebody has to run it.
+    /// The queue that reports the replicas' log directories to the controller. The server runs it.
     pub fn directory_assignments(&self) -> &Arc<DirectoryAssignments> {
         &self.directories
     }
 
-    /// Whether a transaction is opened on a partition only with a guard (`transaction.partition.verification.enable`).
+    /// The current value of `transaction.partition.verification.enable`.
     pub fn verifies_transactions(&self) -> bool {
         self.verifies_transactions.load(Ordering::Relaxed)
     }
@@ -175,16 +175,17 @@ impl ReplicaManager {
         }
     }
 
-    /// The same, unless it is of another topic of that name: that is the error `differs`. (A nil id is any topic's.)
+    /// Like `get_partition`, but returns `mismatch` if the hosted partition has another topic id. A nil id
+    /// matches every topic.
     pub(crate) fn partition_of_topic(
         &self,
         id: &TopicIdPartition,
-        differs: ReplicaError,
+        mismatch: ReplicaError,
     ) -> Result<Arc<Partition>, ReplicaError> {
         let partition = self.get_partition(&id.topic_partition)?;
         let is_other = |known| !id.topic_id.is_nil() && id.topic_id != known;
         if partition.topic_id().is_some_and(is_other) {
-            return Err(differs);
+            return Err(mismatch);
         }
         Ok(partition)
     }
@@ -258,8 +259,7 @@ impl ReplicaManager {
         removed
     }
 
-    /// `None`: there is no such offset. `isolation` is `None` for followers and the debugging consumer. Reads files, which may
-    /// be on a disk that stalls.
+    /// Runs `Partition::list_offset` behind the disk gate.
     pub async fn find_offset(
         &self,
         topic_partition: &TopicPartition,
@@ -275,7 +275,7 @@ impl ReplicaManager {
         found.unwrap_or(Err(ReplicaError::RequestTimedOut))
     }
 
-    /// (epoch, end offset); `None` where the epoch is not known.
+    /// The largest epoch up to `leader_epoch` and its end offset, or `None` if the log does not know it.
     pub fn last_offset_for_leader_epoch(
         &self,
         topic_partition: &TopicPartition,
@@ -286,16 +286,15 @@ impl ReplicaManager {
             .last_offset_for_leader_epoch(current_leader_epoch, leader_epoch)
     }
 
-    /// Writes `replication-offset-checkpoint` of every log dir; the server calls it every
-    /// `replica.high.watermark.checkpoint.interval.ms`.
+    /// Writes `replication-offset-checkpoint` in every log directory.
     pub fn checkpoint_high_watermarks(&self) {
         if let Err(error) = self.log_manager.checkpoint_high_watermarks() {
             tracing::error!(%error, "could not write the high watermark checkpoints");
         }
     }
 
-    /// A log directory went offline: its partitions answer KAFKA_STORAGE_ERROR from here on. For the log manager's listener, which is called
-    /// in the middle of an append: so it returns at once and the work is done on a thread of its own.
+    /// Takes the partitions of a failed log directory offline. This runs on a new thread, because the log
+    /// reports the failure in the middle of an append, while that partition is locked.
     pub fn on_log_dir_failure(self: &Arc<Self>, log_dir: &Path) {
         let (manager, log_dir) = (self.clone(), log_dir.to_path_buf());
         let work = move || manager.take_offline(&log_dir);
@@ -303,7 +302,7 @@ impl ReplicaManager {
             .name("log-dir-failure".into())
             .spawn(work)
         {
-            tracing::error!(%error, "no thread to take a failed log directory offline");
+            tracing::error!(%error, "could not start a thread to take a failed log directory offline");
         }
     }
 
@@ -332,7 +331,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Wakes all that wait and writes the high watermarks. The log manager is shut down after it.
+    /// Stops replication and moves, wakes waiting requests and saves the high watermarks. It has to come
+    /// before the log manager's shutdown.
     pub fn shutdown(&self) {
         self.shutdown_requested.notify_one();
         self.reconcile_queues.close();
@@ -345,15 +345,14 @@ impl ReplicaManager {
     }
 }
 
-/// The coordinators' doors.
+/// What the coordinators use.
 impl ReplicaManager {
-    /// What stands before the files, for those who run on the data plane.
     pub fn gate(&self) -> &DiskGate {
         &self.gate
     }
 
-    /// Appends one ready batch (offsets are assigned here) as the leader of `leader_epoch`; returns the offset after it.
-    /// It is committed once the partition's high watermark reaches that offset: see `add_partition_listener`.
+    /// Appends one batch as the leader of `leader_epoch` and returns the offset after it. The batch is
+    /// committed when a `PartitionListener` sees the high watermark reach that offset.
     pub fn append_coordinator_batch(
         &self,
         topic_partition: &TopicPartition,
@@ -372,8 +371,8 @@ impl ReplicaManager {
         Ok(info.last_offset + 1)
     }
 
-    /// The guard with which a coordinator's or a client's batch may open a transaction on a partition, once its transaction coordinator has
-    /// said so; `None`: the transaction is open. The log's writer is asked, which may be at a disk that stalls.
+    /// Returns the guard that a batch needs to open a transaction on the partition, or `None` if the
+    /// transaction is already open. It must be taken before the transaction coordinator is asked.
     pub async fn start_verification(
         &self,
         topic_partition: &TopicPartition,
@@ -387,8 +386,8 @@ impl ReplicaManager {
         started.unwrap_or(Err(ReplicaError::RequestTimedOut))
     }
 
-    /// Whole batches from `start_offset` up to the log end, at most about `max_bytes` but at least one batch, copied:
-    /// for loading a coordinator. Empty at the end of the log.
+    /// Copies about `max_bytes` from `start_offset` on, and at least one batch, to load a coordinator. The
+    /// result is empty at the end of the log.
     pub fn read_coordinator_batches(
         &self,
         topic_partition: &TopicPartition,
@@ -396,14 +395,14 @@ impl ReplicaManager {
         max_bytes: usize,
     ) -> Result<Bytes, ReplicaError> {
         let partition = self.get_partition(topic_partition)?;
-        // Fails with NOT_LEADER_OR_FOLLOWER where the partition moved while its coordinator loads.
+        // The load has to fail if the leadership has moved.
         partition.leader_offsets()?;
         Ok(partition
             .log()
             .read_bytes(start_offset, max_bytes, FetchIsolation::LogEnd, true)?)
     }
 
-    /// Hears of high watermark changes, deletion and loss of leadership. False: not hosted here, or offline.
+    /// Returns false if the partition is offline or not hosted here.
     pub fn add_partition_listener(
         &self,
         topic_partition: &TopicPartition,

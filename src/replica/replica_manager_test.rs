@@ -89,7 +89,8 @@ fn restart_finds_the_records_and_the_high_watermark_again_and_sets_strays_aside(
     assert_eq!(offset_of(latest(&fixture, "gone")), Some(0));
 }
 
-/// Apache Kafka 4.4 does not start when the file is empty or cut off; when it is lost it sets the log aside and serves an empty one.
+/// Apache Kafka 4.4 does not start when the file is empty or cut off; when it is lost it sets the log aside
+/// and serves an empty one.
 #[test]
 fn log_that_lost_its_topic_id_is_found_again_by_the_metadata() {
     let lost: [(&str, Option<&[u8]>); 4] = [

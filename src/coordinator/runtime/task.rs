@@ -365,7 +365,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         };
         match &gate.pass(&log_dir, false).await {
             Some(Pass::Pooled(_permit)) => tokio::task::block_in_place(|| turn(&|| {})),
-            Some(Pass::Inline(inside)) => turn(&|| inside.gets_on()),
+            Some(Pass::Inline(inside)) => turn(&|| inside.report_progress()),
             None => turn(&|| {}),
         }
     }

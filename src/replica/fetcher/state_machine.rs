@@ -1,7 +1,7 @@
 //! Decides what a replica fetcher sends, and what the leader's responses mean for each log. Pure.
 //!
-//! The driver calls `next_action`, carries the action out, reports the result to an `on_` method, and repeats.
-//! Partitions can be added and removed at any time. Each of them is in one of four phases:
+//! The driver calls `next_action`, carries the action out, reports the result to an `on_` method, and
+//! repeats. Partitions can be added and removed at any time. Each of them is in one of four phases:
 //!
 //! ```text
 //! added --> Updating --the log's new position--> Fetching --records or a diverging epoch--> Updating
