@@ -76,6 +76,14 @@ pub struct Handover {
 }
 
 impl Handover {
+    /// For a replica that had withdrawn before a restart, or before its log could be created.
+    pub fn returning() -> Self {
+        Self {
+            phase: HandoverPhase::Returning,
+            ..Self::default()
+        }
+    }
+
     pub fn on_append_without_space(&mut self) {
         self.has_refused_append = true;
     }

@@ -108,3 +108,7 @@ impl IdlePartitions {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "idle_partitions_test.rs"]
+mod idle_partitions_test;

@@ -213,6 +213,7 @@ impl ReplicaManager {
                 tracing::debug!(partition = %name, %error, "the log is created when the disk has space");
                 self.insert_hosted(name, HostedPartition::WaitingForSpace(topic_id));
                 self.is_waiting_for_space.store(true, Ordering::Release);
+                self.withdraw_without_log(topic_id, name, &registration);
             }
             Err(error) => {
                 tracing::error!(partition = %name, %error, "could not open the log");

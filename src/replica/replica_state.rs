@@ -127,6 +127,13 @@ impl PartitionState {
     /// Applies metadata in which this broker is the leader.
     pub fn lead(&mut self, registration: &Arc<PartitionRegistration>, log_end_offset: i64, now_ms: i64) {
         let previous_epoch = self.leader_epoch();
+        // A follower that has left the ISR must catch up again before the high watermark waits for it.
+        // Producers would stall while a restarted broker copies what it has missed.
+        for follower in &mut self.followers {
+            if self.isr.contains(&follower.replica_id) && !registration.isr.contains(&follower.replica_id) {
+                (follower.last_caught_up_ms, follower.last_fetch) = (None, None);
+            }
+        }
         self.adopt(registration);
         if registration.leader_epoch > previous_epoch.saturating_add(1) {
             // Another broker may have led in the skipped epoch, and followers may have truncated for it.

@@ -184,3 +184,17 @@ fn new_epoch_counts_isr_members_as_caught_up_and_others_as_never() {
         );
     }
 }
+
+#[test]
+fn high_watermark_does_not_wait_for_a_follower_that_returns_far_behind() {
+    let mut state = state(&[1, 2], &[1, 2]);
+    state.follower_mut(2).unwrap().record_fetch(at(5), 5, 0);
+    let shrunk = PartitionRegistration {
+        isr: vec![1],
+        partition_epoch: 6,
+        ..state.registration().clone()
+    };
+    state.lead(&Arc::new(shrunk), 5, 0);
+    state.follower_mut(2).unwrap().record_fetch(at(5), 42, 0);
+    assert_eq!(candidate(&state, 1, 42, &[]), Some(42));
+}

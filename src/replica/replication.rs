@@ -5,7 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use uuid::Uuid;
+
 use crate::client::{Connector, ControllerChannel};
+use crate::log::TopicPartition;
+use crate::metadata::PartitionRegistration;
 use crate::metadata::partition::directory_id;
 use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use crate::replica::fetcher::FetcherPool;
@@ -118,18 +122,42 @@ impl ReplicaManager {
 
     /// Looks for lagging followers, and for replicas that should withdraw or return. It touches no file.
     pub(crate) fn check_partitions(&self) {
-        let metadata_version = self.metadata.load().features.metadata_version_or_minimum();
         for partition in self.online_partitions() {
             if partition.is_only_replica() {
                 continue;
             }
             partition.shrink_isr_if_followers_lag();
-            if metadata_version.is_directory_assignment_supported()
+            if self.can_withdraw()
                 && let Some(action) = partition.check_handover()
             {
                 self.hand_over(&partition, action);
             }
         }
+    }
+
+    /// A replica whose log found no space would block a new partition as its leader or in its ISR.
+    pub(super) fn withdraw_without_log(
+        &self,
+        topic_id: Uuid,
+        name: &TopicPartition,
+        registration: &PartitionRegistration,
+    ) {
+        if self.can_withdraw()
+            && registration.isr.len() > 1
+            && registration.isr.contains(&self.config.node_id)
+        {
+            tracing::warn!(partition = %name, "this replica leaves the ISR because its disk is full");
+            self.directories
+                .assign(topic_id, name.partition, directory_id::LOST, None);
+        }
+    }
+
+    fn can_withdraw(&self) -> bool {
+        self.metadata
+            .load()
+            .features
+            .metadata_version_or_minimum()
+            .is_directory_assignment_supported()
     }
 
     fn hand_over(&self, partition: &Partition, action: HandoverAction) {

@@ -19,14 +19,14 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 const MOUNT: &str = "/mnt";
 
 /// A process that holds a mount namespace with a tmpfs at /mnt.
-struct SmallDisk {
+pub struct SmallDisk {
     holder: Child,
     has_user_namespace: bool,
 }
 
 impl SmallDisk {
     /// `None`: this machine cannot, and says so.
-    fn of_mebibytes(size: u32) -> Option<SmallDisk> {
+    pub fn of_mebibytes(size: u32) -> Option<SmallDisk> {
         let script =
             format!("mount -t tmpfs -o size={size}m,mode=0777 tmpfs {MOUNT} && echo ready && exec cat");
         // Without user namespaces it needs root, who needs none.
@@ -57,7 +57,7 @@ impl SmallDisk {
         None
     }
 
-    fn launcher(&self) -> Vec<String> {
+    pub fn launcher(&self) -> Vec<String> {
         let pid = self.holder.id().to_string();
         let user: &[&str] = match self.has_user_namespace {
             true => &["-U", "--preserve-credentials"],
@@ -68,18 +68,18 @@ impl SmallDisk {
     }
 
     /// The path of a file on it, from outside.
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{MOUNT}/{name}", self.holder.id()))
     }
 
     /// Takes what room is left.
-    fn fill(&self) {
+    pub fn fill(&self) {
         let file = std::fs::File::create(self.path("filler")).unwrap();
         let chunk = [1u8; 4096];
         while std::io::Write::write_all(&mut &file, &chunk).is_ok() {}
     }
 
-    fn remove_filler(&self) {
+    pub fn remove_filler(&self) {
         std::fs::remove_file(self.path("filler")).unwrap();
     }
 }
@@ -91,7 +91,7 @@ impl Drop for SmallDisk {
     }
 }
 
-fn delete_records(client: &mut Client, name: &str, offset: i64) -> i16 {
+pub fn delete_records(client: &mut Client, name: &str, offset: i64) -> i16 {
     let mut partition = delete_records_request::DeleteRecordsPartition::default();
     partition.offset = offset;
     let mut wanted = delete_records_request::DeleteRecordsTopic::default();

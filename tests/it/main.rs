@@ -19,6 +19,7 @@ mod odd_surroundings;
 mod offsets;
 mod operators;
 mod refused_starts;
+mod replication;
 mod restart;
 mod restart_topics;
 mod roles;

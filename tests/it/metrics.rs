@@ -22,7 +22,7 @@ fn ask(port: u16, request: &[u8]) -> String {
     String::from_utf8(answer).unwrap()
 }
 
-fn page(port: u16) -> String {
+pub fn page(port: u16) -> String {
     let answer = ask(port, b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
     assert!(head.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
@@ -34,7 +34,7 @@ fn page(port: u16) -> String {
 }
 
 /// The value of a gauge, whatever its labels are.
-fn value(page: &str, name: &str) -> Option<f64> {
+pub fn value(page: &str, name: &str) -> Option<f64> {
     let line = page.lines().find(|line| {
         let rest = line.strip_prefix(name);
         rest.is_some_and(|rest| rest.starts_with(['{', ' ']))

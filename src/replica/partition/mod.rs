@@ -34,6 +34,7 @@ pub(crate) use read::{PartitionRead, ReadLimits};
 
 use crate::log::{LogConfig, LogError, TopicPartition, UnifiedLog};
 use crate::metadata::PartitionRegistration;
+use crate::metadata::partition::directory_id;
 use crate::replica::context::ReplicationContext;
 use crate::replica::handover::Handover;
 use crate::replica::metrics::ClientTraffic;
@@ -169,6 +170,11 @@ impl Partition {
         let _role = self.role.write();
         if self.stopped.get().is_some() || self.state().is_newer_than(registration) {
             return Ok(());
+        }
+        if self.leader_epoch() < 0
+            && registration.directory_of(self.context.node_id) == Some(directory_id::LOST)
+        {
+            *self.handover.lock() = Handover::returning();
         }
         let is_new_epoch = registration.leader_epoch > self.leader_epoch();
         if registration.leader == self.context.node_id {

@@ -23,7 +23,7 @@ pub struct Node {
     directory: Arc<TempDir>,
     overrides: Vec<(String, String)>,
     /// What the process is started through: a command that runs its arguments.
-    launcher: Vec<String>,
+    pub launcher: Vec<String>,
     is_read: bool,
     is_paused: bool,
     output: Arc<Mutex<String>>,
