@@ -6,7 +6,7 @@
 //! | --- | --- | --- |
 //! | none | applied | the leader adopts the new ISR |
 //! | INELIGIBLE_REPLICA, OPERATION_NOT_ATTEMPTED | not applied | the leader returns to the committed ISR |
-//! | an outdated epoch or partition | an earlier attempt may be applied | it is pending until metadata comes |
+//! | an outdated epoch or partition | an earlier attempt may be applied | it waits for metadata |
 //! | any other, or no response | unknown | it is sent again |
 
 use std::collections::BTreeMap;
