@@ -1,17 +1,6 @@
 //! kavka: an Apache Kafka cluster without the JVM.
 //!
-//! Modules in the order a request visits them; each imports only those below it:
-//!
-//! ```text
-//! main -> cli -> server     wiring and life cycle
-//! network                   sockets: framing, ordering, sendfile
-//! api                       router and one file a request
-//! -------------------------------------------------------------
-//! coordinator  replica  controller  metadata  raft
-//! -------------------------------------------------------------
-//! log  client  record  protocol  io
-//! config  security  telemetry  metrics  timeline     (used across)
-//! ```
+//! `ARCHITECTURE.md` is the map of the modules.
 
 pub mod cli;
 pub mod server;

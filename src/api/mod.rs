@@ -1,19 +1,8 @@
-//! REQUESTS: the router table and one file an API key.
+//! REQUESTS: the router, its table, and one file for each API.
 //!
-//! ```text
-//! router       frame -> header -> row of the table -> decoded request -> handler -> encoded answer
-//! table        THE table: key, versions, listeners, handler; ApiVersions, the router and the README are made from it
-//! context      what a handler knows beside the request: the node, the connection, the header
-//! reply        what a handler gives back; what the network writes
-//! error_map    errors of the layers below as error codes, exhaustively
-//! cluster_view, config_changes, auto_topic_creation, authorized_operations     what several APIs share
-//! foo.rs       one API: `pub async fn handle(&RequestContext, FooRequest) -> Result<Reply<FooResponse>, ApiError>`
-//! ```
-//!
-//! To add an API: a file here with `handle` and `impl ErrorResponse<FooRequest> for FooResponse`, its `pub mod`, one row in
-//! `table.rs`. A handler authorizes, validates, makes one domain call, and shapes the answer: rules and state live below.
-//!
-//! Only this layer knows request versions. It never touches a socket or a file.
+//! To add an API, write a file with `handle` and `impl ErrorResponse`, and add a row to `table.rs`. A handler
+//! validates the request, makes one call to a lower layer and shapes the response. Rules and state live in
+//! the lower layers, and this one never touches a socket or a file.
 
 pub mod authorized_operations;
 pub mod auto_topic_creation;

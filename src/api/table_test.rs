@@ -18,11 +18,11 @@ fn rows_stay_within_what_kafka_serves() {
 }
 
 #[test]
-fn readme_lists_what_the_table_serves() {
-    let readme = include_str!("../../README.md");
+fn docs_list_what_the_table_serves() {
+    let page = include_str!("../../docs/requests.md");
     assert!(
-        readme.contains(&markdown()),
-        "README.md must contain this table:\n{}",
+        page.contains(&markdown()),
+        "docs/requests.md must contain this table:\n{}",
         markdown()
     );
 }

@@ -1,91 +1,21 @@
-//! The rules of the source that the compiler does not know: who may import whom, which files are pure, how files begin.
+//! Checks the rules that ARCHITECTURE.md states and that the compiler does not know.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Source folders from the top layer to the bottom; a file may import only its own layer and those below.
-const LAYERS: &[&[&str]] = &[
-    &["cli"],
-    &["server"],
-    &["network"],
-    &["api"],
-    &["coordinator"],
-    &["replica"],
-    &["controller"],
-    &["metadata"],
-    &["raft"],
-    &["log"],
-    &["client"],
-    &["record"],
-    &["protocol"],
-    &["io"],
-];
+const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
+const COLUMNS_MAX: usize = 110;
 
-/// Imports that cross the layers on purpose, each with its reason.
-const EXCEPTIONS: &[(&str, &str, &str)] = &[];
-
-/// Pure cores: state machines and formats without I/O, clock, threads or randomness.
-const PURE: &[&str] = &[
+/// These must stay pure. Any other file is checked if its header calls it pure.
+const PURE_CORES: &[&str] = &[
     "src/record/",
-    "src/log/validator.rs",
-    "src/log/producer_state/mod.rs",
-    "src/log/leader_epoch_cache.rs",
-    "src/replica/fetch_session.rs",
-    "src/replica/replica_state.rs",
     "src/coordinator/group/assignor/",
     "src/coordinator/group/classic/",
     "src/coordinator/group/migration/",
     "src/coordinator/group/offsets/",
     "src/coordinator/group/shard/",
-    "src/coordinator/group/records.rs",
-    "src/coordinator/group/subscription_regex.rs",
-    "src/coordinator/group/unserved_group.rs",
-    "src/coordinator/transaction/request_queue.rs",
-    "src/config/client_metrics_config.rs",
-    "src/config/dynamic_config.rs",
-    "src/config/group_config.rs",
-    "src/config/java_order.rs",
-    "src/controller/activation.rs",
-    "src/controller/brokers.rs",
-    "src/controller/controllers.rs",
-    "src/controller/configs.rs",
-    "src/controller/elections.rs",
-    "src/controller/features.rs",
-    "src/controller/heartbeats.rs",
-    "src/controller/indexes.rs",
-    "src/controller/partition_change.rs",
-    "src/controller/placement.rs",
-    "src/controller/producer_ids.rs",
-    "src/coordinator/runtime/shard.rs",
-    "src/coordinator/runtime/timer.rs",
-    "src/coordinator/transaction/records.rs",
-    "src/coordinator/transaction/shard.rs",
-    "src/coordinator/transaction/transaction_state.rs",
     "src/timeline/",
-    "src/controller/shard.rs",
-    "src/controller/topic_name.rs",
-    "src/controller/topics.rs",
-    "src/raft/control.rs",
-    "src/raft/leader.rs",
-    "src/raft/node.rs",
-    "src/raft/records.rs",
-    "src/raft/leading.rs",
-    "src/raft/rpc.rs",
-    "src/raft/state.rs",
-    "src/raft/voters.rs",
-    "src/metadata/batch_loader.rs",
-    "src/metadata/broker_lifecycle.rs",
-    "src/metadata/cluster.rs",
-    "src/metadata/configs.rs",
-    "src/metadata/delta.rs",
-    "src/metadata/features.rs",
-    "src/metadata/image.rs",
-    "src/metadata/image_records.rs",
-    "src/metadata/metadata_version.rs",
-    "src/metadata/partition.rs",
-    "src/metadata/producer_ids.rs",
     "src/metadata/shared_map.rs",
-    "src/metadata/topics.rs",
 ];
 
 const IMPURE_WORDS: &[&str] = &[
@@ -93,6 +23,7 @@ const IMPURE_WORDS: &[&str] = &[
     "std::fs",
     "std::net",
     "time::Instant",
+    "SystemTime",
     "std::thread",
     "fastrand::",
     "Mutex<",
@@ -133,8 +64,20 @@ fn sources() -> Vec<(String, String)> {
         .collect()
 }
 
-fn layer_of(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|modules| modules.contains(&module))
+/// Returns the modules in the table of ARCHITECTURE.md, from the top layer to the bottom.
+fn layers() -> Vec<&'static str> {
+    let rows = ARCHITECTURE.lines().filter_map(|line| line.strip_prefix("| `"));
+    rows.map(module_of).collect()
+}
+
+fn module_of(path: &str) -> &str {
+    path.trim_start_matches("src/").split(['/', '.']).next().unwrap()
+}
+
+/// A `mod.rs` or a task may say that other files are pure. A file claims it for itself with a capital letter.
+fn calls_itself_pure(text: &str) -> bool {
+    let mut header = text.lines().take_while(|line| line.starts_with("//!"));
+    header.any(|line| line.contains("Pure"))
 }
 
 /// Text without line comments, so that prose may name anything.
@@ -161,27 +104,21 @@ fn every_file_begins_with_its_purpose() {
 
 #[test]
 fn imports_point_down_only() {
+    let layers = layers();
     let mut offences = Vec::new();
     for (name, text) in sources() {
-        let module = name
-            .trim_start_matches("src/")
-            .split(['/', '.'])
-            .next()
-            .unwrap_or("")
-            .to_string();
-        let Some(own) = layer_of(&module) else { continue };
-        let code = code_of(&text);
-        for (index, modules) in LAYERS.iter().enumerate().take(own) {
-            for upper in *modules {
-                if code.contains(&format!("crate::{upper}::"))
-                    && !EXCEPTIONS
-                        .iter()
-                        .any(|(file, to, _)| *file == name && to == upper)
-                {
-                    offences.push(format!(
-                        "{name} imports crate::{upper} (layer {index} from layer {own})"
-                    ));
-                }
+        let module = module_of(&name);
+        let Some(own) = layers.iter().position(|layer| *layer == module) else {
+            assert!(
+                ["lib", "main"].contains(&module),
+                "ARCHITECTURE.md lacks {module}"
+            );
+            continue;
+        };
+        for path in code_of(&text).split("crate::").skip(1) {
+            let imported = path.split([':', ';', ' ']).next().unwrap();
+            if layers[..own].contains(&imported) {
+                offences.push(format!("{name} imports crate::{imported}"));
             }
         }
     }
@@ -195,7 +132,7 @@ fn imports_point_down_only() {
 fn pure_files_name_no_outside_world() {
     let mut offences = Vec::new();
     for (name, text) in sources() {
-        if !PURE.iter().any(|pure| name.starts_with(pure)) {
+        if !calls_itself_pure(&text) && !PURE_CORES.iter().any(|pure| name.starts_with(pure)) {
             continue;
         }
         let code = code_of(&text);
@@ -212,12 +149,46 @@ fn pure_files_name_no_outside_world() {
 
 #[test]
 fn pure_list_names_files_that_exist() {
-    let offences = PURE
+    let offences = PURE_CORES
         .iter()
         .filter(|pure| !root().join(pure).exists())
         .map(|pure| pure.to_string())
         .collect();
-    fail_with("entries of PURE without a file", offences);
+    fail_with("entries of PURE_CORES without a file", offences);
+}
+
+#[test]
+fn comment_lines_fit_the_page() {
+    let mut paths = Vec::new();
+    rust_files(&root().join("src"), &mut paths);
+    rust_files(&root().join("tests/it"), &mut paths);
+    let mut offences = Vec::new();
+    for path in paths {
+        for (index, line) in fs::read_to_string(&path).unwrap().lines().enumerate() {
+            if line.trim_start().starts_with("//") && line.chars().count() > COLUMNS_MAX {
+                offences.push(format!("{}:{}", path.display(), index + 1));
+            }
+        }
+    }
+    fail_with("comment lines over 110 columns", offences);
+}
+
+#[test]
+fn architecture_is_one_page_whose_paths_exist() {
+    assert!(ARCHITECTURE.lines().count() <= 80);
+    assert!(
+        ARCHITECTURE
+            .lines()
+            .all(|line| line.chars().count() <= COLUMNS_MAX)
+    );
+    let layers = layers();
+    let missing = ARCHITECTURE
+        .split('`')
+        .filter(|path| layers.contains(&module_of(path)) && !root().join("src").join(path).exists());
+    fail_with(
+        "paths in ARCHITECTURE.md without a file",
+        missing.map(str::to_owned).collect(),
+    );
 }
 
 #[test]
