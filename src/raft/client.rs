@@ -1,7 +1,7 @@
 //! The handle to raft that the rest of the node holds. It is cheap to clone, and any thread may call it.
 //!
 //! [`RaftClient::append`] assigns offsets and encodes on the calling thread. The raft thread writes, syncs
-//! and commits. The two locks are never held together or during I/O.
+//! and commits. The locks are never held together or during I/O.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SendError, SyncSender};
@@ -19,6 +19,7 @@ use super::node::LogView;
 use super::rpc::{CurrentLeader, RaftRequest, RaftResponse, RequestId, SendResult};
 use super::snapshot::{RECORDS_PER_BATCH, SnapshotWriter};
 use super::status::QuorumStatus;
+use super::timings::QuorumTimings;
 use super::transport::RaftTransport;
 use super::voters::{QuorumHistory, VoterSet};
 use super::{
@@ -40,6 +41,7 @@ pub(super) struct RaftShared {
     pub(super) commands: SyncSender<RaftCommand>,
     pub(super) appends: Mutex<AppendQueue>,
     pub(super) status: Mutex<QuorumStatus>,
+    pub(super) timings: Mutex<QuorumTimings>,
     pub(super) active_controller: watch::Sender<Option<ControllerNode>>,
 }
 
@@ -185,7 +187,12 @@ impl RaftClient {
 
     pub fn write_metrics(&self, page: &mut Page) {
         let status = self.shared.status.lock().clone();
-        status.write_metrics(self.shared.log.end_offset(), page);
+        let timings = self
+            .shared
+            .timings
+            .lock()
+            .gauges(self.shared.clock.monotonic_ms());
+        status.write_metrics(self.shared.log.end_offset(), &timings, page);
     }
 
     pub fn kraft_version(&self) -> i16 {

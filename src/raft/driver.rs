@@ -96,6 +96,7 @@ impl RaftDriver {
             clock,
             commands: sender,
             appends: Mutex::default(),
+            timings: Mutex::default(),
             status: Mutex::new(QuorumStatus::of(&node)),
             active_controller: watch::Sender::new(None),
         });
@@ -252,6 +253,7 @@ impl RaftDriver {
     }
 
     fn publish(&self) {
+        self.shared.timings.lock().note_turn(&self.node);
         *self.shared.status.lock() = QuorumStatus::of(&self.node);
         // A broker that cannot store metadata must stop its heartbeats and be fenced. Otherwise the controller
         // would make it the leader of partitions, and it would never learn of that.

@@ -68,6 +68,9 @@ impl MetadataLog {
         log.assign_topic_id(CLUSTER_METADATA_TOPIC_ID)
             .map_err(log_error)?;
         let dir = log.dir();
+        // A killed process may have renamed `quorum-state` or a snapshot without syncing the name.
+        disk.sync_dir(&dir)
+            .map_err(|error| RaftError::io("syncing", &dir, error))?;
         let metadata_log = Self {
             log,
             disk,

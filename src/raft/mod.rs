@@ -1,7 +1,8 @@
 //! CONSENSUS: KRaft (KIP-595, KIP-630, KIP-853, KIP-996), as a state machine and a driver that runs it.
 //!
 //! ```text
-//! client, appends, status   the handle that the rest of the node holds
+//! client, appends           the handle that the rest of the node holds
+//! status, timings           what it can read of the raft thread, and the metrics
 //! driver, delivery          the raft thread: it executes the state machine's outputs and feeds the listeners
 //! transport, wire           requests to other nodes
 //! node                      the state machine, without I/O, clock or threads
@@ -38,6 +39,7 @@ mod snapshot;
 mod state;
 mod status;
 pub mod storage;
+mod timings;
 mod transport;
 mod types;
 mod voter_changes;

@@ -1006,3 +1006,48 @@ fn epoch_from_outside_that_no_cluster_reaches_is_refused_and_not_kept() {
     assert_eq!(node.epoch, i32::MAX / 2 + 1);
     assert!(node.role.is_leader());
 }
+
+/// Kafka 3.9 cannot refuse a pre-vote, so only the regular timeout may start an election with it.
+#[test]
+fn voters_without_pre_vote_allow_no_early_election() {
+    for (now_ms, role, epoch) in [(100, "unattached", 0), (2000, "candidate", 1)] {
+        let (mut node, log) = (voter_of_three(), TestLog::default());
+        node.step(at(0), Input::Start(ElectionState::default()), &log);
+        node.step(at(now_ms), Input::Tick, &log);
+        for request in sent(&mut node, now_ms, &log) {
+            node.step(
+                at(now_ms),
+                Input::Answered(request.id, Err(SendFailure::UnsupportedVersion)),
+                &log,
+            );
+        }
+        assert_eq!((node.role.name(), node.epoch), (role, epoch));
+    }
+}
+
+#[test]
+fn broker_is_an_observer_even_if_the_voter_set_names_it() {
+    let mut node = sole_voter();
+    node.config.is_controller = false;
+    node.step(at(0), Input::Start(ElectionState::default()), &TestLog::default());
+    assert_eq!(
+        (node.role.name(), node.next_deadline_ms()),
+        ("unattached", i64::MAX)
+    );
+}
+
+#[test]
+fn voters_cannot_change_before_a_record_of_the_epoch_is_committed() {
+    let (mut node, log) = (sole_voter(), TestLog::default());
+    node.step(at(0), Input::Start(ElectionState::default()), &log);
+    let remove = RaftRequest::RemoveVoter(crate::raft::rpc::RemoveVoter {
+        cluster_id: None,
+        voter: local(),
+    });
+    match &node.step(at(0), request_of(remove), &log)[..] {
+        [Output::Answer(_, RaftResponse::VoterChange(Err(error)))] => {
+            assert!(error.message_or_default().contains("establish HWM"), "{error}")
+        }
+        other => panic!("{other:?}"),
+    }
+}

@@ -107,3 +107,24 @@ fn data_batch_that_raft_would_not_write_is_refused() {
         assert!(decode_batch(header, &batch).is_err(), "{key:?} {value:?}");
     }
 }
+
+#[test]
+fn fetched_batches_are_taken_only_while_they_continue_the_log() {
+    let records = [(MetadataRecord::NoOp(Default::default()), 0)];
+    let batch = |offset, epoch| encode_data_batch(offset, epoch, 0, &records).unwrap();
+    let first = batch(5, 2);
+    let taken = |second: &[u8]| {
+        let fetched = Bytes::from([&first[..], second].concat());
+        appendable_prefix(&fetched, OffsetAndEpoch::new(5, 1), 3)
+            .ok()
+            .map(|prefix| prefix.len() / first.len())
+    };
+    assert_eq!(taken(&batch(6, 3)), Some(2));
+    assert_eq!(taken(&batch(6, 3)[..65]), Some(1), "cut off");
+    assert_eq!(taken(&batch(6, 4)), Some(1), "of a later leader");
+    assert_eq!(taken(&batch(7, 3)), None, "after a gap");
+    assert_eq!(taken(&batch(6, 1)), None, "of an older epoch");
+    let mut damaged = batch(6, 3).to_vec();
+    damaged[64] ^= 1;
+    assert_eq!(taken(&damaged), None);
+}

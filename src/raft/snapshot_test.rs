@@ -160,3 +160,25 @@ fn snapshot_cut_or_damaged_is_an_error() {
     sim.flip_bit(&path, 8 * (size - 80)).unwrap();
     assert!(read().is_err());
 }
+
+#[test]
+fn download_that_is_cut_off_or_damaged_is_refused_and_leaves_no_file() {
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
+    let (dir, id) = (Path::new("/data"), OffsetAndEpoch::new(7, 1));
+    disk.create_dir_all(dir).unwrap();
+    SnapshotWriter::create(disk.clone(), dir, id, 0, 0, None, 0)
+        .unwrap()
+        .freeze(0)
+        .unwrap();
+    let mut bytes = disk.read(&snapshot_path(dir, id)).unwrap();
+    let is_accepted = |bytes: &[u8]| {
+        let mut download = PartialSnapshot::create(disk.clone(), dir, id, 0).unwrap();
+        download.write(bytes).unwrap();
+        download.verify().is_ok()
+    };
+    assert!(is_accepted(&bytes));
+    assert!((0..bytes.len()).all(|length| !is_accepted(&bytes[..length])));
+    *bytes.last_mut().unwrap() ^= 1;
+    assert!(!is_accepted(&bytes));
+    assert_eq!(disk.list(dir).unwrap().len(), 1);
+}

@@ -49,9 +49,17 @@ impl QuorumStatus {
         }
     }
 
-    pub(super) fn write_metrics(&self, log_end: OffsetAndEpoch, page: &mut Page) {
-        let mbean = |name| ("kafka.server", "raft-metrics", name);
+    pub(super) fn write_metrics(
+        &self,
+        log_end: OffsetAndEpoch,
+        timings: &[(&'static str, f64)],
+        page: &mut Page,
+    ) {
+        let mbean = |name: &'static str| ("kafka.server", "raft-metrics", name);
         page.gauge(mbean("current-state"), [(&[("state", self.state)][..], 1.0)]);
+        for (name, value) in timings {
+            page.gauge(mbean(name), [(&[][..], *value)]);
+        }
         let mut gauge = |name, value: i64| page.gauge(mbean(name), [(&[][..], value as f64)]);
         gauge("current-leader", self.named_leader.leader_id_or_sentinel().into());
         gauge("current-vote", self.voted_id.unwrap_or(-1).into());

@@ -225,7 +225,13 @@ impl RaftDriver {
     }
 
     fn write(&mut self, batches: &Bytes, control: Vec<(i64, ControlRecord)>) -> Result<(), RaftError> {
+        let base_offset = self.shared.log.end_offset().offset;
         self.shared.log.append(batches)?;
+        let end_offset = self.shared.log.end_offset().offset;
+        self.shared
+            .timings
+            .lock()
+            .note_write(&self.node, base_offset, end_offset);
         if !control.is_empty() {
             self.step(Input::ControlRecordsWritten(control))?;
         }

@@ -6,6 +6,7 @@ use super::invariants::progress::heal_and_check;
 use super::quorum::{QuorumEvent, QuorumShape, SimQuorum};
 use super::replica::{SimReplica, directory_id};
 use crate::io::sim_disk::SimOperation;
+use crate::metrics::Page;
 use crate::protocol::ErrorCode;
 use crate::raft::storage::BootstrapCheckpoint;
 use crate::raft::{Endpoint, RaftClient};
@@ -231,4 +232,32 @@ fn leader_with_a_full_disk_hands_over() {
     assert_eq!(client(&quorum, leader).leader_and_epoch().leader_id, None);
     disk.heal();
     assert!(quorum.reaches(500, is_settled));
+}
+
+#[test]
+fn metrics_show_the_roles_and_the_recent_commits() {
+    let (mut quorum, leader) = settled(0, THREE);
+    let metric = |quorum: &SimQuorum, id, name: &str| -> f64 {
+        let mut page = Page::default();
+        client(quorum, id).write_metrics(&mut page);
+        let (text, prefix) = (page.into_text(), format!("kafka_server_raft_metrics_{name} "));
+        text.lines()
+            .find_map(|line| line.strip_prefix(&prefix))
+            .expect(name)
+            .parse()
+            .unwrap()
+    };
+    let end_offset = quorum.append(leader).unwrap() as f64;
+    quorum.run_for(100);
+    assert_eq!(metric(&quorum, 4, "current_state{state=\"observer\"}"), 1.0);
+    assert_eq!(metric(&quorum, 4, "current_leader"), f64::from(leader));
+    assert_eq!(metric(&quorum, 4, "high_watermark"), end_offset);
+    assert_eq!(metric(&quorum, 4, "fetch_records_rate"), end_offset / 30.0);
+    assert_eq!(metric(&quorum, leader, "number_of_observers"), 1.0);
+    for name in ["commit_latency_avg", "election_latency_max"] {
+        assert!((1.0..20.0).contains(&metric(&quorum, leader, name)), "{name}");
+    }
+    quorum.run_for(80_000);
+    assert!(metric(&quorum, leader, "commit_latency_max").is_nan());
+    assert_eq!(metric(&quorum, 4, "fetch_records_rate"), 0.0);
 }
