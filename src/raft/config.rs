@@ -105,7 +105,10 @@ impl RaftConfig {
             auto_join: config.controller_quorum_auto_join_enable,
             request_timeout_ms: config.controller_quorum_request_timeout_ms.into(),
             retry_backoff_ms: config.controller_quorum_retry_backoff_ms.into(),
-            fetch_max_bytes: config.controller_quorum_fetch_max_bytes,
+            // An answer is appended as a whole, so it must fit into a segment.
+            fetch_max_bytes: config
+                .controller_quorum_fetch_max_bytes
+                .min(metadata_log_config(config).segment_bytes),
             fetch_snapshot_max_bytes: config.controller_quorum_fetch_snapshot_max_bytes,
             election_timeout_ms: config.controller_quorum_election_timeout_ms.into(),
             fetch_timeout_ms: config.controller_quorum_fetch_timeout_ms.into(),

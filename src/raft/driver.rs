@@ -255,8 +255,8 @@ impl RaftDriver {
     fn publish(&self) {
         self.shared.timings.lock().note_turn(&self.node);
         *self.shared.status.lock() = QuorumStatus::of(&self.node);
-        // A broker that cannot store metadata must stop its heartbeats and be fenced. Otherwise the controller
-        // would make it the leader of partitions, and it would never learn of that.
+        // A broker that cannot store metadata must stop its heartbeats and be fenced. Otherwise the
+        // controller would make it the leader of partitions, and it would never learn of that.
         let stale_ms = self.node.now.monotonic_ms - self.node.config.fetch_timeout_ms;
         let is_stale =
             !self.node.role.is_leader() && self.replication_failing_since_ms.is_some_and(|ms| ms < stale_ms);

@@ -238,12 +238,6 @@ impl UnifiedLog {
         info: &mut LogAppendInfo,
     ) -> Result<(), LogError> {
         self.rewrite_stale_files(writer)?;
-        for (header, _) in batches.iter().filter(|(header, _)| header.magic >= 2) {
-            let known = self.latest_epoch();
-            if known != Some(header.partition_leader_epoch) {
-                self.assign_epoch(writer, header.partition_leader_epoch, header.base_offset)?;
-            }
-        }
         let config = self.config();
         let segment_size = config.segment_size().max(0) as usize;
         // A follower must take whatever its leader has, even after `segment.bytes` was lowered.
@@ -279,6 +273,14 @@ impl UnifiedLog {
         segment.preallocate(info.valid_bytes as u64, || self.log_dir().has_plenty_of_space());
         let written = segment.append(batches, parts);
         written.map_err(self.files.write_failed("appending to", &segment))?;
+        // Epochs are assigned only after the write. A follower names its last epoch when it fetches or votes,
+        // so a failed write must not leave it with an epoch whose records it lacks.
+        for (header, _) in batches.iter().filter(|(header, _)| header.magic >= 2) {
+            let known = self.latest_epoch();
+            if known != Some(header.partition_leader_epoch) {
+                self.assign_epoch(writer, header.partition_leader_epoch, header.base_offset)?;
+            }
+        }
         info.log_end_offset = info.last_offset + 1;
         self.publish_log_end(info.log_end_offset, &segment);
         self.apply_producers(writer, &changes, info.log_end_offset, &segment)

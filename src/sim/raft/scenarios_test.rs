@@ -261,3 +261,25 @@ fn metrics_show_the_roles_and_the_recent_commits() {
     assert!(metric(&quorum, leader, "commit_latency_max").is_nan());
     assert_eq!(metric(&quorum, 4, "fetch_records_rate"), 0.0);
 }
+
+#[test]
+fn append_that_fails_on_a_full_disk_leaves_no_epoch_behind() {
+    let (mut quorum, leader) = settled(0, THREE);
+    let (disk, log) = (
+        quorum.replica(4).disk.clone(),
+        quorum.process(4).unwrap().log.clone(),
+    );
+    let epoch = log.latest_epoch();
+    quorum.kill(leader);
+    assert!(quorum.reaches(300, |quorum| {
+        client(quorum, 4)
+            .leader_and_epoch()
+            .leader_id
+            .is_some_and(|id| id != leader)
+    }));
+    disk.fail_from(SimOperation::Write, 0, ErrorKind::StorageFull);
+    quorum.run_for(100);
+    assert_eq!(log.latest_epoch(), epoch);
+    disk.heal();
+    assert!(quorum.reaches(1000, is_settled));
+}

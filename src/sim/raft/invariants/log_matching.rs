@@ -13,7 +13,14 @@ pub struct LogMatching(BTreeMap<i32, (i32, i64)>);
 
 impl LogMatching {
     pub fn check(&mut self, id: i32, log: &UnifiedLog) {
-        for pair in log.leader_epochs().windows(2) {
+        let epochs = log.leader_epochs();
+        // Retention may leave the first epoch without records.
+        let last_start = epochs.iter().skip(1).map(|(_, start)| *start).max();
+        assert!(
+            last_start < Some(log.log_end_offset()),
+            "node {id} claims an epoch whose records it lacks"
+        );
+        for pair in epochs.windows(2) {
             let (epoch, start) = (pair[1].0, (pair[0].0, pair[1].1));
             assert_eq!(
                 *self.0.entry(epoch).or_insert(start),
