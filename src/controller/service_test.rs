@@ -866,7 +866,8 @@ fn producer_ids_and_controller_registration_are_served() {
     });
 }
 
-/// Controller, loader and broker life cycle together: from an empty log to a broker that serves, and down again.
+/// Controller, loader and broker life cycle together: from an empty log to a broker that serves, and down
+/// again.
 #[test]
 fn node_starts_and_stops() {
     let runtime = runtime();

@@ -195,7 +195,8 @@ fn snapshot_of_the_image_has_kafkas_records_in_kafkas_order() {
             let ours: Vec<_> = image_to_records(&image).collect();
             let order = |records: &[(MetadataRecord, i16)]| {
                 let kinds = kinds(records.iter().map(|(record, _)| record.clone()));
-                // Topics alternate with their partitions: the order of the first mentions is what is compared.
+                // Topics alternate with their partitions: the order of the first mentions is what is
+                // compared.
                 let mut firsts: Vec<&'static str> = Vec::new();
                 for kind in kinds {
                     if !firsts.contains(&kind) {

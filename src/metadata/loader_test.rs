@@ -197,8 +197,9 @@ fn nothing_is_published_before_the_loader_has_caught_up() {
     assert_eq!(fixture.loader.cache().load().offset(), 3);
 }
 
-/// Who waits for the first image reads the finalized features from it: a state from the middle of what was loaded at once (a
-/// metadata transaction begins there) must not be it. It was seen for a moment only, hence the rounds.
+/// Who waits for the first image reads the finalized features from it: a state from the middle of what was
+/// loaded at once (a metadata transaction begins there) must not be it. It was seen for a moment only, hence
+/// the rounds.
 #[test]
 fn first_image_is_the_whole_one_when_a_transaction_begins_in_the_middle() {
     for _ in 0..500 {

@@ -132,7 +132,7 @@ pub fn serve_fetch(leader: &ReplicaManager, request: &FetchRequest) -> FetchResp
     response
 }
 
-fn partition_data(read: &FetchPartitionData) -> PartitionData {
+pub fn partition_data(read: &FetchPartitionData) -> PartitionData {
     let mut data = PartitionData::default();
     data.error_code = read.error.as_ref().map_or(0, error_code);
     data.high_watermark = read.high_watermark;

@@ -3,6 +3,7 @@
 //! One seed decides everything, so a failing run can be repeated exactly.
 
 pub mod clock;
+mod cluster;
 pub mod network;
 mod raft;
 pub mod scheduler;

@@ -7,6 +7,7 @@ mod bad_input;
 mod configs;
 mod coordinators;
 mod docker_run;
+mod failover;
 mod full_disk;
 mod group_crash;
 mod groups;

@@ -1,0 +1,33 @@
+//! The latest offset that ListOffsets gives to consumers never goes back, not even under a new leader.
+
+use crate::replica::{FetchIsolation, OffsetSpec, Partition};
+
+#[derive(Default)]
+pub struct LatestOffset {
+    leader_epoch: i32,
+    offset: i64,
+}
+
+impl LatestOffset {
+    pub fn check(&mut self, replica: &Partition) {
+        // A consumer names the newest epoch that it knows, so a deposed leader refuses it (KIP-320).
+        if replica.is_leader()
+            && replica.leader_epoch() >= self.leader_epoch
+            && let Ok(Some(latest)) = replica.list_offset(
+                OffsetSpec::Latest,
+                Some(FetchIsolation::HighWatermark),
+                None,
+                true,
+            )
+        {
+            let name = replica.topic_partition();
+            assert!(
+                latest.offset >= self.offset,
+                "the committed end of {name} fell from {} to {}",
+                self.offset,
+                latest.offset
+            );
+            (self.leader_epoch, self.offset) = (replica.leader_epoch(), latest.offset);
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Active controllers, standbys and brokers have the same committed metadata at the same offset, whether they
+//! wrote it, replayed it or loaded it from a snapshot.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::metadata::MetadataImage;
+
+#[derive(Default)]
+pub struct MetadataAgreement(BTreeMap<i64, Arc<MetadataImage>>);
+
+impl MetadataAgreement {
+    pub fn check(&mut self, image: &Arc<MetadataImage>) {
+        if let Some(known) = self.0.insert(image.offset(), image.clone())
+            && !Arc::ptr_eq(&known, image)
+        {
+            // Controllers do not track the epoch and the time of their last record.
+            let image = MetadataImage {
+                provenance: known.provenance,
+                ..(**image).clone()
+            };
+            assert_eq!(*known, image, "two nodes disagree about the metadata");
+        }
+    }
+}
