@@ -539,7 +539,7 @@ fn bit_flip_in_a_closed_segment_costs_its_batch_alone() {
             model.manager.scrub(0, &|_| true);
             (&model.manager, &model.log)
         };
-        assert_eq!(manager.known_bad_ranges(), 1, "seed {seed}");
+        assert_eq!(manager.damaged_range_count(), 1, "seed {seed}");
         assert_eq!(log.log_end_offset(), model.end);
         for offset in 0..model.end {
             let is_damaged = (damaged.base_offset..=damaged.last_offset()).contains(&offset);

@@ -159,7 +159,7 @@ impl ReplicaManager {
                 Ok(partition) => {
                     match self
                         .log_manager()
-                        .begin_copy_anew_if_cleaned(&partition.log(), &future)
+                        .reset_future_if_compacted(&partition.log(), &future)
                     {
                         Ok(()) => {
                             tracing::info!(partition = %topic_partition, to = %future.parent_dir().display(), "the move to another log directory continues");

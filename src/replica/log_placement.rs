@@ -43,7 +43,7 @@ impl ReplicaManager {
         let has_plausible_epochs = log
             .latest_epoch()
             .is_none_or(|epoch| epoch <= registration.leader_epoch);
-        if !is_here || !has_plausible_epochs || !log.may_have_told(topic_id) {
+        if !is_here || !has_plausible_epochs || !log.could_have_topic_id(topic_id) {
             return None;
         }
         tracing::warn!(

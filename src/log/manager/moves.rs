@@ -143,7 +143,7 @@ impl LogManager {
     /// Empties a future log that a start has found, if the current log may have been compacted in the
     /// meantime. The copy could otherwise keep values whose tombstones are gone, or aborted records without
     /// markers.
-    pub fn begin_copy_anew_if_cleaned(
+    pub fn reset_future_if_compacted(
         &self,
         current: &UnifiedLog,
         future: &UnifiedLog,

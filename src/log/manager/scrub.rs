@@ -55,7 +55,7 @@ impl LogManager {
     }
 
     /// The number of damaged ranges in all logs.
-    pub fn known_bad_ranges(&self) -> usize {
+    pub fn damaged_range_count(&self) -> usize {
         self.all_logs().iter().map(|log| log.damaged_ranges().len()).sum()
     }
 }

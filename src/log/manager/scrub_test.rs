@@ -76,7 +76,7 @@ fn fetches_of_a_damaged_batch_are_refused_and_all_others_go_on() {
     damage(&disk, 3 * batch_size() + 100, b"X");
     assert!(read(&log, 6).is_ok());
     assert_eq!(manager.scrub(1_000, &all).damaged, 1);
-    assert_eq!(manager.known_bad_ranges(), 1);
+    assert_eq!(manager.damaged_range_count(), 1);
     for offset in [6, 7] {
         let error = read(&log, offset).unwrap_err();
         assert!(
@@ -91,7 +91,7 @@ fn fetches_of_a_damaged_batch_are_refused_and_all_others_go_on() {
     assert_eq!(read(&log, 20).unwrap() as u64, 10 * batch_size());
     // Found again, it is no news.
     assert_eq!(manager.scrub(0, &all).damaged, 0);
-    assert_eq!(manager.known_bad_ranges(), 1);
+    assert_eq!(manager.damaged_range_count(), 1);
 }
 
 #[test]
@@ -122,11 +122,11 @@ fn damage_goes_with_its_segment() {
     let (disk, manager, log) = log_of_three_segments();
     damage(&disk, 100, b"X");
     manager.scrub(1_000, &all);
-    assert_eq!(manager.known_bad_ranges(), 1);
+    assert_eq!(manager.damaged_range_count(), 1);
     log.maybe_increment_log_start_offset(20).unwrap();
     assert_eq!(log.delete_old_segments(NOW).unwrap(), 1);
     manager.scrub(1_000, &all);
-    assert_eq!(manager.known_bad_ranges(), 0);
+    assert_eq!(manager.damaged_range_count(), 0);
     assert!(read(&log, 20).is_ok());
 }
 
@@ -369,7 +369,7 @@ fn damaged_messages_of_older_formats_end_where_the_next_wrapper_begins() {
         let damaged = number as i64 * 10..number as i64 * 10 + 10;
         // What a recovery finds.
         let (_, manager, log) = log_of_wrappers(|bytes, size| bytes[number * size + 60] ^= 1);
-        assert_eq!(manager.known_bad_ranges(), 1);
+        assert_eq!(manager.damaged_range_count(), 1);
         assert_wrapper_is_bad(&log, damaged.clone(), &format!("recovery, wrapper {number}"));
         // What the scrub does.
         let (disk, manager, log) = log_of_wrappers(|_, _| {});
@@ -404,7 +404,7 @@ fn scrub_stops_at_a_segment_that_is_truncated_and_notes_nothing_of_it() {
             true
         };
         assert_eq!(manager.scrub(0, &gate).damaged, 0, "{size}");
-        assert_eq!(manager.known_bad_ranges(), 0, "{size}");
+        assert_eq!(manager.damaged_range_count(), 0, "{size}");
         for _ in 0..4 {
             log.append_as_leader(&bytes, 0, AppendOrigin::Client, NOW)
                 .unwrap();

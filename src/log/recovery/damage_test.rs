@@ -259,7 +259,7 @@ fn offset_that_goes_back_ends_a_log_that_was_not_flushed() {
             let is_kept = number % 10 == 9 && moved > first && moved < 1 << 31;
             let end = if is_kept { moved + 2 } else { first };
             assert_eq!(log.log_end_offset(), end, "{what}");
-            assert_eq!(manager.known_bad_ranges(), 0, "{what}");
+            assert_eq!(manager.damaged_range_count(), 0, "{what}");
             for offset in 0..first {
                 assert!(log.read_bytes(offset, 1, FetchIsolation::LogEnd, true).is_ok());
             }
@@ -306,7 +306,7 @@ fn offset_that_a_flipped_bit_changed_costs_its_batch_alone_where_an_index_is_bui
             let what = format!("batch {number}, bit {bit}");
             let (manager, log) = load(&disk);
             assert_eq!(
-                (log.log_end_offset(), manager.known_bad_ranges()),
+                (log.log_end_offset(), manager.damaged_range_count()),
                 (20, 1),
                 "{what}"
             );
@@ -323,14 +323,18 @@ fn damage_goes_with_what_a_truncation_removes() {
         let (disk, size) = flushed_log_of_batches(0);
         flip(&disk, 0, 3 * size, 5);
         let (manager, log) = load(&disk);
-        assert_eq!(manager.known_bad_ranges(), 1);
+        assert_eq!(manager.damaged_range_count(), 1);
         log.truncate_to(target).unwrap();
         assert_eq!(log.log_end_offset(), target);
         for _ in 0..10 {
             log.append_as_leader(&batch(2, 50, NOW), 0, AppendOrigin::Client, NOW)
                 .unwrap();
         }
-        assert_eq!(manager.known_bad_ranges(), usize::from(target >= 8), "{target}");
+        assert_eq!(
+            manager.damaged_range_count(),
+            usize::from(target >= 8),
+            "{target}"
+        );
         for offset in target..log.log_end_offset() {
             let read = log.read_bytes(offset, 1, FetchIsolation::LogEnd, true);
             assert!(read.is_ok(), "{target}: {offset}");
@@ -344,7 +348,7 @@ fn damage_of_the_active_segment_is_found_again_after_a_clean_restart() {
     let (disk, size) = flushed_log_of_batches(40);
     flip(&disk, 40, 2 * size, 20);
     let (manager, log) = load(&disk);
-    assert_eq!((log.log_end_offset(), manager.known_bad_ranges()), (50, 1));
+    assert_eq!((log.log_end_offset(), manager.damaged_range_count()), (50, 1));
     assert_bad(&log, 44..46, "after the crash");
     drop(log);
     manager.shutdown(1).unwrap();

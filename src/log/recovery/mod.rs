@@ -29,7 +29,7 @@ use super::leader_epoch_cache::LeaderEpochCache;
 use super::producer_state::ProducerState;
 use super::segment::batch_scanner::{PlacedBatch, unless_damaged};
 use super::segment::{LogSegment, Segments};
-use super::unified_log::LoadedLog;
+use super::unified_log::RecoveredLog;
 use super::unified_log::epochs::EpochFile;
 use super::{LogConfig, LogError, TopicPartition, UnifiedLog};
 
@@ -268,7 +268,7 @@ impl LogLoader {
         self.files
             .rebuild_producers(&mut producer_state, &self.segments, offsets.clone(), is_clean)?;
         let recovery_point = recovery_point.min(self.first_unsynced.unwrap_or(i64::MAX));
-        let log = UnifiedLog::from_loaded(LoadedLog {
+        let log = UnifiedLog::from_recovered(RecoveredLog {
             topic_id: self.read_topic_id()?,
             topic_partition: self.topic_partition,
             files: self.files,

@@ -211,7 +211,7 @@ fn offset_that_a_flipped_bit_made_large_splits_nothing() {
     unclean(&disk);
     let (manager, log) = load(&disk).unwrap();
     assert_eq!(log.segment_base_offsets(), [0]);
-    assert_eq!((log.log_end_offset(), manager.known_bad_ranges()), (4, 0));
+    assert_eq!((log.log_end_offset(), manager.damaged_range_count()), (4, 0));
 }
 
 /// Whichever change is the last that a split makes, and whatever power loss leaves of it.
@@ -399,7 +399,7 @@ fn damage_that_a_recovery_finds_below_the_recovery_point_is_known_and_nothing_is
         damage(&disk, 20, at, bytes);
         disk.remove_file(&path_of(20, FileKind::OffsetIndex)).unwrap();
         let (manager, log) = load(&disk).unwrap();
-        assert_eq!((log.log_end_offset(), manager.known_bad_ranges()), (62, 1));
+        assert_eq!((log.log_end_offset(), manager.damaged_range_count()), (62, 1));
         for offset in 0..62 {
             let read = log.read_bytes(offset, 1, FetchIsolation::LogEnd, true);
             match read {
@@ -415,7 +415,7 @@ fn damage_that_a_recovery_finds_below_the_recovery_point_is_known_and_nothing_is
         drop(log);
         manager.shutdown(1).unwrap();
         let (manager, log) = load(&disk).unwrap();
-        assert_eq!((log.log_end_offset(), manager.known_bad_ranges()), (62, 0));
+        assert_eq!((log.log_end_offset(), manager.damaged_range_count()), (62, 0));
         assert_eq!(manager.scrub(0, &|_| true).damaged, 1);
     }
 }

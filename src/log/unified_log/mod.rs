@@ -153,7 +153,7 @@ pub struct UnifiedLog {
 }
 
 /// The result of loading a partition's folder.
-pub(crate) struct LoadedLog {
+pub(crate) struct RecoveredLog {
     pub topic_partition: TopicPartition,
     pub files: PartitionFiles,
     pub config: LogConfig,
@@ -170,7 +170,7 @@ pub(crate) struct LoadedLog {
 }
 
 impl UnifiedLog {
-    pub(super) fn from_loaded(loaded: LoadedLog) -> Result<Arc<Self>, LogError> {
+    pub(super) fn from_recovered(loaded: RecoveredLog) -> Result<Arc<Self>, LogError> {
         let active = Arc::clone(&loaded.segments[loaded.segments.len() - 1]);
         let is_damaged = |segment: &Arc<LogSegment>| !segment.damaged_ranges().is_empty();
         let now_ms = loaded.files.now_ms();
@@ -246,7 +246,7 @@ impl UnifiedLog {
     }
 
     /// True if `partition.metadata` is missing, or if what a crash left of it matches this topic id.
-    pub fn may_have_told(&self, topic_id: Uuid) -> bool {
+    pub fn could_have_topic_id(&self, topic_id: Uuid) -> bool {
         let matches =
             |left: String| format_partition_metadata(topic_id).starts_with(left.trim_end_matches('\0'));
         self.log_dir()
