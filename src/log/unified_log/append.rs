@@ -2,10 +2,10 @@
 //!
 //! An append holds the `writer` lock through these steps:
 //! 1. It validates the batches. A leader also assigns their offsets.
-//! 2. It notes new leader epochs, and rolls the active segment if that is full.
+//! 2. It rolls the active segment if that is full.
 //! 3. It checks the producers' sequences and transactions.
 //! 4. It writes the batches with one call.
-//! 5. It publishes the new log end and updates the producer state.
+//! 5. It notes new leader epochs, publishes the new log end and updates the producer state.
 //!
 //! If the disk is full, the partial write is cut off and the append can be retried. Any other I/O error takes
 //! the log directory offline.
