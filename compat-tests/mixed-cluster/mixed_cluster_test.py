@@ -16,8 +16,10 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-import jvm
 import replicas
+from network import Network
+
+import jvm
 from cluster import (
     APACHE,
     BROKER,
@@ -31,7 +33,6 @@ from cluster import (
     apache,
     wait_for,
 )
-from network import Network
 from results import Absent, check, finish
 
 TESTED = KINDS[os.environ.get("COMPAT_AGAINST", "kavka")]
@@ -107,9 +108,14 @@ def pause(trial: Trial, node: Node) -> Iterator[None]:
 
 @contextlib.contextmanager
 def cut(trial: Trial, node: Node) -> Iterator[None]:
-    trial.network.cut(node)
-    yield
-    trial.network.heal(node)
+    """Clients reach the node until it has been replaced, so it has a chance to acknowledge what it must not.
+
+    Then they are cut off too. An isolated coordinator can keep telling a transactional producer to retry.
+    """
+    with trial.network.cut_from_nodes(node):
+        trial.expect("isr 2")
+        with trial.network.cut_from_clients(node):
+            yield
 
 
 @contextlib.contextmanager

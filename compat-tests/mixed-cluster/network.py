@@ -1,15 +1,25 @@
 """Gives each node a network namespace of its own, so that a test can cut it off from the others."""
 
+import contextlib
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from cluster import Node
 
 SUBNET = "10.77.0"
+CLIENT_HOST = f"{SUBNET}.254"
 
 
 def _ip(*commands: str, inside: Sequence[str] = ()) -> None:
     subprocess.run([*inside, "ip", "-batch", "-"], input="\n".join(commands), text=True, check=True)
+
+
+@contextlib.contextmanager
+def _dropping(sender: Node, host: str) -> Iterator[None]:
+    # Packets to a hardware address that nobody has vanish silently. A blackhole route would tell the sender.
+    _ip(f"neighbour replace {host} lladdr 02:00:00:00:00:00 dev eth0", inside=sender.wrapper)
+    yield
+    _ip(f"neighbour delete {host} dev eth0", inside=sender.wrapper)
 
 
 class Network:
@@ -20,7 +30,7 @@ class Network:
             raise RuntimeError("this test must run in a network namespace of its own; use its `run` script")
         self._nodes = nodes
         self._holders: list[subprocess.Popen[bytes]] = []
-        _ip("link set lo up", "link add hub up type bridge", f"address add {SUBNET}.254/24 dev hub")
+        _ip("link set lo up", "link add hub up type bridge", f"address add {CLIENT_HOST}/24 dev hub")
         for node in nodes:
             self._attach(node)
 
@@ -35,19 +45,17 @@ class Network:
         _ip(f"link add to{holder.pid} master hub up type veth peer name eth0 netns {holder.pid}")
         _ip("link set lo up", "link set eth0 up", f"address add {node.host}/24 dev eth0", inside=node.wrapper)
 
-    def cut(self, node: Node) -> None:
-        """Drops what the node and the other nodes send each other. Clients still reach all of them."""
-        self._set_neighbours(node, "neighbour replace {} lladdr 02:00:00:00:00:00 dev eth0")
+    @contextlib.contextmanager
+    def cut_from_nodes(self, node: Node) -> Iterator[None]:
+        with contextlib.ExitStack() as cuts:
+            for other in self._nodes:
+                if other is not node:
+                    cuts.enter_context(_dropping(node, other.host))
+                    cuts.enter_context(_dropping(other, node.host))
+            yield
 
-    def heal(self, node: Node) -> None:
-        self._set_neighbours(node, "neighbour delete {} dev eth0")
-
-    def _set_neighbours(self, node: Node, command: str) -> None:
-        # Packets to a hardware address that nobody has vanish silently. A blackhole route tells the sender.
-        for other in self._nodes:
-            if other is not node:
-                _ip(command.format(other.host), inside=node.wrapper)
-                _ip(command.format(node.host), inside=other.wrapper)
+    def cut_from_clients(self, node: Node) -> contextlib.AbstractContextManager[None]:
+        return _dropping(node, CLIENT_HOST)
 
     def close(self) -> None:
         for holder in self._holders:
