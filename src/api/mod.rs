@@ -1,4 +1,4 @@
-//! REQUESTS: the router, its table, and one file for each API.
+//! The router, its table, and one file for each API.
 //!
 //! To add an API, write a file with `handle` and `impl ErrorResponse`, and add a row to `table.rs`. A handler
 //! validates the request, makes one call to a lower layer and shapes the response. Rules and state live in

@@ -1,4 +1,4 @@
-//! REQUESTS TO OTHER NODES: the Kafka client that raft, replica fetchers and coordinators use.
+//! The Kafka client that raft, replica fetchers and coordinators use.
 //!
 //! ```text
 //! controller_channel   the one door to the active controller, in this process or elsewhere

@@ -1,4 +1,4 @@
-//! METADATA WRITES: the controller's state machine, and the service that runs it over raft.
+//! The controller's state machine, and the service that runs it over raft.
 //!
 //! ```text
 //! service, worker               request -> decision -> records to raft -> response once they are committed

@@ -1,4 +1,4 @@
-//! STATE ON A PARTITION: the group coordinator and the transaction coordinator.
+//! The group coordinator and the transaction coordinator.
 //!
 //! Each group id and transactional id belongs to one partition of an internal topic (`partition_for`), and
 //! the leader of that partition is its coordinator. `group/` and `transaction/` hold the rules. `runtime/`

@@ -1,4 +1,4 @@
-//! METADATA READS: the cluster's state as an immutable image, and the deltas between images.
+//! The cluster's state as an immutable image, and the deltas between images.
 //!
 //! ```text
 //! raft commits -> loader -> delta.replay(record)... -> delta.apply() -> cache, then publishers

@@ -1,4 +1,4 @@
-//! MESSAGES: requests, responses, records, API keys and error codes. This layer does no I/O.
+//! Requests, responses, records, API keys and error codes. This layer does no I/O.
 //!
 //! Types come from the kafka-protocol crate where it has Kafka 4.4's versions. `build.rs` generates the rest
 //! from `schemas/`, with the same `Encodable` and `Decodable` traits.

@@ -1,4 +1,4 @@
-//! CONSENSUS: KRaft (KIP-595, KIP-630, KIP-853, KIP-996), as a state machine and a driver that runs it.
+//! KRaft (KIP-595, KIP-630, KIP-853, KIP-996), as a state machine and a driver that runs it.
 //!
 //! ```text
 //! client, appends           the handle that the rest of the node holds

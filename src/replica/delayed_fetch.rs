@@ -37,7 +37,7 @@ struct FetchPass {
 }
 
 impl ReplicaManager {
-    /// Returns when there are `min_bytes`, when a partition has an error or other urgent news, or after
+    /// Returns when there are `min_bytes`, when a partition has an error or waiting cannot help, or after
     /// `max_wait_ms`. The result has the order of the request.
     pub async fn fetch_messages(
         &self,
@@ -91,7 +91,7 @@ impl ReplicaManager {
                     .max_bytes
                     .saturating_sub(pass.bytes)
                     .min(usize::try_from(request.max_bytes).unwrap_or(0)),
-                // A fetcher could never get past a batch above its limits otherwise (KIP-74).
+                // The first batch may exceed the limits, or a fetcher could never get past it (KIP-74).
                 min_one_batch: pass.bytes == 0,
             };
             let read = match previous.next() {

@@ -1,4 +1,4 @@
-//! REPLICATION: the partitions that this broker hosts, as their leader or as a follower.
+//! The partitions that this broker hosts, as their leader or as a follower.
 //!
 //! This layer decides what may be appended, read and acknowledged. Files belong to `log`, the versions of
 //! clients' requests to `api`, and every change of the metadata to `controller`.

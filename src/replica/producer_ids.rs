@@ -19,7 +19,7 @@ use crate::protocol::messages::AllocateProducerIdsRequest;
 
 const PREFETCH_PERCENT: i64 = 90;
 const RETRY_BACKOFF_MS: i64 = 50;
-/// Without a block, Kafka makes the client retry after this time. Waiting here answers it sooner.
+/// How long a request waits for a block. Kafka refuses at once, and the client retries after this long.
 const FIRST_BLOCK_WAIT: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -30,7 +30,7 @@ pub struct ClusterLinks {
     pub listener_name: String,
     /// `replica.socket.timeout.ms`
     pub socket_timeout: Duration,
-    /// The epoch of this process's own registration. The metadata could name that of a successor.
+    /// This process's broker epoch. The one in the metadata may belong to a newer process with the same id.
     pub broker_epoch: Box<dyn Fn() -> i64 + Send + Sync>,
 }
 
@@ -135,7 +135,7 @@ impl ReplicaManager {
         }
     }
 
-    /// A replica whose log found no space would block a new partition as its leader or in its ISR.
+    /// Leaves the ISR of a partition whose log could not be created on a full disk, so that writes go on.
     pub(super) fn withdraw_without_log(
         &self,
         topic_id: Uuid,

@@ -176,7 +176,7 @@ impl UnservedGroup {
         self.live.insert((rank, bytes), record.key);
     }
 
-    /// No heartbeat can arrive for these members, so each of them times out once.
+    /// Returns a session timer for each member. All will expire, because their heartbeats are not served.
     pub fn session_timers(&self, group_id: &StrBytes) -> Vec<GroupEffect> {
         const KAFKA_DEFAULT_MS: i32 = 45_000;
         let timer = |id| MemberDeadline::Session.of(group_id, id).after(KAFKA_DEFAULT_MS);

@@ -50,8 +50,9 @@ pub struct TransactionVerifier {
     replica_manager: Arc<ReplicaManager>,
     coordinator: Arc<TransactionCoordinatorService>,
     remote: BrokerChannel<VerificationEntry>,
-    /// The longest pause between two tries, and (`retry_max`) the time after which no try follows.
+    /// The longest pause between two tries.
     retry_backoff: Duration,
+    /// How long a verification is retried.
     retry_max: Duration,
 }
 
@@ -112,7 +113,7 @@ impl TransactionVerifier {
             if !must_retry || Instant::now() >= deadline {
                 return apply_answers(verified, answers, operation);
             }
-            // The producer's previous transaction is still ending. A local coordinator tells when it has.
+            // The producer's previous transaction is still ending. A local coordinator signals the end.
             match self.coordinator.ended(&transaction.transactional_id) {
                 Some(mut ended) => drop(tokio::time::timeout(self.retry_backoff, ended.changed()).await),
                 None if backoff.is_zero() => {}

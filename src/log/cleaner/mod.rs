@@ -37,7 +37,7 @@ const READ_BYTES_MIN: usize = 4 * 1024;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct LogCleanerConfig {
     pub threads: usize,
-    /// The threads divide this among themselves, and `io_buffer_size` too.
+    /// Each thread gets an equal share of this and of `io_buffer_size`.
     pub dedupe_buffer_size: usize,
     /// How full the map of a thread may become (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,

@@ -77,7 +77,7 @@ impl LogManager {
         self.is_stopping.store(true, Ordering::Release);
     }
 
-    /// Returns the partitions that the directory's checkpoints mention.
+    /// Adds one directory's logs to `loaded`. Returns the partitions that its checkpoints mention.
     fn load_dir(
         &self,
         dir: &Arc<ManagedDir>,

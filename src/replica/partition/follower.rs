@@ -207,7 +207,7 @@ fn corrupt(reason: &str) -> LogError {
     }
 }
 
-/// The log's latest epoch can be a later one, in which this broker led and appended nothing.
+/// This differs from `latest_epoch` if this broker has since been the leader without appending anything.
 fn epoch_of_last_record(log: &UnifiedLog) -> Option<i32> {
     log.epoch_for_offset(log.log_end_offset() - 1)
 }

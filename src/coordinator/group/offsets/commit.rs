@@ -61,7 +61,7 @@ impl CommitWriter {
 }
 
 impl GroupShard {
-    /// `knows_member_epochs` is true from version 9.
+    /// Handles OffsetCommit. `knows_member_epochs` is true from version 9 of the request.
     pub fn commit_offsets(
         &mut self,
         context: &OperationContext,
