@@ -122,7 +122,11 @@ impl MetadataLog {
         let (start, last_offset) = (self.log.log_start_offset(), latest.offset - 1);
         let is_continued = self.log.log_end_offset() >= latest.offset
             && (last_offset < start || self.header_at(last_offset)?.partition_leader_epoch == latest.epoch);
-        if is_continued {
+        // A crash in the middle of `restart_at_snapshot` can leave an empty log with the old log's epoch.
+        let has_stale_epoch = start == latest.offset
+            && self.log.log_end_offset() == start
+            && self.log.latest_epoch().is_some_and(|epoch| epoch != latest.epoch);
+        if is_continued && !has_stale_epoch {
             Ok(())
         } else {
             self.restart_at_snapshot(latest)
@@ -455,11 +459,9 @@ impl LogView for MetadataLog {
     }
 
     fn end_offset(&self) -> OffsetAndEpoch {
-        let epoch = self
-            .log
-            .latest_epoch()
-            .or_else(|| self.latest_snapshot_id().map(|id| id.epoch));
-        OffsetAndEpoch::new(self.log.log_end_offset(), epoch.unwrap_or(0))
+        let offset = self.log.log_end_offset();
+        let snapshot = self.latest_snapshot_id().filter(|id| id.offset == offset);
+        snapshot.unwrap_or_else(|| OffsetAndEpoch::new(offset, self.log.latest_epoch().unwrap_or(0)))
     }
 
     fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch {

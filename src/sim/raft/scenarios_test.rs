@@ -41,7 +41,7 @@ fn voter_ids(quorum: &SimQuorum, id: i32) -> Vec<i32> {
 
 /// Returns the quorum and its leader.
 fn settled(seed: u64, shape: QuorumShape) -> (SimQuorum, i32) {
-    let mut quorum = SimQuorum::start(seed, shape, |config| config.metadata_max_retention_bytes = 0);
+    let mut quorum = SimQuorum::start(seed, shape, |_| {});
     assert!(quorum.reaches(250, is_settled), "seed {seed}");
     quorum.run_for(1000);
     let leader = quorum.leader().unwrap();
@@ -282,4 +282,46 @@ fn append_that_fails_on_a_full_disk_leaves_no_epoch_behind() {
     assert_eq!(log.latest_epoch(), epoch);
     disk.heal();
     assert!(quorum.reaches(1000, is_settled));
+}
+
+#[test]
+fn crash_at_any_write_of_a_download_leaves_the_log_with_the_snapshots_epoch() {
+    let mut installed = 0;
+    for changes in 0..40 {
+        let mut quorum = SimQuorum::start(0, THREE, |config| {
+            config.metadata_max_retention_bytes = 0;
+            config.retention_check_interval_ms = 1000;
+        });
+        quorum.run_for(1000);
+        let first = quorum.leader().unwrap();
+        quorum.isolate(first);
+        quorum.run_for(8000);
+        let leader = quorum.leader().unwrap();
+        quorum.replica(leader).take_snapshot();
+        let id = client(&quorum, leader).latest_snapshot_id().unwrap();
+        // The leader's retention deletes the records that the isolated node lacks.
+        assert!(quorum.reaches(
+            2000,
+            |quorum| quorum.process(leader).unwrap().log.log_start_offset() == id.offset
+        ));
+        quorum.replica(first).is_disk_doomed = true;
+        quorum
+            .replica(first)
+            .disk
+            .fail_from(SimOperation::AnyChange, changes, ErrorKind::Other);
+        quorum.network.mend_cuts();
+        quorum.reaches(3000, |quorum| quorum.process(first).is_none());
+        quorum.kill(first);
+        quorum.replica(first).start(0);
+        let log = &quorum.process(first).unwrap().log;
+        if log.log_start_offset() == id.offset && log.log_end_offset() == id.offset {
+            assert_eq!(
+                log.latest_epoch().unwrap_or(id.epoch),
+                id.epoch,
+                "{changes} changes"
+            );
+            installed += 1;
+        }
+    }
+    assert!(installed > 0);
 }
