@@ -41,6 +41,10 @@ impl LeaderEpochCache {
         if epoch < 0 || start_offset < 0 {
             return false;
         }
+        // The epoch goes on where a later one had begun without records, so its start stays.
+        if self.epoch_for_offset(start_offset - 1) == Some(epoch) {
+            return self.truncate_from_end(start_offset);
+        }
         if let Some(last) = self.entries.last()
             && last.epoch == epoch
             && start_offset >= last.start_offset

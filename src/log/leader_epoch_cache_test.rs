@@ -81,3 +81,13 @@ fn truncate_from_start_moves_the_holder_to_the_offset() {
     assert!(!cache.truncate_from_start(25));
     assert!(!cache.truncate_from_start(3));
 }
+
+#[test]
+fn epoch_that_goes_on_after_an_empty_later_one_keeps_its_start() {
+    let mut cache = LeaderEpochCache::default();
+    for (epoch, start_offset) in [(3, 0), (4, 5), (5, 10), (4, 10)] {
+        assert!(cache.assign(epoch, start_offset));
+    }
+    assert_eq!(cache.end_offset_for(3, 12), Some((3, 5)));
+    assert_eq!(cache.latest_epoch(), Some(4));
+}

@@ -166,6 +166,11 @@ impl UnifiedLog {
                 expected,
             });
         }
+        // An epoch without records is left by a leader that appended nothing. If it stayed, the older
+        // epoch of these batches would seem to start here.
+        if self.latest_epoch() > Some(first.partition_leader_epoch) {
+            self.change_epochs(&mut writer, |epochs| epochs.truncate_from_end(expected))?;
+        }
         let parts = [&records[..info.valid_bytes]];
         let now_ms = self.files.context.clock.now_ms();
         let origin = (origin, &TransactionCheck::default());

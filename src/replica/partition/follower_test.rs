@@ -199,3 +199,33 @@ fn throttles_hold_back_only_replicas_outside_the_isr() {
         }
     }
 }
+
+#[test]
+fn tail_is_dropped_under_a_leader_that_once_led_without_appending() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    brokers.node(1).fill("t", b"shared");
+    brokers.catch_up(2);
+    brokers.node(1).fill("t", b"tail");
+    brokers.elect(2);
+    brokers.node(2).fill("t", b"first of epoch 1");
+    brokers.catch_up(3);
+    brokers.node(2).fill("t", b"second of epoch 1");
+    // Broker 3 leads in epoch 2, and gets the rest of epoch 1 only afterwards.
+    brokers.elect(3);
+    brokers.elect(2);
+    brokers.catch_up(3);
+    brokers.elect(3);
+    brokers.catch_up(1);
+    assert_eq!(brokers.bytes(1), brokers.bytes(3));
+    assert_eq!(brokers.log(3).leader_epochs(), [(0, 0), (1, 1), (4, 3)]);
+}
+
+#[test]
+fn epoch_keeps_its_start_when_it_goes_on_after_an_empty_epoch_and_a_gap() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    brokers.log(2).append_as_follower(&batch_at(0, 0), 0).unwrap();
+    brokers.elect(2);
+    brokers.elect(1);
+    brokers.log(2).append_as_follower(&batch_at(5, 0), 2).unwrap();
+    assert_eq!(brokers.log(2).leader_epochs(), [(0, 0)]);
+}
