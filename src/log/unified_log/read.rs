@@ -66,8 +66,9 @@ impl UnifiedLog {
                 return Ok(info);
             }
         }
-        // Compaction has removed every record from the offset on.
-        Ok(empty(self.log_end_offset_metadata()))
+        // Compaction has removed every record from the offset on. The log may have grown beyond the limit
+        // by now, and a follower must not count as having those records.
+        Ok(empty(limit))
     }
 
     /// Like `read`, but copies the bytes into memory.
