@@ -16,8 +16,11 @@
 /// A replica with a full disk does not fetch for this long. While it still has all records, an Apache Kafka
 /// leader would take it back into the ISR and then wait for it.
 const FETCH_PAUSE_MS: i64 = 3_000;
-/// A repair is abandoned when the verification has not advanced for this long.
+/// A repair is abandoned when the withdrawal or the verification has not advanced for this long.
 const VERIFY_TIMEOUT_MS: i64 = 60_000;
+/// After an unclean election the log may never reach its old end again, so the replica returns after this
+/// long. The leader still decides when it joins the ISR.
+const REFETCH_TIMEOUT_MS: i64 = 60_000;
 const REPAIR_BACKOFF_MS: i64 = 3_600_000;
 
 /// The facts about a replica that the decisions depend on.
@@ -55,7 +58,9 @@ enum HandoverPhase {
     DiskFull {
         since_ms: i64,
     },
-    Leaving,
+    Leaving {
+        deadline_ms: i64,
+    },
     Verifying {
         next_offset: i64,
         repair_offset: i64,
@@ -64,6 +69,7 @@ enum HandoverPhase {
     },
     Refetching {
         end_offset: i64,
+        deadline_ms: i64,
     },
     Returning,
 }
@@ -99,6 +105,9 @@ impl Handover {
             .repair_offset
             .filter(|_| can_be_spared && now_ms >= self.no_repair_before_ms);
         let withdraw = |reason| Some(HandoverAction::Withdraw { reason });
+        let leaving = Leaving {
+            deadline_ms: now_ms + VERIFY_TIMEOUT_MS,
+        };
         let come_back = (Returning, Some(HandoverAction::Return));
 
         let (phase, action) = match (self.phase, repair_offset) {
@@ -107,8 +116,8 @@ impl Handover {
             }
             (DiskFull { .. }, _) if !health.is_disk_full || !health.has_leader => come_back,
 
-            (Serving, Some(_)) => (Leaving, withdraw("its log is damaged")),
-            (Leaving, Some(repair_offset)) if health.is_withdrawn && !health.is_relied_on => {
+            (Serving, Some(_)) => (leaving, withdraw("its log is damaged")),
+            (Leaving { .. }, Some(repair_offset)) if health.is_withdrawn && !health.is_relied_on => {
                 let (end_offset, deadline_ms) = (health.high_watermark, now_ms + VERIFY_TIMEOUT_MS);
                 let verifying = Verifying {
                     next_offset: repair_offset,
@@ -119,15 +128,22 @@ impl Handover {
                 (verifying, Some(HandoverAction::StartVerification))
             }
             // A fetch that was on its way can bring the replica back into the ISR of an Apache Kafka leader.
-            (Leaving | Verifying { .. }, Some(_)) if health.is_withdrawn && health.is_relied_on => {
-                (Leaving, withdraw("its log is damaged"))
+            (Leaving { .. } | Verifying { .. }, Some(_)) if health.is_withdrawn && health.is_relied_on => {
+                (leaving, withdraw("its log is damaged"))
             }
-            (Leaving | Verifying { .. }, None) => come_back,
+            (Leaving { .. } | Verifying { .. }, None) => come_back,
+            // Another assignment of a directory, such as that of a move, has replaced the withdrawal.
+            (Leaving { deadline_ms }, _) if now_ms >= deadline_ms => come_back,
             (Verifying { deadline_ms, .. }, _) if now_ms >= deadline_ms => {
                 self.no_repair_before_ms = now_ms + REPAIR_BACKOFF_MS;
                 come_back
             }
-            (Refetching { end_offset }, _) if health.log_end_offset >= end_offset => come_back,
+            (Refetching { end_offset, .. }, _) if health.log_end_offset >= end_offset => come_back,
+            // A late AlterPartition of an Apache Kafka leader vouches for records that are truncated by now.
+            (phase @ Refetching { .. }, _) if health.is_in_isr && can_be_spared => {
+                (phase, withdraw("its log is being repaired"))
+            }
+            (Refetching { deadline_ms, .. }, _) if now_ms >= deadline_ms && !health.is_relied_on => come_back,
             (Refetching { .. }, _) if !health.has_leader && !health.is_relied_on => come_back,
 
             (Serving | Returning, _) if health.is_withdrawn => come_back,
@@ -143,7 +159,7 @@ impl Handover {
     pub fn may_fetch(&self, now_ms: i64) -> bool {
         match self.phase {
             HandoverPhase::DiskFull { since_ms } => now_ms >= since_ms + FETCH_PAUSE_MS,
-            phase => phase != HandoverPhase::Leaving,
+            phase => !matches!(phase, HandoverPhase::Leaving { .. }),
         }
     }
 
@@ -168,7 +184,10 @@ impl Handover {
             return None;
         };
         if offset >= end_offset {
-            self.phase = HandoverPhase::Refetching { end_offset };
+            self.phase = HandoverPhase::Refetching {
+                end_offset,
+                deadline_ms: now_ms + REFETCH_TIMEOUT_MS,
+            };
             return Some(repair_offset);
         }
         if offset > next_offset {

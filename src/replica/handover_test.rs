@@ -123,3 +123,39 @@ fn repair_is_put_off_when_the_leader_cannot_deliver_the_range() {
     }
     assert!(handover.check(2 * REPAIR_BACKOFF_MS, &DAMAGED).is_some());
 }
+
+#[test]
+fn replica_fetches_again_if_its_withdrawal_never_shows_in_the_metadata() {
+    let mut handover = after_withdrawal(DAMAGED);
+    assert!(!handover.may_fetch(0));
+    assert_eq!(
+        handover.check(VERIFY_TIMEOUT_MS, &DAMAGED),
+        Some(HandoverAction::Return)
+    );
+    assert!(handover.may_fetch(VERIFY_TIMEOUT_MS));
+}
+
+const TRUNCATED: ReplicaHealth = ReplicaHealth {
+    is_withdrawn: true,
+    log_end_offset: 40,
+    ..HEALTHY
+};
+
+fn after_truncation() -> Handover {
+    let mut handover = after_withdrawal(DAMAGED);
+    handover.check(0, &withdrawn(DAMAGED));
+    assert_eq!(handover.on_verified(0, 100), Some(40));
+    handover
+}
+
+#[test]
+fn truncated_replica_that_finds_itself_in_the_isr_withdraws_again() {
+    let action = after_truncation().check(REFETCH_TIMEOUT_MS, &TRUNCATED);
+    assert!(matches!(action, Some(HandoverAction::Withdraw { .. })));
+}
+
+#[test]
+fn truncated_replica_returns_although_the_new_leader_has_a_shorter_log() {
+    let action = after_truncation().check(REFETCH_TIMEOUT_MS, &withdrawn(TRUNCATED));
+    assert_eq!(action, Some(HandoverAction::Return));
+}
