@@ -22,6 +22,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::log::{LogError, LogManager, TopicPartition};
 
+use crate::replica::replica_manager::HostedPartition;
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 /// The default of `replica.fetch.max.bytes`.
@@ -59,6 +60,8 @@ pub enum AlterLogDirError {
 const NOT_ASSIGNED: u8 = 0;
 const ASSIGNING: u8 = 1;
 const ASSIGNED: u8 = 2;
+/// A handover's assignment has replaced that of the move, which has to be sent again.
+const REPLACED: u8 = 3;
 
 struct Move {
     topic_partition: TopicPartition,
@@ -66,6 +69,22 @@ struct Move {
     assignment: AtomicU8,
     is_cancelled: AtomicBool,
     has_failed: AtomicBool,
+}
+
+/// Lives as long as the move's assignment waits for the controller.
+struct PendingAssignment(Arc<Move>);
+
+impl PendingAssignment {
+    fn accept(self) {
+        self.0.assignment.store(ASSIGNED, Ordering::Release);
+    }
+}
+
+impl Drop for PendingAssignment {
+    fn drop(&mut self) {
+        let assignment = &self.0.assignment;
+        let _ = assignment.compare_exchange(ASSIGNING, REPLACED, Ordering::AcqRel, Ordering::Acquire);
+    }
 }
 
 #[derive(Default)]
@@ -250,6 +269,7 @@ impl ReplicaManager {
         let (Ok(partition), Some(future)) =
             (self.get_partition(topic_partition), logs.future(topic_partition))
         else {
+            self.report_failed_source(moving);
             return MoveStep::Done;
         };
         if !logs.is_log_dir_online(&future.parent_dir()) {
@@ -271,6 +291,24 @@ impl ReplicaManager {
         })
     }
 
+    /// If the old directory fails before the swap, the controller believes the replica to be safe in the new
+    /// one and would leave it the leader. An only replica stays assigned to its copy, which a start adopts.
+    fn report_failed_source(&self, moving: &Move) {
+        let (image, index) = (self.metadata.load(), moving.topic_partition.partition);
+        if moving.assignment.load(Ordering::Acquire) != NOT_ASSIGNED
+            && image
+                .features
+                .metadata_version_or_minimum()
+                .is_directory_assignment_supported()
+            && let Some(HostedPartition::Offline(topic_id)) = self.hosted_partition(&moving.topic_partition)
+            && let Some(registration) = image.topics.partition(topic_id, index)
+            && registration.replicas.len() > 1
+            && let Some(directory) = self.directories.id_of(&moving.from)
+        {
+            self.directories.assign(topic_id, index, directory, None);
+        }
+    }
+
     fn swap_when_assigned(
         &self,
         moving: &Arc<Move>,
@@ -284,12 +322,12 @@ impl ReplicaManager {
             .metadata_version_or_minimum()
             .is_directory_assignment_supported();
         match moving.assignment.load(Ordering::Acquire) {
-            NOT_ASSIGNED => {
+            NOT_ASSIGNED | REPLACED => {
                 moving.assignment.store(ASSIGNING, Ordering::Release);
                 match (partition.topic_id(), self.directories.id_of(target)) {
                     (Some(topic_id), Some(directory)) if supported => {
-                        let accepted = Arc::clone(moving);
-                        let on_accepted = move || accepted.assignment.store(ASSIGNED, Ordering::Release);
+                        let pending = PendingAssignment(Arc::clone(moving));
+                        let on_accepted = move || pending.accept();
                         self.directories.assign(
                             topic_id,
                             moving.topic_partition.partition,

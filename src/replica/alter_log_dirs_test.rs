@@ -4,7 +4,9 @@ use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
 use crate::log::FetchIsolation;
 use crate::metadata::partition::directory_id;
-use crate::protocol::records::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+use crate::protocol::records::metadata::{
+    ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord,
+};
 use crate::record::BatchOptions;
 use crate::replica::test_support::*;
 use uuid::Uuid;
@@ -394,4 +396,65 @@ fn deleted_key_does_not_come_back_with_a_copy_whose_directory_was_offline() {
     let log = fixture.manager.log_manager().get(&topic_partition("t")).unwrap();
     assert_eq!(keys(&log), before);
     log.check_invariants();
+}
+
+#[test]
+fn consumers_see_only_committed_records_when_the_copy_has_other_file_positions() {
+    let fixture = fixture();
+    fixture.publish(&topic("t", id(0), &[1, 2, 3], &[1, 2, 3]));
+    let partition = fixture.manager.get_partition(&topic_partition("t")).unwrap();
+    let fetch = |replica, offset| {
+        at_once(
+            fixture
+                .manager
+                .fetch_messages(&follower(replica, 0), &[fetch_from("t", offset)]),
+        );
+    };
+    let sizes = [b"0", b"1", b"2"].map(|value| fixture.fill("t", value));
+    fetch(2, 2);
+    fetch(3, 1);
+    partition.delete_records_on_leader(1).unwrap();
+    alter(&fixture, "t", "/b").unwrap();
+    until(|| is_moved(&fixture));
+    fetch(3, 3);
+    let visible = partition
+        .log()
+        .read_bytes(1, 1 << 20, FetchIsolation::HighWatermark, true);
+    assert_eq!(visible.unwrap().len(), sizes[1]);
+}
+
+fn until_controller_is_told(fixture: &Fixture, directory: Uuid) {
+    until(|| fixture.manager.directories.pending_directory(id(0), 0) == Some(directory));
+}
+
+/// A move of a replicated partition from `/a` to `/b` that waits for the controller.
+fn waiting_move() -> Fixture {
+    let fixture = fixture();
+    let version = FeatureLevelRecord {
+        name: text("metadata.version"),
+        feature_level: 21,
+        ..Default::default()
+    };
+    fixture.publish(&[version.into()]);
+    fixture.publish(&topic("t", id(0), &[1, 2], &[1, 2]));
+    alter(&fixture, "t", "/b").unwrap();
+    until_controller_is_told(&fixture, directory_id(1));
+    fixture
+}
+
+#[test]
+fn move_asks_again_when_a_handover_has_replaced_its_assignment() {
+    let fixture = waiting_move();
+    fixture
+        .manager
+        .directories
+        .assign(id(0), 0, directory_id::LOST, None);
+    until_controller_is_told(&fixture, directory_id(1));
+}
+
+#[test]
+fn controller_learns_that_the_replica_is_still_in_the_directory_that_failed() {
+    let fixture = waiting_move();
+    fixture.manager.on_log_dir_failure(Path::new("/a"));
+    until_controller_is_told(&fixture, directory_id(0));
 }

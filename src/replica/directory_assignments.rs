@@ -97,6 +97,14 @@ impl DirectoryAssignments {
         self.waiting.lock().len()
     }
 
+    #[cfg(test)]
+    pub(super) fn pending_directory(&self, topic_id: Uuid, partition: i32) -> Option<Uuid> {
+        self.waiting
+            .lock()
+            .get(&(topic_id, partition))
+            .map(|assignment| assignment.directory)
+    }
+
     pub async fn run(self: Arc<Self>, assigner: Arc<dyn DirectoryAssigner>, metadata: MetadataCache) {
         let mut backoff = Backoff::new(100, 10_000);
         loop {

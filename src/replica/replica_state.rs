@@ -234,6 +234,13 @@ impl PartitionState {
             .find(|follower| follower.replica_id == replica_id)
     }
 
+    /// A copy of the log has the same offsets, but at other positions in its files.
+    pub fn forget_file_positions(&mut self) {
+        for follower in &mut self.followers {
+            follower.log_end = LogOffsetMetadata::offset_only(follower.log_end.message_offset);
+        }
+    }
+
     /// True if the replica has withdrawn from the partition: see `handover`.
     pub fn is_withdrawn(&self, replica_id: i32) -> bool {
         self.registration.directory_of(replica_id) == Some(directory_id::LOST)

@@ -58,6 +58,7 @@ impl Partition {
         }
         self.log
             .store(logs.replace_current_with_future(self.topic_partition())?);
+        self.state().forget_file_positions();
         self.waiters.on_state_change();
         Ok(true)
     }
