@@ -159,6 +159,12 @@ impl Writer {
         true
     }
 
+    /// The reason why the client has given up for good, if it has.
+    pub fn fatal_error(&self) -> Option<String> {
+        let (code, reason) = self.producer.client().fatal_error()?;
+        Some(format!("{code}: {reason}"))
+    }
+
     pub fn begin(&self) -> CallResult {
         retry_while_retriable(|| self.producer.begin_transaction())
     }

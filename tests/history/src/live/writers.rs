@@ -286,6 +286,10 @@ pub fn idempotent(workload: &Arc<Workload>, _name: &str, mut rng: Rng) {
             }
             workload.rest(&mut rng, 80);
             pending.settle(workload, &writer);
+            if let Some(error) = writer.fatal_error() {
+                println!("the idempotent producer {} has failed: {error}", writer.client);
+                break;
+            }
         }
         if recorder.is_stopping() {
             while !pending.sends.is_empty() && writer.flush() {
