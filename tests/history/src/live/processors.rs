@@ -71,7 +71,7 @@ fn member(workload: &Arc<Workload>, transactional_id: &str, reader: &Reader, rng
             ongoing.send(&current, key)
         });
         let told = match is_sent {
-            true => current.send_offsets(&offsets, &metadata),
+            true => current.send_offsets(offsets, metadata),
             false => CallResult::MustAbort,
         };
         let called = match (told, rng.u8(..100)) {

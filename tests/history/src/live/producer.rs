@@ -1,16 +1,17 @@
 //! Wraps librdkafka's producer and collects its delivery reports.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use rdkafka::consumer::ConsumerGroupMetadata;
 use rdkafka::error::{KafkaError, RDKafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{
     BaseRecord, DeliveryResult, NoCustomPartitioner, Producer, ProducerContext, ThreadedProducer,
 };
-use rdkafka::{ClientConfig, ClientContext, Message};
+use rdkafka::{ClientConfig, ClientContext, Message, TopicPartitionList};
 
 use super::Workload;
 use crate::history::{ClientId, Key, Send, Time, Value};
@@ -70,7 +71,7 @@ pub enum CallResult {
 pub struct Writer {
     pub client: ClientId,
     /// An abort waits for delivery reports, so a separate thread must serve them.
-    producer: ThreadedProducer<DeliveryContext>,
+    producer: Arc<ThreadedProducer<DeliveryContext>>,
     pub deliveries: Arc<Deliveries>,
     workload: Arc<Workload>,
 }
@@ -97,7 +98,7 @@ impl Writer {
         let context = DeliveryContext(deliveries.clone());
         Ok(Writer {
             client: workload.recorder.client(),
-            producer: config.create_with_context(context).context("a producer")?,
+            producer: Arc::new(config.create_with_context(context).context("a producer")?),
             deliveries,
             workload: workload.clone(),
         })
@@ -182,14 +183,24 @@ impl Writer {
         retry_while_retriable(|| self.producer.abort_transaction(CALL_TIMEOUT))
     }
 
-    pub fn send_offsets(
-        &self,
-        offsets: &rdkafka::TopicPartitionList,
-        group: &rdkafka::consumer::ConsumerGroupMetadata,
-    ) -> CallResult {
-        retry_while_retriable(|| {
-            self.producer
-                .send_offsets_to_transaction(offsets, group, CALL_TIMEOUT)
+    /// When the group's coordinator moves, librdkafka 2.12.1 can stop sending requests for this call and
+    /// ignore its timeout. The call therefore runs on a thread that can be left behind.
+    pub fn send_offsets(&self, offsets: TopicPartitionList, group: Arc<ConsumerGroupMetadata>) -> CallResult {
+        let (sender, receiver) = mpsc::channel();
+        let producer = self.producer.clone();
+        thread::spawn(move || {
+            let result = retry_while_retriable(|| {
+                producer.send_offsets_to_transaction(&offsets, &group, CALL_TIMEOUT)
+            });
+            drop(producer);
+            sender.send(result)
+        });
+        receiver.recv_timeout(CALL_TIMEOUT).unwrap_or_else(|_| {
+            println!(
+                "the producer {} was left behind while it sent offsets",
+                self.client
+            );
+            CallResult::Broken
         })
     }
 }
