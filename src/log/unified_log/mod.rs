@@ -436,6 +436,10 @@ impl UnifiedLog {
         self.writer.lock().producer_state.summaries()
     }
 
+    pub fn knows_producer(&self, producer_id: i64) -> bool {
+        self.writer.lock().producer_state.entry(producer_id).is_some()
+    }
+
     pub fn remove_expired_producers(&self, now_ms: i64) {
         let expiration_ms = self
             .files

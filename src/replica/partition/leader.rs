@@ -3,7 +3,10 @@
 use bytes::Bytes;
 
 use super::Partition;
-use crate::log::{AppendOrigin, LogAppendInfo, TransactionCheck, VerificationGuard, VerificationRequest};
+use crate::log::{
+    AppendOrigin, LogAppendInfo, LogError, TransactionCheck, VerificationGuard, VerificationRequest,
+};
+use crate::record::BatchHeader;
 use crate::replica::purgatory::NewBytes;
 use crate::replica::replica_state::{IsrDecision, IsrProposal, PartitionState};
 use crate::replica::{ACKS_ALL, ReplicaError};
@@ -24,22 +27,31 @@ impl Partition {
     ) -> Result<LogAppendInfo, ReplicaError> {
         let _role = self.role.read();
         let log = self.log.load();
-        let state = self.checked_state(expected_epoch, true)?;
-        let required = log.config().min_insync_replicas;
-        if required_acks == ACKS_ALL && state.is_under_min_isr(required) {
-            let partition = self.topic_partition().to_string();
-            return Err(ReplicaError::NotEnoughReplicas {
-                partition,
-                in_sync: state.isr().len(),
-                required,
-            });
+        let sequenced = BatchHeader::parse(records)
+            .ok()
+            .filter(|batch| origin == AppendOrigin::Client && batch.producer_id >= 0);
+        let remember_refusal = || {
+            if let Some(batch) = sequenced
+                .as_ref()
+                .filter(|batch| !log.knows_producer(batch.producer_id))
+            {
+                self.refused_batches.lock().remember(batch, now_ms);
+            }
+        };
+        let leader_epoch = self
+            .epoch_for_append(required_acks, expected_epoch)
+            .inspect_err(|_| remember_refusal())?;
+        if let Some(batch) = &sequenced {
+            self.check_overtakes_nothing(batch, now_ms)?;
         }
-        let leader_epoch = state.leader_epoch();
-        drop(state);
-
         let mut info = log
             .append_checked(records, leader_epoch, origin, now_ms, check)
-            .inspect_err(|error| self.on_append_failure(error))?;
+            .inspect_err(|error| {
+                self.on_append_failure(error);
+                if error.is_no_space() {
+                    remember_refusal();
+                }
+            })?;
         info.last_leader_epoch = leader_epoch;
         for traffic in [&*self.topic_traffic, &self.context.counters.all_topics] {
             traffic.count_append(&info);
@@ -55,6 +67,39 @@ impl Partition {
             self.report_to_listeners(high_watermark);
         }
         Ok(info)
+    }
+
+    /// Returns the leader epoch if this broker leads and enough replicas are in sync.
+    fn epoch_for_append(&self, required_acks: i16, expected_epoch: Option<i32>) -> Result<i32, ReplicaError> {
+        let state = self.checked_state(expected_epoch, true)?;
+        let required = self.log.load().config().min_insync_replicas;
+        if required_acks == ACKS_ALL && state.is_under_min_isr(required) {
+            let partition = self.topic_partition().to_string();
+            return Err(ReplicaError::NotEnoughReplicas {
+                partition,
+                in_sync: state.isr().len(),
+                required,
+            });
+        }
+        Ok(state.leader_epoch())
+    }
+
+    /// Once the log knows a producer, the log checks its sequence numbers itself.
+    fn check_overtakes_nothing(&self, batch: &BatchHeader, now_ms: i64) -> Result<(), LogError> {
+        let overtaken = self.refused_batches.lock().overtaken_by(batch, now_ms);
+        match overtaken {
+            Some(expected) if !self.log.load().knows_producer(batch.producer_id) => {
+                let reason = format!(
+                    "Out of order sequence number for producer {} in partition {}: {} (incoming seq. \
+                     number), {expected} (seq. number of a refused batch)",
+                    batch.producer_id,
+                    self.topic_partition(),
+                    batch.base_sequence
+                );
+                Err(LogError::OutOfOrderSequence { reason })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// `None` if the transaction is already open on this partition.

@@ -5,6 +5,7 @@
 //! | file | job |
 //! | --- | --- |
 //! | `leader` | appends, the high watermark, changes of the ISR, DeleteRecords |
+//! | `refused_batches` | keeps the order of a new producer whose first batch was refused |
 //! | `read` | Fetch, for consumers and followers |
 //! | `offsets` | ListOffsets and OffsetForLeaderEpoch |
 //! | `follower` | applies what the fetcher got from the leader |
@@ -14,13 +15,14 @@
 //!
 //! 1. `role` is shared by everything that reads or writes files, and exclusive for a change of role. So no
 //!    append continues under an old epoch. A stalled disk can hold it for long.
-//! 2. `state`, `handover` and `listeners` are never held during file work, so any thread may take them.
+//! 2. The other locks are never held during file work, so any thread may take them.
 
 mod follower;
 mod future_log;
 mod leader;
 mod offsets;
 mod read;
+mod refused_batches;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -31,6 +33,7 @@ use uuid::Uuid;
 
 pub use offsets::LeaderOffsets;
 pub(crate) use read::{PartitionRead, ReadLimits};
+use refused_batches::RefusedBatches;
 
 use crate::log::{LogConfig, LogError, TopicPartition, UnifiedLog};
 use crate::metadata::PartitionRegistration;
@@ -74,6 +77,7 @@ pub struct Partition {
     role: RwLock<()>,
     state: Mutex<PartitionState>,
     handover: Mutex<Handover>,
+    refused_batches: Mutex<RefusedBatches>,
     listeners: Mutex<PartitionListeners>,
     stopped: OnceLock<StopReason>,
     is_throttled_as_leader: AtomicBool,
@@ -95,6 +99,7 @@ impl Partition {
             role: RwLock::default(),
             state: Mutex::new(PartitionState::new(context.lag_time_max_ms)),
             handover: Mutex::default(),
+            refused_batches: Mutex::default(),
             listeners: Mutex::default(),
             stopped: OnceLock::new(),
             is_throttled_as_leader: AtomicBool::default(),
