@@ -36,7 +36,7 @@ use crate::raft::{
 
 /// Callers wait while the queue is full.
 const REQUESTS_MAX: usize = 1024;
-/// Raft waits while this queue is full.
+/// Raft never fills this queue, because it watches [`RaftListener::backlog`].
 const RAFT_EVENTS_MAX: usize = 1024;
 /// The ids in heartbeats are not checked yet when their arrival is noted.
 const CONTACTS_MAX: usize = 10_000;
@@ -396,6 +396,8 @@ impl ControllerListener {
 }
 
 impl RaftListener for ControllerListener {
+fn backlog(&self) -> usize { self.0.as_ref().map_or(0, |events| RAFT_EVENTS_MAX - events.capacity()) }
+
     fn handle_commit(&mut self, batches: Vec<CommittedBatch>) {
         self.hand_over(ControllerEvent::Commit(batches));
     }

@@ -5,6 +5,7 @@
 //! high watermark for the first time and the image has content.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::raft::{
     VersionedRecord,
 };
 
-/// Raft waits while the queue is full.
+/// Raft never fills the queue, because it watches [`RaftListener::backlog`].
 const QUEUE_LENGTH: usize = 1024;
 /// The high watermark can become known without a commit, so it is polled until the loader has caught up.
 const CATCH_UP_POLL_MS: i64 = 10;
@@ -80,14 +81,25 @@ pub enum LoaderEvent {
 /// A handle to the loader's thread.
 #[derive(Clone)]
 pub struct MetadataLoader {
-    events: SyncSender<LoaderEvent>,
+    events: LoaderQueue,
     published: watch::Receiver<i64>,
     cache: MetadataCache,
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
-struct LoaderListener {
-    events: SyncSender<LoaderEvent>,
+/// The sending end of the loader's queue.
+#[derive(Clone)]
+struct LoaderQueue {
+    sender: SyncSender<LoaderEvent>,
+    length: Arc<AtomicUsize>,
+}
+
+impl LoaderQueue {
+    fn send(&self, event: LoaderEvent) {
+        self.length.fetch_add(1, Ordering::Relaxed);
+        // An error means that the loader has ended, and with it the node.
+        let _ = self.sender.send(event);
+    }
 }
 
 impl MetadataLoader {
@@ -98,14 +110,14 @@ impl MetadataLoader {
         clock: Arc<dyn Clock>,
         cache: MetadataCache,
     ) -> std::io::Result<Self> {
-        let (events, queue) = sync_channel(QUEUE_LENGTH);
+        let (sender, queue) = sync_channel(QUEUE_LENGTH); let length = Arc::new(AtomicUsize::new(0)); let events = LoaderQueue { sender, length: length.clone() };
         let mut worker = LoaderWorker::new(config, raft, clock, cache.clone());
         let published = worker.published_offset();
         let thread = std::thread::Builder::new()
             .name("metadata-loader".to_owned())
             .spawn(move || {
                 // A publisher's panic must not leave a node that serves an old image for ever.
-                let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run(&queue)));
+                let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run(&queue, &length)));
                 if outcome.is_err() {
                     worker.fail("the metadata loader panicked");
                 }
@@ -119,15 +131,12 @@ impl MetadataLoader {
     }
 
     pub fn listener(&self) -> Box<dyn RaftListener> {
-        Box::new(LoaderListener {
-            events: self.events.clone(),
-        })
+        Box::new(self.events.clone())
     }
 
     /// Once the loader has caught up, each new publisher gets the whole image as its first delta.
     pub fn install_publishers(&self, publishers: Vec<Arc<dyn MetadataPublisher>>) {
-        // An error means that the loader has ended, and with it the node.
-        let _ = self.events.send(LoaderEvent::Install(publishers));
+        self.events.send(LoaderEvent::Install(publishers));
     }
 
     /// The last offset that every publisher has seen, or -1. Heartbeats report it to the controller.
@@ -141,7 +150,7 @@ impl MetadataLoader {
 
     /// Stops the thread once it has handled the queued events.
     pub fn shutdown(&self) {
-        let _ = self.events.send(LoaderEvent::Shutdown);
+        self.events.send(LoaderEvent::Shutdown);
     }
 
     /// Waits for the thread after [`Self::shutdown`]. No publisher is called afterwards.
@@ -154,21 +163,23 @@ impl MetadataLoader {
     }
 }
 
-impl RaftListener for LoaderListener {
+impl RaftListener for LoaderQueue {
+fn backlog(&self) -> usize { self.length.load(Ordering::Relaxed) }
+
     fn handle_commit(&mut self, batches: Vec<CommittedBatch>) {
-        let _ = self.events.send(LoaderEvent::Commit(batches));
+        self.send(LoaderEvent::Commit(batches));
     }
 
     fn handle_load_snapshot(&mut self, snapshot: SnapshotContents) {
-        let _ = self.events.send(LoaderEvent::Snapshot(snapshot));
+        self.send(LoaderEvent::Snapshot(snapshot));
     }
 
     fn handle_leader_change(&mut self, leader: LeaderAndEpoch) {
-        let _ = self.events.send(LoaderEvent::LeaderChange(leader));
+        self.send(LoaderEvent::LeaderChange(leader));
     }
 
     fn handle_fatal_error(&mut self, error: &RaftError) {
-        let _ = self.events.send(LoaderEvent::Fatal(error.to_string()));
+        self.send(LoaderEvent::Fatal(error.to_string()));
     }
 }
 
@@ -235,13 +246,13 @@ impl LoaderWorker {
         awaits_high_watermark.then(|| self.clock.monotonic_ms() + CATCH_UP_POLL_MS)
     }
 
-    fn run(&mut self, queue: &Receiver<LoaderEvent>) {
+    fn run(&mut self, queue: &Receiver<LoaderEvent>, length: &AtomicUsize) {
         let mut snapshot_thread: Option<JoinHandle<()>> = None;
         let mut wait = Duration::MAX;
         loop {
             let deadline_ms = match queue.recv_timeout(wait) {
                 Ok(LoaderEvent::Shutdown) | Err(RecvTimeoutError::Disconnected) => return,
-                Ok(event) => self.turn(event),
+                Ok(event) => { length.fetch_sub(1, Ordering::Relaxed); self.turn(event) }
                 Err(RecvTimeoutError::Timeout) => self.turn(LoaderEvent::Tick),
             };
             wait = deadline_ms.map_or(Duration::MAX, |at_ms| {

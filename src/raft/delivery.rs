@@ -4,6 +4,11 @@ use super::metadata_log::MetadataLog;
 use super::node::LogView;
 use super::{CommittedBatch, LeaderAndEpoch, RaftError, RaftListener};
 
+/// This must stay well below the length of the listeners' queues. The loader stands still while the broker
+/// recovers its logs, and a raft thread that waited for it would neither vote nor replicate.
+const BACKLOG_MAX: usize = 64;
+const BACKLOG_POLL_MS: i64 = 10;
+
 struct Subscriber {
     listener: Box<dyn RaftListener>,
     /// `None` until the first delivery.
@@ -16,6 +21,7 @@ pub(super) struct CommitDelivery {
     leader: LeaderAndEpoch,
     /// Set while this node leads.
     epoch_start_offset: Option<i64>,
+    has_left_out_listener: bool,
 }
 
 impl CommitDelivery {
@@ -23,7 +29,7 @@ impl CommitDelivery {
         Self {
             subscribers: Vec::new(),
             leader: LeaderAndEpoch::UNKNOWN,
-            epoch_start_offset: None,
+            epoch_start_offset: None, has_left_out_listener: false,
         }
     }
 
@@ -49,6 +55,11 @@ impl CommitDelivery {
         }
     }
 
+    /// When to look again at the listeners that were left out because of their backlog.
+    pub(super) fn retry_ms(&self, now_ms: i64) -> Option<i64> {
+        self.has_left_out_listener.then_some(now_ms + BACKLOG_POLL_MS)
+    }
+
     /// Gives one chunk of batches to each listener that is behind. Returns true if one is still behind.
     pub(super) fn advance(
         &mut self,
@@ -57,9 +68,9 @@ impl CommitDelivery {
     ) -> Result<bool, RaftError> {
         // Listeners are usually at the same offset, so the chunk is decoded once.
         let mut chunk: Vec<CommittedBatch> = Vec::new();
-        let mut is_behind = false;
+        let mut is_behind = false; self.has_left_out_listener = false;
         let count = self.subscribers.len();
-        for (index, subscriber) in self.subscribers.iter_mut().enumerate() {
+        for (index, subscriber) in self.subscribers.iter_mut().enumerate() { if subscriber.listener.backlog() >= BACKLOG_MAX { self.has_left_out_listener = true; continue; }
             if let Some(high_watermark) = high_watermark {
                 let offset = subscriber.load_snapshot_if_needed(log)?;
                 if chunk.first().is_none_or(|batch| batch.base_offset != offset) {

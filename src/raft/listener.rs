@@ -26,6 +26,12 @@ pub trait RaftListener: Send + 'static {
     fn handle_fatal_error(&mut self, error: &RaftError);
     /// Raft has shut down cleanly. No call follows.
     fn begin_shutdown(&mut self) {}
+
+    /// The number of calls that the listener has queued but not yet handled. Raft leaves out a listener with
+    /// a long backlog, and later continues where it has stopped.
+    fn backlog(&self) -> usize {
+        0
+    }
 }
 
 /// Reads a snapshot batch by batch, so that it is never in memory as a whole.
