@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -147,7 +148,11 @@ impl ControllerTask {
             for (broker, at_ms) in self.contacts.lock().drain() {
                 self.worker.note_heartbeat(broker, at_ms);
             }
-            deadline_ms = self.worker.turn(event);
+            deadline_ms = match catch_unwind(AssertUnwindSafe(|| self.worker.turn(event))) {
+Ok(deadline_ms) => deadline_ms,
+// Raft would lead on without a controller, and no other node could take over.
+Err(_) => return self.worker.stop_node("the controller panicked"),
+};
             self.publish();
         }
         self.worker
@@ -242,7 +247,12 @@ impl ControllerService {
         Decide: FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
     {
         let (reply, answer) = oneshot::channel::<Result<T, ApiError>>();
-        let operation = ControllerOperation::new(context.deadline_ms, decide, |result| {
+// A decision only reads the state, so its panic need only fail its request. If it ended the node, the
+// client's retries would end one controller after the other.
+let decide = move |state: &ControllerState, inputs: &mut Inputs<'_>| {
+catch_unwind(AssertUnwindSafe(move || decide(state, inputs))).unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
+};
+let operation = ControllerOperation::new(context.deadline_ms, decide, |result| {
             // Nobody listens if the caller's connection has closed.
             let _ = reply.send(result);
         });

@@ -1084,3 +1084,35 @@ impl crate::metadata::LifecycleChannel for ControllerService {
         })
     }
 }
+
+#[tokio::test]
+async fn panic_in_a_decision_fails_its_request_and_any_other_stops_the_node() {
+    let raft = MemoryRaft::eager();
+    let (fatal, mut reasons) = tokio::sync::mpsc::channel::<String>(1);
+    let config = ControllerServiceConfig {
+        config: Arc::new(KafkaConfig::development_with(&[]).unwrap()),
+        cluster_id: CLUSTER_ID.to_owned(),
+        bootstrap_records: Vec::new(),
+        own_broker_incarnation: None,
+        own_registration: None,
+        on_fatal: Box::new(move |reason| fatal.try_send(reason.to_owned()).unwrap()),
+    };
+    let (service, listener, task) = ControllerService::build(config, Arc::new(raft.clone()), Arc::new(SystemClock::new()));
+    tokio::spawn(task);
+    raft.register(listener);
+    raft.lead(1);
+
+    let caller = context();
+    let failed: Result<(), ApiError> = service.submit(&caller, |_, _| panic!("a bug")).await;
+    assert_eq!(failed.unwrap_err().code, ErrorCode::UnknownServerError);
+    let read = || service.submit(&caller, |_, _| Ok(Outcome::of(Vec::new(), ())));
+    read().await.unwrap();
+
+    // The poisoned lock makes the worker's next call to raft panic.
+    let _ = std::panic::catch_unwind(|| {
+        let _held = raft.state.lock();
+        panic!("a bug");
+    });
+    assert_eq!(read().await.unwrap_err().code, ErrorCode::NotController);
+    assert_eq!(reasons.recv().await.unwrap(), "the controller panicked");
+}

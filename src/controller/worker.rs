@@ -172,6 +172,11 @@ impl ControllerWorker {
 
     fn fail(&mut self, reason: &str) {
         self.resign();
+        self.stop_node(reason);
+    }
+
+    /// Does not touch the state, so it is safe after a panic.
+    pub(super) fn stop_node(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.has_failed, true) {
             tracing::error!("controller: {reason}");
             (self.config.on_fatal)(reason);
