@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ApiError, ErrorResponse, Reply, RequestContext};
+use super::{ApiError, ErrorResponse, Reply, RequestContext, cut_off};
 use crate::coordinator::transaction::{Transaction, TransactionVersion};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
@@ -31,7 +31,7 @@ pub async fn handle(
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(cut_off::redirect(context, error).into()),
     }
 }
 

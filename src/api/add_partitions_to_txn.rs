@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use indexmap::{IndexMap, IndexSet};
 
-use super::{ApiError, ErrorResponse, Reply, RequestContext};
+use super::{ApiError, ErrorResponse, Reply, RequestContext, cut_off};
 use crate::coordinator::futures::join_all;
 use crate::coordinator::transaction::{Transaction, TransactionVersion};
 use crate::log::TopicPartition;
@@ -118,6 +118,7 @@ async fn add(
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => ErrorCode::InvalidProducerEpoch,
         // At `transaction.version` 0 a broker cannot add partitions, and Kafka fails the whole request.
         Err(ErrorCode::UnsupportedVersion) => return Err(ErrorCode::UnsupportedVersion.into()),
+        Err(error) if is_client => cut_off::redirect(context, error),
         Err(error) => error,
     };
     Ok(results(&requested.topics, |_, _| error))

@@ -5,7 +5,7 @@
 //!
 //! The response is sent once the decision is committed. The markers are written afterwards.
 
-use super::{ApiError, ErrorResponse, Reply, RequestContext};
+use super::{ApiError, ErrorResponse, Reply, RequestContext, cut_off};
 use crate::coordinator::transaction::{Transaction, TransactionVersion};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
@@ -38,7 +38,7 @@ pub async fn handle(
         Err(ErrorCode::ProducerFenced) if context.api_version < 2 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(cut_off::redirect(context, error).into()),
     }
 }
 

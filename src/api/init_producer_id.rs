@@ -6,7 +6,7 @@
 //!
 //! For a transactional id, the coordinator aborts any open transaction and raises the epoch.
 
-use super::{ApiError, ErrorResponse, Reply, RequestContext};
+use super::{ApiError, ErrorResponse, Reply, RequestContext, cut_off};
 use crate::coordinator::transaction::ProducerIdAndEpoch;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
@@ -38,7 +38,7 @@ pub async fn handle(
         Err(ErrorCode::ProducerFenced) if context.api_version < 4 => {
             Err(ErrorCode::InvalidProducerEpoch.into())
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(cut_off::redirect(context, error).into()),
     }
 }
 

@@ -15,6 +15,7 @@ pub mod context;
 pub mod current_leader;
 pub mod error_map;
 pub mod fetch_response;
+mod cut_off;
 mod forwarding;
 mod in_process;
 mod repeats;

@@ -4,7 +4,7 @@
 //! - Version 5 itself adds the group's partition to the transaction (KIP-890), and 6 names topics by id.
 
 use super::committed_topics::{CommitResults, CommitTopic};
-use super::{ApiError, ErrorResponse, Reply, RequestContext};
+use super::{ApiError, ErrorResponse, Reply, RequestContext, cut_off};
 use crate::coordinator::runtime::coordinator_error;
 use crate::coordinator::transaction::{SupportedOperation, Transaction};
 use crate::log::TopicPartition;
@@ -27,7 +27,7 @@ pub async fn handle(
         return Ok(Reply::Value(response(answer)));
     }
     let asked = request.topics.clone();
-    let committed = commit(context, request).await;
+    let committed = commit(context, request).await.map_err(|error| cut_off::redirect(context, error));
     answer.finish(&asked, committed.map(|committed| committed.topics));
     Ok(Reply::Value(in_version(context.api_version, response(answer))))
 }

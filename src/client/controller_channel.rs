@@ -51,6 +51,7 @@ struct ControllerRoute {
     local: OnceLock<Weak<dyn LocalController>>,
     /// The id of the remote controller that answered last, and the APIs that it serves.
     remote_apis: Mutex<Option<(i32, Vec<ApiVersion>)>>,
+last_response: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -75,7 +76,7 @@ impl ControllerChannel {
             connector,
             active,
             local: OnceLock::new(),
-            remote_apis: Mutex::default(),
+            remote_apis: Mutex::default(), last_response: Mutex::default(),
         };
         Self {
             route: Arc::new(route),
@@ -107,6 +108,11 @@ impl ControllerChannel {
             .borrow()
             .as_ref()
             .is_some_and(|node| node.id == self.route.node_id)
+    }
+
+    /// The time since a controller last responded on any channel of this node, or zero if none has yet.
+    pub fn silence(&self) -> Duration {
+        self.route.last_response.lock().map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     /// Cuts the versions `min` to `max` of an API down to those that the active controller is known to serve.
@@ -144,11 +150,13 @@ impl ControllerChannel {
                 _ => self.send_local(build).await,
             }
         };
-        tokio::select! {
+        let response = tokio::select! {
             biased;
             response = timeout_at(deadline, attempt) => response.unwrap_or(Err(ClientError::TimedOut)),
             _ = self.next_controller(Some(&node)) => Err(ClientError::ControllerChanged),
-        }
+        }?;
+*self.route.last_response.lock() = Some(Instant::now());
+Ok(response)
     }
 
     /// Waits until the controller closes the idle connection. Without a connection it waits for ever.

@@ -3,6 +3,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::client::{ControllerChannel, ControllerNode};
 use crate::protocol::messages::api_versions_response::ApiVersion;
 use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse, MetadataRequest};
 use crate::protocol::{ApiKey, Encodable, ErrorCode};
@@ -114,4 +115,23 @@ async fn array_length_beyond_the_response_is_refused() {
     let two_billion_groups = [0, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff];
     let (response, _) = tokio::join!(list_groups(&mut peer), respond(&mut stream, &two_billion_groups));
     assert!(matches!(response, Err(ClientError::InvalidResponse { .. })));
+}
+
+#[tokio::test]
+async fn silence_of_the_controller_counts_from_its_last_response_on_any_channel() {
+    let (listener, peer) = listen().await;
+    let address = Some(peer.address().clone());
+    let active = tokio::sync::watch::Sender::new(Some(ControllerNode { id: 2, address }));
+    let channel = ControllerChannel::new(1, Connector::new("test", PATIENCE), active.subscribe());
+    let other = channel.with_own_connection();
+    let send = || other.send(PATIENCE, |_| ListGroupsRequest::default());
+    let body = encoded(&ListGroupsResponse::default(), 2);
+    let (response, _) = tokio::join!(send(), async { respond(&mut accept(&listener).await, &body).await });
+    response.unwrap();
+    assert!(channel.silence() < PATIENCE);
+
+    tokio::time::pause();
+    active.send_replace(None);
+    assert!(send().await.is_err());
+    assert!(channel.silence() >= PATIENCE);
 }
