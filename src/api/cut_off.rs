@@ -18,7 +18,9 @@ pub(super) fn redirect(context: &RequestContext, error: ErrorCode) -> ErrorCode 
 
 fn after_silence(error: ErrorCode, silence: Duration, session: Duration) -> ErrorCode {
     match error {
-        ErrorCode::ConcurrentTransactions | ErrorCode::CoordinatorLoadInProgress if silence > session => ErrorCode::CoordinatorNotAvailable,
+        ErrorCode::ConcurrentTransactions | ErrorCode::CoordinatorLoadInProgress if silence > session => {
+            ErrorCode::CoordinatorNotAvailable
+        }
         error => error,
     }
 }
@@ -29,8 +31,12 @@ mod cut_off_test {
 
     #[test]
     fn only_errors_that_hold_the_producer_change_and_only_after_the_session() {
-        let after = |error, seconds| after_silence(error, Duration::from_secs(seconds), Duration::from_secs(9));
-        for error in [ErrorCode::ConcurrentTransactions, ErrorCode::CoordinatorLoadInProgress] {
+        let after =
+            |error, seconds| after_silence(error, Duration::from_secs(seconds), Duration::from_secs(9));
+        for error in [
+            ErrorCode::ConcurrentTransactions,
+            ErrorCode::CoordinatorLoadInProgress,
+        ] {
             assert_eq!(after(error, 9), error);
             assert_eq!(after(error, 10), ErrorCode::CoordinatorNotAvailable);
         }

@@ -27,7 +27,9 @@ pub async fn handle(
         return Ok(Reply::Value(response(answer)));
     }
     let asked = request.topics.clone();
-    let committed = commit(context, request).await.map_err(|error| cut_off::redirect(context, error));
+    let committed = commit(context, request)
+        .await
+        .map_err(|error| cut_off::redirect(context, error));
     answer.finish(&asked, committed.map(|committed| committed.topics));
     Ok(Reply::Value(in_version(context.api_version, response(answer))))
 }

@@ -51,7 +51,7 @@ struct ControllerRoute {
     local: OnceLock<Weak<dyn LocalController>>,
     /// The id of the remote controller that answered last, and the APIs that it serves.
     remote_apis: Mutex<Option<(i32, Vec<ApiVersion>)>>,
-last_response: Mutex<Option<Instant>>,
+    last_response: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug)]
@@ -76,7 +76,8 @@ impl ControllerChannel {
             connector,
             active,
             local: OnceLock::new(),
-            remote_apis: Mutex::default(), last_response: Mutex::default(),
+            remote_apis: Mutex::default(),
+            last_response: Mutex::default(),
         };
         Self {
             route: Arc::new(route),
@@ -112,7 +113,10 @@ impl ControllerChannel {
 
     /// The time since a controller last responded on any channel of this node, or zero if none has yet.
     pub fn silence(&self) -> Duration {
-        self.route.last_response.lock().map_or(Duration::ZERO, |at| at.elapsed())
+        self.route
+            .last_response
+            .lock()
+            .map_or(Duration::ZERO, |at| at.elapsed())
     }
 
     /// Cuts the versions `min` to `max` of an API down to those that the active controller is known to serve.
@@ -155,8 +159,8 @@ impl ControllerChannel {
             response = timeout_at(deadline, attempt) => response.unwrap_or(Err(ClientError::TimedOut)),
             _ = self.next_controller(Some(&node)) => Err(ClientError::ControllerChanged),
         }?;
-*self.route.last_response.lock() = Some(Instant::now());
-Ok(response)
+        *self.route.last_response.lock() = Some(Instant::now());
+        Ok(response)
     }
 
     /// Waits until the controller closes the idle connection. Without a connection it waits for ever.

@@ -126,7 +126,9 @@ async fn silence_of_the_controller_counts_from_its_last_response_on_any_channel(
     let other = channel.with_own_connection();
     let send = || other.send(PATIENCE, |_| ListGroupsRequest::default());
     let body = encoded(&ListGroupsResponse::default(), 2);
-    let (response, _) = tokio::join!(send(), async { respond(&mut accept(&listener).await, &body).await });
+    let (response, _) = tokio::join!(send(), async {
+        respond(&mut accept(&listener).await, &body).await
+    });
     response.unwrap();
     assert!(channel.silence() < PATIENCE);
 

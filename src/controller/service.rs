@@ -149,10 +149,10 @@ impl ControllerTask {
                 self.worker.note_heartbeat(broker, at_ms);
             }
             deadline_ms = match catch_unwind(AssertUnwindSafe(|| self.worker.turn(event))) {
-Ok(deadline_ms) => deadline_ms,
-// Raft would lead on without a controller, and no other node could take over.
-Err(_) => return self.worker.stop_node("the controller panicked"),
-};
+                Ok(deadline_ms) => deadline_ms,
+                // Raft would lead on without a controller, and no other node could take over.
+                Err(_) => return self.worker.stop_node("the controller panicked"),
+            };
             self.publish();
         }
         self.worker
@@ -247,12 +247,13 @@ impl ControllerService {
         Decide: FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
     {
         let (reply, answer) = oneshot::channel::<Result<T, ApiError>>();
-// A decision only reads the state, so its panic need only fail its request. If it ended the node, the
-// client's retries would end one controller after the other.
-let decide = move |state: &ControllerState, inputs: &mut Inputs<'_>| {
-catch_unwind(AssertUnwindSafe(move || decide(state, inputs))).unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
-};
-let operation = ControllerOperation::new(context.deadline_ms, decide, |result| {
+        // A decision only reads the state, so its panic need only fail its request. If it ended the node, the
+        // client's retries would end one controller after the other.
+        let decide = move |state: &ControllerState, inputs: &mut Inputs<'_>| {
+            catch_unwind(AssertUnwindSafe(move || decide(state, inputs)))
+                .unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
+        };
+        let operation = ControllerOperation::new(context.deadline_ms, decide, |result| {
             // Nobody listens if the caller's connection has closed.
             let _ = reply.send(result);
         });
@@ -406,7 +407,11 @@ impl ControllerListener {
 }
 
 impl RaftListener for ControllerListener {
-fn backlog(&self) -> usize { self.0.as_ref().map_or(0, |events| RAFT_EVENTS_MAX - events.capacity()) }
+    fn backlog(&self) -> usize {
+        self.0
+            .as_ref()
+            .map_or(0, |events| RAFT_EVENTS_MAX - events.capacity())
+    }
 
     fn handle_commit(&mut self, batches: Vec<CommittedBatch>) {
         self.hand_over(ControllerEvent::Commit(batches));

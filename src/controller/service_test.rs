@@ -1097,7 +1097,8 @@ async fn panic_in_a_decision_fails_its_request_and_any_other_stops_the_node() {
         own_registration: None,
         on_fatal: Box::new(move |reason| fatal.try_send(reason.to_owned()).unwrap()),
     };
-    let (service, listener, task) = ControllerService::build(config, Arc::new(raft.clone()), Arc::new(SystemClock::new()));
+    let (service, listener, task) =
+        ControllerService::build(config, Arc::new(raft.clone()), Arc::new(SystemClock::new()));
     tokio::spawn(task);
     raft.register(listener);
     raft.lead(1);

@@ -110,14 +110,20 @@ impl MetadataLoader {
         clock: Arc<dyn Clock>,
         cache: MetadataCache,
     ) -> std::io::Result<Self> {
-        let (sender, queue) = sync_channel(QUEUE_LENGTH); let length = Arc::new(AtomicUsize::new(0)); let events = LoaderQueue { sender, length: length.clone() };
+        let (sender, queue) = sync_channel(QUEUE_LENGTH);
+        let length = Arc::new(AtomicUsize::new(0));
+        let events = LoaderQueue {
+            sender,
+            length: length.clone(),
+        };
         let mut worker = LoaderWorker::new(config, raft, clock, cache.clone());
         let published = worker.published_offset();
         let thread = std::thread::Builder::new()
             .name("metadata-loader".to_owned())
             .spawn(move || {
                 // A publisher's panic must not leave a node that serves an old image for ever.
-                let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run(&queue, &length)));
+                let outcome =
+                    std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run(&queue, &length)));
                 if outcome.is_err() {
                     worker.fail("the metadata loader panicked");
                 }
@@ -164,7 +170,9 @@ impl MetadataLoader {
 }
 
 impl RaftListener for LoaderQueue {
-fn backlog(&self) -> usize { self.length.load(Ordering::Relaxed) }
+    fn backlog(&self) -> usize {
+        self.length.load(Ordering::Relaxed)
+    }
 
     fn handle_commit(&mut self, batches: Vec<CommittedBatch>) {
         self.send(LoaderEvent::Commit(batches));
@@ -252,7 +260,10 @@ impl LoaderWorker {
         loop {
             let deadline_ms = match queue.recv_timeout(wait) {
                 Ok(LoaderEvent::Shutdown) | Err(RecvTimeoutError::Disconnected) => return,
-                Ok(event) => { length.fetch_sub(1, Ordering::Relaxed); self.turn(event) }
+                Ok(event) => {
+                    length.fetch_sub(1, Ordering::Relaxed);
+                    self.turn(event)
+                }
                 Err(RecvTimeoutError::Timeout) => self.turn(LoaderEvent::Tick),
             };
             wait = deadline_ms.map_or(Duration::MAX, |at_ms| {

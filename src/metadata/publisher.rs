@@ -1,7 +1,7 @@
 //! The interface of the components that act on a new image.
 //!
 //! Publishers are called on the loader's thread, in the order of installation. One that blocks delays the
-//! others, and raft too once the loader's queue is full.
+//! others, but not raft.
 
 use std::sync::Arc;
 

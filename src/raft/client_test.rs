@@ -16,7 +16,9 @@ use crate::io::clock::SystemClock;
 use crate::io::disk::SystemDisk;
 use crate::io::sim_disk::{SimDisk, SimOperation};
 use crate::log::{LogConfig, LogManager, LogManagerConfig};
-use crate::metadata::{MetadataDelta, MetadataImage, MetadataLoader, MetadataLoaderConfig, MetadataPublisher};
+use crate::metadata::{
+    MetadataDelta, MetadataImage, MetadataLoader, MetadataLoaderConfig, MetadataPublisher,
+};
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, NoOpRecord};
 use crate::raft::metadata_log::Retention;
 use crate::raft::rpc::{FetchContent, MetadataFetch, SnapshotFetch};
@@ -860,9 +862,13 @@ fn real_disk_keeps_a_snapshot_read_only_and_starts_again() {
 struct StalledPublisher(parking_lot::Mutex<Receiver<()>>);
 
 impl MetadataPublisher for StalledPublisher {
-    fn name(&self) -> &'static str { "stalled" }
+    fn name(&self) -> &'static str {
+        "stalled"
+    }
 
-    fn on_metadata_update(&self, _: &MetadataDelta, _: &Arc<MetadataImage>) { let _ = self.0.lock().recv(); }
+    fn on_metadata_update(&self, _: &MetadataDelta, _: &Arc<MetadataImage>) {
+        let _ = self.0.lock().recv();
+    }
 }
 
 #[test]

@@ -29,7 +29,8 @@ impl CommitDelivery {
         Self {
             subscribers: Vec::new(),
             leader: LeaderAndEpoch::UNKNOWN,
-            epoch_start_offset: None, has_left_out_listener: false,
+            epoch_start_offset: None,
+            has_left_out_listener: false,
         }
     }
 
@@ -68,9 +69,14 @@ impl CommitDelivery {
     ) -> Result<bool, RaftError> {
         // Listeners are usually at the same offset, so the chunk is decoded once.
         let mut chunk: Vec<CommittedBatch> = Vec::new();
-        let mut is_behind = false; self.has_left_out_listener = false;
+        let mut is_behind = false;
+        self.has_left_out_listener = false;
         let count = self.subscribers.len();
-        for (index, subscriber) in self.subscribers.iter_mut().enumerate() { if subscriber.listener.backlog() >= BACKLOG_MAX { self.has_left_out_listener = true; continue; }
+        for (index, subscriber) in self.subscribers.iter_mut().enumerate() {
+            if subscriber.listener.backlog() >= BACKLOG_MAX {
+                self.has_left_out_listener = true;
+                continue;
+            }
             if let Some(high_watermark) = high_watermark {
                 let offset = subscriber.load_snapshot_if_needed(log)?;
                 if chunk.first().is_none_or(|batch| batch.base_offset != offset) {

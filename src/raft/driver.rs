@@ -199,7 +199,8 @@ impl RaftDriver {
         }
         let deadlines = [self.node.next_deadline_ms(), self.next_retention_ms].into_iter();
         Ok(deadlines
-            .chain(self.retry_ms).chain(self.delivery.retry_ms(now.monotonic_ms))
+            .chain(self.retry_ms)
+            .chain(self.delivery.retry_ms(now.monotonic_ms))
             .chain(self.shutdown_deadline_ms)
             .min())
     }
