@@ -861,7 +861,10 @@ fn producer_ids_and_controller_registration_are_served() {
         request.controller_id = 1;
         request.incarnation_id = Uuid::from_u128(5);
         let response = service.register_controller(&context(), request).await.unwrap();
-        assert_eq!((response.error_code, response.error_message), (0, None));
+        assert_eq!(
+            (response.error_code, response.error_message),
+            (0, Some("".into()))
+        );
         assert_eq!(raft.appended().last(), Some(&"RegisterControllerRecord"));
     });
 }
