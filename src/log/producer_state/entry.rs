@@ -152,6 +152,18 @@ impl ProducerStateEntry {
         self.last_timestamp = next.last_timestamp;
     }
 
+    /// If `batch` may be a recent one that a snapshot left out, returns the offset below which it would lie.
+    pub fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
+        let oldest = self.batches().next()?;
+        let is_next =
+            crate::record::record_batch::decrement_sequence(batch.base_sequence, 1) == self.last_sequence();
+        let may_be_forgotten = batch.producer_epoch == self.producer_epoch
+            && !is_next
+            && (0..oldest.first_sequence()).contains(&batch.base_sequence)
+            && self.batches().count() < NUM_BATCHES_TO_RETAIN;
+        may_be_forgotten.then(|| oldest.first_offset())
+    }
+
     /// Finds an earlier batch with the same epoch and sequences.
     pub fn find_duplicate(&self, batch: &BatchHeader) -> Option<BatchMetadata> {
         if batch.producer_epoch != self.producer_epoch {

@@ -754,3 +754,34 @@ fn producers_are_known_after_a_clean_start_that_builds_an_index_anew() {
         assert_eq!(again.first_offset, 78);
     }
 }
+
+#[test]
+fn all_batches_in_flight_are_duplicates_after_a_start_from_a_snapshot() {
+    let append = |log: &UnifiedLog, producer_id: i64, base_sequence: i32| {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            producer_id,
+            producer_epoch: 0,
+            base_sequence,
+            ..BatchOptions::default()
+        });
+        builder.append(NOW + 78, None, Some(b"once"), &[]);
+        log.append_as_leader(&builder.build().unwrap(), 0, AppendOrigin::Client, NOW)
+    };
+    let disk = timed_log();
+    let (manager, log) = load(&disk).unwrap();
+    let mut appended = Vec::new();
+    for sequence in 1..=5 {
+        appended.push((sequence, append(&log, 7, sequence).unwrap().first_offset));
+        for other in 10..40 {
+            append(&log, other, sequence).unwrap();
+        }
+    }
+    drop(log);
+    manager.shutdown(1).unwrap();
+    let (_manager, log) = load(&disk).unwrap();
+    for (sequence, offset) in appended {
+        let again = append(&log, 7, sequence).unwrap();
+        assert_eq!((again.duplicate, again.first_offset), (true, offset));
+    }
+    assert!(append(&log, 7, 0).is_err(), "this batch was never written");
+}

@@ -306,7 +306,7 @@ impl UnifiedLog {
                 let state = &writer.producer_state;
                 if origin == AppendOrigin::Client
                     && let Some(entry) = state.entry(header.producer_id)
-                    && let Some(duplicate) = entry.find_duplicate(header)
+                    && let Some(duplicate) = self.find_duplicate(entry, header)
                 {
                     return Ok(ProducerChanges {
                         duplicate: Some(duplicate),

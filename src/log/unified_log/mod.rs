@@ -35,6 +35,7 @@
 
 mod append;
 mod close;
+mod duplicates;
 pub(super) mod epochs;
 mod flush;
 mod published;

@@ -1,0 +1,64 @@
+//! Recognizes a retried batch that the producer state has forgotten.
+//!
+//! A producer snapshot holds only the last batch of each producer, so a restart or a truncation forgets the
+//! four before it. Apache Kafka rarely misses them, because it appends a connection's next batch only after
+//! it has answered the previous one. Kavka appends all batches in flight while the first waits for the
+//! followers. After a crash the producer retries them all, and OUT_OF_ORDER_SEQUENCE_NUMBER for the first one
+//! would be fatal for it.
+
+use crate::log::UnifiedLog;
+use crate::log::producer_state::{BatchMetadata, ProducerStateEntry};
+use crate::log::segment::floor_segment;
+use crate::record::BatchHeader;
+
+/// This bounds the time for which one request holds the writer lock.
+const HEADERS_MAX: usize = 20_000;
+const FIRST_WINDOW_OFFSETS: i64 = 16;
+
+impl UnifiedLog {
+    pub(super) fn find_duplicate(
+        &self,
+        entry: &ProducerStateEntry,
+        batch: &BatchHeader,
+    ) -> Option<BatchMetadata> {
+        entry
+            .find_duplicate(batch)
+            .or_else(|| self.search_backwards(batch, entry.forgotten_below(batch)?))
+    }
+
+    /// Batches can only be walked forwards, so this walks windows of doubling size, from `end_offset` back.
+    /// It gives up at a part of the log that cannot be read.
+    fn search_backwards(&self, batch: &BatchHeader, mut end_offset: i64) -> Option<BatchMetadata> {
+        let identity = |header: &BatchHeader| {
+            (
+                header.producer_id,
+                header.producer_epoch,
+                header.base_sequence,
+                header.last_sequence(),
+            )
+        };
+        let segments = self.segments();
+        let (mut window, mut headers_left) = (FIRST_WINDOW_OFFSETS, HEADERS_MAX);
+        loop {
+            let segment = &segments[floor_segment(&segments, end_offset - 1)?];
+            let start_offset = segment.base_offset().max(end_offset - window);
+            let mut scanner = segment.scan_towards(start_offset).ok()?;
+            while let Some(placed) = scanner.next_header().ok()? {
+                let header = placed.header;
+                if header.base_offset >= end_offset {
+                    break;
+                }
+                if identity(&header) == identity(batch) {
+                    return Some(BatchMetadata {
+                        last_sequence: header.last_sequence(),
+                        last_offset: header.last_offset(),
+                        offset_delta: header.last_offset_delta,
+                        timestamp: header.max_timestamp,
+                    });
+                }
+                headers_left = headers_left.checked_sub(1)?;
+            }
+            (end_offset, window) = (start_offset, window.saturating_mul(2));
+        }
+    }
+}
