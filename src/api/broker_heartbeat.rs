@@ -1,8 +1,7 @@
-//! BrokerHeartbeat (key 63), versions 0-2: a broker is alive, wants to be unfenced, or to leave (KIP-631).
+//! BrokerHeartbeat (key 63), versions 0-2: a broker shows that it lives, and asks to be unfenced or to shut
+//! down (KIP-631).
 //!
-//! - 1: offline log directories (KIP-858). 2: cordoned log directories (KIP-1066).
-//!
-//! On controller listeners only; the rules are the controller's.
+//! Version 1 adds offline log directories (KIP-858), and 2 adds cordoned ones (KIP-1066).
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};

@@ -1,8 +1,7 @@
-//! BrokerRegistration (key 62), versions 0-4: a broker announces itself (KIP-631).
+//! BrokerRegistration (key 62), versions 0-4: a broker announces itself to the controller (KIP-631).
 //!
-//! - 1: migration flag. 2: log directories (KIP-858). 3: the epoch it had before (KIP-966). 4: cordoned directories (KIP-1066).
-//!
-//! On controller listeners only; the rules are the controller's.
+//! Version 2 adds its log directories (KIP-858), 3 the epoch of its last clean shutdown (KIP-966), and 4
+//! features whose lowest level is 0.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};

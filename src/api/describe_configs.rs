@@ -1,8 +1,7 @@
-//! DescribeConfigs (key 32), versions 1-4: the configs of topics, nodes, loggers, groups and client metrics subscriptions.
+//! DescribeConfigs (key 32), versions 1-4: lists the configs of topics, nodes, loggers, groups and client
+//! metrics subscriptions.
 //!
-//! - 1: sources and synonyms (KIP-226). 3: types and documentation (KIP-569). 4: flexible.
-//!
-//! The documentation is in kavka's own words. Loggers: kavka's modules by name, and `root`.
+//! Version 1 adds sources and synonyms (KIP-226), and 3 adds types and documentation (KIP-569).
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -20,7 +19,7 @@ use crate::protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse}
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::telemetry;
 
-/// Milliseconds of work.
+/// The handler yields after this many resources, which take a few milliseconds.
 const RESOURCES_AT_ONCE: usize = 32;
 
 pub async fn handle(
@@ -42,7 +41,6 @@ pub async fn handle(
     let mut seen: HashSet<(i8, StrBytes)> = HashSet::new();
     for (number, resource) in request.resources.into_iter().enumerate() {
         if number % RESOURCES_AT_ONCE == RESOURCES_AT_ONCE - 1 {
-            // There may be many: others have their turn.
             tokio::task::yield_now().await;
         }
         let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
@@ -66,7 +64,7 @@ pub async fn handle(
     Ok(Reply::Value(response))
 }
 
-/// As in Kafka one type that nobody knows fails the whole request.
+/// As in Kafka, one unknown resource type fails the whole request.
 fn check_types(resources: &[DescribeConfigsResource]) -> Result<(), ApiError> {
     let is_unknown = |resource: &DescribeConfigsResource| {
         ConfigResourceType::from_id(resource.resource_type) == ConfigResourceType::Unknown
@@ -224,7 +222,7 @@ fn entry(config: DescribedConfig, with_synonyms: bool) -> DescribeConfigsResourc
     entry.config_source = config.source as i8;
     entry.is_sensitive = config.is_sensitive;
     entry.config_type = config.config_type.map_or(0, |config_type| config_type as i8);
-    // Kafka's loggers have the empty text, asked for or not.
+    // Kafka gives loggers an empty documentation, even if none was requested.
     entry.documentation = (config.source == ConfigSource::DynamicBrokerLoggerConfig).then(StrBytes::new);
     if with_synonyms {
         entry.synonyms = config.synonyms.into_iter().map(synonym).collect();
