@@ -4,7 +4,7 @@
 //! The `regex` crate parses and matches them. This file only rewrites the tokens that the crate would read
 //! differently, such as `\Q...\E`, a literal `{` or `[a[b]`, and refuses its extensions, such as `a**`.
 //!
-//! Two things differ from RE2/J. Classes and case folding know only ASCII, which is all that a topic name can
+//! Two things differ from RE2/J. Classes know only ASCII, which is all that a topic name can
 //! contain. An expression that would need more than 2 MiB is refused.
 
 use std::collections::HashSet;
@@ -16,6 +16,8 @@ const SIZE_MAX_BYTES: usize = 2 << 20;
 const NESTING_MAX: u32 = 500;
 const REPEAT_MAX: u32 = 1000;
 const NO_CHARACTER: &str = r"[^\x00-\xff]";
+/// The long s and the Kelvin sign match ASCII letters when case is ignored.
+const FOLDED_TO_ASCII: [(char, char); 2] = [('\u{17f}', 's'), ('\u{212a}', 'k')];
 
 /// Says in RE2/J's words what is wrong with an expression.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -66,7 +68,9 @@ fn require(condition: bool, error: &'static str) -> Result<(), RegexError> {
 
 fn rewrite(mut expression: &str) -> Result<String, RegexError> {
     let rest = &mut expression;
-    let (mut out, mut group_names, mut depth) = (String::new(), HashSet::new(), 0);
+    let (mut out, mut group_names) = (String::new(), HashSet::new());
+    // Each open group remembers whether case was ignored outside of it.
+    let (mut ignores_case, mut open_groups) = (false, Vec::new());
     // Flags are held back until the next token, because a repetition after them applies to what came before.
     let mut flags = String::new();
     let mut follows_repetition = false;
@@ -88,7 +92,10 @@ fn rewrite(mut expression: &str) -> Result<String, RegexError> {
         }
         // RE2/J also refuses to repeat a literal brace.
         follows_repetition = rest.starts_with('{');
+        let folded: &[_] = if ignores_case { &FOLDED_TO_ASCII } else { &[] };
+        let literal = |c| literal(folded.iter().find(|pair| pair.0 == c).map_or(c, |pair| pair.1));
         let token = if let Some(set) = take!(rest, r"\(\?[imsU]*(-[imsU]+)?\)") {
+            ignores_case = case_flag(set).unwrap_or(ignores_case);
             flags += if set == "(?)" { "" } else { set };
             continue;
         } else if let Some(quoted) = take!(rest, r"\\Q.*?(\\E|$)") {
@@ -97,14 +104,19 @@ fn rewrite(mut expression: &str) -> Result<String, RegexError> {
                 .map(literal)
                 .collect()
         } else if rest.starts_with('(') {
-            depth += 1;
-            open_group(rest, &mut group_names)?.to_owned()
+            let open = open_group(rest, &mut group_names)?;
+            open_groups.push(ignores_case);
+            ignores_case = case_flag(open).unwrap_or(ignores_case);
+            open.to_owned()
         } else if let Some(unchanged) = take!(rest, r"[|)^$.]|\\[AzbB]") {
-            depth -= i32::from(unchanged == ")");
-            require(depth >= 0, "regexp/syntax: internal error")?;
+            if unchanged == ")" {
+                ignores_case = open_groups
+                    .pop()
+                    .ok_or(RegexError("regexp/syntax: internal error"))?;
+            }
             unchanged.to_owned()
         } else if let Some(open) = take!(rest, r"\[\^?") {
-            format!("{open}{}]", class_items(rest)?)
+            format!("{open}{}]", class_items(rest, folded)?)
         } else {
             named_class(rest).unwrap_or_else(|| character(rest).map(literal))?
         };
@@ -112,7 +124,12 @@ fn rewrite(mut expression: &str) -> Result<String, RegexError> {
             out.extend([std::mem::take(&mut flags), token]);
         }
     }
-    require(depth == 0, "missing closing )").map(|()| out)
+    require(open_groups.is_empty(), "missing closing )").map(|()| out)
+}
+
+/// Returns whether flags such as `(?i)` or `(?s-i:` switch `i` on or off, if they name it.
+fn case_flag(flags: &str) -> Option<bool> {
+    flags.rsplit_once('i').map(|(before, _)| !before.contains('-'))
 }
 
 /// Groups lose their names, because nothing is captured.
@@ -129,7 +146,7 @@ fn open_group<'a>(rest: &mut &'a str, names: &mut HashSet<&'a str>) -> Result<&'
 }
 
 /// Escapes every character, because the crate gives `[`, `&&`, `--` and `~~` a meaning within a class.
-fn class_items(rest: &mut &str) -> Result<String, RegexError> {
+fn class_items(rest: &mut &str, folded: &[(char, char)]) -> Result<String, RegexError> {
     const POSIX: &str = "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
     let mut items = String::new();
     while items.is_empty() || take!(rest, r"\]").is_none() {
@@ -144,6 +161,12 @@ fn class_items(rest: &mut &str) -> Result<String, RegexError> {
             let is_range = !rest.starts_with("-]") && take!(rest, "-").is_some();
             let last = if is_range { character(rest)? } else { first };
             require(first <= last, BAD_CLASS.0)?;
+            items.extend(
+                folded
+                    .iter()
+                    .filter(|pair| (first..=last).contains(&pair.0))
+                    .map(|pair| pair.1),
+            );
             items += &match first.is_ascii() {
                 true => format!("{}-{}", literal(first), literal(last.min('\x7f'))),
                 false => NO_CHARACTER.to_owned(),

@@ -41,9 +41,7 @@ fn each_golden_expression_is_judged_and_matched_as_by_re2j() {
         seen += 1;
         // RE2/J takes a million repetitions.
         let is_too_large = expression == "(a{1000}){1000}" && answer == "!expression too large";
-        // RE2/J also folds the long s and the Kelvin sign to ASCII letters.
-        let folds_unicode = expression.contains(['\u{17f}', '\u{212a}']) && answer.is_empty();
-        if answer != expected && !is_too_large && !folds_unicode {
+        if answer != expected && !is_too_large {
             offences.push(format!("{expression:?}: {answer:?}, RE2/J: {expected:?}"));
         }
     }
