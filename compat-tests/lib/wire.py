@@ -9,6 +9,7 @@ import pathlib
 import re
 import socket
 import struct
+import time
 import uuid
 
 SCHEMAS = pathlib.Path(__file__).resolve().parents[2] / "src" / "protocol" / "schemas" / "rpc.schema"
@@ -312,7 +313,11 @@ def crc32c(data):
     return crc ^ 0xFFFFFFFF
 
 
-def batch(values, producer_id=-1, producer_epoch=-1, sequence=-1, transactional=False, timestamp=1_700_000_000_000):
+# Records with an old timestamp would be deleted by retention in the middle of a test.
+START_MS = int(time.time() * 1000)
+
+
+def batch(values, producer_id=-1, producer_epoch=-1, sequence=-1, transactional=False, timestamp=START_MS):
     """A record batch of magic 2, uncompressed. A value is text, or a key and a value of bytes; else keys are null."""
     records = b""
     for delta, value in enumerate(values):
