@@ -301,3 +301,21 @@ fn hole_between_the_segments_of_a_log_that_was_compacted_is_reported_and_skipped
     node.log.truncate_to(15).unwrap();
     assert_eq!(node.log.first_damaged_offset(), None);
 }
+
+#[test]
+fn follower_that_rolls_at_a_gap_keeps_its_records_after_a_kill() {
+    let node = TestNode::start(Arc::default(), 100);
+    node.log
+        .update_config(config_with(&[("internal.segment.bytes", "900")]));
+    for base_offset in [0_i64, 5, 6] {
+        let mut bytes = batch(1, 500, NOW).to_vec();
+        bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
+        node.log.append_as_follower(&bytes.into(), 0).unwrap();
+    }
+    assert_eq!(node.log.number_of_segments(), 3);
+    let node = node.kill();
+    assert_eq!(
+        (node.log.log_end_offset(), node.log.first_damaged_offset()),
+        (7, None)
+    );
+}

@@ -18,7 +18,7 @@ use super::WriterState;
 use super::roll::RollSnapshot;
 use crate::log::producer_state::files::complete_transaction;
 use crate::log::producer_state::{BatchMetadata, CompletedTxn, MarkerRecord, ProducerAppendInfo};
-use crate::log::segment::LogSegment;
+use crate::log::segment::{LogSegment, fits_in_segment};
 use crate::log::validator::ValidatorConfig;
 use crate::log::{
     AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, VerificationGuard,
@@ -262,7 +262,13 @@ impl UnifiedLog {
         }
         let should_roll = segment.should_roll(&config, info, now_ms);
         if should_roll.map_err(self.files.failed("reading", &segment))? {
-            self.roll_at(writer, info.first_offset, RollSnapshot::Required)?;
+            // A gap before a follower's batch goes into the new segment. Between two segments it would look
+            // like lost records to a recovery, and a failed write would leave a segment above the log end.
+            let base_offset = match fits_in_segment(self.log_end_offset(), info.last_offset) {
+                true => self.log_end_offset(),
+                false => info.first_offset,
+            };
+            self.roll_at(writer, base_offset, RollSnapshot::Required)?;
             segment = self.active_segment();
         }
 
