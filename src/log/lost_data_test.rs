@@ -319,3 +319,26 @@ fn follower_that_rolls_at_a_gap_keeps_its_records_after_a_kill() {
         (7, None)
     );
 }
+
+/// Kills a node that lacks the offsets 5 to 9, and expects it to keep all later records.
+fn assert_gap_is_only_reported(change_checkpoints: impl FnOnce(&SimDisk) -> io::Result<()>) {
+    let node = TestNode::with_three_segments();
+    let segment = node.disk.open(&file(0, "log"), OpenMode::ReadWrite).unwrap();
+    segment.set_len(segment.len().unwrap() / 2).unwrap();
+    change_checkpoints(&node.disk).unwrap();
+    let node = node.kill();
+    assert_eq!(
+        (node.log.log_end_offset(), node.log.first_damaged_offset()),
+        (30, Some(5))
+    );
+}
+
+#[test]
+fn gap_that_begins_below_a_checkpoint_does_not_end_the_log() {
+    for path in [
+        "/d/recovery-point-offset-checkpoint",
+        "/d/cleaner-offset-checkpoint",
+    ] {
+        assert_gap_is_only_reported(|disk| disk.replace(Path::new(path), b"0\n1\nt 0 7\n"));
+    }
+}

@@ -61,8 +61,10 @@ impl LogLoader {
             return Ok(());
         }
         let segment = &self.segments[index];
-        // A leader's cleaner may have made the gap. It is then only reported, for another replica to settle.
-        if self.config.is_compacted() || self.has_seen_gaps || !segment.fits(offsets.end) {
+        let was_compacted = self.config.is_compacted() || self.has_seen_gaps || cleaned_to.is_some();
+        let may_be_flushed = offsets.start < recovery_point;
+        // A gap that may have another cause than a power loss is only reported, for another replica to fill.
+        if was_compacted || may_be_flushed || !segment.fits(offsets.end) {
             let bytes = segment.size()..segment.size();
             segment.report_damage(DamagedRange { bytes, offsets });
             return Ok(());
