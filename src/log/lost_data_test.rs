@@ -342,3 +342,10 @@ fn gap_that_begins_below_a_checkpoint_does_not_end_the_log() {
         assert_gap_is_only_reported(|disk| disk.replace(Path::new(path), b"0\n1\nt 0 7\n"));
     }
 }
+
+#[test]
+fn gap_does_not_end_a_log_whose_recovery_point_is_lost() {
+    let path = Path::new("/d/recovery-point-offset-checkpoint");
+    assert_gap_is_only_reported(|disk| disk.remove_file(path));
+    assert_gap_is_only_reported(|disk| disk.replace(path, b"damaged"));
+}

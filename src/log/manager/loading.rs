@@ -12,11 +12,12 @@ use uuid::Uuid;
 use super::{Logs, ManagedDir, in_parallel};
 use crate::log::checkpoint::{
     CLEAN_SHUTDOWN, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT,
-    PartitionOffsets, RECOVERY_POINT_CHECKPOINT,
+    PartitionOffsets, RECOVERY_POINT_CHECKPOINT, parse_offsets,
 };
 use crate::log::dirs::deferred::Deletion;
 use crate::log::dirs::folder::{Folder, FolderKind};
 use crate::log::dirs::partition_files::{PartitionDir, PartitionFiles, remove_if_exists};
+use crate::log::error::unless_disk_full;
 use crate::log::recovery::{CheckpointedOffsets, LogLoader};
 use crate::log::{LogConfig, LogError, LogManager, TopicPartition, UnifiedLog};
 use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
@@ -105,6 +106,15 @@ impl LogManager {
             .filter_map(|(name, _)| Folder::parse(name.to_str()?))
             .filter(|folder| &*folder.topic_partition.topic != CLUSTER_METADATA_TOPIC)
             .collect();
+        let text = dir.dir.read_text(&dir.path().join(RECOVERY_POINT_CHECKPOINT))?;
+        let is_checkpoint_lost = text.is_none_or(|text| parse_offsets(&text).is_err());
+        if is_checkpoint_lost && folders.is_empty() {
+            // The empty file lets the next start tell a new directory from one that has lost its checkpoint.
+            unless_disk_full(
+                dir.dir
+                    .write_checkpoint(RECOVERY_POINT_CHECKPOINT, &recovery_points),
+            )?;
+        }
         in_parallel(&folders, self.config.recovery_threads_per_data_dir, |folder| {
             dir.dir.check_online()?;
             if self.is_stopping.load(Ordering::Acquire) {
@@ -118,6 +128,7 @@ impl LogManager {
             };
             let offsets = CheckpointedOffsets {
                 recovery_point: offset_in(&recovery_points),
+                is_recovery_point_lost: is_checkpoint_lost && folder.kind == FolderKind::Current,
                 log_start_offset: offset_in(&log_start_offsets),
                 high_watermark: offset_in(&high_watermarks),
             };

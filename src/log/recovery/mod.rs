@@ -37,6 +37,8 @@ use super::{LogConfig, LogError, TopicPartition, UnifiedLog};
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CheckpointedOffsets {
     pub recovery_point: i64,
+    /// True if the file of recovery points is missing or damaged, so that any record may have been flushed.
+    pub is_recovery_point_lost: bool,
     pub log_start_offset: i64,
     pub high_watermark: i64,
 }

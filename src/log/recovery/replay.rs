@@ -62,7 +62,7 @@ impl LogLoader {
         }
         let segment = &self.segments[index];
         let was_compacted = self.config.is_compacted() || self.has_seen_gaps || cleaned_to.is_some();
-        let may_be_flushed = offsets.start < recovery_point;
+        let may_be_flushed = offsets.start < recovery_point || self.checkpointed.is_recovery_point_lost;
         // A gap that may have another cause than a power loss is only reported, for another replica to fill.
         if was_compacted || may_be_flushed || !segment.fits(offsets.end) {
             let bytes = segment.size()..segment.size();
