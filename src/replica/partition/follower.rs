@@ -230,14 +230,6 @@ pub(super) fn append_replicated(
             log.truncate_fully_and_start_at(first_offset, None)?;
             log.append_as_follower(records, leader_epoch)?
         }
-        // The other replica wrote its segment under a larger `segment.bytes`.
-        Err(error @ LogError::RecordBatchTooLarge { max, .. }) => {
-            let appended = log.append_as_follower(&records.slice(..max), leader_epoch)?;
-            if appended.valid_bytes == 0 {
-                return Err(error);
-            }
-            appended
-        }
         result => result?,
     };
     Ok(appended.valid_bytes)
