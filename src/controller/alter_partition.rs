@@ -5,6 +5,7 @@
 
 use super::elections::{BrokerChange, ChangedPartitions};
 use super::state::{ControllerState, Outcome};
+use crate::metadata::partition::directory_id;
 use crate::metadata::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use crate::protocol::messages::alter_partition_request::PartitionData as Proposal;
 use crate::protocol::messages::alter_partition_response::{PartitionData, TopicData};
@@ -132,7 +133,10 @@ impl ControllerState {
                 broker.is_active() && [UNKNOWN_BROKER_EPOCH, broker.epoch].contains(&epoch)
             })
         };
-        if !members.all(is_eligible) {
+        // Unlike Kafka, a replica whose directory is lost may not join: it may be about to truncate its log.
+        let joins_while_lost =
+            |id: &i32| !partition.isr.contains(id) && partition.directory_of(*id) == Some(directory_id::LOST);
+        if !members.all(is_eligible) || isr.iter().any(joins_while_lost) {
             return Err(ErrorCode::IneligibleReplica);
         }
         Ok((isr, recovery_state))

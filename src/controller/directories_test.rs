@@ -178,3 +178,20 @@ fn stale_broker_epoch_and_old_metadata_version_are_refused() {
         .unwrap_err();
     assert_eq!(error.code, ErrorCode::UnsupportedVersion);
 }
+
+#[test]
+fn replica_joins_the_isr_only_when_its_directory_is_no_longer_lost() {
+    let mut fixture = fixture_with_two_directories(2);
+    let topic = fixture.create_topic("t", 1, 2);
+    let follower = 3 - fixture.partition("t", 0).leader;
+    for (directory, expected) in [
+        (directory_id::LOST, ErrorCode::IneligibleReplica),
+        (directory_of(follower), ErrorCode::None),
+    ] {
+        let asked = request(&fixture, follower, &[(directory, topic, &[0])]);
+        fixture
+            .run(|state, _, _| state.assign_replicas_to_dirs(&asked))
+            .unwrap();
+        assert_eq!(fixture.set_isr(&[1, 2]), expected.code());
+    }
+}
