@@ -15,10 +15,11 @@
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
+use uuid::Uuid;
 
 use crate::log::{LogError, LogManager, TopicPartition};
 
@@ -67,6 +68,8 @@ struct Move {
     topic_partition: TopicPartition,
     from: PathBuf,
     assignment: AtomicU8,
+    /// The target directory, from the moment at which the controller may know of it.
+    announced_target: OnceLock<Uuid>,
     is_cancelled: AtomicBool,
     has_failed: AtomicBool,
 }
@@ -213,6 +216,7 @@ impl ReplicaManager {
             topic_partition: topic_partition.clone(),
             from: partition.log().parent_dir().to_path_buf(),
             assignment: AtomicU8::new(NOT_ASSIGNED),
+            announced_target: OnceLock::new(),
             is_cancelled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
         });
@@ -246,6 +250,18 @@ impl ReplicaManager {
         {
             self.directories
                 .assign(topic_id, topic_partition.partition, directory, None);
+        }
+    }
+
+    /// Tells the controller the replica's directory. A move that has announced its target will not do so
+    /// again, so that target counts. The lock keeps this assignment in order with those of the move.
+    pub(super) fn announce_directory(&self, partition: &Partition) {
+        let (state, name) = (self.moves.state.lock(), partition.topic_partition());
+        let moving = state.moves.get(name);
+        let target = moving.and_then(|moving| moving.announced_target.get().copied());
+        if let Some(directory) = target.or_else(|| self.directories.id_of(&partition.log().parent_dir())) {
+            self.directories
+                .assign(partition.id().topic_id, name.partition, directory, None);
         }
     }
 
@@ -326,6 +342,8 @@ impl ReplicaManager {
                 moving.assignment.store(ASSIGNING, Ordering::Release);
                 match (partition.topic_id(), self.directories.id_of(target)) {
                     (Some(topic_id), Some(directory)) if supported => {
+                        let _moves = self.moves.state.lock();
+                        moving.announced_target.get_or_init(|| directory);
                         let pending = PendingAssignment(Arc::clone(moving));
                         let on_accepted = move || pending.accept();
                         self.directories.assign(

@@ -458,3 +458,14 @@ fn controller_learns_that_the_replica_is_still_in_the_directory_that_failed() {
     fixture.manager.on_log_dir_failure(Path::new("/a"));
     until_controller_is_told(&fixture, directory_id(0));
 }
+
+#[test]
+fn replica_that_returns_just_before_the_swap_names_the_target_directory() {
+    let fixture = waiting_move();
+    let (manager, directories) = (&fixture.manager, &fixture.manager.directories);
+    // The move must not repeat its assignment by itself.
+    manager.moves.stop();
+    directories.assign(id(0), 0, directory_id::LOST, None);
+    manager.announce_directory(&manager.get_partition(&topic_partition("t")).unwrap());
+    assert_eq!(directories.pending_directory(id(0), 0), Some(directory_id(1)));
+}

@@ -162,20 +162,17 @@ impl ReplicaManager {
 
     fn hand_over(&self, partition: &Partition, action: HandoverAction) {
         let name = partition.topic_partition();
-        let directory = match action {
+        match action {
             HandoverAction::Withdraw { reason } => {
                 tracing::warn!(partition = %name, "this replica gives up leadership and leaves the ISR because {reason}");
-                Some(directory_id::LOST)
+                self.directories
+                    .assign(partition.id().topic_id, name.partition, directory_id::LOST, None);
             }
-            HandoverAction::StartVerification => None,
+            HandoverAction::StartVerification => {}
             HandoverAction::Return => {
                 tracing::info!(partition = %name, "this replica asks to be eligible for the ISR again");
-                self.directories.id_of(&partition.log().parent_dir())
+                self.announce_directory(partition);
             }
-        };
-        if let Some(directory) = directory {
-            self.directories
-                .assign(partition.id().topic_id, name.partition, directory, None);
         }
         self.fetchers().restart(partition.id().key());
     }
