@@ -384,6 +384,7 @@ async fn listener_hears_of_the_high_watermark_and_of_the_end() {
             partition: partition.id().clone(),
             leader_epoch: 1,
             fetch_offset: Some(2),
+            last_fetched_epoch: Some(0),
             change,
         })
         .unwrap();

@@ -65,6 +65,7 @@ pub struct LogUpdate {
     /// The epoch and the offset of the fetch that led to the change. `Start` has no offset.
     pub leader_epoch: i32,
     pub fetch_offset: Option<i64>,
+    pub last_fetched_epoch: Option<i32>,
     pub change: LogChange,
 }
 
@@ -108,6 +109,7 @@ struct FollowedPartition {
     leader_epoch: i32,
     phase: FetchPhase,
     fetch_offset: i64,
+    last_fetched_epoch: Option<i32>,
     leader_high_watermark: Option<i64>,
     failures: u32,
 }
@@ -159,6 +161,7 @@ impl ReplicaFetcher {
             leader_epoch,
             phase,
             fetch_offset: 0,
+            last_fetched_epoch: None,
             leader_high_watermark: None,
             failures: 0,
         };
@@ -419,6 +422,7 @@ impl ReplicaFetcher {
         }
         partition.phase = FetchPhase::Fetching;
         partition.fetch_offset = position.fetch_offset;
+        partition.last_fetched_epoch = position.last_fetched_epoch;
         if position.is_throttled
             && partition
                 .leader_high_watermark
@@ -468,6 +472,7 @@ impl ReplicaFetcher {
                 partition: partition.id.clone(),
                 leader_epoch: partition.leader_epoch,
                 fetch_offset: (change != LogChange::Start).then_some(partition.fetch_offset),
+                last_fetched_epoch: partition.last_fetched_epoch,
                 change,
             };
             self.updates.insert(key, update);

@@ -17,14 +17,19 @@ impl Partition {
     /// A response can arrive late. It counts only if the leader epoch and the offset of its request are still
     /// the partition's, because the leader has checked no other position against its own log.
     pub(crate) fn apply_update(&self, update: &LogUpdate) -> Result<Option<FollowerPosition>, ReplicaError> {
-        let _role = self.role.read();
+        let _locks = (self.role.read(), self.updating.lock());
         if self.checked_state(Some(update.leader_epoch), false)?.is_leader() || self.stopped.get().is_some() {
             return Ok(None);
         }
         let log = self.log.load();
         let verification_offset = self.handover.lock().verification_offset();
         let fetch_offset = verification_offset.unwrap_or(log.log_end_offset());
-        if update.fetch_offset.is_none_or(|offset| offset == fetch_offset) {
+        // Another fetcher may have truncated the log already, and filled it up to the same offset again.
+        let is_stale_truncation = verification_offset.is_none()
+            && !matches!(update.change, LogChange::Append { .. })
+            && update.last_fetched_epoch != epoch_of_last_record(&log);
+        let is_current = |offset: i64| offset == fetch_offset && !is_stale_truncation;
+        if update.fetch_offset.is_none_or(is_current) {
             match verification_offset {
                 Some(offset) => self.verify_leader_copy(&log, offset, &update.change)?,
                 None => self.change_log(&log, update)?,

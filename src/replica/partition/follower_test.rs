@@ -4,9 +4,9 @@ use super::*;
 use crate::log::FetchIsolation;
 use crate::protocol::records::metadata::ConfigRecord;
 use crate::record::{BatchBuilder, BatchOptions};
-use crate::replica::OffsetSpec;
 use crate::replica::test_brokers::Brokers;
 use crate::replica::test_support::*;
+use crate::replica::{DivergingEpoch, OffsetSpec};
 
 fn append(brokers: &Brokers, leader_epoch: i32, fetch_offset: i64, records: Bytes) -> LogUpdate {
     let change = LogChange::Append {
@@ -18,6 +18,7 @@ fn append(brokers: &Brokers, leader_epoch: i32, fetch_offset: i64, records: Byte
         partition: brokers.partition(1).id().clone(),
         leader_epoch,
         fetch_offset: Some(fetch_offset),
+        last_fetched_epoch: None,
         change,
     }
 }
@@ -228,4 +229,23 @@ fn epoch_keeps_its_start_when_it_goes_on_after_an_empty_epoch_and_a_gap() {
     brokers.elect(1);
     brokers.log(2).append_as_follower(&batch_at(5, 0), 2).unwrap();
     assert_eq!(brokers.log(2).leader_epochs(), [(0, 0)]);
+}
+
+#[test]
+fn late_truncation_spares_the_records_that_have_replaced_the_tail() {
+    let brokers = Brokers::with_isr(&[1, 2, 3]);
+    brokers.node(1).fill("t", b"shared");
+    brokers.catch_up(2);
+    brokers.node(1).fill("t", b"tail");
+    brokers.elect(2);
+    brokers.node(2).fill("t", b"replacement");
+    brokers.catch_up(1);
+    let (epoch, end_offset) = (0, 1);
+    let late = LogUpdate {
+        last_fetched_epoch: Some(0),
+        change: LogChange::Diverged(DivergingEpoch { epoch, end_offset }),
+        ..append(&brokers, 1, 2, Bytes::new())
+    };
+    brokers.partition(1).apply_update(&late).unwrap();
+    assert_eq!(brokers.bytes(1), brokers.bytes(2));
 }

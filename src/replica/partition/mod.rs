@@ -16,6 +16,9 @@
 //! 1. `role` is shared by everything that reads or writes files, and exclusive for a change of role. So no
 //!    append continues under an old epoch. A stalled disk can hold it for long.
 //! 2. The other locks are never held during file work, so any thread may take them.
+//! 2. `updating` is held while a fetcher checks and applies a response. A partition that has changed its
+//!    fetcher can get responses from both for a moment.
+//! 3. `state`, `handover` and `listeners` are never held during file work, so any thread may take them.
 
 mod follower;
 mod future_log;
@@ -75,6 +78,7 @@ pub struct Partition {
     /// A move to another log directory replaces the log while it holds `role` exclusively.
     log: ArcSwap<UnifiedLog>,
     role: RwLock<()>,
+    updating: Mutex<()>,
     state: Mutex<PartitionState>,
     handover: Mutex<Handover>,
     refused_batches: Mutex<RefusedBatches>,
@@ -97,6 +101,7 @@ impl Partition {
             },
             log: ArcSwap::from(log),
             role: RwLock::default(),
+            updating: Mutex::default(),
             state: Mutex::new(PartitionState::new(context.lag_time_max_ms)),
             handover: Mutex::default(),
             refused_batches: Mutex::default(),
