@@ -2,12 +2,15 @@
 
 use std::{io, thread};
 
+use bytes::Bytes;
+
 use super::log_manager_test::config_with;
 use super::lost_data_test::{NOW, TestNode, file};
 use crate::io::sim_disk::SimOperation;
 use crate::log::cleaner::manager::first_dirty_offset_of;
 use crate::log::{FetchIsolation, LogCleanerConfig, LogError};
-use crate::record::records_of;
+use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use crate::record::{BatchBuilder, BatchOptions, records_of};
 
 #[test]
 fn slice_that_was_made_before_a_truncation_is_refused() {
@@ -129,5 +132,50 @@ fn cleaner_applies_retention_by_size_and_by_time() {
         node.clock.advance(120);
         node.manager.clean_all(&LogCleanerConfig::default());
         assert_eq!(node.log.segment_base_offsets(), [20], "{limit:?}");
+    }
+}
+
+fn producer_options(base_offset: i64, is_transactional: bool) -> BatchOptions {
+    BatchOptions {
+        base_offset,
+        partition_leader_epoch: 2,
+        producer_id: 7,
+        producer_epoch: 0,
+        is_transactional,
+        ..BatchOptions::default()
+    }
+}
+
+fn producer_batch(base_offset: i64, is_transactional: bool) -> Bytes {
+    let mut builder = BatchBuilder::new(BatchOptions {
+        base_sequence: 0,
+        ..producer_options(base_offset, is_transactional)
+    });
+    builder.append(NOW, None, Some(b"value"), &[]);
+    builder.build().unwrap()
+}
+
+#[test]
+fn truncation_restores_the_transactions_of_producers_that_have_expired() {
+    // The transaction has its record at offset 30 and its marker at 31.
+    for (has_snapshot_within, end_offset, last_stable_offset) in [(false, 31, 30), (true, 32, 32)] {
+        let node = TestNode::with_three_segments();
+        let log = &node.log;
+        log.append_as_follower(&producer_batch(30, true), 2).unwrap();
+        if has_snapshot_within {
+            log.roll().unwrap();
+        }
+        let abort = EndTransactionMarker {
+            control_type: ControlRecordType::Abort,
+            coordinator_epoch: 0,
+        };
+        let options = producer_options(31, true);
+        let marker = control_batch(options, abort.control_type, &abort.value(), NOW);
+        log.append_as_follower(&marker.unwrap(), 2).unwrap();
+        node.append(log, 2).unwrap();
+        log.remove_expired_producers(2 * NOW);
+        assert!(log.active_producers().is_empty());
+        log.truncate_to(end_offset).unwrap();
+        assert_eq!(log.last_stable_offset(), last_stable_offset);
     }
 }

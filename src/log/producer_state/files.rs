@@ -81,7 +81,6 @@ impl PartitionFiles {
             }
             return snapshot_at(state, offsets.end);
         }
-        let had_no_producers = state.is_empty() && state.map_end_offset() >= offsets.end;
         for offset in state.snapshots().clone() {
             if offset > offsets.end || offset <= offsets.start {
                 self.remove_snapshot(state, offset)?;
@@ -92,10 +91,12 @@ impl PartitionFiles {
         } else {
             self.load_latest_snapshot(state, offsets.start)?;
         }
+        // Kafka skips the replay if the state was empty. But the producers may only have expired, and their
+        // transactions can be open at the snapshot or at the new end.
         let first = floor_segment(segments, state.map_end_offset()).unwrap_or(0);
         for (index, segment) in segments.iter().enumerate().skip(first) {
             let start = segment.base_offset().max(state.map_end_offset());
-            if had_no_producers || start >= offsets.end {
+            if start >= offsets.end {
                 break;
             }
             if index >= second_last {
