@@ -179,3 +179,12 @@ fn truncation_restores_the_transactions_of_producers_that_have_expired() {
         assert_eq!(log.last_stable_offset(), last_stable_offset);
     }
 }
+
+#[test]
+fn failed_append_after_a_gap_leaves_the_log_end_in_the_active_segment() {
+    let node = TestNode::with_three_segments();
+    node.log.append_as_follower(&producer_batch(30, true), 2).unwrap();
+    let outside_transaction = producer_batch(1 << 32, false);
+    assert!(node.log.append_as_follower(&outside_transaction, 2).is_err());
+    node.log.check_invariants();
+}

@@ -270,6 +270,10 @@ impl UnifiedLog {
             };
             self.roll_at(writer, base_offset, RollSnapshot::Required)?;
             segment = self.active_segment();
+            // After a gap the new segment starts above the log end. If the append failed now, another leader
+            // could send offsets below that segment.
+            writer.producer_state.update_map_end_offset(info.first_offset);
+            self.publish_log_end(info.first_offset, &segment);
         }
 
         let changes = self.check_producers(writer, batches, origin, &segment)?;
