@@ -102,10 +102,6 @@ impl ProducerState {
         &self.snapshots
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.producers.is_empty() && self.unreplicated_txns.is_empty()
-    }
-
     pub fn entry(&self, producer_id: i64) -> Option<&ProducerStateEntry> {
         self.producers.get(&producer_id).map(Box::as_ref)
     }
