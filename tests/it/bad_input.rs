@@ -1,5 +1,5 @@
-//! What a client must never send: the node answers as Apache Kafka does or closes that connection, with one line in its log, and
-//! nobody else notices.
+//! What a client must never send: the node answers as Apache Kafka does or closes that connection, with one
+//! line in its log, and nobody else notices.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -103,12 +103,14 @@ fn malformed_requests_close_their_connection_with_a_line_and_harm_no_other() {
     }
 }
 
-/// Java reads what is not UTF-8 with U+FFFD for what is wrong, and Kafka goes on: in names, and in the client's own.
+/// Java reads what is not UTF-8 with U+FFFD for what is wrong, and Kafka goes on: in names, and in the
+/// client's own.
 #[test]
 fn text_that_is_not_utf_8_is_replaced_and_answered() {
     let node = Node::start(&[]);
     let mut client = Client::connect(node.address());
-    // CreateTopics v4: a topic "a", byte 0xff, one partition and replica, no assignments and configs; 1 s; create it.
+    // CreateTopics v4: a topic "a", byte 0xff, one partition and replica, no assignments and configs; 1 s;
+    // create it.
     let body = b"\0\0\0\x01\0\x02a\xff\0\0\0\x01\0\x01\0\0\0\0\0\0\0\0\0\0\x03\xe8\0";
     let mut bytes = vec![0, 19, 0, 4, 0, 0, 0, 5, 0, 2, b'c', 0xff];
     bytes.extend(body);

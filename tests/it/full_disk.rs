@@ -1,7 +1,7 @@
 //! A node on a file system that is really full: a small tmpfs in mount and user namespaces of its own.
 //!
-//! It needs no privileges where the kernel lets users make namespaces. Where it does not, these tests fail: set
-//! KAVKA_SKIP_FULL_DISK=1 to say that this machine cannot run them.
+//! It needs no privileges where the kernel lets users make namespaces. Where it does not, these tests fail:
+//! set KAVKA_SKIP_FULL_DISK=1 to say that this machine cannot run them.
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;

@@ -1,8 +1,10 @@
-//! Kill -9 in the middle of joins, syncs and commits: no acknowledged offset is lost, and the groups come back by themselves.
+//! Kill -9 in the middle of joins, syncs and commits: no acknowledged offset is lost, and the groups come
+//! back by themselves.
 //!
-//! Members of several groups join, sync, commit, leave and join again without a pause, each on a thread of its own, while the node is killed
-//! and started again: groups of the classic protocol, of the consumer protocol, and one of both, whose members upgrade and downgrade it.
-//! `KAVKA_KILL_ROUNDS` kills (3; `scripts/test-long`: 20).
+//! Members of several groups join, sync, commit, leave and join again without a pause, each on a thread of
+//! its own, while the node is killed and started again: groups of the classic protocol, of the consumer
+//! protocol, and one of both, whose members upgrade and downgrade it. `KAVKA_KILL_ROUNDS` kills (3;
+//! `scripts/test-long`: 20).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -55,7 +57,8 @@ enum Protocol {
 
 /// What a member and the test know of one another.
 struct Shared {
-    /// The last offset that was acknowledged, and the last that was sent. Each member commits its own partition.
+    /// The last offset that was acknowledged, and the last that was sent. Each member commits its own
+    /// partition.
     acknowledged: AtomicI64,
     sent: AtomicI64,
     joins: AtomicU64,
@@ -221,7 +224,8 @@ impl Member {
         turn
     }
 
-    /// Joins as a member of the consumer protocol, commits and heartbeats for a while; then leaves, or joins again.
+    /// Joins as a member of the consumer protocol, commits and heartbeats for a while; then leaves, or joins
+    /// again.
     fn consumer_turn(&mut self, client: &mut Client) -> Option<Turn> {
         if self.member_id.is_empty() {
             self.number += 1;
@@ -518,7 +522,8 @@ fn groups_killed_in_joins_syncs_and_commits_lose_no_offset_and_recover() {
                 )
             })
             .collect();
-        // Each member has joined and committed again; how often differs, so that the kill meets other states each time.
+        // Each member has joined and committed again; how often differs, so that the kill meets other states
+        // each time.
         wait_until("all members have joined and committed", || {
             groups.all().zip(&before).all(|(shared, (joins, offset))| {
                 shared.joins.load(Ordering::SeqCst) > joins + round % 4

@@ -214,7 +214,8 @@ fn two_members_share_a_group_and_one_goes_on_when_the_other_leaves() {
     );
 }
 
-/// Commits one offset after the other until the node is gone; `acknowledged` is the last that was acknowledged.
+/// Commits one offset after the other until the node is gone; `acknowledged` is the last that was
+/// acknowledged.
 fn commit_until_gone(address: SocketAddr, id: &str, joined: &JoinGroupResponse, acknowledged: &AtomicI64) {
     let mut client = Client::connect(address);
     for offset in 0.. {

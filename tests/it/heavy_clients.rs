@@ -1,4 +1,5 @@
-//! Clients that ask for far more than others: they wait for themselves, in bounded memory, and nobody waits for them.
+//! Clients that ask for far more than others: they wait for themselves, in bounded memory, and nobody waits
+//! for them.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

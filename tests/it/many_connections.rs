@@ -1,6 +1,8 @@
-//! Ten thousand connections that do nothing, or stop in the middle of something, cost little and hold nobody up.
+//! Ten thousand connections that do nothing, or stop in the middle of something, cost little and hold nobody
+//! up.
 //!
-//! They are opened by a process of their own: both ends of as many would not fit under the limit of open files that common machines have.
+//! They are opened by a process of their own: both ends of as many would not fit under the limit of open
+//! files that common machines have.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -129,8 +131,8 @@ fn ten_thousand_idle_and_half_open_connections_cost_little_and_hold_nobody_up() 
     round_trips(&mut client);
 }
 
-/// Connections beyond the limit of open files cost the oldest idle ones their place, and never a log its files: else one client could
-/// take all log directories offline.
+/// Connections beyond the limit of open files cost the oldest idle ones their place, and never a log its
+/// files: else one client could take all log directories offline.
 #[test]
 fn connections_beyond_the_limit_of_open_files_close_the_least_used_ones() {
     const LIMIT: u32 = 400;

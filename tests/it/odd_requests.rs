@@ -1,4 +1,5 @@
-//! Requests that no client of Kafka's sends: each answer here is the one that Apache Kafka 4.4 gave to the same bytes.
+//! Requests that no client of Kafka's sends: each answer here is the one that Apache Kafka 4.4 gave to the
+//! same bytes.
 
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
@@ -94,8 +95,8 @@ fn session_moves_on_over_a_fetch_that_fails() {
     assert_eq!(incremental(2, 0), (0, full.session_id));
 }
 
-/// NOT_LEADER_OR_FOLLOWER, and UNKNOWN_LEADER_EPOCH to one that names the epoch: the leader is no follower of its own. Followers are told
-/// the leader, but not where it is.
+/// NOT_LEADER_OR_FOLLOWER, and UNKNOWN_LEADER_EPOCH to one that names the epoch: the leader is no follower of
+/// its own. Followers are told the leader, but not where it is.
 #[test]
 fn fetch_as_a_replica_that_is_none_or_the_leader_itself_is_refused() {
     let (_node, mut client) = node_with_a_record();
@@ -159,8 +160,8 @@ fn share_coordinator_is_found_by_its_topic() {
     wait_until("the topic is there", || find(6, KEY) == (0, 1));
 }
 
-/// What Kafka finds before all else, an unknown magic in a partition's first batch, fails every partition; behind a first batch it fails
-/// that partition alone.
+/// What Kafka finds before all else, an unknown magic in a partition's first batch, fails every partition;
+/// behind a first batch it fails that partition alone.
 #[test]
 fn unknown_magic_fails_the_request_in_a_first_batch_and_its_partition_behind_one() {
     let node = Node::start(&[]);
@@ -187,7 +188,8 @@ fn unknown_magic_fails_the_request_in_a_first_batch_and_its_partition_behind_one
     }
 }
 
-/// Kafka gathers partitions in a map: it says nothing of a topic that is named without any, and once what is named twice.
+/// Kafka gathers partitions in a map: it says nothing of a topic that is named without any, and once what is
+/// named twice.
 #[test]
 fn topic_without_partitions_is_not_answered_and_a_partition_named_twice_once() {
     let (_node, mut client) = node_with_a_record();

@@ -1,5 +1,5 @@
-//! Committed offsets over the wire: fetched in every form, deleted on request, gone with their topic. The answers are those that
-//! Apache Kafka 4.4 gave to the same requests.
+//! Committed offsets over the wire: fetched in every form, deleted on request, gone with their topic. The
+//! answers are those that Apache Kafka 4.4 gave to the same requests.
 
 use kavka::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,

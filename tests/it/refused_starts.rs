@@ -214,7 +214,8 @@ fn file_and_values_that_make_no_sense_are_named() {
         ),
     ] {
         let line = Refused::new(&[(key, value)]).line();
-        // A list is named by the entry that is wrong, and Kafka's own words on an advertised listener name only its address.
+        // A list is named by the entry that is wrong, and Kafka's own words on an advertised listener name
+        // only its address.
         let value = match key {
             "advertised.listeners" => "0.0.0.0",
             "listeners" => "PLAINTEXT://127.0.0.1:70000",

@@ -1,4 +1,5 @@
-//! What is promised over restarts: after kill -9 every acknowledged record is there, in order, once; after SIGTERM nothing is recovered.
+//! What is promised over restarts: after kill -9 every acknowledged record is there, in order, once; after
+//! SIGTERM nothing is recovered.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use crate::support::client::{Client, encode_request};
 use crate::support::node::{Node, PATIENCE, wait_until};
 use crate::support::topic::{self, Producer, batch, produce, read_all, value_of};
 
-/// Duplicates of a batch that was appended, but whose answer the kill took away, are answered with this or success.
+/// Duplicates of a batch that was appended, but whose answer the kill took away, are answered with this or
+/// success.
 const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 
 /// Connects again and again until the node is back.
@@ -28,7 +30,8 @@ fn reconnect(address: SocketAddr, stop: &AtomicBool) -> Option<Client> {
     }
 }
 
-/// An idempotent producer that sends numbered records until it is told to stop; returns how many were acknowledged.
+/// An idempotent producer that sends numbered records until it is told to stop; returns how many were
+/// acknowledged.
 fn produce_until(
     address: SocketAddr,
     topic: &str,
@@ -54,7 +57,8 @@ fn produce_until(
                     if code == 0 || code == DUPLICATE_SEQUENCE_NUMBER {
                         break;
                     }
-                    // Retriable while the partition comes back: UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, ...
+                    // Retriable while the partition comes back: UNKNOWN_TOPIC_OR_PARTITION,
+                    // NOT_LEADER_OR_FOLLOWER, ...
                     assert!(
                         [3, 5, 6, 13].contains(&code),
                         "produce was answered with error {code}"

@@ -1,4 +1,5 @@
-//! kill -9 in the middle of creating and deleting topics: what was acknowledged holds, what was not is whole or not at all.
+//! kill -9 in the middle of creating and deleting topics: what was acknowledged holds, what was not is whole
+//! or not at all.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! Data directories that Apache Kafka left, also damaged ones, taken over by a running node: it answers for them what Apache Kafka answered
-//! when it was started on a copy (`tests/golden`).
+//! Data directories that Apache Kafka left, also damaged ones, taken over by a running node: it answers for
+//! them what Apache Kafka answered when it was started on a copy (`tests/golden`).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -116,8 +116,8 @@ fn batches(client: &mut Client, topic: &str, offset: i64) -> Vec<(i64, bool)> {
         .collect()
 }
 
-/// What lies below the recovery point is not looked at, as with Apache Kafka: its consumer, too, stops at the damaged batch of offset 5
-/// with a CRC error. Above it the log is cut before the damaged batch.
+/// What lies below the recovery point is not looked at, as with Apache Kafka: its consumer, too, stops at the
+/// damaged batch of offset 5 with a CRC error. Above it the log is cut before the damaged batch.
 #[test]
 fn batch_damaged_below_the_recovery_point_is_served_and_one_above_it_ends_the_log() {
     let node = Node::start_on(&golden("crash-flipped-early").join("data"), true);

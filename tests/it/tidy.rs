@@ -232,7 +232,8 @@ fn no_place_of_ours_is_named() {
     fail_with("machine paths", offences);
 }
 
-/// Each row of the router table has its file, which says first what it serves: `//! Name (key n), versions a-b`.
+/// Each row of the router table has its file, which says first what it serves: `//! Name (key n), versions
+/// a-b`.
 #[test]
 fn api_files_open_with_key_and_versions() {
     let mut offences = Vec::new();

@@ -15,10 +15,9 @@
 //!
 //! 1. `role` is shared by everything that reads or writes files, and exclusive for a change of role. So no
 //!    append continues under an old epoch. A stalled disk can hold it for long.
-//! 2. The other locks are never held during file work, so any thread may take them.
 //! 2. `updating` is held while a fetcher checks and applies a response. A partition that has changed its
 //!    fetcher can get responses from both for a moment.
-//! 3. `state`, `handover` and `listeners` are never held during file work, so any thread may take them.
+//! 3. The other locks are never held during file work, so any thread may take them.
 
 mod follower;
 mod future_log;

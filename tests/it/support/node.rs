@@ -66,7 +66,8 @@ impl Node {
         node
     }
 
-    /// Starts node 1 on a copy of a data directory; with `static_quorum` its controller stands in controller.quorum.voters.
+    /// Starts node 1 on a copy of a data directory; with `static_quorum` its controller stands in
+    /// controller.quorum.voters.
     pub fn start_on(data: &Path, static_quorum: bool) -> Node {
         let mut node = Node::new(Vec::new(), &[]);
         if static_quorum {

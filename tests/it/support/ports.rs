@@ -1,8 +1,9 @@
 //! Ports that belong to one test at a time, over all processes that run tests on the machine.
 //!
-//! A port is not found by listening on 0 and closing: a process that another thread is starting right then has that socket until it
-//! becomes its program, and accepts connections meanwhile, which are closed without an answer. Nor may it be one that the system gives
-//! to clients: a connection that is tried until the node listens may connect to itself.
+//! A port is not found by listening on 0 and closing: a process that another thread is starting right then
+//! has that socket until it becomes its program, and accepts connections meanwhile, which are closed without
+//! an answer. Nor may it be one that the system gives to clients: a connection that is tried until the node
+//! listens may connect to itself.
 
 use std::fmt;
 use std::fs::{File, OpenOptions};
@@ -66,7 +67,8 @@ fn lock_of(number: u16) -> Option<File> {
     Some(file)
 }
 
-/// By the rules by which a node binds. The socket does not listen: it accepts nothing and keeps no node from the port.
+/// By the rules by which a node binds. The socket does not listen: it accepts nothing and keeps no node from
+/// the port.
 fn nobody_listens_on(number: u16) -> bool {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_reuse_address(true).unwrap();
