@@ -14,6 +14,7 @@ kavka random-uuid           prints a new cluster or directory id
 kavka version-mapping       prints the feature levels of a release
 kavka feature-dependencies  prints what a feature level requires
 kavka dump-log              prints log segments, indexes and snapshots
+kavka check                 says whether kavka can take over a node of Apache Kafka
 kavka health                checks that a node serves
 kavka docker-run            runs a node configured by KAFKA_* environment variables
 kavka COMMAND --help        explains a command
@@ -60,6 +61,17 @@ Prints log segments, indexes and snapshots, as kafka-dump-log.sh does.
   --verify-index-only       compares an index with its segment without printing it
   --cluster-metadata-decoder, --offsets-decoder, --transaction-log-decoder, --share-group-state-decoder
                             decode the records of an internal topic
+
+kavka check FILE [FLAG]...
+Says whether kavka can take over the node of this server.properties, and exits with 0 if nothing is in the way.
+It only reads, so Apache Kafka may be running.
+  --bootstrap-server HOST:PORT,...  also checks features, groups, ACLs, quotas, dynamic configs and replicas
+  --override KEY=VALUE              overrides the file
+  --request-metrics FILE            checks the request versions that clients have sent; give one for each broker.
+                                    FILE is a Prometheus page, or the output of kafka-jmx.sh --one-time true
+                                    --report-format properties --object-name 'kafka.network:name=RequestsPerSec,*'
+  --accept SUBJECT,...              accepts obstacles about groups, quotas, telemetry, requests or replication
+  --wait-in-sync SECONDS            checks nothing else, but waits until the restarted node has caught up
 
 kavka health [--bootstrap-server HOST:PORT,... | --bootstrap-controller HOST:PORT,...]
 Exits with 0 if one of these brokers serves clients, or one of these controllers knows the active controller.

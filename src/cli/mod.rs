@@ -9,6 +9,7 @@ macro_rules! refuse {
     };
 }
 
+mod check;
 mod docker;
 mod dump_log;
 mod dump_log_decoders;
@@ -68,6 +69,7 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
         "format" | "info" | "random-uuid" | "version-mapping" | "feature-dependencies" => {
             storage::run(command, rest, &mut std::io::stdout().lock())
         }
+        "check" => check::run(rest),
         "health" => health::run(rest),
         "dump-log" => dump_log::run(rest),
         "docker-run" => docker::run(environment(), rest),

@@ -293,7 +293,7 @@ pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError
 }
 
 /// Checks the keys of a file or of a dynamic change.
-pub(super) fn refuse_unsupported_in(properties: &BTreeMap<String, String>) -> Result<(), ConfigError> {
+pub(crate) fn refuse_unsupported_in(properties: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, text) in properties {
         if without_listener_prefix(name).is_some_and(|base| REFUSED_PER_LISTENER.contains(&base)) {
             return Err(ConfigError::Unsupported {

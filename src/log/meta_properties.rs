@@ -242,6 +242,26 @@ impl MetaPropertiesEnsemble {
         Ok(())
     }
 
+    /// Returns the cluster's id if a node can start on these directories. It writes nothing.
+    pub fn check_for_start(&self, disk: &dyn Disk, node_id: i32) -> Result<String, MetaPropertiesError> {
+        let Some(cluster_id) = self.cluster_id().map(str::to_owned) else {
+            return Err(match self.failed.first_key_value() {
+                Some((path, reason)) => MetaPropertiesError::Malformed {
+                    path: path.join(META_PROPERTIES_NAME),
+                    reason: reason.clone(),
+                },
+                None => MetaPropertiesError::NothingFormatted,
+            });
+        };
+        self.verify(None, node_id)?;
+        check_metadata_log_dir(disk, self)?;
+        // It may be a disk that is not mounted. Its partitions would be created again, empty.
+        if let Some(path) = self.unformatted.first().cloned() {
+            return Err(MetaPropertiesError::NotFormatted { path, cluster_id });
+        }
+        Ok(cluster_id)
+    }
+
     pub fn cluster_id(&self) -> Option<&str> {
         self.formatted
             .values()
@@ -286,21 +306,7 @@ pub fn open(
     mut random: impl FnMut() -> u128,
 ) -> Result<LogDirIdentities, MetaPropertiesError> {
     let ensemble = MetaPropertiesEnsemble::load(disk, log_dirs, metadata_log_dir);
-    let Some(cluster_id) = ensemble.cluster_id().map(str::to_owned) else {
-        return Err(match ensemble.failed.into_iter().next() {
-            Some((path, reason)) => MetaPropertiesError::Malformed {
-                path: path.join(META_PROPERTIES_NAME),
-                reason,
-            },
-            None => MetaPropertiesError::NothingFormatted,
-        });
-    };
-    ensemble.verify(None, node_id)?;
-    check_metadata_log_dir(disk, &ensemble)?;
-    // It may be a disk that is not mounted. Its partitions would be created again, empty.
-    if let Some(path) = ensemble.unformatted.first().cloned() {
-        return Err(MetaPropertiesError::NotFormatted { path, cluster_id });
-    }
+    let cluster_id = ensemble.check_for_start(disk, node_id)?;
 
     let mut identities = LogDirIdentities {
         cluster_id: cluster_id.clone(),

@@ -36,6 +36,7 @@ mod unified_log;
 
 pub use crate::config::LogConfig;
 pub use cleaner::LogCleanerConfig;
+pub(crate) use dirs::folder::{Folder, FolderKind};
 pub use dirs::reserve::Reserve;
 pub use error::LogError;
 pub use manager::background::BackgroundIntervals;

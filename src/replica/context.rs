@@ -16,7 +16,7 @@ use crate::replica::replica_state::IsrProposal;
 use crate::replica::throttle::ReplicationThrottle;
 use crate::replica::{PartitionKey, ReplicaError, ReplicaManagerConfig};
 
-const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+pub(crate) const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 #[derive(Debug, Clone)]
 pub struct ReplicationConfig {

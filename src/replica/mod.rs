@@ -45,6 +45,7 @@ pub(crate) mod test_support;
 mod throttle;
 
 pub use alter_log_dirs::AlterLogDirError;
+pub(crate) use context::RACK_AWARE_SELECTOR;
 pub use context::ReplicationConfig;
 pub use delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
 pub use delayed_produce::{AppendResult, Appended, RefusedRecord, VerificationGuards};

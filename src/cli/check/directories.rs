@@ -1,0 +1,162 @@
+//! Checks the log directories without locking or writing them. Files may vanish meanwhile, because Apache
+//! Kafka is running on them.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::Access;
+
+use super::report::{Report, Subject, some_of};
+use crate::config::KafkaConfig;
+use crate::io::disk::SystemDisk;
+use crate::log::meta_properties::{META_PROPERTIES_NAME, MetaPropertiesEnsemble};
+use crate::log::{Folder, FolderKind};
+
+/// Every message format has its magic byte at this position of a batch.
+const MAGIC_POSITION: usize = 16;
+
+/// Returns the id of the cluster that the directories belong to.
+pub(super) fn check(config: &KafkaConfig, report: &mut Report) -> Option<String> {
+    let disk = SystemDisk::new();
+    let ensemble = MetaPropertiesEnsemble::load(&disk, &config.log_dirs, &config.metadata_log_dir);
+    if let Err(error) = ensemble.check_for_start(&disk, config.node_id) {
+        let advice = "Run the check on the node's machine, as its user and in its working directory.";
+        report.obstacle(Subject::Directories, error, advice);
+    }
+    for (dir, reason) in &ensemble.failed {
+        let fact = format!(
+            "{} cannot be read ({reason}), so it would be offline.",
+            dir.display()
+        );
+        match is_forbidden(&dir.join(META_PROPERTIES_NAME)) {
+            true => report.obstacle(
+                Subject::Directories,
+                fact,
+                "Give this user access, or remove it from log.dirs.",
+            ),
+            false => report.note(Subject::Directories, fact),
+        }
+    }
+    for dir in ensemble.formatted.keys() {
+        if let Err(error) = check_access_and_room(dir, config, report).and_then(|()| check_logs(dir, report))
+        {
+            let fact = format!("{} cannot be examined: {error}.", dir.display());
+            report.obstacle(
+                Subject::Directories,
+                fact,
+                "Repair it, or remove it from log.dirs.",
+            );
+        }
+    }
+    ensemble.cluster_id().map(str::to_owned)
+}
+
+fn check_access_and_room(dir: &Path, config: &KafkaConfig, report: &mut Report) -> io::Result<()> {
+    let name = dir.display();
+    let owner = dir.join(META_PROPERTIES_NAME).metadata()?.uid();
+    if owner != rustix::process::geteuid().as_raw() {
+        let fact = format!(
+            "The files in {name} belong to user {owner}. Run kavka as that user, or Apache Kafka may be \
+             unable to write to new files on the way back."
+        );
+        report.note(Subject::Directories, fact);
+    }
+    let space = rustix::fs::statvfs(dir)?;
+    let free = space.f_bavail.saturating_mul(space.f_frsize);
+    let mut needed = config.kavka_log_min_free_bytes.unsigned_abs();
+    if dir == config.metadata_log_dir {
+        needed = needed.saturating_add(config.kavka_metadata_log_reserve_bytes.unsigned_abs());
+    }
+    if free < needed {
+        let fact = format!("{name} has {free} bytes free, but kavka keeps {needed} in reserve.");
+        report.obstacle(Subject::Directories, fact, "Make room on this disk.");
+    }
+    Ok(())
+}
+
+fn check_logs(dir: &Path, report: &mut Report) -> io::Result<()> {
+    let mut forbidden: Vec<PathBuf> = Vec::from_iter(is_forbidden(dir).then(|| dir.to_owned()));
+    let (mut folders, mut old_formats) = (Vec::new(), Vec::new());
+    for path in entries(dir)?.into_iter().filter(|path| path.is_dir()) {
+        let Some(folder) = path.file_name().and_then(|name| Folder::parse(name.to_str()?)) else {
+            continue;
+        };
+        if is_forbidden(&path) {
+            forbidden.push(path);
+            continue;
+        }
+        let files = entries(&path)?;
+        let segments = files
+            .iter()
+            .filter(|file| file.extension().is_some_and(|suffix| suffix == "log"));
+        if segments
+            .min()
+            .is_some_and(|oldest| begins_with_old_format(oldest))
+        {
+            old_formats.push(folder.name.clone());
+        }
+        forbidden.extend(files.into_iter().filter(|file| is_forbidden(file)));
+        folders.push(folder);
+    }
+    let of_kind = |kind: FolderKind| {
+        let matching = folders.iter().filter(move |folder| folder.kind == kind);
+        matching.map(|folder| &folder.topic_partition)
+    };
+    if let Some(paths) = some_of(forbidden.iter().map(|path| path.display())) {
+        let fact = format!("This user cannot write to {paths}.");
+        report.obstacle(
+            Subject::Directories,
+            fact,
+            "Run kavka and this check as Apache Kafka's user.",
+        );
+    } else {
+        let count = of_kind(FolderKind::Current).count();
+        report.ok(
+            Subject::Directories,
+            format!("{} holds {count} log(s).", dir.display()),
+        );
+    }
+    for (names, fact) in [
+        (
+            some_of(of_kind(FolderKind::Future)),
+            "kavka will continue the moves between directories of",
+        ),
+        (
+            some_of(of_kind(FolderKind::Stray)),
+            "kavka will keep but not serve the stray logs of",
+        ),
+        (
+            some_of(old_formats),
+            "kavka will serve the old message formats in",
+        ),
+    ] {
+        if let Some(names) = names {
+            report.note(Subject::Directories, format!("{fact} {names}."));
+        }
+    }
+    Ok(())
+}
+
+fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    match dir.read_dir() {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        listing => listing?.map(|entry| entry.map(|entry| entry.path())).collect(),
+    }
+}
+
+fn is_forbidden(path: &Path) -> bool {
+    use rustix::io::Errno;
+    let result = rustix::fs::access(path, Access::READ_OK | Access::WRITE_OK);
+    matches!(result, Err(Errno::ACCESS | Errno::PERM | Errno::ROFS))
+}
+
+fn begins_with_old_format(segment: &Path) -> bool {
+    let mut header = [0; MAGIC_POSITION + 1];
+    let is_read = File::open(segment)
+        .and_then(|file| file.read_exact_at(&mut header, 0))
+        .is_ok();
+    // A preallocated segment begins with zeros.
+    is_read && matches!(header, [.., 0 | 1]) && header.iter().any(|byte| *byte != 0)
+}

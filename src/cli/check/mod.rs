@@ -1,0 +1,182 @@
+//! `kavka check` says whether kavka can take over a node of Apache Kafka. It changes nothing.
+//!
+//! `settings` and `directories` look at the node's files. `survey` asks the running cluster, and `usage`,
+//! `requests` and `replication` judge its answers. All of them write to one `report`.
+
+mod directories;
+mod replication;
+mod report;
+mod requests;
+mod settings;
+mod survey;
+mod usage;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use self::report::{Report, Subject};
+use self::survey::Survey;
+use super::{CliError, flag_value, node_config, print};
+use crate::client::Address;
+use crate::config::listeners::parse_host_port;
+use crate::config::{KafkaConfig, properties};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+#[derive(Default)]
+struct CheckArguments {
+    file: Option<PathBuf>,
+    overrides: Vec<(String, String)>,
+    bootstrap: Vec<Address>,
+    request_metrics: Vec<PathBuf>,
+    accepted: Vec<Subject>,
+    wait_in_sync: Option<Duration>,
+}
+
+pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+    let arguments = parse_arguments(arguments)?;
+    let Some(file) = &arguments.file else {
+        refuse!("kavka check needs the node's server.properties; see `kavka check --help`");
+    };
+    let mut properties = properties::read(file)?;
+    properties.extend(arguments.overrides.iter().cloned());
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    if let Some(patience) = arguments.wait_in_sync {
+        let config = KafkaConfig::from_properties(properties)?;
+        return runtime.block_on(wait_in_sync(&config, &arguments.bootstrap, patience));
+    }
+
+    let mut report = Report::accepting(&arguments.accepted);
+    for path in &arguments.request_metrics {
+        let text = std::fs::read_to_string(path).map_err(|error| CliError::in_file(path, error))?;
+        requests::check_counted(&path.to_string_lossy(), &text, &mut report);
+    }
+    if let Some(config) = settings::check_file(properties, &mut report) {
+        let cluster_id = directories::check(&config, &mut report);
+        if let Err(error) = runtime.block_on(check_cluster(&config, cluster_id, &arguments, &mut report)) {
+            let advice = "Run the check again when the nodes answer. It needs a PLAINTEXT listener.";
+            report.obstacle(
+                Subject::Cluster,
+                format!("The check is incomplete: {}.", error.0),
+                advice,
+            );
+        }
+    }
+    print(report.text())?;
+    match report.obstacles() {
+        0 if arguments.bootstrap.is_empty() => print("Nothing in this node's files is in the way.\n"),
+        0 => print("Nothing is in the way: kavka can take over this node.\n"),
+        count => refuse!("Do not take over this node yet: {count} obstacle(s) found."),
+    }
+}
+
+async fn check_cluster(
+    config: &KafkaConfig,
+    cluster_id: Option<String>,
+    arguments: &CheckArguments,
+    report: &mut Report,
+) -> Result<(), CliError> {
+    if arguments.bootstrap.is_empty() {
+        report.unseen(
+            Subject::Cluster,
+            "Features, groups, ACLs, quotas, dynamic configs and replicas need --bootstrap-server.",
+        );
+        return Ok(());
+    }
+    let mut survey = Survey::begin(&arguments.bootstrap, config.node_id).await?;
+    if let Some(stored) = cluster_id.filter(|stored| *stored != survey.cluster_id) {
+        let fact = format!(
+            "The node belongs to cluster {stored}, but {} answered.",
+            survey.cluster_id
+        );
+        report.obstacle(
+            Subject::Cluster,
+            fact,
+            "Give --bootstrap-server a broker of this node's cluster.",
+        );
+        return Ok(());
+    }
+    if survey.lists_node() {
+        settings::check_running(config, &survey.broker_configs().await?, report);
+    } else {
+        let fact = "The node is not a running broker, so its settings were read from the file alone.";
+        report.unseen(Subject::Settings, fact);
+    }
+    let topic_configs = survey.topic_configs().await?;
+    usage::check(config, &survey.usage(&topic_configs).await?, report);
+    if config.is_broker() {
+        requests::check_offered(
+            &survey.offered_apis(),
+            !arguments.request_metrics.is_empty(),
+            report,
+        );
+    }
+    survey
+        .replication(config, &topic_configs)
+        .await?
+        .check_stop(config.node_id, report);
+    Ok(())
+}
+
+async fn wait_in_sync(
+    config: &KafkaConfig,
+    bootstrap: &[Address],
+    patience: Duration,
+) -> Result<(), CliError> {
+    let (id, started) = (config.node_id, Instant::now());
+    loop {
+        match check_in_sync(config, bootstrap).await {
+            Ok(()) => return print(&format!("Node {id} is in sync.\n")),
+            Err(error) if started.elapsed() >= patience => refuse!("Node {id} is not in sync: {}.", error.0),
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+}
+
+async fn check_in_sync(config: &KafkaConfig, bootstrap: &[Address]) -> Result<(), CliError> {
+    let mut survey = Survey::begin(bootstrap, config.node_id).await?;
+    if config.is_broker() && !survey.lists_node() {
+        refuse!("it is not among the cluster's running brokers");
+    }
+    let lag = survey
+        .replication(config, &Default::default())
+        .await?
+        .lag_of(config.node_id);
+    lag.map_or(Ok(()), |lag| Err(CliError(lag)))
+}
+
+fn parse_arguments(arguments: Vec<OsString>) -> Result<CheckArguments, CliError> {
+    use lexopt::Arg::{Long, Value};
+    use lexopt::ValueExt;
+    let mut parsed = CheckArguments::default();
+    let mut parser = lexopt::Parser::from_args(arguments);
+    while let Some(argument) = parser.next()? {
+        match argument {
+            Long("override") => parsed.overrides.push(node_config::parse_override(&mut parser)?),
+            Long("request-metrics") => parsed.request_metrics.push(parser.value()?.into()),
+            Long("wait-in-sync") => parsed.wait_in_sync = Some(Duration::from_secs(parser.value()?.parse()?)),
+            Long("accept") => {
+                for name in flag_value(&mut parser)?.split(',') {
+                    parsed.accepted.push(Subject::acceptable(name).map_err(CliError)?);
+                }
+            }
+            Long("bootstrap-server") => {
+                for text in flag_value(&mut parser)?.split(',') {
+                    let Some((host, port)) = parse_host_port(text) else {
+                        refuse!("{text}: expected HOST:PORT");
+                    };
+                    parsed.bootstrap.push(Address::new(host, port));
+                }
+            }
+            Value(file) if parsed.file.is_none() => parsed.file = Some(file.into()),
+            other => refuse!("kavka check: {}", other.unexpected()),
+        }
+    }
+    if parsed.wait_in_sync.is_some() && parsed.bootstrap.is_empty() {
+        refuse!("--wait-in-sync needs --bootstrap-server");
+    }
+    Ok(parsed)
+}

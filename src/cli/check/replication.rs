@@ -1,0 +1,65 @@
+//! Judges whether the other replicas can do without a node, and whether a node has caught up with them.
+
+use super::report::{Report, Subject, some_of};
+
+/// The replicas of a partition, or the voters of the quorum.
+pub(super) struct ReplicaSet {
+    pub name: String,
+    /// This leaves out the replicas that a reassignment is still filling.
+    pub members: Vec<i32>,
+    pub in_sync: Vec<i32>,
+    pub offline: Vec<i32>,
+    /// Writes need this many replicas in sync.
+    pub required: usize,
+    pub is_reassigning: bool,
+}
+
+pub(super) struct ReplicaSets(pub Vec<ReplicaSet>);
+
+impl ReplicaSets {
+    pub(super) fn check_stop(&self, node: i32, report: &mut Report) {
+        let needs_node = |set: &ReplicaSet| set.in_sync.contains(&node) && set.in_sync.len() <= set.required;
+        let has_spare = |set: &ReplicaSet| set.members.len() > set.required;
+        match self.names(|set| needs_node(set) && has_spare(set)) {
+            None => report.ok(
+                Subject::Replication,
+                "No replica has to catch up before this node stops.",
+            ),
+            Some(names) => report.obstacle(
+                Subject::Replication,
+                format!("Without this node, too few replicas would be in sync for {names}."),
+                "Wait until the other replicas have caught up, or repair them.",
+            ),
+        }
+        for (names, fact) in [
+            (
+                self.names(|set| needs_node(set) && !has_spare(set)),
+                "These have no replica to spare, so they pause during any restart of this node",
+            ),
+            (
+                self.names(|set| set.offline.contains(&node)),
+                "These replicas of this node are offline",
+            ),
+            (
+                self.names(|set| set.is_reassigning),
+                "These reassignments will continue",
+            ),
+        ] {
+            if let Some(names) = names {
+                report.note(Subject::Replication, format!("{fact}: {names}."));
+            }
+        }
+    }
+
+    /// Says where the node is behind. Replicas in an offline directory cannot catch up and do not count.
+    pub(super) fn lag_of(&self, node: i32) -> Option<String> {
+        let names = self.names(|set| {
+            set.members.contains(&node) && !set.in_sync.contains(&node) && !set.offline.contains(&node)
+        })?;
+        Some(format!("it has not caught up with {names}"))
+    }
+
+    fn names(&self, matches: impl Fn(&ReplicaSet) -> bool) -> Option<String> {
+        some_of(self.0.iter().filter(|set| matches(set)).map(|set| &set.name))
+    }
+}
