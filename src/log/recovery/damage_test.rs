@@ -116,7 +116,8 @@ fn garbage() -> Vec<(&'static str, u64, Vec<u8>)> {
         ("first offset", 10, number(77)),
         ("last offset", 18, number(77)),
         ("last offset of before", 18, number(-1)),
-        ("last stable offset", 26, number(77)),
+        // A value beyond the marker is no damage: followers of Apache Kafka write such entries.
+        ("last stable offset", 26, number(-77)),
         ("all", 0, vec![0xff; 34]),
         ("zeros", 0, vec![0; 34]),
     ]
