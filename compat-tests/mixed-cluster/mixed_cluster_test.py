@@ -108,13 +108,13 @@ def pause(trial: Trial, node: Node) -> Iterator[None]:
 
 @contextlib.contextmanager
 def cut(trial: Trial, node: Node) -> Iterator[None]:
-    """Clients reach the node until it has been replaced, so it has a chance to acknowledge what it must not.
+    """Clients still reach the node, so it has a chance to acknowledge what it must not.
 
-    Then they are cut off too. An isolated coordinator can keep telling a transactional producer to retry.
+    They lose an Apache Kafka node once it has been replaced, because it can hold a transactional producer.
     """
     with trial.network.cut_from_nodes(node):
         trial.expect("isr 2")
-        with trial.network.cut_from_clients(node):
+        with trial.network.cut_from_clients(node) if node.kind.apache_version else contextlib.nullcontext():
             yield
 
 
