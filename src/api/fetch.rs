@@ -33,7 +33,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch_request::{self, FetchRequest};
 use crate::protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
 use crate::replica::fetch_session::{
-    FetchAnswer, FetchContext, FetchMetadata, INVALID_SESSION_ID, SessionError, SessionPartition,
+    FetchContext, FetchMetadata, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
 };
 use crate::replica::{
     FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, FetchResult, IdlePartitions,
@@ -268,7 +268,7 @@ fn forgotten_partitions(request: &FetchRequest, uses_topic_ids: bool) -> Vec<Ses
 #[derive(Default)]
 struct ResolvedPartitions {
     known: Vec<(TopicIdPartition, FetchPartition)>,
-    unknown: Vec<FetchAnswer>,
+    unknown: Vec<SessionResponse>,
 }
 
 impl ResolvedPartitions {
@@ -277,7 +277,7 @@ impl ResolvedPartitions {
         for (partition, request) in partitions {
             match resolve(&partition, image) {
                 Ok(id) => self.known.push((id, request)),
-                Err(error) => self.unknown.push(FetchAnswer {
+                Err(error) => self.unknown.push(SessionResponse {
                     partition,
                     request,
                     data: refused(error),
@@ -287,16 +287,17 @@ impl ResolvedPartitions {
     }
 
     /// Unknown partitions come last in the response, as in Kafka.
-    fn into_answers(self, result: FetchResult) -> Vec<FetchAnswer> {
-        let answer = |((id, data), (_, request)): ((TopicIdPartition, _), (_, FetchPartition))| FetchAnswer {
-            partition: SessionPartition {
-                topic_id: id.topic_id,
-                topic: Some(id.topic_partition.topic),
-                partition: id.topic_partition.partition,
-            },
-            request,
-            data,
-        };
+    fn into_answers(self, result: FetchResult) -> Vec<SessionResponse> {
+        let answer =
+            |((id, data), (_, request)): ((TopicIdPartition, _), (_, FetchPartition))| SessionResponse {
+                partition: SessionPartition {
+                    topic_id: id.topic_id,
+                    topic: Some(id.topic_partition.topic),
+                    partition: id.topic_partition.partition,
+                },
+                request,
+                data,
+            };
         result
             .into_iter()
             .zip(self.known)
@@ -367,7 +368,7 @@ fn encode(
     context: &RequestContext,
     session_id: i32,
     is_from_follower: bool,
-    answers: &[FetchAnswer],
+    answers: &[SessionResponse],
 ) -> Vec<ResponsePart> {
     let version = context.api_version;
     let mut leaders: Option<CurrentLeaders> = None;

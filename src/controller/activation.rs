@@ -3,7 +3,7 @@
 //! Pure. An empty log gets the bootstrap records in one metadata transaction. A transaction that the previous
 //! controller left open is aborted.
 
-use super::state::{ControllerState, Outcome};
+use super::state::{ControllerResult, ControllerState};
 use crate::metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, MetadataVersion};
 use crate::metadata::{ConfigResourceType, image_records};
 use crate::protocol::StrBytes;
@@ -23,10 +23,16 @@ pub enum ActivationError {
 impl ControllerState {
     /// `bootstrap` holds the records that `kavka format` wrote. If they name no `metadata.version`, the
     /// newest production level is used.
-    pub fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Result<Outcome<()>, ActivationError> {
+    pub fn activation_records(
+        &self,
+        bootstrap: &[VersionedRecord],
+    ) -> Result<ControllerResult<()>, ActivationError> {
         match self.image_before_transaction().features.metadata_version {
             None => self.records_for_empty_log(bootstrap),
-            Some(version) => Ok(Outcome::atomic(self.abort_open_transaction(version)?, ())),
+            Some(version) => Ok(ControllerResult::atomic(
+                self.abort_open_transaction(version)?,
+                (),
+            )),
         }
     }
 
@@ -50,7 +56,10 @@ impl ControllerState {
         Ok(vec![(record.into(), 0)])
     }
 
-    fn records_for_empty_log(&self, bootstrap: &[VersionedRecord]) -> Result<Outcome<()>, ActivationError> {
+    fn records_for_empty_log(
+        &self,
+        bootstrap: &[VersionedRecord],
+    ) -> Result<ControllerResult<()>, ActivationError> {
         let mut bootstrap = bootstrap.to_vec();
         if level_in(&bootstrap, MetadataVersion::FEATURE_NAME) == 0 {
             let level = MetadataVersion::LATEST_PRODUCTION.level();
@@ -86,9 +95,9 @@ impl ControllerState {
         if in_transaction {
             records.push((EndTransactionRecord::default().into(), 0));
         }
-        Ok(Outcome {
+        Ok(ControllerResult {
             is_atomic: !in_transaction,
-            ..Outcome::of(records, ())
+            ..ControllerResult::of(records, ())
         })
     }
 }

@@ -1,8 +1,8 @@
-use super::{ActivationError, Outcome};
+use super::{ActivationError, ControllerResult};
 use crate::controller::test_support::*;
 use crate::protocol::records::metadata::{BeginTransactionRecord, MetadataRecord};
 
-fn activation(fixture: &Fixture, bootstrap: &[crate::raft::VersionedRecord]) -> Outcome<()> {
+fn activation(fixture: &Fixture, bootstrap: &[crate::raft::VersionedRecord]) -> ControllerResult<()> {
     fixture.state.activation_records(bootstrap).unwrap()
 }
 
@@ -13,7 +13,7 @@ fn empty_log_gets_the_bootstrap_records_in_a_transaction_and_the_clusters_minimu
         feature_level("metadata.version", 33),
         feature_level("eligible.leader.replicas.version", 1),
     ];
-    let Outcome {
+    let ControllerResult {
         records, is_atomic, ..
     } = activation(&fixture, &bootstrap);
     assert!(!is_atomic);
@@ -59,7 +59,7 @@ fn level_without_transactions_gets_one_atomic_batch() {
     let bootstrap = [feature_level("metadata.version", 12)];
     assert_eq!(
         activation(&fixture, &bootstrap),
-        Outcome {
+        ControllerResult {
             response: (),
             effects: Vec::new(),
             records: bootstrap.to_vec(),

@@ -3,8 +3,8 @@
 //! Pure. A change is a compare-and-set on the leader epoch and the partition epoch. Leaders act on the exact
 //! error code, so the order of the checks is Kafka's.
 
-use super::elections::{BrokerChange, ChangedPartitions};
-use super::state::{ControllerState, Outcome};
+use super::elections::{BrokerChange, PendingChanges};
+use super::state::{ControllerResult, ControllerState};
 use crate::metadata::partition::directory_id;
 use crate::metadata::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use crate::protocol::messages::alter_partition_request::PartitionData as Proposal;
@@ -20,12 +20,12 @@ impl ControllerState {
     pub fn alter_partition(
         &self,
         request: &AlterPartitionRequest,
-    ) -> Result<Outcome<AlterPartitionResponse>, ApiError> {
+    ) -> Result<ControllerResult<AlterPartitionResponse>, ApiError> {
         let leader = self
             .check_broker_epoch(request.broker_id.0, request.broker_epoch)?
             .id;
         let mut records = Vec::new();
-        let mut changed = ChangedPartitions::default();
+        let mut changed = PendingChanges::default();
         let mut response = AlterPartitionResponse::default();
         for requested in &request.topics {
             let topic = self.image().topics.by_id(requested.topic_id);
@@ -46,7 +46,7 @@ impl ControllerState {
             }
             response.topics.push(results);
         }
-        Ok(Outcome::of(records, response))
+        Ok(ControllerResult::of(records, response))
     }
 
     fn alter_isr(
@@ -54,7 +54,7 @@ impl ControllerState {
         leader: i32,
         topic: &TopicImage,
         proposal: &Proposal,
-        changed: &mut ChangedPartitions,
+        changed: &mut PendingChanges,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<PartitionData, ErrorCode> {
         let index = proposal.partition_index;

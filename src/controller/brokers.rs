@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::context::ControllerContext;
 use super::elections::{BrokerChange, registration_change};
 use super::heartbeats::{BrokerControlState, BrokerIdAndEpoch, HeartbeatReport};
-use super::state::{ControllerState, Effect, Inputs, Outcome};
+use super::state::{ControllerEffect, ControllerResult, ControllerState, Inputs};
 use crate::log::meta_properties::directory_id_text;
 use crate::metadata::metadata_version::{KRAFT_VERSION, MetadataVersion};
 use crate::metadata::partition::directory_id;
@@ -33,7 +33,7 @@ impl ControllerState {
         inputs: &Inputs<'_>,
         context: &ControllerContext,
         request: &BrokerRegistrationRequest,
-    ) -> Result<Outcome<BrokerRegistrationResponse>, ApiError> {
+    ) -> Result<ControllerResult<BrokerRegistrationResponse>, ApiError> {
         if request.cluster_id.as_str() != self.config.cluster_id {
             return Err(ApiError::new(
                 ErrorCode::InconsistentClusterId,
@@ -78,13 +78,13 @@ impl ControllerState {
         }
         let mut response = BrokerRegistrationResponse::default();
         response.broker_epoch = record.broker_epoch;
-        let effect = Effect::Register {
+        let effect = ControllerEffect::Register {
             broker_id,
             fenced: record.fenced,
             is_new_incarnation: same_incarnation.is_none(),
         };
         records.push((record.into(), metadata_version.register_broker_record_version()));
-        Ok(Outcome::of(records, response).with_effects(vec![effect]))
+        Ok(ControllerResult::of(records, response).with_effects(vec![effect]))
     }
 
     fn check_no_other_incarnation(
@@ -196,7 +196,7 @@ impl ControllerState {
     pub fn broker_heartbeat(
         &self,
         request: &BrokerHeartbeatRequest,
-    ) -> Result<Outcome<BrokerHeartbeatResponse>, ApiError> {
+    ) -> Result<ControllerResult<BrokerHeartbeatResponse>, ApiError> {
         let broker_id = request.broker_id.0;
         let broker_epoch = request.broker_epoch;
         let Some(register_offset) = self.register_broker_record_offset(broker_id) else {
@@ -236,13 +236,13 @@ impl ControllerState {
             }
         }
         self.change_directories(broker, request, &mut records);
-        let mut effects = vec![Effect::Touch {
+        let mut effects = vec![ControllerEffect::Touch {
             broker_id,
             fenced: next.is_fenced(),
             metadata_offset: request.current_metadata_offset,
         }];
         if next == BrokerControlState::ControlledShutdown {
-            effects.push(Effect::ControlledShutdown { broker_id });
+            effects.push(ControllerEffect::ControlledShutdown { broker_id });
         }
         let response = BrokerHeartbeatResponse {
             is_caught_up: request.current_metadata_offset >= register_offset,
@@ -250,7 +250,7 @@ impl ControllerState {
             should_shut_down: next == BrokerControlState::ShutdownNow,
             ..BrokerHeartbeatResponse::default()
         };
-        Ok(Outcome::of(records, response).with_effects(effects))
+        Ok(ControllerResult::of(records, response).with_effects(effects))
     }
 
     fn change_directories(
@@ -321,20 +321,20 @@ impl ControllerState {
     }
 
     /// Ends a session, and fences the broker if it is unfenced and still has that epoch.
-    pub fn fence_stale_broker(&self, broker_id: i32, broker_epoch: i64) -> Outcome<()> {
+    pub fn fence_stale_broker(&self, broker_id: i32, broker_epoch: i64) -> ControllerResult<()> {
         let mut records = Vec::new();
-        let mut effects = vec![Effect::EndSession((broker_id, broker_epoch))];
+        let mut effects = vec![ControllerEffect::EndSession((broker_id, broker_epoch))];
         if let Some(broker) = self.image().cluster.alive_broker(broker_id)
             && broker.epoch == broker_epoch
         {
             self.fence_broker(broker, &mut records);
-            effects.push(Effect::Fence { broker_id });
+            effects.push(ControllerEffect::Fence { broker_id });
         }
-        Outcome::of(records, ()).with_effects(effects)
+        ControllerResult::of(records, ()).with_effects(effects)
     }
 
     /// Removes a registration. The broker stays in the replica lists until its partitions are reassigned.
-    pub fn unregister_broker(&self, broker_id: i32) -> Result<Outcome<()>, ApiError> {
+    pub fn unregister_broker(&self, broker_id: i32) -> Result<ControllerResult<()>, ApiError> {
         let Some(broker_epoch) = self.image().cluster.broker_epoch(broker_id) else {
             let message = format!("Broker ID {broker_id} is not currently registered");
             return Err(ApiError::new(ErrorCode::BrokerIdNotRegistered, message));
@@ -347,7 +347,7 @@ impl ControllerState {
             ..UnregisterBrokerRecord::default()
         };
         records.push((record.into(), 0));
-        Ok(Outcome::of(records, ()).with_effects(vec![Effect::Remove { broker_id }]))
+        Ok(ControllerResult::of(records, ()).with_effects(vec![ControllerEffect::Remove { broker_id }]))
     }
 }
 

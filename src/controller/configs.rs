@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use super::state::{ControllerState, Outcome, check_batch_size};
+use super::state::{ControllerResult, ControllerState, check_batch_size};
 use super::topic_name;
 use crate::config::client_metrics_config::{ClientMetricsError, validate_client_metrics_config};
 use crate::config::definition::ConfigKey;
@@ -83,7 +83,7 @@ impl ControllerState {
         &self,
         alterations: &[ResourceAlteration],
         validate_only: bool,
-    ) -> Result<Outcome<Vec<Result<(), ApiError>>>, ApiError> {
+    ) -> Result<ControllerResult<Vec<Result<(), ApiError>>>, ApiError> {
         let mut records: Vec<VersionedRecord> = Vec::new();
         let mut answers = Vec::with_capacity(alterations.len());
         for alteration in alterations {
@@ -95,7 +95,7 @@ impl ControllerState {
         }
         records.extend(self.clear_elr(&records));
         check_batch_size(&records)?;
-        let outcome = Outcome::atomic(records, answers);
+        let outcome = ControllerResult::atomic(records, answers);
         Ok(match validate_only {
             true => outcome.without_records(),
             false => outcome,

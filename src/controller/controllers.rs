@@ -1,6 +1,6 @@
 //! Registers and unregisters controllers, with their listeners and supported features. Pure.
 
-use super::state::{ControllerState, Outcome};
+use super::state::{ControllerResult, ControllerState};
 use crate::metadata::MetadataImage;
 use crate::protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
 use crate::protocol::records::metadata::register_controller_record::{ControllerEndpoint, ControllerFeature};
@@ -16,7 +16,7 @@ pub(super) fn needs_registration(image: &MetadataImage, own: &ControllerRegistra
 }
 
 impl ControllerState {
-    pub fn unregister_controller(&self, controller_id: i32) -> Result<Outcome<()>, ApiError> {
+    pub fn unregister_controller(&self, controller_id: i32) -> Result<ControllerResult<()>, ApiError> {
         if controller_id == self.node_id() {
             let message = "Controller cannot unregister itself while it is active.";
             return Err(ApiError::new(ErrorCode::InvalidRequest, message));
@@ -33,13 +33,13 @@ impl ControllerState {
             controller_id,
             ..UnregisterControllerRecord::default()
         };
-        Ok(Outcome::atomic(vec![(record.into(), 0)], ()))
+        Ok(ControllerResult::atomic(vec![(record.into(), 0)], ()))
     }
 
     pub fn register_controller(
         &self,
         request: &ControllerRegistrationRequest,
-    ) -> Result<Outcome<ControllerRegistrationResponse>, ApiError> {
+    ) -> Result<ControllerResult<ControllerRegistrationResponse>, ApiError> {
         if !self.metadata_version().is_controller_registration_supported() {
             return Err(ApiError::new(
                 ErrorCode::UnsupportedVersion,
@@ -68,6 +68,6 @@ impl ControllerState {
             ..RegisterControllerRecord::default()
         };
         let response = ControllerRegistrationResponse::default();
-        Ok(Outcome::atomic(vec![(record.into(), 0)], response))
+        Ok(ControllerResult::atomic(vec![(record.into(), 0)], response))
     }
 }

@@ -4,7 +4,7 @@
 //! offline or lost directory leaves the ISR at once, which is how a leader hands a partition over.
 
 use super::elections::BrokerChange;
-use super::state::{ControllerState, Outcome};
+use super::state::{ControllerResult, ControllerState};
 use crate::protocol::messages::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
 use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
 use crate::protocol::{ApiError, ErrorCode};
@@ -13,7 +13,7 @@ impl ControllerState {
     pub fn assign_replicas_to_dirs(
         &self,
         request: &AssignReplicasToDirsRequest,
-    ) -> Result<Outcome<AssignReplicasToDirsResponse>, ApiError> {
+    ) -> Result<ControllerResult<AssignReplicasToDirsResponse>, ApiError> {
         if !self.metadata_version().is_directory_assignment_supported() {
             return Err(ApiError::new(
                 ErrorCode::UnsupportedVersion,
@@ -67,7 +67,7 @@ impl ControllerState {
         self.leader_and_isr_updates(BrokerChange::Leaves(broker.id), offline, &mut records);
         // A replica that is back in an online directory may be the only one that can lead.
         self.leader_and_isr_updates(BrokerChange::None, leaderless, &mut records);
-        Ok(Outcome::of(records, response))
+        Ok(ControllerResult::of(records, response))
     }
 }
 

@@ -3,7 +3,7 @@
 //! Pure. An unclean election that is requested this way does not need `unclean.leader.election.enable`.
 
 use super::partition_change::Election;
-use super::state::{ControllerState, Outcome, check_batch_size};
+use super::state::{ControllerResult, ControllerState, check_batch_size};
 use super::topics::{text, with_default_message};
 use crate::protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use crate::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
@@ -14,7 +14,7 @@ impl ControllerState {
     pub fn elect_leaders(
         &self,
         request: &ElectLeadersRequest,
-    ) -> Result<Outcome<ElectLeadersResponse>, ApiError> {
+    ) -> Result<ControllerResult<ElectLeadersResponse>, ApiError> {
         let election = match request.election_type {
             0 => Election::Preferred,
             1 => Election::Unclean,
@@ -63,7 +63,7 @@ impl ControllerState {
             }
             response.replica_election_results.push(results);
         }
-        Ok(Outcome::of(records, response))
+        Ok(ControllerResult::of(records, response))
     }
 
     fn elect_leader(&self, name: &str, index: i32, election: Election) -> Result<VersionedRecord, ApiError> {

@@ -32,9 +32,9 @@ pub(super) enum BrokerChange {
 
 /// The partitions that a decision has already changed. A second change must build on the first.
 #[derive(Default)]
-pub(super) struct ChangedPartitions(BTreeMap<(Uuid, i32), PartitionRegistration>);
+pub(super) struct PendingChanges(BTreeMap<(Uuid, i32), PartitionRegistration>);
 
-impl ChangedPartitions {
+impl PendingChanges {
     pub fn current<'a>(&'a self, topic: &'a TopicImage, index: i32) -> Option<&'a PartitionRegistration> {
         self.0
             .get(&(topic.id, index))
@@ -131,7 +131,7 @@ impl ControllerState {
         partitions: impl IntoIterator<Item = PartitionRef<'a>>,
         records: &mut Vec<VersionedRecord>,
     ) {
-        let mut changed = ChangedPartitions::default();
+        let mut changed = PendingChanges::default();
         for (record, _) in records.iter() {
             if let MetadataRecord::PartitionChange(record) = record
                 && let Some(topic) = self.image().topics.by_id(record.topic_id)

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::state::{ControllerState, Inputs, Outcome};
+use super::state::{ControllerResult, ControllerState, Inputs};
 use crate::config::java_order::sort_as_java_hash_map;
 use crate::metadata::features::SUPPORTED_FEATURES;
 use crate::metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, KRAFT_VERSION, MetadataVersion};
@@ -47,7 +47,7 @@ impl ControllerState {
         inputs: &Inputs<'_>,
         api_version: i16,
         request: &UpdateFeaturesRequest,
-    ) -> Outcome<UpdateFeaturesResponse> {
+    ) -> ControllerResult<UpdateFeaturesResponse> {
         let mut by_name: HashMap<&str, (i16, UpgradeType)> = HashMap::new();
         for update in &request.feature_updates {
             let asked = (
@@ -67,7 +67,7 @@ impl ControllerState {
             let decided = self.update_feature(inputs, name, *level, *upgrade_type, &proposed);
             match decided {
                 Ok(decided) => records.extend(decided),
-                Err(message) => return Outcome::atomic(Vec::new(), refusal(&message)),
+                Err(message) => return ControllerResult::atomic(Vec::new(), refusal(&message)),
             }
         }
         // Raft writes its records at once, so this comes after every other check.
@@ -76,7 +76,7 @@ impl ControllerState {
             && let Err(error) = (inputs.upgrade_kraft_version)(level, request.validate_only)
         {
             let response = refusal(error.message_or_default()).with_error_code(error.code.code());
-            return Outcome::atomic(Vec::new(), response);
+            return ControllerResult::atomic(Vec::new(), response);
         }
         let mut response = UpdateFeaturesResponse::default();
         response.error_message = None;
@@ -89,7 +89,7 @@ impl ControllerState {
             response.results = results.collect();
         }
         if request.validate_only {
-            return Outcome::atomic(Vec::new(), response);
+            return ControllerResult::atomic(Vec::new(), response);
         }
         if proposed
             .get(ELIGIBLE_LEADER_REPLICAS_VERSION)
@@ -97,7 +97,7 @@ impl ControllerState {
         {
             records.splice(0..0, self.one_min_insync_replicas());
         }
-        Outcome::atomic(records, response)
+        ControllerResult::atomic(records, response)
     }
 
     /// Returns the records of one update, or the reason to refuse it.

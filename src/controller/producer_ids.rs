@@ -1,6 +1,6 @@
 //! AllocateProducerIds: hands out each block of producer ids once. Pure.
 
-use super::state::{ControllerState, Outcome};
+use super::state::{ControllerResult, ControllerState};
 use crate::protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId};
 use crate::protocol::records::metadata::ProducerIdsRecord;
 use crate::protocol::{ApiError, ErrorCode};
@@ -11,7 +11,7 @@ impl ControllerState {
     pub fn allocate_producer_ids(
         &self,
         request: &AllocateProducerIdsRequest,
-    ) -> Result<Outcome<AllocateProducerIdsResponse>, ApiError> {
+    ) -> Result<ControllerResult<AllocateProducerIdsResponse>, ApiError> {
         self.check_broker_epoch(request.broker_id.0, request.broker_epoch)?;
         // The image says -1 before the first block.
         let first = self.image().producer_ids.next_producer_id.max(0);
@@ -27,7 +27,7 @@ impl ControllerState {
         let mut response = AllocateProducerIdsResponse::default();
         response.producer_id_start = ProducerId(first);
         response.producer_id_len = PRODUCER_ID_BLOCK_SIZE;
-        Ok(Outcome::of(vec![(record.into(), 0)], response))
+        Ok(ControllerResult::of(vec![(record.into(), 0)], response))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
-use super::state::{ControllerState, Outcome};
+use super::state::{ControllerResult, ControllerState};
 use super::test_support::*;
 use crate::metadata::image_records::image_to_records;
 use crate::metadata::partition::directory_id;
@@ -133,7 +133,9 @@ fn random_request(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<Version
             let request = ElectLeadersRequest::default().with_topic_partitions(None);
             written(fixture.run(|state, _, _| state.elect_leaders(&request)))
         }
-        28 => written(fixture.run(|state, _, _| Ok(Outcome::of(state.unclean_elections().collect(), ())))),
+        28 => written(
+            fixture.run(|state, _, _| Ok(ControllerResult::of(state.unclean_elections().collect(), ()))),
+        ),
         29..32 => {
             let topic = TopicData::default()
                 .with_topic_id(topic_id?)

@@ -4,9 +4,9 @@
 //! change that brings the last new replica into the ISR (see `partition_change.rs`).
 
 use super::elect_leaders::name_in_message;
-use super::elections::{BrokerChange, ChangedPartitions, PartitionRef};
+use super::elections::{BrokerChange, PartitionRef, PendingChanges};
 use super::partition_change::Election;
-use super::state::{ControllerState, MAX_RECORDS_PER_BATCH, Outcome, batch_too_large};
+use super::state::{ControllerResult, ControllerState, MAX_RECORDS_PER_BATCH, batch_too_large};
 use super::topics::text;
 use crate::metadata::TopicImage;
 use crate::protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
@@ -30,10 +30,10 @@ impl ControllerState {
     pub fn alter_partition_reassignments(
         &self,
         request: &AlterPartitionReassignmentsRequest,
-    ) -> Outcome<AlterPartitionReassignmentsResponse> {
+    ) -> ControllerResult<AlterPartitionReassignmentsResponse> {
         let may_change_factor = request.allow_replication_factor_change;
         let mut records = Vec::new();
-        let mut changed = ChangedPartitions::default();
+        let mut changed = PendingChanges::default();
         let mut alter = |name: &str, requested: &ReassignablePartition| {
             let index = requested.partition_index;
             let unknown = |message: String| Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
@@ -72,7 +72,7 @@ impl ControllerState {
             .with_error_message(None)
             .with_allow_replication_factor_change(may_change_factor)
             .with_responses(topics.collect());
-        Outcome::atomic(records, response)
+        ControllerResult::atomic(records, response)
     }
 
     fn reassign(
@@ -143,7 +143,7 @@ impl ControllerState {
     pub fn list_partition_reassignments(
         &self,
         request: &ListPartitionReassignmentsRequest,
-    ) -> Outcome<ListPartitionReassignmentsResponse> {
+    ) -> ControllerResult<ListPartitionReassignmentsResponse> {
         let topics = &self.image().topics;
         let ongoing = match &request.topics {
             None => topics
@@ -161,7 +161,7 @@ impl ControllerState {
                 .collect(),
         };
         let response = ListPartitionReassignmentsResponse::default().with_error_message(None);
-        Outcome::of(Vec::new(), response.with_topics(ongoing))
+        ControllerResult::of(Vec::new(), response.with_topics(ongoing))
     }
 }
 

@@ -18,7 +18,7 @@ use super::context::ControllerContext;
 use super::heartbeats::BrokerIdAndEpoch;
 use super::liveness::HeartbeatConnection;
 use super::metrics::ControllerCounters;
-use super::state::{ControllerState, Inputs, Outcome};
+use super::state::{ControllerResult, ControllerState, Inputs};
 use super::worker::{ControllerEvent, ControllerOperation, ControllerWorker};
 use crate::config::KafkaConfig;
 use crate::io::clock::Clock;
@@ -244,7 +244,9 @@ impl ControllerService {
     pub async fn submit<T, Decide>(&self, context: &ControllerContext, decide: Decide) -> Result<T, ApiError>
     where
         T: Send + 'static,
-        Decide: FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
+        Decide: FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<ControllerResult<T>, ApiError>
+            + Send
+            + 'static,
     {
         let (reply, answer) = oneshot::channel::<Result<T, ApiError>>();
         // A decision only reads the state, so its panic need only fail its request. If it ended the node, the

@@ -10,7 +10,7 @@ use super::{ControllerLog, ControllerService, ControllerServiceConfig};
 use crate::config::KafkaConfig;
 use crate::controller::HeartbeatConnection;
 use crate::controller::context::ControllerContext;
-use crate::controller::state::{ControllerState, Inputs, Outcome};
+use crate::controller::state::{ControllerResult, ControllerState, Inputs};
 use crate::controller::test_support::*;
 use crate::io::clock::SystemClock;
 use crate::metadata::broker_lifecycle_manager::BrokerLifecycleManager;
@@ -478,7 +478,7 @@ fn heartbeat_that_waits_past_its_deadline_behind_long_work_keeps_the_session() {
         let long_work = tokio::spawn(async move {
             let work = move |_: &ControllerState, _: &mut Inputs<'_>| {
                 released.recv().ok();
-                Ok(Outcome::of(Vec::new(), ()))
+                Ok(ControllerResult::of(Vec::new(), ()))
             };
             busy.submit(&context(), work).await
         });
@@ -948,7 +948,9 @@ fn record_that_cannot_be_applied_never_reaches_the_log() {
         let before = raft.appended();
         let unknown_topic = MetadataRecord::RemoveTopic(Default::default());
         let refused = service
-            .submit(&context(), |_, _| Ok(Outcome::of(vec![(unknown_topic, 0)], ())))
+            .submit(&context(), |_, _| {
+                Ok(ControllerResult::of(vec![(unknown_topic, 0)], ()))
+            })
             .await;
         assert_eq!(raft.appended(), before);
         assert_eq!(refused.unwrap_err().code, ErrorCode::UnknownServerError);
@@ -1109,7 +1111,7 @@ async fn panic_in_a_decision_fails_its_request_and_any_other_stops_the_node() {
     let caller = context();
     let failed: Result<(), ApiError> = service.submit(&caller, |_, _| panic!("a bug")).await;
     assert_eq!(failed.unwrap_err().code, ErrorCode::UnknownServerError);
-    let read = || service.submit(&caller, |_, _| Ok(Outcome::of(Vec::new(), ())));
+    let read = || service.submit(&caller, |_, _| Ok(ControllerResult::of(Vec::new(), ())));
     read().await.unwrap();
 
     // The poisoned lock makes the worker's next call to raft panic.

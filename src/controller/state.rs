@@ -1,6 +1,6 @@
 //! The controller's state: the metadata image and, on the active controller, the brokers' sessions.
 //!
-//! Pure. A decision borrows the state and returns an [`Outcome`]. Only records change the image.
+//! Pure. A decision borrows the state and returns an [`ControllerResult`]. Only records change the image.
 //!
 //! The state keeps the committed image and one image for each batch that is not committed yet. Losing the
 //! leadership drops the latter. Images share their structure, so each costs only what its batch changed.
@@ -46,15 +46,15 @@ pub struct Inputs<'a> {
 
 /// The result of a decision. The response is sent when the records are committed.
 #[derive(Debug, PartialEq)]
-pub struct Outcome<T> {
+pub struct ControllerResult<T> {
     pub records: Vec<VersionedRecord>,
     /// If this is false, the records may be split into several batches.
     pub is_atomic: bool,
     pub response: T,
-    pub effects: Vec<Effect>,
+    pub effects: Vec<ControllerEffect>,
 }
 
-impl<T> Outcome<T> {
+impl<T> ControllerResult<T> {
     pub fn atomic(records: Vec<VersionedRecord>, response: T) -> Self {
         Self {
             records,
@@ -71,13 +71,13 @@ impl<T> Outcome<T> {
         }
     }
 
-    pub fn with_effects(mut self, effects: Vec<Effect>) -> Self {
+    pub fn with_effects(mut self, effects: Vec<ControllerEffect>) -> Self {
         self.effects = effects;
         self
     }
 
     /// Separates what is written from what is answered.
-    pub fn split(self) -> (Outcome<()>, T) {
+    pub fn split(self) -> (ControllerResult<()>, T) {
         let Self {
             records,
             is_atomic,
@@ -85,19 +85,19 @@ impl<T> Outcome<T> {
             effects,
         } = self;
         (
-            Outcome {
+            ControllerResult {
                 is_atomic,
-                ..Outcome::of(records, ()).with_effects(effects)
+                ..ControllerResult::of(records, ()).with_effects(effects)
             },
             response,
         )
     }
 
-    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Outcome<U> {
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> ControllerResult<U> {
         let is_atomic = self.is_atomic;
-        Outcome {
+        ControllerResult {
             is_atomic,
-            ..Outcome::of(self.records, convert(self.response)).with_effects(self.effects)
+            ..ControllerResult::of(self.records, convert(self.response)).with_effects(self.effects)
         }
     }
 
@@ -109,7 +109,7 @@ impl<T> Outcome<T> {
 
 /// A change of the heartbeat state. It is applied once raft has accepted the decision's records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Effect {
+pub enum ControllerEffect {
     Register {
         broker_id: i32,
         fenced: bool,
@@ -394,13 +394,13 @@ impl ControllerState {
     }
 
     /// `end_offset` is the last offset that has been written, including the decision's own records.
-    pub fn apply_effects(&mut self, effects: Vec<Effect>, end_offset: i64) {
+    pub fn apply_effects(&mut self, effects: Vec<ControllerEffect>, end_offset: i64) {
         let Some(heartbeats) = &mut self.heartbeats else {
             return;
         };
         for effect in effects {
             match effect {
-                Effect::Register {
+                ControllerEffect::Register {
                     broker_id,
                     fenced,
                     is_new_incarnation,
@@ -410,17 +410,17 @@ impl ControllerState {
                     }
                     heartbeats.register(broker_id, fenced);
                 }
-                Effect::Touch {
+                ControllerEffect::Touch {
                     broker_id,
                     fenced,
                     metadata_offset,
                 } => heartbeats.touch(broker_id, fenced, metadata_offset),
-                Effect::ControlledShutdown { broker_id } => {
+                ControllerEffect::ControlledShutdown { broker_id } => {
                     heartbeats.maybe_set_controlled_shutdown_offset(broker_id, end_offset);
                 }
-                Effect::Fence { broker_id } => heartbeats.fence(broker_id),
-                Effect::EndSession(broker) => heartbeats.end_session(broker),
-                Effect::Remove { broker_id } => heartbeats.remove(broker_id),
+                ControllerEffect::Fence { broker_id } => heartbeats.fence(broker_id),
+                ControllerEffect::EndSession(broker) => heartbeats.end_session(broker),
+                ControllerEffect::Remove { broker_id } => heartbeats.remove(broker_id),
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::context::ControllerContext;
-use super::state::{ControllerState, ControllerStateConfig, Inputs, Outcome};
+use super::state::{ControllerResult, ControllerState, ControllerStateConfig, Inputs};
 use crate::config::KafkaConfig;
 use crate::metadata::PartitionRegistration;
 use crate::protocol::messages::alter_partition_reassignments_request::{
@@ -142,7 +142,11 @@ impl Fixture {
     /// Decides, writes, commits; the records and the response.
     pub fn run<T>(
         &mut self,
-        decide: impl FnOnce(&ControllerState, &mut Inputs<'_>, &ControllerContext) -> Result<Outcome<T>, ApiError>,
+        decide: impl FnOnce(
+            &ControllerState,
+            &mut Inputs<'_>,
+            &ControllerContext,
+        ) -> Result<ControllerResult<T>, ApiError>,
     ) -> Result<(Vec<VersionedRecord>, T), ApiError> {
         let kraft_version = std::cell::Cell::new(self.kraft_version);
         let mut inputs = Inputs {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::context::ControllerContext;
 use super::placement::{self, ControllerRandom, UsableBroker};
-use super::state::{ControllerState, Inputs, Outcome, check_batch_size};
+use super::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
 use super::topic_name;
 use crate::config::describe::{self, DescribedConfig};
 use crate::config::{KafkaConfig, topic_config};
@@ -52,7 +52,7 @@ impl ControllerState {
         &self,
         inputs: &mut Inputs<'_>,
         request: &CreateTopicsRequest,
-    ) -> Result<Outcome<CreateTopicsResponse>, ApiError> {
+    ) -> Result<ControllerResult<CreateTopicsResponse>, ApiError> {
         let names = Deduplicated::of(request.topics.iter().map(|topic| topic.name.as_str()));
         let creatable: Vec<&CreatableTopic> = request
             .topics
@@ -84,7 +84,7 @@ impl ControllerState {
             response.topics.push(topic_error(name, &error));
         }
         check_batch_size(&records)?;
-        let outcome = Outcome::atomic(records, response);
+        let outcome = ControllerResult::atomic(records, response);
         Ok(if request.validate_only {
             outcome.without_records()
         } else {
@@ -396,7 +396,7 @@ impl ControllerState {
         &self,
         context: &ControllerContext,
         request: &DeleteTopicsRequest,
-    ) -> Result<Outcome<DeleteTopicsResponse>, ApiError> {
+    ) -> Result<ControllerResult<DeleteTopicsResponse>, ApiError> {
         if !self.config.config.delete_topic_enable {
             return Err(if context.api_version < 3 {
                 ApiError::new(ErrorCode::InvalidRequest, "Topic deletion is disabled.")
@@ -418,7 +418,7 @@ impl ControllerState {
         check_batch_size(&records)?;
         let mut response = DeleteTopicsResponse::default();
         response.responses = responses;
-        Ok(Outcome::atomic(records, response))
+        Ok(ControllerResult::atomic(records, response))
     }
 
     /// Returns the topics to delete, and adds an error to `responses` for each invalid entry.
@@ -488,7 +488,7 @@ impl ControllerState {
         &self,
         inputs: &mut Inputs<'_>,
         request: &CreatePartitionsRequest,
-    ) -> Result<Outcome<CreatePartitionsResponse>, ApiError> {
+    ) -> Result<ControllerResult<CreatePartitionsResponse>, ApiError> {
         let names = Deduplicated::of(request.topics.iter().map(|topic| topic.name.as_str()));
         let topics: Vec<&CreatePartitionsTopic> = request
             .topics
@@ -509,7 +509,7 @@ impl ControllerState {
         check_batch_size(&records)?;
         let mut response = CreatePartitionsResponse::default();
         response.results = results;
-        let outcome = Outcome::atomic(records, response);
+        let outcome = ControllerResult::atomic(records, response);
         Ok(if request.validate_only {
             outcome.without_records()
         } else {

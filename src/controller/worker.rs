@@ -15,7 +15,7 @@ use super::heartbeats::BrokerIdAndEpoch;
 use super::metrics::ControllerCounters;
 use super::placement::ControllerRandom;
 use super::service::{ControllerLog, ControllerServiceConfig};
-use super::state::{ControllerState, ControllerStateConfig, Inputs, MAX_RECORDS_PER_BATCH, Outcome};
+use super::state::{ControllerResult, ControllerState, ControllerStateConfig, Inputs, MAX_RECORDS_PER_BATCH};
 use crate::io::clock::Clock;
 use crate::metadata::{MetadataDelta, MetadataProvenance};
 use crate::protocol::records::metadata::NoOpRecord;
@@ -45,8 +45,10 @@ pub enum ControllerEvent {
 
 /// Sends a response that was already decided, or the error that kept its records from being committed.
 type Respond = Box<dyn FnOnce(Result<(), ApiError>) + Send>;
-type Decide =
-    Box<dyn FnOnce(Result<(&ControllerState, &mut Inputs<'_>), ApiError>) -> Option<Outcome<Respond>> + Send>;
+type Decide = Box<
+    dyn FnOnce(Result<(&ControllerState, &mut Inputs<'_>), ApiError>) -> Option<ControllerResult<Respond>>
+        + Send,
+>;
 
 /// A request of any type.
 pub struct ControllerOperation {
@@ -57,7 +59,9 @@ pub struct ControllerOperation {
 impl ControllerOperation {
     pub fn new<T: Send + 'static>(
         deadline_ms: Option<i64>,
-        decide: impl FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
+        decide: impl FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<ControllerResult<T>, ApiError>
+        + Send
+        + 'static,
         respond: impl FnOnce(Result<T, ApiError>) + Send + 'static,
     ) -> Self {
         let decide: Decide =
@@ -352,7 +356,7 @@ impl ControllerWorker {
     }
 
     /// Appends the records of a decision and applies its effects. An error may have ended the leadership.
-    fn write(&mut self, outcome: Outcome<()>) -> Result<(), ApiError> {
+    fn write(&mut self, outcome: ControllerResult<()>) -> Result<(), ApiError> {
         let batch_size = if outcome.is_atomic {
             usize::MAX
         } else {
@@ -446,7 +450,7 @@ impl ControllerWorker {
             }
         }
         let is_full_round = records.len() == ELECTIONS_PER_ROUND_MAX;
-        if self.write(Outcome::of(records, ())).is_ok() && is_full_round {
+        if self.write(ControllerResult::of(records, ())).is_ok() && is_full_round {
             delay_ms = ELECTION_ROUND_PAUSE_MS;
         }
         if let Some((due_ms, _)) = self.timers.first_mut() {

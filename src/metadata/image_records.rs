@@ -6,7 +6,7 @@ use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::client_quota_record::EntityData;
 use crate::protocol::records::metadata::{
     AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord, FeatureLevelRecord,
-    MetadataRecord, ProducerIdsRecord, TopicRecord, UserScramCredentialRecord,
+    ProducerIdsRecord, TopicRecord, UserScramCredentialRecord,
 };
 
 use super::acls::AclsImage;
@@ -19,9 +19,7 @@ use super::image::MetadataImage;
 use super::metadata_version::MetadataVersion;
 use super::scram::ScramImage;
 use super::topics::TopicsImage;
-
-/// A record and the version it is written in.
-pub type VersionedRecord = (MetadataRecord, i16);
+pub use crate::raft::VersionedRecord;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())

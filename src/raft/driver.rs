@@ -19,7 +19,7 @@ use tokio::sync::{oneshot, watch};
 use super::client::RaftShared;
 use super::delivery::CommitDelivery;
 use super::metadata_log::{MetadataLog, Retention};
-use super::node::{Input, LogView, Now, Output, RaftNode, Token};
+use super::node::{Input, LogView, Now, Output, RaftNode, ResponseToken};
 use super::quorum_state_file::QuorumStateFile;
 use super::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult};
 use super::snapshot::PartialSnapshot;
@@ -58,7 +58,7 @@ pub struct RaftDriver {
     /// The content of `quorum-state`, until the first turn.
     stored: Option<ElectionState>,
     delivery: CommitDelivery,
-    unanswered: HashMap<Token, (RaftRequest, oneshot::Sender<RaftResponse>)>,
+    unanswered: HashMap<ResponseToken, (RaftRequest, oneshot::Sender<RaftResponse>)>,
     next_token: u64,
     outgoing: Vec<OutgoingRequest>,
     download: Option<PartialSnapshot>,
@@ -231,7 +231,7 @@ impl RaftDriver {
             RaftCommand::Resign { epoch } => self.step(Input::Resign { epoch })?,
             RaftCommand::Request(request, sender) => {
                 self.next_token += 1;
-                let token = Token(self.next_token);
+                let token = ResponseToken(self.next_token);
                 self.unanswered.insert(token, (request.clone(), sender));
                 self.step(Input::Request(token, request))?;
             }

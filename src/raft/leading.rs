@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::BOOTSTRAP_SNAPSHOT_ID;
 use super::control::ControlRecord;
 use super::leader::LeaderState;
-use super::node::{LogView, Output, RaftNode, Token};
+use super::node::{LogView, Output, RaftNode, ResponseToken};
 use super::rpc::{
     CurrentLeader, FetchAnswer, FetchContent, MetadataFetch, QuorumDescription, RaftResponse, SnapshotFetch,
 };
@@ -20,7 +20,7 @@ const PARKED_FETCHES_MAX: usize = 10_000;
 /// A fetch that waits for an append or a new high watermark.
 #[derive(Debug)]
 pub(super) struct ParkedFetch {
-    token: Token,
+    token: ResponseToken,
     request: MetadataFetch,
     pub(super) deadline_ms: i64,
 }
@@ -147,7 +147,7 @@ impl RaftNode {
         }
     }
 
-    pub(super) fn on_fetch(&mut self, token: Token, request: MetadataFetch, log: &dyn LogView) {
+    pub(super) fn on_fetch(&mut self, token: ResponseToken, request: MetadataFetch, log: &dyn LogView) {
         let content = self.fetch_content(&request, log);
         let mut has_committed = false;
         // A negative id belongs to a tool that only reads.
@@ -192,7 +192,12 @@ impl RaftNode {
         }
     }
 
-    fn answer_fetch(&mut self, token: Token, content: Result<FetchContent, ErrorCode>, log: &dyn LogView) {
+    fn answer_fetch(
+        &mut self,
+        token: ResponseToken,
+        content: Result<FetchContent, ErrorCode>,
+        log: &dyn LogView,
+    ) {
         let (error, high_watermark, content) = match content {
             Ok(content) => (
                 ErrorCode::None,

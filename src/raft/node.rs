@@ -30,7 +30,7 @@ pub struct Now {
 
 /// Identifies a received request until it is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Token(pub u64);
+pub struct ResponseToken(pub u64);
 
 /// What the state machine reads of the log and its snapshots.
 pub trait LogView {
@@ -52,7 +52,7 @@ pub enum Input {
     /// The only input that yields `Output::Send`. The driver gives it after it has executed every `Flush`,
     /// because a fetch from offset n tells the leader that everything below n is on disk.
     SendRequests,
-    Request(Token, RaftRequest),
+    Request(ResponseToken, RaftRequest),
     Answered(RequestId, SendResult),
     /// These records were written at these offsets. `Appended` or `Replicated` follows.
     ControlRecordsWritten(Vec<(i64, ControlRecord)>),
@@ -114,7 +114,7 @@ pub enum Output {
         leader: LeaderAndEpoch,
         epoch_start_offset: Option<i64>,
     },
-    Answer(Token, RaftResponse),
+    Answer(ResponseToken, RaftResponse),
     Send(OutgoingRequest),
 }
 
@@ -249,7 +249,7 @@ impl RaftNode {
         }
     }
 
-    fn on_request(&mut self, token: Token, request: RaftRequest, log: &dyn LogView) {
+    fn on_request(&mut self, token: ResponseToken, request: RaftRequest, log: &dyn LogView) {
         if request
             .cluster_id()
             .is_some_and(|id| id != self.config.cluster_id)
@@ -374,7 +374,7 @@ impl RaftNode {
         self.outputs.push(output);
     }
 
-    pub(super) fn answer(&mut self, token: Token, response: RaftResponse) {
+    pub(super) fn answer(&mut self, token: ResponseToken, response: RaftResponse) {
         self.output(Output::Answer(token, response));
     }
 

@@ -182,7 +182,7 @@ fn fetch_error(error: ErrorCode) -> RaftResponse {
     })
 }
 
-const TOKEN: Token = Token(9);
+const TOKEN: ResponseToken = ResponseToken(9);
 
 fn request_of(request: RaftRequest) -> Input {
     Input::Request(TOKEN, request)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::Endpoint;
 use super::control::ControlRecord;
-use super::node::{LogView, Output, RaftNode, Token};
+use super::node::{LogView, Output, RaftNode, ResponseToken};
 use super::outbox::{Lane, RequestPurpose};
 use super::rpc::{AddVoter, RaftRequest, RaftResponse, RemoveVoter, SendFailure, SendResult, UpdateVoter};
 use super::state::{LeaderContact, QuorumRole};
@@ -19,7 +19,7 @@ use crate::protocol::{ApiError, ErrorCode};
 #[derive(Debug)]
 pub(super) struct VoterChange {
     /// The request, until it is answered.
-    token: Option<Token>,
+    token: Option<ResponseToken>,
     pub(super) deadline_ms: i64,
     stage: VoterChangeStage,
 }
@@ -100,7 +100,7 @@ impl RaftNode {
             .any(|endpoint| endpoint.name == self.config.listener_name)
     }
 
-    pub(super) fn on_add_voter(&mut self, token: Token, request: AddVoter) {
+    pub(super) fn on_add_voter(&mut self, token: ResponseToken, request: AddVoter) {
         if let Err(error) = self.validate_add_voter(&request) {
             return self.answer(token, RaftResponse::VoterChange(Err(error)));
         }
@@ -206,7 +206,7 @@ impl RaftNode {
         })
     }
 
-    pub(super) fn on_remove_voter(&mut self, token: Token, request: &RemoveVoter) {
+    pub(super) fn on_remove_voter(&mut self, token: ResponseToken, request: &RemoveVoter) {
         let deadline_ms = self.now.monotonic_ms + self.config.request_timeout_ms;
         match self.voters_without(request.voter) {
             Ok(voters) => self.write_voters(voters, Some(token), deadline_ms),
@@ -259,7 +259,7 @@ impl RaftNode {
         Ok(())
     }
 
-    fn write_voters(&mut self, voters: VoterSet, token: Option<Token>, deadline_ms: i64) {
+    fn write_voters(&mut self, voters: VoterSet, token: Option<ResponseToken>, deadline_ms: i64) {
         self.voter_change = Some(VoterChange {
             token,
             deadline_ms,

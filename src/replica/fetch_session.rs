@@ -116,7 +116,7 @@ pub enum FetchContext {
 
 /// One partition's request and result.
 #[derive(Debug, Clone)]
-pub struct FetchAnswer {
+pub struct SessionResponse {
     pub partition: SessionPartition,
     pub request: FetchPartition,
     pub data: FetchPartitionData,
@@ -365,14 +365,14 @@ impl FetchSessionShard {
         &mut self,
         privileged: bool,
         uses_topic_ids: bool,
-        answers: &[FetchAnswer],
+        answers: &[SessionResponse],
         random: &mut dyn FnMut() -> u32,
         now_ms: i64,
     ) -> i32 {
         if self.partitions + answers.len() > SHARD_PARTITIONS_MAX {
             self.evict_unused(now_ms);
         }
-        let is_cacheable = |answer: &FetchAnswer| answer.partition.is_cacheable();
+        let is_cacheable = |answer: &SessionResponse| answer.partition.is_cacheable();
         if self.partitions + answers.len() > SHARD_PARTITIONS_MAX || !answers.iter().all(is_cacheable) {
             return INVALID_SESSION_ID;
         }
@@ -413,8 +413,8 @@ impl FetchSessionShard {
         &mut self,
         session_id: i32,
         epoch: i32,
-        answers: &mut Vec<FetchAnswer>,
-    ) -> Result<Vec<FetchAnswer>, SessionError> {
+        answers: &mut Vec<SessionResponse>,
+    ) -> Result<Vec<SessionResponse>, SessionError> {
         let mut quiet = Vec::new();
         // If the session was evicted during the request, the response holds all that was read, as in Kafka.
         let Some(session) = self.sessions.get_mut(&session_id) else {

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::replica::FetchParams;
-use crate::replica::fetch_session::{FetchAnswer, FetchSessionShard, INVALID_SESSION_ID, SHARDS, shard_of};
+use crate::replica::fetch_session::{
+    FetchSessionShard, INVALID_SESSION_ID, SHARDS, SessionResponse, shard_of,
+};
 use crate::replica::idle_partitions::IdlePartitions;
 
 pub struct FetchSessionCache {
@@ -37,7 +39,7 @@ impl FetchSessionCache {
         &self,
         params: &FetchParams,
         uses_topic_ids: bool,
-        answers: &[FetchAnswer],
+        answers: &[SessionResponse],
         now_ms: i64,
     ) -> i32 {
         let shard = &self.shards[self.next_shard.fetch_add(1, Ordering::Relaxed) % self.shards.len()];

@@ -55,8 +55,8 @@ fn with_records(high_watermark: i64) -> FetchPartitionData {
     }
 }
 
-fn answer(partition: SessionPartition, data: FetchPartitionData) -> FetchAnswer {
-    FetchAnswer {
+fn answer(partition: SessionPartition, data: FetchPartitionData) -> SessionResponse {
+    SessionResponse {
         partition,
         request: from(0),
         data,

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::replica::fetch_session::{FetchAnswer, SessionPartition};
+use crate::replica::fetch_session::{SessionPartition, SessionResponse};
 use crate::replica::purgatory::WatchGuard;
 use crate::replica::{FetchPartition, PartitionKey, ReplicaManager};
 
@@ -81,9 +81,9 @@ impl IdlePartitions {
     }
 
     /// Parks those of the `quiet` partitions in which the follower has every record and the newest offsets.
-    pub fn park(&self, manager: &ReplicaManager, quiet: &[FetchAnswer]) {
+    pub fn park(&self, manager: &ReplicaManager, quiet: &[SessionResponse]) {
         let mut parked = self.parked.lock();
-        for FetchAnswer {
+        for SessionResponse {
             partition,
             request,
             data,

@@ -9,7 +9,7 @@ use crate::replica::test_support::*;
 fn idle_partition_is_skipped_until_a_full_read_or_an_append() {
     let brokers = Brokers::with_isr(&[1, 2]);
     let (manager, params, fetch) = (&brokers.node(1).manager, follower(2, 0), [fetch_from("t", 0)]);
-    let answers = [FetchAnswer {
+    let answers = [SessionResponse {
         partition: SessionPartition {
             topic_id: id(0),
             topic: Some("t".into()),

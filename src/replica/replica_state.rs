@@ -64,7 +64,7 @@ pub struct PartitionState {
     /// The leader epochs of the last leadership that ended, and the high watermark at its end.
     previous_leadership: Option<(RangeInclusive<i32>, i64)>,
     /// Empty unless this broker leads.
-    followers: Vec<FollowerState>,
+    followers: Vec<FollowerProgress>,
     lag_time_max_ms: i64,
 }
 
@@ -143,7 +143,7 @@ impl PartitionState {
             .retain(|follower| registration.replicas.contains(&follower.replica_id));
         for &id in &registration.replicas {
             if id != registration.leader && self.follower(id).is_none() {
-                self.followers.push(FollowerState::new(id));
+                self.followers.push(FollowerProgress::new(id));
             }
         }
         let leadership = self.leadership.get_or_insert(Leadership {
@@ -222,13 +222,13 @@ impl PartitionState {
         self.isr.contains(&replica_id) || self.proposed_members().iter().any(|(id, _)| *id == replica_id)
     }
 
-    pub fn follower(&self, replica_id: i32) -> Option<&FollowerState> {
+    pub fn follower(&self, replica_id: i32) -> Option<&FollowerProgress> {
         self.followers
             .iter()
             .find(|follower| follower.replica_id == replica_id)
     }
 
-    pub fn follower_mut(&mut self, replica_id: i32) -> Option<&mut FollowerState> {
+    pub fn follower_mut(&mut self, replica_id: i32) -> Option<&mut FollowerProgress> {
         self.followers
             .iter_mut()
             .find(|follower| follower.replica_id == replica_id)
@@ -248,7 +248,7 @@ impl PartitionState {
 
     /// A follower may join the ISR unless it is fenced, shutting down or withdrawn, or its last fetch came
     /// from another incarnation than the registered one (KIP-841, KIP-903).
-    fn is_eligible(&self, follower: &FollowerState, cluster: &ClusterImage) -> bool {
+    fn is_eligible(&self, follower: &FollowerProgress, cluster: &ClusterImage) -> bool {
         let is_active = cluster.broker(follower.replica_id).is_some_and(|broker| {
             broker.is_active() && [UNKNOWN_BROKER_EPOCH, broker.epoch].contains(&follower.broker_epoch)
         });
@@ -270,7 +270,7 @@ impl PartitionState {
         if self.is_under_min_isr(min_insync_replicas) {
             return None;
         }
-        let is_about_to_join = |follower: &FollowerState| {
+        let is_about_to_join = |follower: &FollowerProgress| {
             follower.is_caught_up(log_end.message_offset, now_ms, self.lag_time_max_ms)
                 && self.is_eligible(follower, cluster)
         };
@@ -390,7 +390,7 @@ impl PartitionState {
 
 /// What the leader knows of one follower (Kafka's `Replica`). Offsets are -1 until it has fetched.
 #[derive(Debug, Clone)]
-pub struct FollowerState {
+pub struct FollowerProgress {
     pub replica_id: i32,
     pub broker_epoch: i64,
     pub log_start_offset: i64,
@@ -404,7 +404,7 @@ pub struct FollowerState {
     last_caught_up_ms: Option<i64>,
 }
 
-impl FollowerState {
+impl FollowerProgress {
     fn new(replica_id: i32) -> Self {
         Self {
             replica_id,

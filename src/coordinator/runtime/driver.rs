@@ -50,7 +50,7 @@ pub enum ShardEvent<S: CoordinatorShard> {
 }
 
 /// The parts of an operation that wait for its records to be committed.
-struct Waiter<S: CoordinatorShard> {
+struct CommitWaiter<S: CoordinatorShard> {
     pending: Option<S::Pending>,
     answer: Option<Completion>,
     /// The operation's parked reply, which is dropped if the operation fails.
@@ -61,7 +61,7 @@ struct Waiter<S: CoordinatorShard> {
 struct AwaitingCommit<S: CoordinatorShard> {
     offset: i64,
     deadline_ms: i64,
-    waiting: Vec<Waiter<S>>,
+    waiting: Vec<CommitWaiter<S>>,
 }
 
 /// A key and a value.
@@ -72,7 +72,7 @@ struct OpenBatch<S: CoordinatorShard> {
     transaction: Option<TransactionalAppend>,
     records: Vec<EncodedRecord>,
     size: usize,
-    waiting: Vec<Waiter<S>>,
+    waiting: Vec<CommitWaiter<S>>,
 }
 
 /// The log has records that the shard has not seen, so the shard must be loaded again.
@@ -105,7 +105,7 @@ pub struct ShardDriver<S: CoordinatorShard> {
     parked: HashMap<Token, oneshot::Sender<S::Reply>>,
     batch: Option<OpenBatch<S>>,
     deferred: VecDeque<AwaitingCommit<S>>,
-    completions: VecDeque<(Waiter<S>, Result<(), ErrorCode>)>,
+    completions: VecDeque<(CommitWaiter<S>, Result<(), ErrorCode>)>,
     committed: i64,
     written: i64,
     next: i64,
@@ -261,12 +261,12 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         self.completions.extend(waiters.map(|waiter| (waiter, result)));
     }
 
-    fn complete(&mut self, waiting: Vec<Waiter<S>>, result: Result<(), ErrorCode>) {
+    fn complete(&mut self, waiting: Vec<CommitWaiter<S>>, result: Result<(), ErrorCode>) {
         self.completions
             .extend(waiting.into_iter().map(|waiting| (waiting, result)));
     }
 
-    fn notify(&mut self, waiting: Waiter<S>, result: Result<(), ErrorCode>) {
+    fn notify(&mut self, waiting: CommitWaiter<S>, result: Result<(), ErrorCode>) {
         if let Some(pending) = waiting.pending {
             let context = self.operation_context();
             let outcome = self.shard.on_appended(&context, pending, result);
@@ -312,7 +312,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     /// Runs an operation's effects at once, and adds its records to the batch.
     fn apply(&mut self, outcome: Outcome<S, Option<Completion>>, parked: Option<Token>) {
         self.run_effects(outcome.effects);
-        let waiting = Waiter {
+        let waiting = CommitWaiter {
             pending: outcome.pending,
             answer: outcome.response,
             parked,
@@ -346,7 +346,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
     }
 
     /// An operation without records may have read uncommitted state, so it waits too.
-    fn wait_for_earlier_records(&mut self, waiting: Waiter<S>) {
+    fn wait_for_earlier_records(&mut self, waiting: CommitWaiter<S>) {
         if waiting.pending.is_none() && waiting.answer.is_none() {
             // The operation was a timer, or it was refused and has already responded.
             self.forget_parked(waiting.parked);
@@ -361,7 +361,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
         }
     }
 
-    fn defer(&mut self, waiting: Vec<Waiter<S>>) {
+    fn defer(&mut self, waiting: Vec<CommitWaiter<S>>) {
         let deadline_ms = self.clock.monotonic_ms() + self.config.write_timeout_ms;
         self.deferred.push_back(AwaitingCommit {
             offset: self.written,
@@ -494,7 +494,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
 
     /// Appends the open batch and then a transaction marker, and applies the marker.
     fn end_transaction(&mut self, end: TransactionEnd, answer: Completion) {
-        let waiting = Waiter {
+        let waiting = CommitWaiter {
             pending: None,
             answer: Some(answer),
             parked: None,

@@ -25,7 +25,7 @@ pub enum LoadError {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LoadedLog {
+pub struct LoadResult {
     /// Offset after the last record of the log.
     pub end_offset: i64,
     pub high_watermark: i64,
@@ -39,12 +39,12 @@ pub fn load<S: CoordinatorShard>(
     topic_partition: &TopicPartition,
     buffer_bytes: usize,
     is_stopped: &dyn Fn() -> bool,
-) -> Result<LoadedLog, LoadError> {
+) -> Result<LoadResult, LoadError> {
     let offsets = |log: &dyn PartitionLog| {
         log.leader_offsets(topic_partition)
             .map_err(|error| LoadError::Log(error_code(&error)))
     };
-    let mut loaded = LoadedLog {
+    let mut loaded = LoadResult {
         end_offset: offsets(log)?.log_start_offset,
         high_watermark: 0,
         records: 0,

@@ -20,7 +20,7 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 
 use super::RuntimeConfig;
 use super::driver::{ShardDriver, ShardEvent};
-use super::loader::{LoadError, LoadedLog, load};
+use super::loader::{LoadError, LoadResult, load};
 use super::log::{PartitionLog, error_code};
 use super::shard::{CoordinatorShard, TopicChanges};
 use crate::coordinator::futures::without_panic;
@@ -302,7 +302,11 @@ impl<S: CoordinatorShard> PartitionTask<S> {
         Ok(())
     }
 
-    async fn load(&self, leader_epoch: i32, term: Arc<CoordinatorTerm>) -> Result<(S, LoadedLog), LoadError> {
+    async fn load(
+        &self,
+        leader_epoch: i32,
+        term: Arc<CoordinatorTerm>,
+    ) -> Result<(S, LoadResult), LoadError> {
         let _permit = self.environment.loads.acquire().await;
         let (environment, partition) = (self.environment.clone(), self.partition.clone());
         let loading = tokio::task::spawn_blocking(move || {

@@ -19,7 +19,7 @@ use crate::protocol::ErrorCode;
 use crate::raft::RaftError;
 use crate::raft::control::ControlRecord;
 use crate::raft::metadata_log::response_limit;
-use crate::raft::node::{Input, LogView, Now, Output, Token};
+use crate::raft::node::{Input, LogView, Now, Output, ResponseToken};
 use crate::raft::records::{self, MAX_BATCH_SIZE_BYTES};
 use crate::raft::rpc::{FetchContent, RaftRequest, RaftResponse, SnapshotSlice};
 use crate::raft::snapshot::PartialSnapshot;
@@ -180,7 +180,7 @@ impl RaftDriver {
     /// Reads the bytes in the same step in which the state machine has checked the fetch. After a truncation
     /// in between, the follower would get a tail that does not continue its log, and no later check would
     /// notice.
-    fn answer(&mut self, token: Token, mut response: RaftResponse) {
+    fn answer(&mut self, token: ResponseToken, mut response: RaftResponse) {
         let Some((request, sender)) = self.unanswered.remove(&token) else {
             return;
         };

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::process::Process;
 use super::world::{World, sleep_ms, within_ms};
 use crate::controller::ControllerServiceConfig;
-use crate::controller::state::{ControllerState, Inputs, Outcome};
+use crate::controller::state::{ControllerResult, ControllerState, Inputs};
 use crate::controller::test_support::{CLUSTER_ID, directory_of, feature_level};
 use crate::controller::worker::{ControllerEvent, ControllerOperation, ControllerWorker};
 use crate::log::{LogManager, LogManagerConfig};
@@ -223,7 +223,9 @@ impl Process {
     pub async fn ask_controller<T: Send + 'static>(
         &self,
         heartbeat: Option<(i32, i64)>,
-        decide: impl FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<Outcome<T>, ApiError> + Send + 'static,
+        decide: impl FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<ControllerResult<T>, ApiError>
+        + Send
+        + 'static,
     ) -> Result<T, ApiError> {
         let active = self
             .control

@@ -19,9 +19,9 @@ struct RawCommit<'a> {
     value: Option<OffsetAndMetadata>,
 }
 
-struct FieldReader<'a>(&'a [u8]);
+struct OffsetRecordReader<'a>(&'a [u8]);
 
-impl<'a> FieldReader<'a> {
+impl<'a> OffsetRecordReader<'a> {
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;
@@ -71,7 +71,7 @@ impl<'a> FieldReader<'a> {
 
 /// Returns `None` if the record is not an offset commit of a common form.
 fn parse<'a>(record_offset: i64, key: &'a [u8], value: Option<&'a [u8]>) -> Option<RawCommit<'a>> {
-    let mut fields = FieldReader(key);
+    let mut fields = OffsetRecordReader(key);
     if fields.i16()? != OFFSET_COMMIT_KEY {
         return None;
     }
@@ -90,7 +90,7 @@ fn parse<'a>(record_offset: i64, key: &'a [u8], value: Option<&'a [u8]>) -> Opti
 }
 
 fn parse_value(record_offset: i64, value: &[u8]) -> Option<OffsetAndMetadata> {
-    let mut fields = FieldReader(value);
+    let mut fields = OffsetRecordReader(value);
     let version = fields.i16()?;
     if !(0..=4).contains(&version) {
         return None;
