@@ -27,7 +27,7 @@ def tool(main_class, *arguments, data=None, code=0, timeout=90):
     """Runs a tool against the node; returns what it printed (errors after the output)."""
     done = subprocess.run(
         servers.java_command(TOOLS + main_class, *arguments, libs=os.environ["APACHE_LIBS"], heap="256m",
-                             jvm_flags=["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"]),
+                             jvm_flags=jvm.quick_flags()),
         input=data, capture_output=True, text=True, timeout=timeout)
     printed = done.stdout + done.stderr
     if code is not None and done.returncode != code:

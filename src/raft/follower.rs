@@ -18,6 +18,7 @@ use crate::protocol::ErrorCode;
 
 /// How long the leader may hold a fetch for which it has nothing new. Kafka uses the same constant.
 const FETCH_MAX_WAIT_MS: i64 = 500;
+const NO_REPLICA_ID: i32 = -1;
 
 impl RaftNode {
     /// Asks all bootstrap servers and voters at once, so that a silent one delays nothing.
@@ -29,7 +30,13 @@ impl RaftNode {
         });
         for endpoint in endpoints {
             self.send(RequestPurpose::FindLeader, endpoint, |node| {
-                node.fetch_request(0, log)
+                let mut fetch = node.fetch(0, log);
+                // The records of this answer are not used. So a leader that is reached only in this way
+                // must not count this node as a follower, or it would never resign.
+                if matches!(node.role, QuorumRole::Follower(_)) {
+                    fetch.replica.id = NO_REPLICA_ID;
+                }
+                RaftRequest::Fetch(fetch)
             });
         }
     }
@@ -48,9 +55,11 @@ impl RaftNode {
                 snapshot_id,
                 position,
             }),
-            None if contact == LeaderContact::Alive => node.fetch_request(node.fetch_max_wait_ms(), log),
+            None if contact == LeaderContact::Alive => {
+                RaftRequest::Fetch(node.fetch(node.fetch_max_wait_ms(), log))
+            }
             // This node grants pre-votes until a fetch has succeeded, so it wants the answer at once.
-            None => node.fetch_request(0, log),
+            None => RaftRequest::Fetch(node.fetch(0, log)),
         });
         if contact == LeaderContact::Lost {
             self.look_for_leader(log);
@@ -63,9 +72,9 @@ impl RaftNode {
             .max(1)
     }
 
-    fn fetch_request(&self, max_wait_ms: i64, log: &dyn LogView) -> RaftRequest {
+    fn fetch(&self, max_wait_ms: i64, log: &dyn LogView) -> MetadataFetch {
         let end = log.end_offset();
-        RaftRequest::Fetch(MetadataFetch {
+        MetadataFetch {
             cluster_id: self.cluster_id(),
             replica: self.local,
             max_wait_ms: max_wait_ms as i32,
@@ -74,7 +83,7 @@ impl RaftNode {
             fetch_offset: end.offset,
             last_fetched_epoch: end.epoch,
             high_watermark: self.high_watermark.unwrap_or(-1),
-        })
+        }
     }
 
     pub(super) fn on_fetch_failed(&mut self, result: &SendResult) {

@@ -33,6 +33,8 @@ pub(super) struct RaftTransport {
     connector: Connector,
     runtime: Handle,
     timeout: Duration,
+    /// The id of this node if it is only a broker, which can never be the leader.
+    broker_id: Option<i32>,
     nodes: Mutex<HashMap<Address, RemoteNode>>,
 }
 
@@ -42,6 +44,7 @@ impl RaftTransport {
             connector: connector.with_client_id(format!("raft-client-{}", config.node_id)),
             runtime: runtime.clone(),
             timeout: Duration::from_millis(config.request_timeout_ms.unsigned_abs()),
+            broker_id: (!config.is_controller).then_some(config.node_id),
             nodes: Mutex::default(),
         }
     }
@@ -71,6 +74,14 @@ impl RaftTransport {
                 Some("it belongs to a cluster with another cluster.id".to_owned())
             }
             Ok(RaftResponse::Failed(error)) => Some(format!("it answered {error}")),
+            Ok(response) if response.error() == ErrorCode::UnknownTopicId => {
+                Some("this is the port of a broker, not of a controller".to_owned())
+            }
+            Ok(RaftResponse::Fetch(answer))
+                if self.broker_id.is_some() && answer.leader.leader_id == self.broker_id =>
+            {
+                Some("the active controller has the same node.id as this broker".to_owned())
+            }
             Ok(_) | Err(ClientError::UnsupportedVersion { .. }) => None,
             Err(error) => Some(error.to_string()),
         };

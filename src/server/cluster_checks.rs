@@ -4,6 +4,7 @@ use crate::config::KafkaConfig;
 use crate::metadata::MetadataImage;
 use crate::metadata::features::SUPPORTED_FEATURES;
 use crate::protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use crate::raft::{ReplicaKey, VoterSet};
 
 /// Describes the finalized features that kavka does not serve and how to switch them off.
 ///
@@ -34,8 +35,14 @@ pub(crate) fn unserved_features<'a>(
 }
 
 /// Returns a warning for each replication factor that keeps topics from being created on first use.
-pub(super) fn replication_factor_warnings(config: &KafkaConfig, image: &MetadataImage) -> Vec<String> {
-    let brokers = i32::try_from(image.cluster.brokers.len()).unwrap_or(i32::MAX);
+pub(super) fn replication_factor_warnings(
+    config: &KafkaConfig,
+    image: &MetadataImage,
+    voters: &VoterSet,
+) -> Vec<String> {
+    // In a new cluster of combined nodes, the other voters register as brokers a moment later.
+    let expected = if config.is_controller() { voters.len() } else { 0 };
+    let brokers = i32::try_from(image.cluster.brokers.len().max(expected)).unwrap_or(i32::MAX);
     let unless_created = |topic, factor: i16| image.topics.by_name(topic).map_or(factor.into(), |_| 0);
     let groups = unless_created(GROUP_METADATA_TOPIC, config.offsets_topic_replication_factor);
     let transactions = unless_created(
@@ -51,11 +58,34 @@ pub(super) fn replication_factor_warnings(config: &KafkaConfig, image: &Metadata
     .filter(|(_, factor, _)| *factor > brokers)
     .map(|(prefix, factor, affected)| {
         format!(
-            "{prefix}.replication.factor is {factor}, but only {brokers} broker(s) have registered so far. \
+            "{prefix}.replication.factor is {factor}, but the cluster has only {brokers} broker(s) so far. \
              {affected} do not work until more brokers start or the setting is lowered."
         )
     })
     .collect()
+}
+
+/// Warns a controller that gives the cluster less protection than its operator probably expects.
+pub(super) fn voter_warning(
+    config: &KafkaConfig,
+    own: &ReplicaKey,
+    voters: &VoterSet,
+) -> Option<&'static str> {
+    if config.controller_quorum_auto_join_enable {
+        None
+    } else if !voters.is_voter(own) {
+        Some(
+            "This controller has no vote. Add it with `kafka-metadata-quorum.sh add-controller`; if its disk \
+             is new, remove its old directory id first.",
+        )
+    } else if voters.len() == 1 && config.controller_quorum_bootstrap_servers.len() > 1 {
+        Some(
+            "This controller is the only voter, although controller.quorum.bootstrap.servers names several. \
+             Each node that was formatted with --standalone is a cluster of its own.",
+        )
+    } else {
+        None
+    }
 }
 
 /// Says why a broker gives up that has got no metadata from the quorum.

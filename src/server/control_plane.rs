@@ -10,7 +10,7 @@ use crate::client::ControllerChannel;
 use crate::config::{Endpoint, KafkaConfig};
 use crate::controller::{ControllerService, ControllerServiceConfig};
 use crate::metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig};
-use crate::raft::{self, RaftClient, RaftConfig};
+use crate::raft::{self, RaftClient, RaftConfig, ReplicaKey};
 
 pub(super) struct ControlPlane {
     pub raft: RaftClient,
@@ -63,6 +63,15 @@ impl ControlPlane {
             let service = ControllerService::start(settings, raft.clone(), clock.clone(), control);
             control.spawn(service.clone().keep_registered(channel.with_own_connection()));
             controller = Some(service);
+            let own = ReplicaKey::new(config.node_id, identities.metadata_directory_id);
+            let (config, raft, mut published) = (config.clone(), raft.clone(), loader.published_offset());
+            control.spawn(async move {
+                if published.wait_for(|offset| *offset >= 0).await.is_ok()
+                    && let Some(warning) = cluster_checks::voter_warning(&config, &own, &raft.voters())
+                {
+                    tracing::warn!("{warning}");
+                }
+            });
         }
         Ok(Self {
             raft,

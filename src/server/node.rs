@@ -110,7 +110,12 @@ impl Node {
 
     async fn start_broker(&mut self) -> Result<(), ServerError> {
         let (broker, plane, config) = (&self.broker, &self.plane, &self.environment.config);
-        let refused = |what| ServerError::Fatal(format!("the controller did not {what} this broker"));
+        let refused = |what| {
+            ServerError::Fatal(format!(
+                "the controller did not {what} node.id={}; see the warnings above",
+                config.node_id
+            ))
+        };
         plane.wait_for_first_image(config).await?;
         plane.check_features(config)?;
         let lifecycle = self.register();
@@ -144,7 +149,8 @@ impl Node {
         plane
             .wait_until_unfencing_is_published(config, lifecycle.broker_epoch())
             .await;
-        for warning in cluster_checks::replication_factor_warnings(config, &broker.metadata.load()) {
+        let voters = plane.raft.voters();
+        for warning in cluster_checks::replication_factor_warnings(config, &broker.metadata.load(), &voters) {
             tracing::warn!("{warning}");
         }
         let listeners = take(&mut self.listeners.broker);

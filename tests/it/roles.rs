@@ -175,3 +175,40 @@ fn replication_factor_above_the_number_of_brokers_is_reported() {
         wait_until(warning, || node.output().contains(warning));
     }
 }
+
+#[test]
+fn usual_mistakes_in_a_cluster_are_named_in_the_log() {
+    let first = Node::start(&[]);
+    for (address, cause) in [
+        (first.address(), "the port of a broker"),
+        (first.controller_address(), "another cluster.id"),
+    ] {
+        let voters = format!("1@{address}");
+        let mut other = Cluster::formatted(&[(2, "broker")], &[("controller.quorum.voters", &voters)]);
+        other.node(2).start_again();
+        wait_until(cause, || other.node(2).output().contains(cause));
+    }
+    let mut cluster = Cluster::of_combined_nodes(1, &[]);
+    let bootstrap = cluster.node(1).controller_address().to_string();
+    let mut twin = Cluster::formatted(
+        &[(1, "broker")],
+        &[("controller.quorum.bootstrap.servers", &bootstrap)],
+    );
+    twin.node(1).start_again();
+    wait_until("the id is named", || {
+        twin.node(1).output().contains("the same node.id")
+    });
+}
+
+#[test]
+fn only_voter_with_several_bootstrap_servers_warns() {
+    let mut node = Node::start(&[]);
+    wait_until("the node has started", || node.output().contains("kavka started"));
+    node.terminate();
+    let servers = format!("{},{}", node.controller_address(), node.address());
+    node.configure(&[("controller.quorum.bootstrap.servers", &servers)]);
+    node.start_again();
+    wait_until("the warning comes", || {
+        node.output().contains("is the only voter")
+    });
+}

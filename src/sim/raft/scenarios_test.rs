@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 
 use super::invariants::progress::heal_and_check;
 use super::quorum::{QuorumEvent, QuorumShape, SimQuorum};
-use super::replica::{SimReplica, directory_id};
+use super::replica::{SimReplica, directory_id, endpoint};
 use crate::io::sim_disk::SimOperation;
 use crate::metrics::Page;
 use crate::protocol::ErrorCode;
@@ -189,6 +189,18 @@ fn voter_with_a_new_disk_downloads_a_snapshot_and_joins_again() {
     let key = quorum.replica(id).key();
     assert!(quorum.reaches(3000, |quorum| client(quorum, 4).voters().is_voter(&key)));
     assert!(quorum.process(id).unwrap().log.log_start_offset() > 0);
+}
+
+#[test]
+fn leader_whose_advertised_port_is_wrong_resigns() {
+    let shape = QuorumShape { voters: 2, ..THREE };
+    let mut quorum = SimQuorum::start(0, shape, |config| config.listeners = vec![endpoint(3)]);
+    assert!(quorum.reaches(5000, |quorum| quorum.leader().is_some()));
+    let first = client(&quorum, quorum.leader().unwrap()).leader_and_epoch();
+    assert!(
+        quorum.reaches(10_000, |quorum| client(quorum, 1).leader_and_epoch().epoch
+            > first.epoch)
+    );
 }
 
 #[test]
