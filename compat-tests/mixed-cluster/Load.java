@@ -13,7 +13,8 @@ import org.apache.kafka.common.serialization.*;
 /**
  * Keeps the brokers 1, 2 and 3 busy with every compression, transactions, a compacted topic and new topics.
  *
- * The argument is the bootstrap servers. Each line of input is a command, which is answered with "ok":
+ * The arguments are the bootstrap servers and, optionally, a factor for all pauses and the protocols of groups
+ * that read along. Each line of input is a command, which is answered with "ok":
  *
  *   progress   waits until each writer has had new work acknowledged
  *   isr N      waits until each partition of the load has N in-sync replicas
@@ -23,10 +24,12 @@ import org.apache.kafka.common.serialization.*;
  */
 public class Load {
     static final int PATIENCE_MS = 180_000;
+    static final int PAUSE_MAX_MS = 700;
     static final int PARTITIONS = 3;
     static final int KEYS = 4;
     static final String GROUP = "load";
     static String bootstrap;
+    static int slowdown = 1;
     static Admin admin;
     static volatile boolean stopping;
 
@@ -48,7 +51,7 @@ public class Load {
             try {
                 while (!stopping) {
                     if (writeRound()) rounds++;
-                    sleep(pauseMs);
+                    sleep(Math.min(pauseMs * slowdown, PAUSE_MAX_MS));
                 }
             } catch (Exception error) {
                 throw new IllegalStateException(getName(), error);
@@ -166,6 +169,38 @@ public class Load {
         }
     }
 
+    /** Reads in a group and commits after each poll, so it must get each number exactly once. */
+    static class OffsetWriter extends Writer {
+        final KafkaConsumer<String, String> consumer;
+        final Map<TopicPartition, Integer> counts = new HashMap<>();
+
+        OffsetWriter(String protocol) {
+            super("group-" + protocol, 100);
+            var config = clientConfig(Map.of("group.id", getName(), "group.protocol", protocol,
+                "auto.offset.reset", "earliest", "enable.auto.commit", false, "default.api.timeout.ms", PATIENCE_MS));
+            consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
+            consumer.subscribe(List.of("load-none"));
+        }
+
+        @Override boolean writeRound() {
+            var records = consumer.poll(Duration.ofMillis(500));
+            if (records.isEmpty()) return false;
+            for (var record : records) {
+                int next = counts.merge(new TopicPartition(record.topic(), record.partition()), 1, Integer::sum) - 1;
+                if (!record.value().equals("" + next)) throw new AssertionError("expected " + next + ": " + record);
+            }
+            consumer.commitSync();
+            return true;
+        }
+
+        @Override void verify() {
+            var committed = consumer.committed(counts.keySet());
+            counts.forEach((partition, count) -> {
+                if (committed.get(partition).offset() != count) throw new AssertionError(committed + ", " + counts);
+            });
+        }
+    }
+
     /** Gives the controllers work whose loss would show. */
     static class TopicWriter extends Writer {
         TopicWriter() {
@@ -257,6 +292,8 @@ public class Load {
         bootstrap = args[0];
         admin = Admin.create(clientConfig(Map.of("default.api.timeout.ms", 4000)));
         List<Writer> writers = createWriters();
+        if (args.length > 1) slowdown = Integer.parseInt(args[1]);
+        for (int index = 2; index < args.length; index++) writers.add(new OffsetWriter(args[index]));
         writers.forEach(Thread::start);
         var commands = new BufferedReader(new InputStreamReader(System.in));
         for (String line = commands.readLine(); line != null; line = commands.readLine()) {

@@ -16,7 +16,7 @@ COMPACTED_KEYS = 4
 def read_batches(node: Node, partition: str) -> Batches:
     """The whole batches in the replica's segments, by base offset."""
     batches = {}
-    for segment in sorted((node.data / partition).glob("*.log")):
+    for segment in sorted(node.directory.glob(f"data*/{partition}/*.log")):
         data, position = segment.read_bytes(), 0
         while position + BATCH_HEADER_BYTES <= len(data):
             offset, length = struct.unpack_from(">qi", data, position)

@@ -1,0 +1,221 @@
+"""Moves clusters of Apache Kafka to kavka and back under load, with the commands of docs/takeover.md.
+
+TAKEOVER=all runs the long form; any other value is a regular expression that selects from its scenarios.
+"""
+
+import contextlib
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+import fixtures
+import jvm
+import manual
+import replicas
+import servers
+from clients import Clients
+from cluster import APACHE, BROKER, CONTROLLER, KAVKA, TEST_PROPERTIES, Cluster, Kind, Node, apache
+from results import check, expect, finish
+
+PROPERTIES = {
+    **TEST_PROPERTIES,
+    "broker.heartbeat.interval.ms": 500,
+    "leader.imbalance.check.interval.seconds": 1,
+    "log.cleaner.backoff.ms": 1000,
+    # Each program then starts from snapshots that the other has written.
+    "metadata.log.max.snapshot.interval.ms": 5000,
+    "min.insync.replicas": 2,
+    "share.coordinator.state.topic.num.partitions": 1,
+}
+
+
+def expect_findings(shell: manual.Shell, exit_code: int, findings: Iterable[str]) -> None:
+    printed = shell.follow("Check every node", exit_code)
+    print(printed)
+    for finding in findings:
+        assert finding in printed, f"kavka check does not say {finding!r}"
+
+
+class Takeover:
+    """A cluster of Apache Kafka under load, with an operator's shell on each node."""
+
+    def __init__(self, cluster: Cluster, clients: Clients, old_disks: fixtures.OldDisks | None) -> None:
+        self.cluster, self.clients, self.old_disks = cluster, clients, old_disks
+        self.stock = cluster[1].kind
+        self.shells = {node.id: manual.Shell(cluster, node) for node in cluster.nodes.values()}
+        clients.wait_for_progress()
+        # The check must say these before the takeover, and again after the way back.
+        self.findings = [
+            *fixtures.store_unserved_records(cluster),
+            *(old_disks.FINDINGS if old_disks else ()),
+        ]
+        cluster.wait_for_metadata()
+        expect_findings(self.shells[1], 1, [*self.findings, "OBSTACLE  quotas", "OBSTACLE  telemetry"])
+        self.accept("quotas,telemetry")
+
+    def accept(self, subjects: str) -> None:
+        for shell in self.shells.values():
+            shell.flags += ["--accept", subjects]
+
+    @contextlib.contextmanager
+    def without_share_and_streams_groups(self) -> Iterator[None]:
+        groups = fixtures.create_unserved_groups(self.cluster)
+        findings = [*groups, "OBSTACLE  features", "share.version=2 and streams.version=1"]
+        expect_findings(self.shells[1], 1, [*findings, "OBSTACLE  groups"])
+        self.accept("groups")
+        self.shells[1].follow("Turn off share and streams groups")
+        yield
+        self.shells[1].follow("Turn share and streams groups on again")
+        self.cluster.wait_for_metadata()
+        expect_findings(self.shells[1], 1, findings)
+
+    def there_and_back(self, ids: Sequence[int], killed: Sequence[int] = ()) -> None:
+        """Each program has to finish the transaction and the moves that the other has begun."""
+        for way, kind, order in (("there", KAVKA, ids), ("back", self.stock, ids[::-1])):
+            self.clients.begin_step(f"begin a transaction and moves ({way})")
+            transaction = fixtures.OpenTransaction(self.cluster, f"open-{way}")
+            moves = fixtures.SlowMoves(self.cluster, f"moving-{way}")
+            for node_id in order:
+                self.move(self.cluster[node_id], kind, node_id in killed)
+            self.clients.begin_step(f"finish the transaction and moves ({way})")
+            transaction.finish()
+            moves.finish()
+            if self.old_disks:
+                self.old_disks.verify()
+        expect_findings(self.shells[1], 0, self.findings)
+
+    def move(self, node: Node, kind: Kind, is_killed: bool) -> None:
+        """With `is_killed`, the old program is killed instead of stopped, and kavka again as it starts."""
+        shell, is_killed_twice = self.shells[node.id], is_killed and kind == KAVKA
+        *checks, stop, start, wait = manual.COMMANDS[
+            "Take over a node" if kind == KAVKA else "Give a node back"
+        ]
+        self.clients.begin_step(f"{node.roles} {node.id} to {kind}", kills=is_killed + is_killed_twice)
+        for command in checks:
+            shell.run(command)
+        if is_killed:
+            self.cluster.kill(node.id)
+        else:
+            shell.run(stop)
+        node.kind = kind
+        shell.run(start)
+        if is_killed_twice:
+            self.cluster.wait_until_ready(node.id)
+            self.cluster.kill(node.id)
+            shell.run(start)
+        shell.run(wait)
+        if node.is_broker:
+            assert all(node.id in each["isrNodes"] for each in self.cluster.partitions("load-none", node))
+        self.cluster.wait_for_partitions(
+            "load-none",
+            "to have its preferred leaders",
+            lambda each: each["leaderId"] == each["replicaNodes"][0],
+        )
+        self.clients.wait_for_progress()
+
+
+@contextlib.contextmanager
+def under_load(title: str, cluster: Cluster, has_old_disks: bool = False) -> Iterator[Takeover]:
+    for node in cluster.brokers:
+        log_dirs = ",".join(str(node.directory / name) for name in fixtures.LOG_DIRS)
+        node.properties |= {"log.dirs": log_dirs, "broker.rack": f"rack-{node.id}"}
+    is_current = cluster[1].kind == APACHE and not cluster.format_arguments
+    protocols = ["classic", "consumer"] if is_current else ["classic"]
+    with cluster:
+        try:
+            old_disks = fixtures.OldDisks(cluster) if has_old_disks else None
+            with contextlib.closing(Clients(cluster, protocols)) as clients:
+                yield Takeover(cluster, clients, old_disks)
+                report = clients.judge()
+            replicas.compare_topics(cluster)
+            replicas.compare_metadata_logs(cluster)
+            for node in cluster.nodes.values():
+                assert "panicked" not in node.log(), f"node {node.id} has panicked"
+        except Exception:
+            print(f"The cluster in {cluster.directory}:\n{cluster.log_tail()}")
+            raise
+    for line in [f"{title}: nothing is lost, doubled or reordered", *report]:
+        print(f"REPORT\t{line}", flush=True)
+
+
+def dedicated_nodes(controllers: Sequence[int]) -> Cluster:
+    nodes = [Node(node_id, APACHE, BROKER) for node_id in (1, 2, 3)]
+    return Cluster(nodes + [Node(each, APACHE, CONTROLLER) for each in controllers], properties=PROPERTIES)
+
+
+def brokers() -> None:
+    with (
+        under_load("brokers", dedicated_nodes([11])) as takeover,
+        takeover.without_share_and_streams_groups(),
+    ):
+        takeover.there_and_back([1, 2, 3])
+
+
+def six_nodes() -> None:
+    cluster = dedicated_nodes([11, 12, 13])
+    with under_load("six nodes", cluster, has_old_disks=True) as takeover:
+        active = cluster.active_controller()
+        standbys = [node.id for node in cluster.controllers if node.id != active]
+        with takeover.without_share_and_streams_groups():
+            takeover.there_and_back([1, 2, 3, *standbys, active], killed=[2, active])
+
+
+def from_3_9() -> None:
+    version, jmx_ports = "3.9.1", dict(enumerate(servers.free_ports(3), 1))
+    nodes = []
+    for node_id, port in jmx_ports.items():
+        jmx = (f"port={port}", "host=127.0.0.1", "authenticate=false", "ssl=false")
+        flags = [
+            "-Djava.rmi.server.hostname=127.0.0.1",
+            *(f"-Dcom.sun.management.jmxremote.{x}" for x in jmx),
+        ]
+        nodes.append(Node(node_id, apache(version), jvm_flags=[*jvm.quick_flags(version), *flags]))
+    cluster = Cluster(nodes, properties=PROPERTIES, static_quorum=True)
+    with under_load("from 3.9", cluster, has_old_disks=True) as takeover:
+        expect_findings(takeover.shells[1], 1, ["OBSTACLE  requests", "log.message.timestamp.after.max.ms="])
+        for node_id, shell in takeover.shells.items():
+            shell.variables["JMX_PORT"] = str(jmx_ports[node_id])
+            shell.follow("Look for old clients")
+            shell.flags += ["--request-metrics", "requests.txt"]
+        takeover.there_and_back([1, 2, 3])
+
+
+def given_up() -> None:
+    nodes = [Node(node_id, APACHE) for node_id in (1, 2, 3)]
+    cluster = Cluster(nodes, properties=PROPERTIES, static_quorum=True, format_arguments=["-r", "3.9-IV0"])
+    with under_load("given up", cluster) as takeover:
+        cluster.create_topic("wide", replicas=[[1, 2]] * 2000, configs={"min.insync.replicas": 1})
+        takeover.there_and_back([2, 3])
+        cluster.wait_for_full_isr("wide")
+
+
+def refused() -> None:
+    """The file hides the authorizer, as it does when Apache Kafka was started with --override."""
+    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+    node = Node(1, APACHE, properties={"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"})
+    with Cluster([node]) as cluster:
+        acl = {"resourceType": 2, "resourceName": "orders", "principal": "User:app", "host": "*"}
+        fixtures.ask_any([node], "CreateAcls", 3, creations=[acl | {"operation": 3, "permissionType": 3}])
+        fixtures.set_configs(node, fixtures.BROKER_RESOURCE, "", {"max.connection.creation.rate": 1000})
+        cluster.wait_for_metadata()
+        node.config_path.write_text(node.config_path.read_text().replace(authorizer, ""))
+        findings = ["enforces 1 ACL", "creation.rate is set dynamically", "file has: authorizer.class.name="]
+        expect_findings(manual.Shell(cluster, node), 1, findings)
+
+
+def main() -> None:
+    scenarios: dict[str, Callable[[], None]] = {"refused": refused}
+    if selection := os.environ.get("TAKEOVER", ""):
+        scenarios |= {"six nodes": six_nodes, "from 3.9": from_3_9, "given up": given_up}
+    else:
+        scenarios["brokers"] = brokers
+    for name, scenario in scenarios.items():
+        if selection == "all" or re.search(selection, name):
+            check("takeover", name, scenario)
+    if selection == "all":
+        check("takeover", "every command of the page", lambda: expect(manual.never_run, set(), "not run"))
+    finish()
+
+
+if __name__ == "__main__":
+    main()
