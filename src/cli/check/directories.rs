@@ -91,9 +91,10 @@ fn check_logs(dir: &Path, report: &mut Report) -> io::Result<()> {
         let segments = files
             .iter()
             .filter(|file| file.extension().is_some_and(|suffix| suffix == "log"));
-        if segments
-            .min()
-            .is_some_and(|oldest| begins_with_old_format(oldest))
+        if folder.kind == FolderKind::Current
+            && segments
+                .min()
+                .is_some_and(|oldest| begins_with_old_format(oldest))
         {
             old_formats.push(folder.name.clone());
         }
