@@ -19,7 +19,7 @@ from results import check, expect, finish
 
 PROPERTIES = {
     **TEST_PROPERTIES,
-    "broker.heartbeat.interval.ms": 500,
+    "broker.heartbeat.interval.ms": 1000,
     "leader.imbalance.check.interval.seconds": 1,
     "log.cleaner.backoff.ms": 1000,
     # Each program then starts from snapshots that the other has written.
