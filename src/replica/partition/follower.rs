@@ -64,6 +64,14 @@ impl Partition {
                 high_watermark,
                 log_start_offset,
             } => {
+                // A leader cannot find a divergence below its log start. An unconfirmed tail of an earlier
+                // leader must not become committed there, so the log starts anew, as if it were out of range.
+                if log_start_offset >= end_offset
+                    && log.high_watermark() < end_offset
+                    && epoch_of_last_record(log) != Some(update.leader_epoch)
+                {
+                    log.truncate_fully_and_start_at(end_offset, None)?;
+                }
                 let appended = self.append_as_follower(log, records, update.leader_epoch);
                 // On a full disk the log start offset still has to follow: that is what frees space.
                 if follow_offsets(log, high_watermark, log_start_offset)? {

@@ -143,6 +143,21 @@ fn follower_below_the_log_start_begins_there_even_within_a_batch() {
 }
 
 #[test]
+fn tail_is_dropped_when_the_leader_has_deleted_the_divergence() {
+    let brokers = Brokers::with_isr(&[1]);
+    let stale = batch_at(0, 0);
+    brokers.log(2).append_as_follower(&stale, 0).unwrap();
+    brokers.elect(1);
+    brokers.node(1).fill("t", b"deleted");
+    brokers.node(1).fill("t", b"kept");
+    brokers.partition(1).delete_records_on_leader(1).unwrap();
+    brokers.catch_up(2);
+    assert_eq!(brokers.bytes(2), brokers.bytes(1));
+    // A crash can take the log start offset back, so the stale record must be gone from the disk.
+    assert_eq!(brokers.log(2).size() as usize, brokers.bytes(2).len());
+}
+
+#[test]
 fn new_leader_does_not_report_an_end_below_the_one_that_consumers_saw() {
     let brokers = Brokers::with_isr(&[1, 2, 3]);
     let latest = |id, isolation| {
