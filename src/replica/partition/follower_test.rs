@@ -154,7 +154,7 @@ fn tail_is_dropped_when_the_leader_has_deleted_the_divergence() {
     brokers.catch_up(2);
     assert_eq!(brokers.bytes(2), brokers.bytes(1));
     // A crash can take the log start offset back, so the stale record must be gone from the disk.
-    assert_eq!(brokers.log(2).size() as usize, brokers.bytes(2).len());
+    assert_eq!(brokers.log(2).size_in_bytes() as usize, brokers.bytes(2).len());
 }
 
 #[test]
