@@ -33,7 +33,7 @@ impl RaftNode {
                 let mut fetch = node.fetch(0, log);
                 // The records of this answer are not used. So a leader that is reached only in this way
                 // must not count this node as a follower, or it would never resign.
-                if matches!(node.role, QuorumRole::Follower(_)) {
+                if !matches!(node.role, QuorumRole::Unattached) {
                     fetch.replica.id = NO_REPLICA_ID;
                 }
                 RaftRequest::Fetch(fetch)

@@ -124,7 +124,7 @@ impl ReplicaManager {
         let is_start = self.started.borrow().is_none();
         if !is_online && logs.has_offline_log_dirs() && (is_start || !is_unknown) {
             return Err(LogError::DirectoryOffline {
-                dir: assigned_dir.unwrap_or_default(),
+                dir: assigned_dir.unwrap_or_else(|| "of this partition".into()),
             });
         }
         Ok(assigned_dir.filter(|_| is_online))
