@@ -1,13 +1,34 @@
-//! Sends transactional producers away from a broker that they can reach, but the other nodes cannot.
+//! Sends clients away from a broker that they can reach, but the other nodes cannot.
 //!
-//! Such a broker never learns that its coordinators have moved, and it cannot finish a transaction. An error
-//! that means "try here again" would hold the producer for as long as the cut lasts. If it is the quorum that
-//! is down, the producer merely looks up the same coordinator again.
+//! Such a broker never learns that its coordinators have moved. It cannot finish a transaction, so an error
+//! that means "try here again" would hold the producer for as long as the cut lasts. And its offsets grow
+//! stale, so a consumer that rewinds to them would process committed input twice.
 
 use std::time::Duration;
 
 use super::RequestContext;
+use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
+
+/// True if another broker may soon coordinate this group, or does already.
+///
+/// A quorum that is merely down elects nobody. Then the other replicas go on fetching from this broker, and
+/// it goes on serving offsets, as in Kafka.
+pub(super) fn may_have_lost_group(context: &RequestContext, group_id: &str) -> bool {
+    let broker = &context.broker;
+    let session_ms = i64::from(broker.config.broker_session_timeout_ms);
+    if broker.controller_channel.silence() <= Duration::from_millis(session_ms.unsigned_abs()) / 2 {
+        return false;
+    }
+    let name = TopicPartition::new(
+        GROUP_METADATA_TOPIC,
+        broker.group_coordinator.partition_for(group_id),
+    );
+    let since_ms = broker.clock.monotonic_ms() - session_ms / 4;
+    let partition = broker.replica_manager.get_partition(&name);
+    partition.is_ok_and(|partition| partition.state().has_silent_successor(since_ms))
+}
 
 /// Returns the error that the producer gets in place of its coordinator's `error`.
 pub(super) fn redirect(context: &RequestContext, error: ErrorCode) -> ErrorCode {

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 
 use super::repeats::{ENTRY_BYTES, Repeats};
-use super::{ApiError, ErrorResponse, Reply, RequestContext};
+use super::{ApiError, ErrorResponse, Reply, RequestContext, cut_off};
 use crate::metadata::MetadataImage;
 use crate::protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
@@ -98,6 +98,9 @@ async fn fetch_group(
         .fetch_offsets(group, require_stable)
         .await;
     match fetched {
+        Ok(_) if cut_off::may_have_lost_group(context, &asked.group_id) => {
+            group_error(context.api_version, &asked, ErrorCode::CoordinatorNotAvailable)
+        }
         Ok(mut response) => {
             if by_id && asked.topics.is_none() {
                 // A deleted topic has no id, so its offsets are left out.

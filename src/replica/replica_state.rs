@@ -241,6 +241,15 @@ impl PartitionState {
         }
     }
 
+    /// True if a follower that the controller could elect has not fetched from this leader since `since_ms`.
+    pub fn has_silent_successor(&self, since_ms: i64) -> bool {
+        self.followers.iter().any(|follower| {
+            let id = follower.replica_id;
+            (self.is_in_maximal_isr(id) || self.registration.elr.contains(&id))
+                && follower.last_fetch.is_none_or(|(time_ms, _)| time_ms < since_ms)
+        })
+    }
+
     /// True if the replica has withdrawn from the partition: see `handover`.
     pub fn is_withdrawn(&self, replica_id: i32) -> bool {
         self.registration.directory_of(replica_id) == Some(directory_id::LOST)

@@ -9,8 +9,8 @@ use kavka::protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kavka::protocol::messages::{
-    AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, JoinGroupResponse, ProducerId,
-    SyncGroupRequest, TransactionalId, TxnOffsetCommitRequest,
+    AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, JoinGroupResponse, OffsetFetchRequest,
+    ProducerId, SyncGroupRequest, TransactionalId, TxnOffsetCommitRequest,
 };
 use kavka::record::{BatchBuilder, BatchOptions};
 
@@ -18,7 +18,7 @@ use crate::groups::{
     OFFSET_COMMIT, commit_request, fetch_offset, group, heartbeat, is_coming, join_alone, text,
 };
 use crate::support::client::Client;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{CONTROLLER_ID, Cluster};
 use crate::support::node::wait_until;
 use crate::support::topic;
 
@@ -281,4 +281,23 @@ fn next_coordinator_delivers_the_marker_that_a_dead_broker_missed() {
     cluster.node(3).start_again();
     assert_eq!(aborted_once_stable(&cluster, 0, 2), 0);
     assert_eq!(producer.produce(&cluster, PRODUCE_THAT_ADDS, 0), ErrorCode::None);
+}
+
+/// A consumer once rewound to the offsets of a replaced coordinator, and processed committed input twice.
+#[test]
+fn coordinator_that_is_cut_off_serves_no_offsets_until_its_followers_return() {
+    let mut cluster = cluster(&[&[2]], &[]);
+    let mut client = cluster.client(2);
+    let request = OffsetFetchRequest::default().with_group_id(text(GROUP).into());
+    let mut wait_for =
+        |code: ErrorCode| wait_until(code.name(), || client.call(7, &request).error_code == code.code());
+    wait_for(ErrorCode::None);
+    for id in [CONTROLLER_ID, 1, 3] {
+        cluster.node(id).pause();
+    }
+    wait_for(ErrorCode::CoordinatorNotAvailable);
+    for id in [1, 3] {
+        cluster.node(id).resume();
+    }
+    wait_for(ErrorCode::None);
 }
