@@ -173,8 +173,17 @@ pub fn run(target: &mut dyn Target, settings: &Settings) -> Result<Run> {
     target.run_under_load(&workload.recorder, settings)?;
     workload.recorder.event("the load ends");
     workload.recorder.stop();
+    // librdkafka was seen to deadlock on one of its own mutexes in a poll. The history is judged all the same.
+    let deadline = Instant::now() + Duration::from_secs(60);
     for worker in workers {
-        if worker.join().is_err() {
+        while !worker.is_finished() && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(20));
+        }
+        if !worker.is_finished() {
+            workload
+                .recorder
+                .event("a client that does not end is left behind");
+        } else if worker.join().is_err() {
             bail!("a worker panicked");
         }
     }
