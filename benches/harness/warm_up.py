@@ -10,7 +10,8 @@ from pathlib import Path
 from harness.systems import note, stat_cpu_seconds
 
 STEPS_MAX = 20
-SECONDS_MAX = 90
+# Three brokers on two cores are still compiling after 90 seconds.
+SECONDS_MAX = 360
 # A step must be this much cheaper than all before it to count as a fall.
 FALL = 0.03
 # A compiler that is busy all the time also gives a level cost, so its share must be small as well.
