@@ -156,7 +156,7 @@ def damage_is_found(node):
         byte = segment.read(1)[0]
         segment.seek(500_000)
         segment.write(bytes([byte ^ 1]))
-    said = re.compile(r"damaged-0: offsets (\d+) to (\d+) in .*damaged on disk")
+    said = re.compile(r"offsets (\d+) to (\d+) in .*/damaged-0/.*damaged on disk")
     until(lambda: said.search(node.server.log_path.read_text()), "the scrub")
     first, last = map(int, said.search(node.server.log_path.read_text()).groups())
 

@@ -16,10 +16,8 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-import replicas
-from network import Network
-
 import jvm
+import replicas
 from cluster import (
     APACHE,
     BROKER,
@@ -33,6 +31,7 @@ from cluster import (
     apache,
     wait_for,
 )
+from network import Network
 from results import Absent, check, finish
 
 TESTED = KINDS[os.environ.get("COMPAT_AGAINST", "kavka")]
