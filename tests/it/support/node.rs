@@ -228,6 +228,10 @@ impl Node {
     fn set_paused(&mut self, is_paused: bool, signal: rustix::process::Signal) {
         let pid = rustix::process::Pid::from_child(self.child.as_ref().unwrap());
         rustix::process::kill_process(pid, signal).unwrap();
+        if is_paused {
+            // The other threads keep answering until the one that gets the signal is scheduled.
+            rustix::process::waitpid(Some(pid), rustix::process::WaitOptions::UNTRACED).unwrap();
+        }
         self.is_paused = is_paused;
     }
 
