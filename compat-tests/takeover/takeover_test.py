@@ -206,9 +206,7 @@ def refused() -> None:
 def main() -> None:
     scenarios: dict[str, Callable[[], None]] = {"refused": refused}
     if selection := os.environ.get("TAKEOVER", ""):
-        scenarios |= {"six nodes": six_nodes, "from 3.9": from_3_9, "given up": given_up}
-    else:
-        scenarios["brokers"] = brokers
+        scenarios |= {"brokers": brokers, "six nodes": six_nodes, "from 3.9": from_3_9, "given up": given_up}
     for name, scenario in scenarios.items():
         if selection == "all" or re.search(selection, name):
             check("takeover", name, scenario)
