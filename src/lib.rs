@@ -23,6 +23,7 @@ pub mod record;
 
 pub mod config;
 pub mod metrics;
+pub mod security;
 pub mod telemetry;
 pub mod timeline;
 

@@ -1,6 +1,5 @@
 //! Holds what a handler needs beside its request: the services of the node, the connection and the header.
 
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -21,6 +20,7 @@ use crate::metadata::MetadataCache;
 use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 use crate::raft::RaftClient;
 use crate::replica::{ProducerIdManager, ReplicaManager};
+use crate::security::Principal;
 
 /// The services of the node. A node of the controller role alone has them too, but they stay empty.
 pub struct Broker {
@@ -69,28 +69,6 @@ impl Broker {
 pub enum ListenerScope {
     Broker,
     Controller,
-}
-
-/// The identity of a client (`KafkaPrincipal`).
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Principal {
-    pub principal_type: StrBytes,
-    pub name: StrBytes,
-}
-
-impl Principal {
-    pub fn anonymous() -> Self {
-        Self {
-            principal_type: StrBytes::from_static_str("User"),
-            name: StrBytes::from_static_str("ANONYMOUS"),
-        }
-    }
-}
-
-impl fmt::Display for Principal {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}:{}", self.principal_type, self.name)
-    }
 }
 
 /// The software at the other end, as its ApiVersions request named it (KIP-511).

@@ -73,6 +73,7 @@ fn encode_principal(principal: &Principal) -> Option<Bytes> {
     let data = DefaultPrincipalData {
         _type: principal.principal_type.clone(),
         name: principal.name.clone(),
+        token_authenticated: principal.is_token_authenticated,
         ..Default::default()
     };
     let mut bytes = BytesMut::new();
@@ -87,6 +88,7 @@ fn decode_principal(mut bytes: Bytes) -> Option<Principal> {
     Some(Principal {
         principal_type: data._type,
         name: data.name,
+        is_token_authenticated: data.token_authenticated,
     })
 }
 

@@ -89,7 +89,8 @@ pub mod vote;
 pub mod write_txn_markers;
 
 pub use crate::protocol::ApiError;
-pub use context::{Broker, ConnectionContext, ListenerScope, Principal, RequestContext};
+pub use crate::security::Principal;
+pub use context::{Broker, ConnectionContext, ListenerScope, RequestContext};
 pub use in_process::InProcessController;
 pub use reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponsePart};
 pub use router::{RequestError, Router};

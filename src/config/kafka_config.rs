@@ -331,7 +331,7 @@ impl KafkaConfig {
     }
 
     /// The value in force of any key, including those that have no field.
-    pub(super) fn get<T: FromConfigValue>(&self, key: &str) -> Result<T, ConfigError> {
+    pub fn get<T: FromConfigValue>(&self, key: &str) -> Result<T, ConfigError> {
         self.sources.typed(key)
     }
 

@@ -1,0 +1,6 @@
+//! SECURITY: who a client is, what it may do, and how the bytes between two sockets are encrypted.
+
+mod principal;
+pub mod sasl;
+
+pub use principal::Principal;
