@@ -13,6 +13,7 @@ pub mod dynamic_config;
 pub mod error;
 pub mod group_config;
 pub mod java_order;
+pub mod jvm_options;
 pub mod kafka_config;
 mod kafka_config_checks;
 mod listener_settings;
