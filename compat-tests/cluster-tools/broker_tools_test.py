@@ -4,11 +4,10 @@ import contextlib
 import json
 import re
 
-from transcript import KIND, Lines, Shell, compare, sorted_lines
-
 import wire
 from cluster import BROKER, CONTROLLER, Cluster, Node, wait_for
 from results import finish
+from transcript import KIND, Lines, Shell, compare, sorted_lines
 
 HEALTH_FILTERS = ("under-replicated", "at-min-isr", "under-min-isr", "unavailable")
 REPLICATION_APIS = (

@@ -8,12 +8,11 @@ import uuid
 from collections.abc import Sequence
 from typing import Any
 
-from transcript import KIND, Lines, compare
-
 import servers
 import wire
 from cluster import CONTROLLER, METADATA_TOPIC, Cluster, Node, Struct, kafka_uuid, wait_for
 from results import finish
+from transcript import KIND, Lines, compare
 
 ERRORS = wire.error_names()
 CONTROLLER_ID = 10

@@ -6,12 +6,11 @@ import re
 import shutil
 import subprocess
 
-from transcript import KIND, Lines, Shell, compare, sorted_lines
-
 import jvm
 import servers
 from cluster import BROKER, CONTROLLER, METADATA_TOPIC, Cluster, Node, wait_for
 from results import finish
+from transcript import KIND, Lines, Shell, compare, sorted_lines
 
 
 def status(text: str) -> str:

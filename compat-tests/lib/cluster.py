@@ -102,6 +102,11 @@ class Node:
     # A port of 0 becomes a free port.
     port: int = 0
     controller_port: int = 0
+    # The ports of further broker listeners, by listener name.
+    other_ports: dict[str, int] = dataclasses.field(default_factory=dict)
+    # Java's system properties. kavka reads them from KAFKA_OPTS.
+    system_properties: dict[str, object] = dataclasses.field(default_factory=dict)
+    environment: dict[str, str] = dataclasses.field(default_factory=dict)
     directory: Path = dataclasses.field(init=False, repr=False)
     process: "subprocess.Popen[bytes] | None" = dataclasses.field(default=None, init=False)
     is_paused: bool = dataclasses.field(default=False, init=False)
@@ -261,14 +266,20 @@ class Cluster:
             if node.process:
                 continue
             self._write_config(node)
+            options = [f"-D{key}={value}" for key, value in node.system_properties.items()]
+            environment = os.environ | node.environment
             if version := node.kind.apache_version:
                 command = jvm.command(
                     "kafka.Kafka", node.config_path, version=version, flags=node.jvm_flags, log_level="info"
                 )
+                command[1:1] = options
             else:
                 command = [str(servers.kavka_binary()), str(node.config_path)]
+                environment["KAFKA_OPTS"] = " ".join(options)
             with node.log_path.open("ab") as log:
-                node.process = subprocess.Popen([*node.wrapper, *command], stdout=log, stderr=log)
+                node.process = subprocess.Popen(
+                    [*node.wrapper, *command], stdout=log, stderr=log, env=environment
+                )
         if wait:
             self.wait_until_ready(*ids)
 
@@ -434,6 +445,7 @@ class Cluster:
     def _write_config(self, node: Node) -> None:
         listeners = [f"PLAINTEXT://{node.address}"] if node.is_broker else []
         listeners += [f"CONTROLLER://{node.controller_address}"] if node.is_controller else []
+        listeners += [f"{name}://{node.host}:{port}" for name, port in node.other_ports.items()]
         config: dict[str, object] = {
             "process.roles": node.roles,
             "node.id": node.id,

@@ -5,6 +5,9 @@
 
 A field that is left out has its default. Only what tests need is here: no records are read, unknown tags are skipped.
 """
+import base64
+import hashlib
+import hmac
 import pathlib
 import re
 import socket
@@ -248,12 +251,43 @@ def encode_request(name, version, fields, correlation=0, client_id="raw"):
 class Connection:
     """One connection; requests are answered in order."""
 
-    def __init__(self, bootstrap, client_id="raw", timeout=30):
+    def __init__(self, bootstrap, client_id="raw", timeout=30, tls=None, login=None):
+        """`tls` is an ssl.SSLContext, and `login` holds the arguments of `log_in`."""
         host, port = bootstrap.rsplit(":", 1)
         self.socket = socket.create_connection((host, int(port)), timeout=timeout)
         self.client_id = client_id
         self.correlation = 0
         self.waiting = []
+        try:
+            if tls:
+                self.socket = tls.wrap_socket(self.socket, server_hostname=host)
+            if login:
+                self.log_in(*login)
+        except OSError:
+            self.close()
+            raise
+
+    def log_in(self, mechanism, user, password):
+        """Logs in with PLAIN or SCRAM and returns the last answer. A refusal is a PermissionError."""
+        self._login_step("SaslHandshake", mechanism=mechanism)
+        if mechanism == "PLAIN":
+            return self._login_step("SaslAuthenticate", authBytes=f"\0{user}\0{password}".encode())
+        digest = "sha" + mechanism.removeprefix("SCRAM-SHA-")
+        first = f"n={user},r={uuid.uuid4().hex}"
+        challenge = self._login_step("SaslAuthenticate", authBytes=f"n,,{first}".encode())["authBytes"].decode()
+        attributes = dict(each.split("=", 1) for each in challenge.split(","))
+        salted = hashlib.pbkdf2_hmac(digest, password.encode(), base64.b64decode(attributes["s"]), int(attributes["i"]))
+        key = hmac.digest(salted, b"Client Key", digest)
+        final = f"c=biws,r={attributes['r']}"
+        signature = hmac.digest(hashlib.new(digest, key).digest(), f"{first},{challenge},{final}".encode(), digest)
+        proof = base64.b64encode(bytes(a ^ b for a, b in zip(key, signature))).decode()
+        return self._login_step("SaslAuthenticate", authBytes=f"{final},p={proof}".encode())
+
+    def _login_step(self, name, **fields):
+        answer = self.ask(name, 1, **fields)
+        if answer["errorCode"] != 0:
+            raise PermissionError(f"{name} answered {answer}")
+        return answer
 
     def close(self):
         self.socket.close()

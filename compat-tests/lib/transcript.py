@@ -1,4 +1,4 @@
-"""Compares what a cluster answers with what Apache Kafka answered, which is kept in expected/.
+"""Compares what a cluster answers with what Apache Kafka answered, which is kept in the family's expected/.
 
 COMPAT_RECORD=1 with `--against apache` records the files. Without it, that run checks that they still hold.
 """
@@ -6,6 +6,7 @@ COMPAT_RECORD=1 with `--against apache` records the files. Without it, that run 
 import difflib
 import os
 import re
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
@@ -15,12 +16,15 @@ from results import check
 
 KIND = KINDS[os.environ.get("COMPAT_AGAINST", "kavka")]
 RECORD = os.environ.get("COMPAT_RECORD") == "1" and KIND == APACHE
-EXPECTED = Path(__file__).resolve().parent / "expected"
+FAMILY = Path(sys.argv[0]).resolve().parent
+EXPECTED = FAMILY / "expected"
 
 MAIN_CLASSES = {
+    "acls": "AclCommand",
     "broker-api-versions": "BrokerApiVersionsCommand",
     "cluster": "ClusterTool",
     "configs": "ConfigCommand",
+    "delegation-tokens": "DelegationTokenCommand",
     "features": "FeatureCommand",
     "get-offsets": "GetOffsetShell",
     "leader-election": "LeaderElectionCommand",
@@ -39,6 +43,8 @@ def masked(cluster: Cluster, text: str) -> str:
     for node in cluster.nodes.values():
         text = re.sub(rf"\b{node.port}\b", f"<port {node.id}>", text)
         text = re.sub(rf"\b{node.controller_port}\b", f"<controller port {node.id}>", text)
+        for listener, port in node.other_ports.items():
+            text = re.sub(rf"\b{port}\b", f"<{listener} port {node.id}>", text)
     text = re.sub(r"(?m)^\t+(at |\.\.\. ).*\n", "", text)
     # The ids that tests choose have a run of zero bytes.
     text = re.sub(
@@ -63,6 +69,7 @@ def compare(cluster: Cluster, name: str, lines: Iterable[str]) -> None:
             print(text + cluster.log_tail())
             raise
         if RECORD:
+            EXPECTED.mkdir(exist_ok=True)
             path.write_text(text)
         expected = path.read_text().splitlines()
         differences = list(difflib.unified_diff(expected, text.splitlines(), "Apache Kafka", "here", n=1))
@@ -70,7 +77,7 @@ def compare(cluster: Cluster, name: str, lines: Iterable[str]) -> None:
             print(*differences, sep="\n")
             raise AssertionError(f"the output differs from {path.name}")
 
-    check("cluster tools", name, test)
+    check(FAMILY.name.replace("-", " "), name, test)
 
 
 def sorted_lines(text: str) -> str:
