@@ -12,6 +12,7 @@ pub mod api;
 pub mod controller;
 pub mod coordinator;
 pub mod metadata;
+pub mod quota;
 pub mod raft;
 pub mod replica;
 

@@ -10,6 +10,7 @@ mod fatal;
 mod listeners;
 mod log_tasks;
 mod node;
+mod quota_publisher;
 mod registration;
 mod services;
 mod signals;

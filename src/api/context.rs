@@ -4,10 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::auto_topic_creation::AutoTopicCreation;
 use super::router::RequestHead;
+use super::throttling::Charges;
 use crate::client::ControllerChannel;
 use crate::config::{CurrentConfig, KafkaConfig};
 use crate::controller::{ControllerContext, ControllerService, HeartbeatConnection};
@@ -18,6 +20,7 @@ use crate::coordinator::transaction::{
 use crate::io::clock::Clock;
 use crate::metadata::MetadataCache;
 use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
+use crate::quota::{ClientQuotas, Mute};
 use crate::raft::RaftClient;
 use crate::replica::{ProducerIdManager, ReplicaManager};
 use crate::security::Principal;
@@ -39,6 +42,7 @@ pub struct Broker {
     pub controller_channel: ControllerChannel,
     pub replica_manager: Arc<ReplicaManager>,
     pub producer_ids: Arc<ProducerIdManager>,
+    pub quotas: Arc<ClientQuotas>,
     pub group_coordinator: Arc<GroupCoordinatorService>,
     pub transaction_coordinator: Arc<TransactionCoordinatorService>,
     pub transaction_verifier: TransactionVerifier,
@@ -92,9 +96,11 @@ pub struct ConnectionContext {
     pub principal: Principal,
     /// The first ApiVersions request that names the software sets it.
     pub client_information: OnceLock<ClientInformation>,
+    /// Set by a request that is above a quota. The network takes it before it reads the next request.
+    pub mute: Mutex<Option<Mute>>,
     /// Set by the first BrokerHeartbeat request.
     pub heartbeats: OnceLock<HeartbeatConnection>,
-    /// True if the last Fetch came from a replica. Only the request metrics use it.
+    /// True if the last Fetch came from a replica. The request metrics and the quotas use it.
     pub is_follower: std::sync::atomic::AtomicBool,
 }
 
@@ -116,6 +122,7 @@ pub struct RequestContext {
     pub is_forwarded: bool,
     /// The wall clock when the request arrived.
     pub now_ms: i64,
+    pub(super) charges: Charges,
 }
 
 impl RequestContext {
@@ -137,6 +144,7 @@ impl RequestContext {
             client_address: connection.peer.ip(),
             is_forwarded: false,
             now_ms: broker.clock.now_ms(),
+            charges: Charges::default(),
         }
     }
 
@@ -159,6 +167,7 @@ impl RequestContext {
     pub fn for_controller(&self, timeout_ms: i32) -> ControllerContext {
         ControllerContext {
             api_version: self.api_version,
+            mutation_quota: self.mutation_quota(),
             principal: Arc::from(self.principal.to_string()),
             deadline_ms: Some(self.broker.clock.monotonic_ms() + i64::from(timeout_ms)),
         }

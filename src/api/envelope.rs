@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::router::{self, RequestHead};
+use super::throttling;
 use super::{Answer, ApiError, ErrorResponse, ListenerScope, Principal, Reply, RequestContext, RequestError};
 use crate::protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use crate::protocol::records::principal::default_principal_data::DefaultPrincipalData;
@@ -26,6 +27,7 @@ pub async fn handle(
         .ok_or(ErrorCode::PrincipalDeserializationFailure)?;
     let client_address = decode_address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let mut frame = request.request_data;
+    let size = frame.len();
     let head = RequestHead::decode(&mut frame).map_err(error_code)?;
     if !head.api_key.is_forwardable() {
         return Err(ErrorCode::InvalidRequest.into());
@@ -40,7 +42,8 @@ pub async fn handle(
         is_forwarded: true,
         ..RequestContext::new(&context.broker, &context.connection, head, version)
     };
-    let Answer::Ready(response) = (row.handler)(&inner, frame).await.map_err(error_code)? else {
+    let handling = throttling::handle(row, &inner, frame, size);
+    let Answer::Ready(response) = handling.await.map_err(error_code)? else {
         return Err(ErrorCode::UnknownServerError.into());
     };
     Ok(EnvelopeResponse::default()

@@ -75,6 +75,10 @@ pub async fn handle(
     );
     drop(request);
     let (outcome, partitions) = match fetch_context {
+        // Kafka reports the error of the session only once the client is within its quotas.
+        FetchContext::Error(_) if is_throttled(context, &SessionOutcome::None, &[]) => {
+            return Ok(Reply::Encoded(encode(context, INVALID_SESSION_ID, false, &[])));
+        }
         FetchContext::Error(error) => return Ok(session_failed(context, error, INVALID_SESSION_ID)),
         FetchContext::Sessionless(partitions) => (SessionOutcome::None, partitions),
         FetchContext::Full(partitions) => (SessionOutcome::Create, partitions),
@@ -106,7 +110,14 @@ pub async fn handle(
         }
     };
     let mut answers = resolved.into_answers(result);
+    let is_throttled = is_throttled(context, &outcome, &answers);
+    if is_throttled {
+        answers.clear();
+    } else if params.may_be_withheld {
+        broker.replica_manager.record_sent(&params, &answers);
+    }
     let session_id = match outcome {
+        SessionOutcome::Create if is_throttled => INVALID_SESSION_ID,
         SessionOutcome::None => INVALID_SESSION_ID,
         SessionOutcome::Create => {
             sessions.maybe_create(&params, uses_topic_ids, &answers, broker.clock.now_ms())
@@ -138,6 +149,18 @@ enum SessionOutcome {
     Incremental { session_id: i32, epoch: i32 },
 }
 
+/// Charges the response that would be sent. The session must not learn of a response that is withheld.
+fn is_throttled(context: &RequestContext, outcome: &SessionOutcome, answers: &[SessionResponse]) -> bool {
+    context.throttle_fetch(|| match *outcome {
+        SessionOutcome::Incremental { session_id, .. } => {
+            let sessions = context.broker.replica_manager.fetch_sessions();
+            let news = sessions.shard_of(session_id).with_news(session_id, answers);
+            encode(context, session_id, false, &news)
+        }
+        SessionOutcome::None | SessionOutcome::Create => encode(context, INVALID_SESSION_ID, false, answers),
+    })
+}
+
 fn session_failed(context: &RequestContext, error: SessionError, session_id: i32) -> Reply<FetchResponse> {
     let body = FetchAnswerBody {
         error: session_error(error),
@@ -160,9 +183,14 @@ fn params(context: &RequestContext, request: &FetchRequest) -> FetchParams {
     } else {
         -1
     };
+    let quota_bytes = match replica_id {
+        ..0 => context.broker.quotas.fetch_bytes_max(context.quota_client()),
+        _ => None,
+    };
     let max_bytes = request
         .max_bytes
         .min(context.broker.config.fetch_max_bytes)
+        .min(quota_bytes.unwrap_or(i32::MAX))
         .max(0);
     let isolation = match (replica_id, request.isolation_level) {
         (FetchParams::ORDINARY_CONSUMER_ID, 1) => FetchIsolation::TxnCommitted,
@@ -178,6 +206,7 @@ fn params(context: &RequestContext, request: &FetchRequest) -> FetchParams {
         isolation,
         // From version 11 on a consumer can read from a follower. The debugging consumer always can.
         allow_follower: version >= 11 || replica_id < FetchParams::ORDINARY_CONSUMER_ID,
+        may_be_withheld: replica_id < 0 && !context.broker.quotas.is_empty(),
         rack: (!request.rack_id.is_empty()).then(|| Arc::from(&*request.rack_id)),
     }
 }

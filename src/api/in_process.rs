@@ -31,6 +31,7 @@ impl InProcessController {
             local: loopback,
             principal: Principal::anonymous(),
             client_information: OnceLock::new(),
+            mute: Default::default(),
             heartbeats: OnceLock::new(),
             is_follower: false.into(),
         });
@@ -61,6 +62,8 @@ impl LocalController for InProcessController {
                 Ok(_) => None,
                 Err(error) => return Err(ClientError::invalid_request(error)),
             };
+            // There is no socket to mute.
+            *self.connection.mute.lock() = None;
             response.ok_or_else(|| ClientError::invalid_response("the handler returned no value"))
         })
     }

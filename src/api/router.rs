@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use super::reply::{EncodeError, ResponseHead};
 use super::{
     Answer, ApiError, Broker, ConnectionContext, ErrorResponse, ListenerScope, Reply, RequestContext,
-    ResponsePart, forwarding, table,
+    ResponsePart, forwarding, table, throttling,
 };
 use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, StrBytes, WireError, java_text, layout};
 
@@ -223,6 +223,7 @@ where
             Err(RequestError::NotController)
         }
         Err(error) => {
+            context.charges.error.get_or_init(|| error.code);
             // Errors of a whole request are rare: decoding once more is cheaper than a copy of every request.
             let request = decode(context.api_key, context.api_version, body).unwrap_or_default();
             let response = Response::error_response(context, &request, &error);
@@ -249,15 +250,16 @@ impl Router {
         connection: &Arc<ConnectionContext>,
         mut frame: Bytes,
     ) -> Result<Answer, RequestError> {
+        let size = frame.len();
         let head = RequestHead::decode(&mut frame)?;
         let (row, api_version) = route(&head, connection.scope)?;
         let api_key = head.api_key;
         let context = RequestContext::new(&self.broker, connection, head, api_version);
         // A produce is large because of its records, which are cheap to handle.
         if frame.len() < BULKY_REQUEST || context.api_key == ApiKey::Produce {
-            return (row.handler)(&context, frame).await;
+            return throttling::handle(row, &context, frame, size).await;
         }
-        let handling = async move { (row.handler)(&context, frame).await };
+        let handling = async move { throttling::handle(row, &context, frame, size).await };
         let mut task = AbortOnDrop(self.bulk.spawn(handling));
         match (&mut task.0).await {
             Ok(answer) => answer,

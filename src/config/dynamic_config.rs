@@ -8,8 +8,9 @@ use std::fmt;
 
 use super::definition::{ConfigDefinition, ConfigKey, ConfigType, UpdateMode};
 use super::java_order::sort_as_java_hash_map;
+use super::listeners::LISTENER_LIMITS;
 use super::value::{self, ConfigValue};
-use super::{ConfigError, KafkaConfig, support};
+use super::{ConfigError, KafkaConfig, ListenerSettings, support};
 
 /// Security configs that make sense for a listener only (`SslConfigs.RECONFIGURABLE_CONFIGS`).
 const DYNAMIC_SECURITY_CONFIGS: &[&str] = &[
@@ -148,6 +149,15 @@ fn check_reconfiguration(current: &KafkaConfig, changed: &KafkaConfig) -> Result
             reason: "listeners are bound at start",
             expected: "change the file and restart the node",
         });
+    }
+    for endpoint in &changed.listeners {
+        for key in LISTENER_LIMITS {
+            let limit =
+                |config: &KafkaConfig| ListenerSettings::new(config, &endpoint.listener_name).get::<i32>(key);
+            if limit(changed)? == 0 && limit(current)? != 0 {
+                return invalid(format!("Invalid {key} 0"));
+            }
+        }
     }
     for key in THREAD_POOLS {
         let (before, after): (i32, i32) = (current.get(key)?, changed.get(key)?);

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::{ConfigError, KafkaConfig, group_config};
+use super::listeners::LISTENER_LIMITS;
+use super::{ConfigError, KafkaConfig, ListenerSettings, group_config};
 
 macro_rules! require {
     ($condition:expr, $($message:tt)*) => {
@@ -29,6 +30,11 @@ impl KafkaConfig {
             "log.retention.ms must be unlimited (-1) or, greater than or equal to 1"
         );
         group_config::check_node_keys(self)?;
+        for endpoint in &self.listeners {
+            for key in LISTENER_LIMITS {
+                ListenerSettings::new(self, &endpoint.listener_name).get::<i32>(key)?;
+            }
+        }
         let cleaner_threads: i32 = self.get("log.cleaner.threads")?;
         require!(
             cleaner_threads >= 1,

@@ -5,6 +5,11 @@ use std::fmt;
 
 use super::ConfigError;
 
+pub const MAX_CONNECTIONS: &str = "max.connections";
+pub const MAX_CONNECTION_CREATION_RATE: &str = "max.connection.creation.rate";
+/// These limits can be set for the node and for each listener.
+pub(super) const LISTENER_LIMITS: [&str; 2] = [MAX_CONNECTIONS, MAX_CONNECTION_CREATION_RATE];
+
 /// How a listener's connections are secured; the numbers are those of the metadata records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(i16)]

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::definition::{ConfigDefinition, ConfigKey, topic_synonym};
+use super::listeners::LISTENER_LIMITS;
 use super::{ConfigError, KafkaConfig, SecurityProtocol, properties, value};
 
 /// Keys whose values change what kavka does.
@@ -71,6 +72,12 @@ pub const ACTED_ON: &[&str] = &[
     "socket.receive.buffer.bytes",
     "socket.request.max.bytes",
     "socket.send.buffer.bytes",
+    // Quotas
+    "controller.quota.window.num",
+    "controller.quota.window.size.seconds",
+    "max.connection.creation.rate",
+    "quota.window.num",
+    "quota.window.size.seconds",
     // Logs
     "compression.gzip.level",
     "compression.lz4.level",
@@ -239,11 +246,10 @@ pub const REFUSED: &[RefusedKey] = &[
         "changes that the policy forbids would be made",
     ),
     // Limits that protect the node and its other clients
-    refused("client.quota.callback.class", &[], "quotas would not be enforced"),
     refused(
-        "max.connection.creation.rate",
-        &["2147483647"],
-        "the limit on new connections would not be enforced",
+        "client.quota.callback.class",
+        &[],
+        "the quotas of this Java class would not be enforced; set quotas with kafka-configs.sh instead",
     ),
     // Durability
     refused(
@@ -264,9 +270,6 @@ pub const REFUSED: &[RefusedKey] = &[
     ),
     refused("kafka.metrics.reporters", &[], "nobody would be told the metrics"),
 ];
-
-/// Limits that kavka enforces for the node as a whole, but not for one listener.
-const REFUSED_PER_LISTENER: &[&str] = &["max.connections"];
 
 /// `listener.name.<listener>.<key>` sets a key for one listener. A SASL key also names its mechanism.
 const LISTENER_PREFIX: &str = "listener.name.";
@@ -294,16 +297,6 @@ pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError
 
 /// Checks the keys of a file or of a dynamic change.
 pub(crate) fn refuse_unsupported_in(properties: &BTreeMap<String, String>) -> Result<(), ConfigError> {
-    for (name, text) in properties {
-        if without_listener_prefix(name).is_some_and(|base| REFUSED_PER_LISTENER.contains(&base)) {
-            return Err(ConfigError::Unsupported {
-                key: name.clone(),
-                value: text.clone(),
-                reason: "the limit of one listener would not be enforced",
-                expected: "set the limit of the node, or remove the key",
-            });
-        }
-    }
     for (name, text) in properties {
         if let Some(base) = base_key(name)
             && let Some(refused) = REFUSED.iter().find(|refused| refused.key == base.name)
@@ -389,6 +382,7 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
                 "Unknown configuration {name} is ignored: Apache Kafka 4.4 has no such key."
             )),
             Some(key) if key.name == name && ACTED_ON.contains(&key.name) => {}
+            Some(key) if LISTENER_LIMITS.contains(&key.name) => {}
             Some(key) if key.default.is_some_and(|default| default == text.trim()) => {}
             Some(key) if REFUSED.iter().any(|refused| refused.key == key.name) => {}
             Some(_) => neglected.push(name.as_str()),

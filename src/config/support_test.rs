@@ -31,20 +31,27 @@ fn key_that_weakens_when_neglected_refuses_to_start() {
         ("config.providers", "file"),
         ("remote.log.storage.system.enable", "true"),
         ("client.quota.callback.class", "a.B"),
-        ("max.connection.creation.rate", "10"),
         ("metric.reporters", "a.B"),
         (
             "metric.reporters",
             "org.apache.kafka.common.metrics.JmxReporter,a.B",
         ),
         ("cordoned.log.dirs", "./kavka-data"),
-        ("listener.name.plaintext.max.connections", "10"),
     ] {
         let message = load(&[(key, text)]).unwrap_err();
         assert!(
             message.contains(&format!("Invalid value {text} for configuration {key}: ")),
             "{message}"
         );
+    }
+}
+
+#[test]
+fn limit_of_a_listener_must_be_a_count() {
+    for key in LISTENER_LIMITS {
+        let name = format!("listener.name.plaintext.{key}");
+        assert!(load(&[(&name, "10")]).is_ok());
+        assert!(load(&[(&name, "many")]).unwrap_err().contains(key));
     }
 }
 
@@ -56,7 +63,6 @@ fn harmless_values_of_refused_keys_start() {
         ("metric.reporters", ""),
         ("metric.reporters", "org.apache.kafka.common.metrics.JmxReporter"),
         ("remote.log.storage.system.enable", "FALSE"),
-        ("max.connection.creation.rate", "2147483647"),
     ] {
         assert!(load(&[(key, text)]).is_ok(), "{key}={text}");
     }

@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::protocol::ApiError;
+use crate::quota::MutationQuota;
+
 #[derive(Debug, Clone)]
 pub struct ControllerContext {
     pub api_version: i16,
+    pub mutation_quota: Option<Arc<MutationQuota>>,
     /// The client's principal, even if a broker forwarded the request.
     pub principal: Arc<str>,
     /// A request that is still queued at this monotonic time fails with REQUEST_TIMED_OUT.
@@ -16,9 +20,17 @@ impl ControllerContext {
     pub fn internal() -> Self {
         Self {
             api_version: i16::MAX,
+            mutation_quota: None,
             principal: Arc::from("User:ANONYMOUS"),
             deadline_ms: None,
         }
+    }
+
+    /// Fails if the client must wait before it may create or delete further partitions.
+    pub(super) fn charge_partitions(&self, count: usize) -> Result<(), ApiError> {
+        self.mutation_quota
+            .as_ref()
+            .map_or(Ok(()), |quota| quota.record(count))
     }
 
     /// Kafka ignores the timeout of some requests.

@@ -13,6 +13,7 @@
 pub mod activation;
 mod alter_partition;
 pub mod brokers;
+mod client_quotas;
 pub mod colliding_names;
 pub mod configs;
 pub mod context;

@@ -272,8 +272,9 @@ impl ControllerService {
         context: &ControllerContext,
         request: CreateTopicsRequest,
     ) -> Result<CreateTopicsResponse, ApiError> {
+        let caller = context.clone();
         self.submit(context, move |state, inputs| {
-            state.create_topics(inputs, &request)
+            state.create_topics(inputs, &caller, &request)
         })
         .await
     }
@@ -293,8 +294,9 @@ impl ControllerService {
         context: &ControllerContext,
         request: CreatePartitionsRequest,
     ) -> Result<CreatePartitionsResponse, ApiError> {
+        let caller = context.clone();
         self.submit(context, move |state, inputs| {
-            state.create_partitions(inputs, &request)
+            state.create_partitions(inputs, &caller, &request)
         })
         .await
     }

@@ -1,4 +1,5 @@
 use super::{ControllerState, Inputs};
+use crate::controller::ControllerContext;
 use crate::controller::colliding_names::CollidingNames;
 use crate::controller::test_support::*;
 use crate::metadata::{MetadataImage, MetadataProvenance};
@@ -12,7 +13,10 @@ fn write_uncommitted(fixture: &mut Fixture, name: &str) {
         random: &mut fixture.random,
     };
     let request = create_request(vec![topic(name, 1, 1)]);
-    let outcome = fixture.state.create_topics(&mut inputs, &request).unwrap();
+    let outcome = fixture
+        .state
+        .create_topics(&mut inputs, &ControllerContext::internal(), &request)
+        .unwrap();
     assert_eq!(outcome.response.topics[0].error_code, 0);
     let base_offset = fixture.state.latest_offset() + 1;
     fixture

@@ -228,7 +228,7 @@ impl Fixture {
         &mut self,
         request: &CreateTopicsRequest,
     ) -> Result<(Vec<VersionedRecord>, CreateTopicsResponse), ApiError> {
-        self.run(|state, inputs, _| state.create_topics(inputs, request))
+        self.run(|state, inputs, context| state.create_topics(inputs, context, request))
     }
 
     pub fn create_topic(&mut self, name: &str, partitions: i32, replication_factor: i16) -> Uuid {

@@ -51,6 +51,7 @@ impl ControllerState {
     pub fn create_topics(
         &self,
         inputs: &mut Inputs<'_>,
+        context: &ControllerContext,
         request: &CreateTopicsRequest,
     ) -> Result<ControllerResult<CreateTopicsResponse>, ApiError> {
         let names = Deduplicated::of(request.topics.iter().map(|topic| topic.name.as_str()));
@@ -65,7 +66,7 @@ impl ControllerState {
         let mut records = Vec::new();
         let mut response = CreateTopicsResponse::default();
         for topic in creatable {
-            let result = match self.create_topic(inputs, topic, &mut records) {
+            let result = match self.create_topic(inputs, context, topic, &mut records) {
                 Ok(result) => result,
                 Err(error) => topic_error(topic.name.clone(), &error),
             };
@@ -110,6 +111,7 @@ impl ControllerState {
     fn create_topic(
         &self,
         inputs: &mut Inputs<'_>,
+        context: &ControllerContext,
         topic: &CreatableTopic,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<CreatableTopicResult, ApiError> {
@@ -121,6 +123,7 @@ impl ControllerState {
             self.assigned_partitions(topic)?
         };
         let described = self.effective_topic_configs(&configs)?;
+        context.charge_partitions(partitions.len())?;
         let topic_id = new_topic_id(inputs.random);
         records.push((
             TopicRecord {
@@ -408,6 +411,11 @@ impl ControllerState {
         let to_remove = self.topics_to_delete(request, &mut responses);
         let mut records = Vec::new();
         for (topic_id, name) in to_remove {
+            let topic = self.image().topics.by_id(topic_id);
+            if let Err(error) = context.charge_partitions(topic.map_or(0, |topic| topic.partitions.len())) {
+                responses.push(deleted(name, topic_id, Some(&error)));
+                continue;
+            }
             let record = RemoveTopicRecord {
                 topic_id,
                 ..RemoveTopicRecord::default()
@@ -487,6 +495,7 @@ impl ControllerState {
     pub fn create_partitions(
         &self,
         inputs: &mut Inputs<'_>,
+        context: &ControllerContext,
         request: &CreatePartitionsRequest,
     ) -> Result<ControllerResult<CreatePartitionsResponse>, ApiError> {
         let names = Deduplicated::of(request.topics.iter().map(|topic| topic.name.as_str()));
@@ -503,7 +512,9 @@ impl ControllerState {
             results.push(grown(TopicName(text(name)), Some(&error)));
         }
         for topic in topics {
-            let error = self.add_partitions(inputs.random, topic, &mut records).err();
+            let error = self
+                .add_partitions(inputs.random, context, topic, &mut records)
+                .err();
             results.push(grown(topic.name.clone(), error.as_ref()));
         }
         check_batch_size(&records)?;
@@ -535,6 +546,7 @@ impl ControllerState {
     fn add_partitions(
         &self,
         random: &mut dyn ControllerRandom,
+        context: &ControllerContext,
         request: &CreatePartitionsTopic,
         records: &mut Vec<VersionedRecord>,
     ) -> Result<(), ApiError> {
@@ -566,6 +578,7 @@ impl ControllerState {
                 ),
             ));
         }
+        context.charge_partitions(additional)?;
         let Some(first) = topic.partitions.values().next() else {
             return Err(ErrorCode::UnknownServerError.into());
         };

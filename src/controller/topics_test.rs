@@ -597,7 +597,7 @@ fn grow(
 ) -> Result<(Vec<VersionedRecord>, CreatePartitionsResponse), ApiError> {
     let mut request = CreatePartitionsRequest::default();
     request.topics = topics;
-    fixture.run(|state, inputs, _| state.create_partitions(inputs, &request))
+    fixture.run(|state, inputs, context| state.create_partitions(inputs, context, &request))
 }
 
 #[test]

@@ -1,10 +1,22 @@
-//! Client quotas. They are kept for snapshots, but not enforced. Pure.
+//! The quotas of users, client ids and addresses. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::shared_map::SharedMap;
+use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::ClientQuotaRecord;
+use crate::protocol::records::metadata::client_quota_record::EntityData;
+
+pub const USER: &str = "user";
+pub const CLIENT_ID: &str = "client-id";
+pub const IP: &str = "ip";
+
+pub const PRODUCER_BYTE_RATE: &str = "producer_byte_rate";
+pub const CONSUMER_BYTE_RATE: &str = "consumer_byte_rate";
+pub const REQUEST_PERCENTAGE: &str = "request_percentage";
+pub const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
+pub const CONNECTION_CREATION_RATE: &str = "connection_creation_rate";
 
 /// Maps each type (`user`, `client-id`, `ip`) to a name. `None` stands for the type's default.
 pub type ClientQuotaEntity = BTreeMap<String, Option<String>>;
@@ -14,7 +26,31 @@ pub struct ClientQuotasImage {
     pub by_entity: SharedMap<ClientQuotaEntity, Arc<BTreeMap<String, f64>>>,
 }
 
+/// Without a value, the record removes the quota.
+pub fn quota_record(entity: &ClientQuotaEntity, key: &str, value: Option<f64>) -> ClientQuotaRecord {
+    let entity = entity.iter().map(|(entity_type, name)| EntityData {
+        entity_type: StrBytes::from_string(entity_type.clone()),
+        entity_name: name.clone().map(StrBytes::from_string),
+        ..EntityData::default()
+    });
+    ClientQuotaRecord {
+        entity: entity.collect(),
+        key: StrBytes::from_string(key.to_owned()),
+        value: value.unwrap_or(0.0),
+        remove: value.is_none(),
+        ..ClientQuotaRecord::default()
+    }
+}
+
 impl ClientQuotasImage {
+    /// Returns the entities that have a value for `key`. Older releases of Kafka stored NaN, which is none.
+    pub fn limits(&self, key: &str) -> impl Iterator<Item = (&ClientQuotaEntity, f64)> {
+        self.by_entity
+            .iter()
+            .filter_map(move |(entity, values)| Some((entity, *values.get(key)?)))
+            .filter(|(_, limit)| !limit.is_nan())
+    }
+
     pub(super) fn replay_client_quota(&mut self, record: &ClientQuotaRecord) {
         let entity: ClientQuotaEntity = record
             .entity

@@ -3,14 +3,13 @@
 //! Pure. Everything in the image is written, including the parts that kavka does not act on.
 
 use crate::protocol::StrBytes;
-use crate::protocol::records::metadata::client_quota_record::EntityData;
 use crate::protocol::records::metadata::{
-    AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord, FeatureLevelRecord,
-    ProducerIdsRecord, TopicRecord, UserScramCredentialRecord,
+    AccessControlEntryRecord, ConfigRecord, DelegationTokenRecord, FeatureLevelRecord, ProducerIdsRecord,
+    TopicRecord, UserScramCredentialRecord,
 };
 
 use super::acls::AclsImage;
-use super::client_quotas::ClientQuotasImage;
+use super::client_quotas::{ClientQuotasImage, quota_record};
 use super::cluster::ClusterImage;
 use super::configs::ConfigsImage;
 use super::delegation_tokens::DelegationTokensImage;
@@ -109,21 +108,9 @@ fn configs(configs: &ConfigsImage) -> impl Iterator<Item = VersionedRecord> + '_
 
 fn client_quotas(quotas: &ClientQuotasImage) -> impl Iterator<Item = VersionedRecord> + '_ {
     quotas.by_entity.iter().flat_map(|(entity, values)| {
-        values.iter().map(move |(key, value)| {
-            let entity = entity.iter().map(|(entity_type, name)| EntityData {
-                entity_type: text(entity_type),
-                entity_name: name.as_deref().map(text),
-                ..EntityData::default()
-            });
-            let record = ClientQuotaRecord {
-                entity: entity.collect(),
-                key: text(key),
-                value: *value,
-                remove: false,
-                ..ClientQuotaRecord::default()
-            };
-            (record.into(), 0)
-        })
+        values
+            .iter()
+            .map(move |(key, value)| (quota_record(entity, key, Some(*value)).into(), 0))
     })
 }
 

@@ -27,6 +27,7 @@ use super::sendfile::write_frame;
 use super::{Handling, RequestHandler};
 use crate::api::reply::{BoxFuture, EncodeError};
 use crate::api::{Answer, ConnectionContext, RequestError, ResponseFrame};
+use crate::quota::Mute;
 
 /// While this many answers are pending, no further request is read.
 pub const PENDING_ANSWERS_MAX: usize = 128;
@@ -227,7 +228,25 @@ impl ServedConnection {
             Answer::Later(later) => pending.push_back(PendingAnswer::Later(later)),
             Answer::Nothing => {}
         }
-        Ok(())
+        let mute = context.mute.lock().take();
+        match mute {
+            Some(mute) => Box::pin(self.stay_muted(mute, pending)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Sends the pending answers, but reads nothing until the throttle time is over.
+    async fn stay_muted(
+        &mut self,
+        mute: Mute,
+        pending: &mut VecDeque<PendingAnswer>,
+    ) -> Result<(), ConnectionEnd> {
+        let over = sleep(mute.duration);
+        self.finish(pending).await?;
+        tokio::select! {
+            () = over => Ok(()),
+            () = super::wait_for_signal(&mut self.shutdown) => Err(ConnectionEnd::Shutdown),
+        }
     }
 
     /// Handles requests that have already arrived, so that their answers can join the small ones that are

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! socket_server       binds listeners and runs an accept loop for each
+//!   accept_limits     limits new connections, and those of one listener (changed by `connection_limits`)
 //!   connection_quota  limits connections and request memory (with `descriptors` and `memory`)
 //!   connection        one task for each connection: frame -> handler -> answer
 //!     frame           reads a request (with `buffer_pool`)
@@ -10,9 +11,11 @@
 //!
 //! An invalid frame, or an error of its handler, closes that connection and no other.
 
+mod accept_limits;
 mod buffer_pool;
 mod cold_read;
 pub mod connection;
+mod connection_limits;
 pub mod connection_quota;
 pub mod descriptors;
 pub mod frame;
@@ -31,7 +34,8 @@ use bytes::Bytes;
 use crate::api::{ConnectionContext, Router};
 
 pub use crate::api::table::Handling;
-pub use socket_server::{BoundListener, ConnectionLimits, NetworkConfig, SocketServer};
+pub use connection_limits::ConnectionLimits;
+pub use socket_server::{BoundListener, NetworkConfig, SocketServer};
 
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {

@@ -15,12 +15,13 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::accept_limits::AcceptLimits;
 use super::connection::{ConnectionEnd, ServedConnection};
 use super::connection_quota::{ConnectionQuota, ConnectionSlot};
 use super::frame::{FrameReader, RequestMemory};
 use super::log_limiter::LogLimiter;
 use super::request_metrics::RequestMetrics;
-use super::{NetworkError, RequestHandler};
+use super::{ConnectionLimits, NetworkError, RequestHandler};
 use crate::api::{ConnectionContext, ListenerScope, Principal};
 use crate::config::{Endpoint, KafkaConfig};
 use crate::io::clock::Clock;
@@ -193,6 +194,7 @@ struct AcceptorContext {
 /// What the listeners of one role share.
 struct RoleLimits {
     quota: Arc<ConnectionQuota>,
+    accept: Arc<AcceptLimits>,
     memory: RequestMemory,
 }
 
@@ -207,6 +209,7 @@ impl RoleLimits {
         )?;
         Ok(Self {
             quota,
+            accept: Arc::new(AcceptLimits::new()),
             memory: RequestMemory::new(config.queued_max_request_bytes),
         })
     }
@@ -218,22 +221,6 @@ impl AcceptorContext {
             ListenerScope::Broker => &self.broker_limits,
             ListenerScope::Controller => &self.controller_limits,
         }
-    }
-}
-
-/// A handle that changes the connection limits of the broker's listeners while they are served.
-#[derive(Debug, Clone)]
-pub struct ConnectionLimits {
-    quota: Arc<ConnectionQuota>,
-}
-
-impl ConnectionLimits {
-    pub fn update(&self, config: &KafkaConfig) -> Result<(), NetworkError> {
-        self.quota.update(
-            config.max_connections,
-            config.max_connections_per_ip,
-            &config.max_connections_per_ip_overrides,
-        )
     }
 }
 
@@ -280,7 +267,9 @@ impl SocketServer {
 
     pub fn connection_limits(&self) -> ConnectionLimits {
         ConnectionLimits {
-            quota: self.shared.broker_limits.quota.clone(),
+            broker_quota: self.shared.broker_limits.quota.clone(),
+            roles: [&self.shared.broker_limits, &self.shared.controller_limits]
+                .map(|role| role.accept.clone()),
         }
     }
 
@@ -349,6 +338,7 @@ impl Acceptor {
         let mut connections = JoinSet::new();
         let mut stopped = pin!(super::wait_for_signal(&mut stop));
         loop {
+            let open = connections.len();
             let (stream, peer) = tokio::select! {
                 biased;
                 _ = &mut stopped => break,
@@ -356,7 +346,7 @@ impl Acceptor {
                     Self::report_panic(ended);
                     continue;
                 }
-                accepted = self.listener.accept() => match accepted {
+                accepted = self.accept(open) => match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
                         self.accept_failed(&error).await;
@@ -364,14 +354,12 @@ impl Acceptor {
                     }
                 }
             };
-            // At max.connections the accepted socket waits here until another connection ends.
             let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
             tokio::select! {
                 biased;
                 _ = &mut stopped => break,
-                slot = self.shared.limits(self.scope).quota.admit(peer.ip(), self.is_protected) => match slot {
-                    Ok(slot) => self.serve(stream, peer, slot, &mut connections),
-                    Err(limit) => self.rejected(peer.ip(), limit),
+                admitted = self.admit(stream, peer.ip()) => if let Some((stream, slot)) = admitted {
+                    self.serve(stream, peer, slot, &mut connections);
                 }
             }
         }
@@ -379,6 +367,25 @@ impl Acceptor {
         while let Some(ended) = connections.join_next().await {
             Self::report_panic(ended);
         }
+    }
+
+    async fn accept(&self, open: usize) -> io::Result<(TcpStream, SocketAddr)> {
+        let limits = &self.shared.limits(self.scope).accept;
+        limits.accept(&self.listener, &self.listener_name, open).await
+    }
+
+    /// At max.connections the accepted socket waits here until another connection ends.
+    async fn admit(&self, stream: TcpStream, address: IpAddr) -> Option<(TcpStream, ConnectionSlot)> {
+        let RoleLimits { accept, quota, .. } = self.shared.limits(self.scope);
+        let (clock, listener) = (&*self.shared.clock, &self.listener_name);
+        let stream = accept
+            .throttle(clock, listener, self.is_protected, stream, address)
+            .await?;
+        let slot = quota.admit(address, self.is_protected).await;
+        Some((
+            stream,
+            slot.inspect_err(|limit| self.rejected(address, *limit)).ok()?,
+        ))
     }
 
     /// A panic ends only its own connection.
@@ -434,6 +441,7 @@ impl Acceptor {
                 local,
                 principal: Principal::anonymous(),
                 client_information: Default::default(),
+                mute: Default::default(),
                 heartbeats: Default::default(),
                 is_follower: Default::default(),
             }),

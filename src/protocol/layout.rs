@@ -90,6 +90,22 @@ impl Layout {
         Ok(walk.copy.map(|copy| copy.out).unwrap_or_default())
     }
 
+    /// Returns where an untagged field of the top level begins, if this version has it. `body` may end after
+    /// that field.
+    pub fn position_of(&self, name: &str, version: i16, body: &[u8]) -> Option<usize> {
+        let fields = self.fields.iter();
+        let fields = fields.filter(|field| field.tag.is_none() && within(field.versions, version));
+        let mut walk = self.begin_walk(version, body, None);
+        for field in fields {
+            let position = walk.position();
+            walk.value(field.kind, within(field.nullable, version)).ok()?;
+            if field.name == name {
+                return Some(position);
+            }
+        }
+        None
+    }
+
     fn walk<'a>(
         &self,
         version: i16,
@@ -102,17 +118,21 @@ impl Layout {
                 version,
             });
         }
-        let mut walk = LayoutWalk {
+        let mut walk = self.begin_walk(version, body, copy);
+        walk.fields(self.fields)?;
+        walk.checked.trailing = walk.left.len();
+        Ok(walk)
+    }
+
+    fn begin_walk<'a>(&self, version: i16, body: &'a [u8], copy: Option<RepairedBody>) -> LayoutWalk<'a> {
+        LayoutWalk {
             body,
             left: body,
             version,
             flexible: version >= self.first_flexible_version,
             checked: Checked::default(),
             copy,
-        };
-        walk.fields(self.fields)?;
-        walk.checked.trailing = walk.left.len();
-        Ok(walk)
+        }
     }
 }
 

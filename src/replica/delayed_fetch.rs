@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::log::LogError;
+use crate::log::{LogError, TopicPartition};
 use crate::replica::fetch::{FetchParams, FetchPartition, FetchPartitionData, FetchResult};
+use crate::replica::fetch_session::SessionResponse;
 use crate::replica::partition::{PartitionRead, ReadLimits};
 use crate::replica::purgatory::Waiter;
 use crate::replica::{Partition, ReplicaError, ReplicaManager, TopicIdPartition};
@@ -134,6 +135,19 @@ impl ReplicaManager {
             .await
             .unwrap_or(Err(ReplicaError::RequestTimedOut))
     }
+
+    /// Counts the records of a fetch that a quota could have withheld.
+    pub fn record_sent(&self, params: &FetchParams, answers: &[SessionResponse]) {
+        for answer in answers.iter().filter(|answer| !answer.data.records.is_empty()) {
+            let name = TopicPartition {
+                topic: answer.partition.topic.clone().unwrap_or_default(),
+                partition: answer.partition.partition,
+            };
+            if let Ok(partition) = self.get_partition(&name) {
+                partition.record_sent_bytes(params, answer.data.records_size());
+            }
+        }
+    }
 }
 
 fn response_data(
@@ -143,7 +157,7 @@ fn response_data(
 ) -> FetchPartitionData {
     match read {
         Ok(WatchedRead { partition, read, .. }) => {
-            if !read.data.records.is_empty() {
+            if !read.data.records.is_empty() && !params.may_be_withheld {
                 partition.record_sent_bytes(params, read.data.records_size());
             }
             read.data

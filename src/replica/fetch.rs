@@ -19,6 +19,8 @@ pub struct FetchParams {
     pub isolation: FetchIsolation,
     /// KIP-392: a consumer may read from a follower.
     pub allow_follower: bool,
+    /// A quota may withhold the result, so it counts as sent only by `ReplicaManager::record_sent`.
+    pub may_be_withheld: bool,
     /// The consumer's `client.rack`.
     pub rack: Option<Arc<str>>,
 }

@@ -175,6 +175,10 @@ impl OrderedPartitions {
         self.active.len() + self.parked.len()
     }
 
+    fn get(&self, key: &SessionKey) -> Option<&CachedPartition> {
+        self.active.get(self.turns.get(key)?)
+    }
+
     fn get_mut(&mut self, key: &SessionKey) -> Option<&mut CachedPartition> {
         self.active.get_mut(self.turns.get(key)?)
     }
@@ -441,6 +445,16 @@ impl FetchSessionShard {
             must_respond
         });
         Ok(quiet)
+    }
+
+    /// Returns the answers that [`Self::finish_incremental`] would keep, without changing the session.
+    pub fn with_news(&self, session_id: i32, answers: &[SessionResponse]) -> Vec<SessionResponse> {
+        let session = self.sessions.get(&session_id);
+        let has_news = |answer: &&SessionResponse| {
+            let cached = session.and_then(|session| session.partitions.get(&answer.partition.key()));
+            cached.is_none_or(|cached| cached.clone().update_and_check(&answer.data))
+        };
+        answers.iter().filter(has_news).cloned().collect()
     }
 
     pub fn contains(&self, session_id: i32) -> bool {

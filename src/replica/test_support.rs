@@ -265,6 +265,7 @@ pub fn consumer(max_wait_ms: u64, min_bytes: usize) -> FetchParams {
         max_bytes: 1_000_000,
         isolation: FetchIsolation::HighWatermark,
         allow_follower: false,
+        may_be_withheld: false,
         rack: None,
     }
 }

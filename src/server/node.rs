@@ -14,6 +14,7 @@ use super::control_plane::ControlPlane;
 use super::dynamic_config::DynamicConfigPublisher;
 use super::listeners::NodeListeners;
 use super::log_tasks::LogTasks;
+use super::quota_publisher::QuotaPublisher;
 use super::storage::Storage;
 use super::{NodeEnvironment, ServerError, cluster_checks, millis, registration, services};
 use crate::api::{Broker, InProcessController, Router};
@@ -83,6 +84,7 @@ impl Node {
     /// A signal may cancel the start at any point, and [`Self::stop`] then stops what has been started.
     pub(super) async fn start(&mut self) -> Result<(), ServerError> {
         let control = &self.environment.control.clone();
+        self.sockets.connection_limits().update(&self.broker.config)?;
         if let Some(listener) = self.listeners.metrics.take() {
             let server = MetricsServer::start(listener, Arc::new(self.metrics_registry()), control);
             self.metrics = Some(server.map_err(ServerError::system("serve its metrics"))?);
@@ -93,7 +95,9 @@ impl Node {
             self.start_broker().await?;
             &self.listeners.advertised_broker
         } else {
-            self.plane.loader.install_publishers(vec![self.dynamic_config()]);
+            self.plane
+                .loader
+                .install_publishers(vec![self.dynamic_config(), self.quotas()]);
             &self.listeners.advertised_controller
         };
         let (config, replicas) = (self.broker.current_config.load(), &self.broker.replica_manager);
@@ -133,6 +137,7 @@ impl Node {
         // The configuration comes first, because the other publishers act by it.
         plane.loader.install_publishers(vec![
             self.dynamic_config(),
+            self.quotas(),
             broker.replica_manager.clone(),
             broker.group_coordinator.clone(),
             broker.transaction_coordinator.clone(),
@@ -205,11 +210,21 @@ impl Node {
         })
     }
 
+    fn quotas(&self) -> Arc<QuotaPublisher> {
+        Arc::new(QuotaPublisher {
+            quotas: self.broker.quotas.clone(),
+            connection_limits: self.sockets.connection_limits(),
+        })
+    }
+
     fn metrics_registry(&self) -> Registry {
         let (broker, requests) = (self.broker.clone(), self.sockets.request_metrics());
+        let connections = self.sockets.connection_limits();
         let mut registry = Registry::default();
         registry.add(move |page| {
             requests.collect_metrics(page);
+            connections.collect_metrics(page, broker.clock.monotonic_ms());
+            broker.quotas.collect_metrics(page);
             broker.raft.write_metrics(page);
             if let Some(controller) = &broker.controller {
                 controller.collect_metrics(page);

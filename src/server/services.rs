@@ -14,6 +14,7 @@ use crate::coordinator::transaction::{
     TransactionCoordinatorService, TransactionVerifier,
 };
 use crate::metadata::MetadataCache;
+use crate::quota::ClientQuotas;
 use crate::replica::{
     ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
 };
@@ -70,6 +71,7 @@ pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPl
         auto_topic_creation: Default::default(),
         group_coordinator,
         producer_ids,
+        quotas: Arc::new(ClientQuotas::new(config, clock.clone())),
         transaction_verifier: TransactionVerifier::new(
             replica_manager.clone(),
             transaction_coordinator.clone(),

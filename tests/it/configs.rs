@@ -11,10 +11,10 @@ use crate::support::node::{Node, wait_until};
 use crate::support::topic::{self, batch, produce};
 
 const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+pub const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 const GROUP: i8 = 32;
-const SET: i8 = 0;
+pub const SET: i8 = 0;
 const DELETE: i8 = 1;
 
 fn text(value: &str) -> StrBytes {
@@ -23,7 +23,7 @@ fn text(value: &str) -> StrBytes {
 
 type Answer = (ErrorCode, Option<String>);
 
-fn alter(client: &mut Client, kind: i8, name: &str, changes: &[(&str, i8, &str)]) -> Answer {
+pub fn alter(client: &mut Client, kind: i8, name: &str, changes: &[(&str, i8, &str)]) -> Answer {
     let configs = changes.iter().map(|(key, operation, value)| {
         incremental_alter_configs_request::AlterableConfig::default()
             .with_name(text(key))
@@ -42,7 +42,7 @@ fn alter(client: &mut Client, kind: i8, name: &str, changes: &[(&str, i8, &str)]
     (ErrorCode::from_code(answer.error_code), message)
 }
 
-fn altered() -> Answer {
+pub fn altered() -> Answer {
     (ErrorCode::None, None)
 }
 

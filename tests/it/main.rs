@@ -20,6 +20,7 @@ mod odd_requests;
 mod odd_surroundings;
 mod offsets;
 mod operators;
+mod quotas;
 mod refused_starts;
 mod replication;
 mod restart;

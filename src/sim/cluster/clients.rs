@@ -8,6 +8,7 @@ use super::invariants::RecordId;
 use super::network::CLIENT;
 use super::process::Process;
 use super::world::{BROKERS, CrashModel, PARTITIONS, TOPIC, World, sleep_ms};
+use crate::controller::ControllerContext;
 use crate::controller::test_support::{create_request, reassignment, topic, with_config};
 use crate::record::BatchOptions;
 use crate::replica::test_support::batch_of;
@@ -27,7 +28,9 @@ pub async fn create_topic(world: &World) {
         sleep_ms(200).await;
         let (request, broker) = (create_request(vec![topic.clone()]), world.process(1).unwrap());
         let _ = broker
-            .ask_controller(None, move |state, inputs| state.create_topics(inputs, &request))
+            .ask_controller(None, move |state, inputs| {
+                state.create_topics(inputs, &ControllerContext::internal(), &request)
+            })
             .await;
     }
 }

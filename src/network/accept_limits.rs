@@ -1,0 +1,117 @@
+//! Limits what an accept loop takes in: the rates of new connections, and the connections of one listener.
+//!
+//! As in Kafka, a listener without a limit of its own has that of the node, even if it is protected.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+
+use crate::config::listeners::{MAX_CONNECTION_CREATION_RATE, MAX_CONNECTIONS};
+use crate::config::{KafkaConfig, ListenerSettings};
+use crate::io::clock::Clock;
+use crate::quota::{ConnectionRates, QuotaWindow};
+
+/// Further refused connections are closed at once, because each that waits holds a descriptor.
+const DELAYED_CLOSES_MAX: usize = 32;
+
+/// The listeners of one role share these.
+#[derive(Debug)]
+pub(super) struct AcceptLimits {
+    pub rates: Mutex<ConnectionRates>,
+    connections_max: watch::Sender<HashMap<String, usize>>,
+    delayed_closes: Arc<Semaphore>,
+}
+
+impl AcceptLimits {
+    pub(super) fn new() -> Self {
+        Self {
+            rates: Mutex::default(),
+            connections_max: watch::Sender::new(HashMap::new()),
+            delayed_closes: Arc::new(Semaphore::new(DELAYED_CLOSES_MAX)),
+        }
+    }
+
+    /// The values were checked when the configuration was built.
+    pub(super) fn update(&self, config: &KafkaConfig) {
+        let by_listener = |key: &'static str| {
+            config.listeners.iter().filter_map(move |endpoint| {
+                let name = &endpoint.listener_name;
+                let limit = ListenerSettings::new(config, name).get::<i32>(key).ok()?;
+                Some((name.clone(), limit.unsigned_abs()))
+            })
+        };
+        let connections_max = by_listener(MAX_CONNECTIONS).map(|(name, max)| (name, max as usize));
+        self.connections_max.send_replace(connections_max.collect());
+        let mut rates = self.rates.lock();
+        rates.window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
+        rates.total_limit = config
+            .get::<i32>(MAX_CONNECTION_CREATION_RATE)
+            .ok()
+            .map(f64::from);
+        rates.listener_limits = by_listener(MAX_CONNECTION_CREATION_RATE)
+            .map(|(name, max)| (name, f64::from(max)))
+            .collect();
+    }
+
+    /// While the `open` connections of a listener are at its limit, new ones wait in its socket's backlog.
+    pub(super) async fn accept(
+        &self,
+        socket: &TcpListener,
+        listener: &str,
+        open: usize,
+    ) -> io::Result<(TcpStream, SocketAddr)> {
+        let mut limits = self.connections_max.subscribe();
+        loop {
+            let has_room = limits
+                .borrow_and_update()
+                .get(listener)
+                .is_none_or(|max| open < *max);
+            tokio::select! {
+                biased;
+                _ = limits.changed() => {}
+                accepted = socket.accept(), if has_room => return accepted,
+            }
+        }
+    }
+
+    /// Delays a new connection as the rates demand. It returns `None` if the address is above its quota.
+    pub(super) async fn throttle(
+        &self,
+        clock: &dyn Clock,
+        listener: &str,
+        is_protected: bool,
+        stream: TcpStream,
+        address: IpAddr,
+    ) -> Option<TcpStream> {
+        let sleep = |time_ms: i32| tokio::time::sleep(Duration::from_millis(time_ms.unsigned_abs().into()));
+        let time_ms = self
+            .rates
+            .lock()
+            .record(clock.monotonic_ms(), listener, is_protected);
+        if time_ms > 0 {
+            sleep(time_ms).await;
+        }
+        let Err(time_ms) = self
+            .rates
+            .lock()
+            .admit(clock.monotonic_ms(), listener, is_protected, address)
+        else {
+            return Some(stream);
+        };
+        tracing::debug!("a connection from {address} is above its connection_creation_rate and is closed");
+        // The delay keeps the client from connecting again at once.
+        if let Ok(permit) = self.delayed_closes.clone().try_acquire_owned() {
+            tokio::spawn(async move {
+                sleep(time_ms).await;
+                drop((stream, permit));
+            });
+        }
+        None
+    }
+}

@@ -1,0 +1,57 @@
+//! The handle that changes the limits on connections while the listeners are served.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::NetworkError;
+use super::accept_limits::AcceptLimits;
+use super::connection_quota::ConnectionQuota;
+use crate::config::KafkaConfig;
+use crate::metrics::Page;
+
+#[derive(Debug, Clone)]
+pub struct ConnectionLimits {
+    pub(super) broker_quota: Arc<ConnectionQuota>,
+    pub(super) roles: [Arc<AcceptLimits>; 2],
+}
+
+impl ConnectionLimits {
+    pub fn update(&self, config: &KafkaConfig) -> Result<(), NetworkError> {
+        for role in &self.roles {
+            role.update(config);
+        }
+        self.broker_quota.update(
+            config.max_connections,
+            config.max_connections_per_ip,
+            &config.max_connections_per_ip_overrides,
+        )
+    }
+
+    /// `None` stands for each address without a rate of its own.
+    pub fn set_address_rates(&self, rates: &HashMap<Option<IpAddr>, f64>) {
+        for role in &self.roles {
+            role.rates.lock().address_limits.clone_from(rates);
+        }
+    }
+
+    /// The rates that both roles of a node have are added up.
+    pub fn collect_metrics(&self, page: &mut Page, now_ms: i64) {
+        let mut by_name: BTreeMap<&str, BTreeMap<_, f64>> = BTreeMap::new();
+        for (name, label, value) in self
+            .roles
+            .iter()
+            .flat_map(|role| role.rates.lock().readings(now_ms))
+        {
+            *by_name.entry(name).or_default().entry(label).or_default() += value;
+        }
+        for (name, samples) in by_name {
+            let labels: Vec<Option<(&str, &str)>> = samples
+                .keys()
+                .map(|label| label.as_ref().map(|(key, value)| (*key, value.as_str())))
+                .collect();
+            let samples = labels.iter().map(Option::as_slice).zip(samples.values().copied());
+            page.gauge(("kafka.server", "socket-server-metrics", name), samples);
+        }
+    }
+}

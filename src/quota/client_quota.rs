@@ -1,0 +1,150 @@
+//! One type of quota for all clients (Kafka's `ClientQuotaManager`). Pure.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use super::rate::{QuotaWindow, SampledRate, TokenBucket};
+use super::rules::{QuotaClient, QuotaRules};
+use super::sensors::Sensors;
+use crate::metadata::client_quotas as keys;
+
+/// A client with longer names is limited like any other, but it has no metrics.
+const NAME_BYTES_MAX: usize = 512;
+
+/// The names are those of Kafka's metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QuotaType {
+    Produce,
+    Fetch,
+    Request,
+    ControllerMutation,
+}
+
+impl QuotaType {
+    pub(super) const ALL: [Self; 4] = [
+        Self::Produce,
+        Self::Fetch,
+        Self::Request,
+        Self::ControllerMutation,
+    ];
+
+    pub(super) fn key(self) -> &'static str {
+        match self {
+            Self::Produce => keys::PRODUCER_BYTE_RATE,
+            Self::Fetch => keys::CONSUMER_BYTE_RATE,
+            Self::Request => keys::REQUEST_PERCENTAGE,
+            Self::ControllerMutation => keys::CONTROLLER_MUTATION_RATE,
+        }
+    }
+}
+
+/// What the clients that share a limit have used.
+#[derive(Debug, Default)]
+struct ClientSensor {
+    names: Option<Arc<(String, String)>>,
+    limit: f64,
+    rate: SampledRate,
+    bucket: TokenBucket,
+    throttle_times: SampledRate,
+}
+
+pub(super) struct ClientReading {
+    /// The user and the client id.
+    pub names: Arc<(String, String)>,
+    pub rate: f64,
+    pub tokens: f64,
+    pub throttle_time_ms: f64,
+}
+
+#[derive(Debug)]
+pub(super) struct ClientQuota {
+    pub rules: QuotaRules,
+    window: QuotaWindow,
+    /// The key is a hash of the names, so that a look-up allocates nothing and long names take no memory.
+    sensors: Sensors<u64, ClientSensor>,
+    /// Clients cannot aim at another's sensor, because they do not know the hasher's key.
+    hasher: RandomState,
+}
+
+impl ClientQuota {
+    pub(super) fn new(window: QuotaWindow, hasher: RandomState) -> Self {
+        Self {
+            rules: QuotaRules::default(),
+            window,
+            sensors: Sensors::default(),
+            hasher,
+        }
+    }
+
+    /// A client without a limit has no sensor.
+    fn sensor(&mut self, now_ms: i64, client: QuotaClient<'_>) -> Option<&mut ClientSensor> {
+        let (limit, sharers) = self.rules.find(client)?;
+        let QuotaClient { user, client_id } = sharers;
+        let create = || ClientSensor {
+            names: (user.len() + client_id.len() <= NAME_BYTES_MAX)
+                .then(|| Arc::new((user.to_owned(), client_id.to_owned()))),
+            ..ClientSensor::default()
+        };
+        let sensor = self
+            .sensors
+            .get_or_create(now_ms, self.hasher.hash_one(sharers), create);
+        sensor.limit = limit;
+        Some(sensor)
+    }
+
+    /// Returns the throttle time.
+    pub(super) fn record(&mut self, now_ms: i64, client: QuotaClient<'_>, value: f64) -> i32 {
+        let window = self.window;
+        self.sensor(now_ms, client).map_or(0, |sensor| {
+            sensor.rate.record(window, now_ms, value);
+            sensor.rate.throttle_time_ms(window, now_ms, sensor.limit)
+        })
+    }
+
+    /// Returns the throttle time, as an error if the mutation is refused. Only a strict one is refused, and
+    /// only if the bucket was in debt before.
+    pub(super) fn record_mutation(
+        &mut self,
+        now_ms: i64,
+        client: QuotaClient<'_>,
+        partitions: f64,
+        is_strict: bool,
+    ) -> Result<i32, i32> {
+        let window = self.window;
+        let Some(ClientSensor {
+            limit, rate, bucket, ..
+        }) = self.sensor(now_ms, client)
+        else {
+            return Ok(0);
+        };
+        if is_strict && bucket.tokens(window, now_ms, *limit) < 0.0 {
+            return Err(bucket.throttle_time_ms(window, now_ms, *limit));
+        }
+        rate.record(window, now_ms, partitions);
+        bucket.take(window, now_ms, *limit, partitions);
+        Ok(match is_strict {
+            true => 0,
+            false => bucket.throttle_time_ms(window, now_ms, *limit),
+        })
+    }
+
+    pub(super) fn record_throttle_time(&mut self, now_ms: i64, client: QuotaClient<'_>, time_ms: i32) {
+        if let Some(sensor) = self.sensor(now_ms, client) {
+            sensor
+                .throttle_times
+                .record(QuotaWindow::METRICS, now_ms, time_ms.into());
+        }
+    }
+
+    pub(super) fn readings(&mut self, now_ms: i64) -> Vec<ClientReading> {
+        let read = |(_, sensor): (&u64, &ClientSensor)| {
+            Some(ClientReading {
+                names: sensor.names.clone()?,
+                rate: sensor.rate.per_second(self.window, now_ms),
+                tokens: sensor.bucket.tokens(self.window, now_ms, sensor.limit),
+                throttle_time_ms: sensor.throttle_times.average(QuotaWindow::METRICS, now_ms),
+            })
+        };
+        self.sensors.all(now_ms).filter_map(read).collect()
+    }
+}

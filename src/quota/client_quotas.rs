@@ -1,0 +1,221 @@
+//! The client quotas of a node, which all its requests share. A quota that nobody has takes no lock.
+
+use std::collections::BTreeMap;
+use std::hash::RandomState;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::client_quota::{ClientQuota, QuotaType};
+use super::rate::{QuotaWindow, SampledRate};
+use super::rules::{QuotaClient, QuotaRules};
+use crate::config::KafkaConfig;
+use crate::io::clock::Clock;
+use crate::metadata::client_quotas::ClientQuotasImage;
+use crate::metrics::Page;
+
+/// How long a client must pause, and for which quota.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Throttle {
+    pub time_ms: i32,
+    pub cause: QuotaType,
+}
+
+impl Throttle {
+    pub const NONE: Self = Self {
+        time_ms: 0,
+        cause: QuotaType::Request,
+    };
+
+    /// The throttle times of several quotas do not add up. The longest one holds.
+    pub fn at_least(self, time_ms: i32, cause: QuotaType) -> Self {
+        match time_ms > self.time_ms {
+            true => Self { time_ms, cause },
+            false => self,
+        }
+    }
+}
+
+/// An order not to read from a connection. The metrics count the connection as muted until it is dropped.
+#[derive(Debug)]
+pub struct Mute {
+    pub duration: Duration,
+    _counted: Arc<()>,
+}
+
+/// The arrays and the bits are indexed by [`QuotaType`].
+pub struct ClientQuotas {
+    types_in_use: AtomicU8,
+    quotas: [Mutex<ClientQuota>; 4],
+    muted: [Arc<()>; 4],
+    exempt_time: Mutex<SampledRate>,
+    window: QuotaWindow,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+impl ClientQuotas {
+    pub fn new(config: &KafkaConfig, clock: Arc<dyn Clock>) -> Self {
+        let window = QuotaWindow::new(config.quota_window_num, config.quota_window_size_seconds);
+        let window_of = |kind| match kind {
+            QuotaType::ControllerMutation => QuotaWindow::new(
+                config.controller_quota_window_num,
+                config.controller_quota_window_size_seconds,
+            ),
+            _ => window,
+        };
+        Self {
+            types_in_use: AtomicU8::new(0),
+            quotas: QuotaType::ALL
+                .map(|kind| Mutex::new(ClientQuota::new(window_of(kind), RandomState::new()))),
+            muted: Default::default(),
+            exempt_time: Mutex::default(),
+            window,
+            clock,
+        }
+    }
+
+    /// Replaces the limits. What clients have used still counts.
+    pub fn update(&self, image: &ClientQuotasImage) {
+        let mut types_in_use = 0;
+        for kind in QuotaType::ALL {
+            let rules = QuotaRules::new(image, kind.key());
+            types_in_use |= u8::from(!rules.is_empty()) << kind as u8;
+            self.quotas[kind as usize].lock().rules = rules;
+        }
+        self.types_in_use.store(types_in_use, Ordering::Relaxed);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.types_in_use.load(Ordering::Relaxed) == 0
+    }
+
+    /// True if any client has a quota of this type.
+    pub fn has(&self, kind: QuotaType) -> bool {
+        self.types_in_use.load(Ordering::Relaxed) & (1 << kind as u8) != 0
+    }
+
+    /// The time is read under the lock, so that a quota never sees it go back.
+    pub(super) fn with<T>(&self, kind: QuotaType, act: impl FnOnce(&mut ClientQuota, i64) -> T) -> Option<T> {
+        self.has(kind).then(|| {
+            let mut quota = self.quotas[kind as usize].lock();
+            act(&mut quota, self.clock.monotonic_ms())
+        })
+    }
+
+    /// Returns the throttle time.
+    pub fn record_produce(&self, client: QuotaClient<'_>, bytes: usize) -> i32 {
+        self.with(QuotaType::Produce, |quota, now_ms| {
+            quota.record(now_ms, client, bytes as f64)
+        })
+        .unwrap_or(0)
+    }
+
+    /// The throttle time is at most one sample, because a stall of the node counts as request time too.
+    pub fn record_request_time(&self, client: QuotaClient<'_>, time: Duration) -> Throttle {
+        let time_ms = self.with(QuotaType::Request, |quota, now_ms| {
+            quota.record(now_ms, client, percentage(time))
+        });
+        Throttle::NONE.at_least(
+            time_ms.unwrap_or(0).min(self.window.sample_ms()),
+            QuotaType::Request,
+        )
+    }
+
+    pub fn record_exempt_time(&self, time: Duration) {
+        if self.has(QuotaType::Request) {
+            let mut rate = self.exempt_time.lock();
+            rate.record(self.window, self.clock.monotonic_ms(), percentage(time));
+        }
+    }
+
+    /// A larger fetch would be throttled however long the client waited.
+    pub fn fetch_bytes_max(&self, client: QuotaClient<'_>) -> Option<i32> {
+        let (limit, _) = self.with(QuotaType::Fetch, |quota, _| quota.rules.find(client))??;
+        Some((limit * self.window.shortest_ms() as f64 / 1000.0) as i32)
+    }
+
+    /// A throttled fetch is answered without its records, so its bytes are taken back.
+    pub fn record_fetch(&self, client: QuotaClient<'_>, bytes: usize) -> Throttle {
+        let by_time = self.record_request_time(client, Duration::ZERO);
+        let by_both = self.with(QuotaType::Fetch, |quota, now_ms| {
+            let throttle = by_time.at_least(quota.record(now_ms, client, bytes as f64), QuotaType::Fetch);
+            if throttle.time_ms > 0 {
+                quota.record(now_ms, client, -(bytes as f64));
+            }
+            throttle
+        });
+        by_both.unwrap_or(by_time)
+    }
+
+    pub fn mute(&self, client: QuotaClient<'_>, Throttle { time_ms, cause }: Throttle) -> Mute {
+        self.with(cause, |quota, now_ms| {
+            quota.record_throttle_time(now_ms, client, time_ms)
+        });
+        Mute {
+            duration: Duration::from_millis(time_ms.unsigned_abs().into()),
+            _counted: self.muted[cause as usize].clone(),
+        }
+    }
+
+    pub fn collect_metrics(&self, page: &mut Page) {
+        let mut by_client = Vec::new();
+        for kind in QuotaType::ALL {
+            let resource = format!("{kind:?}");
+            let muted = Arc::strong_count(&self.muted[kind as usize]) - 1;
+            page.gauge(
+                ("kafka.server", &resource, "queue-size"),
+                [(&[][..], muted as f64)],
+            );
+            for reading in self.with(kind, ClientQuota::readings).unwrap_or_default() {
+                by_client.push((kind, resource.clone(), percent_encoded(&reading.names.0), reading));
+            }
+        }
+        let mut by_name: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for (kind, resource, user, reading) in &by_client {
+            let labels = [
+                ("clientId", &reading.names.1),
+                ("resource", resource),
+                ("user", user),
+            ];
+            let labels = labels.map(|(key, value)| (key, value.as_str()));
+            let mut add = |name, value: f64| by_name.entry(name).or_default().push((labels, value));
+            add("throttle-time", reading.throttle_time_ms);
+            match kind {
+                QuotaType::Produce | QuotaType::Fetch => add("byte-rate", reading.rate),
+                QuotaType::Request => add("request-time", reading.rate),
+                QuotaType::ControllerMutation => {
+                    add("mutation-rate", reading.rate);
+                    add("tokens", reading.tokens);
+                }
+            }
+        }
+        for (name, samples) in by_name {
+            let samples = samples.iter().map(|(labels, value)| (&labels[..], *value));
+            page.gauge(("kafka.server", "quota", name), samples);
+        }
+        let exempt = self
+            .exempt_time
+            .lock()
+            .per_second(self.window, self.clock.monotonic_ms());
+        page.gauge(
+            ("kafka.server", "Request", "exempt-request-time"),
+            [(&[][..], exempt)],
+        );
+    }
+}
+
+/// One thread that is busy for a second has used 100.
+fn percentage(time: Duration) -> f64 {
+    time.as_secs_f64() * 100.0
+}
+
+/// Kafka names a user like this in its metrics.
+fn percent_encoded(user: &str) -> String {
+    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    user.bytes().map(encode).collect()
+}

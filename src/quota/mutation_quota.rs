@@ -1,0 +1,59 @@
+//! Charges the partitions that one request creates or deletes to its client (KIP-599).
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use super::{ClientQuotas, QuotaClient, QuotaType};
+use crate::protocol::{ApiError, ErrorCode};
+
+pub struct MutationQuota {
+    quotas: Arc<ClientQuotas>,
+    user: String,
+    client_id: String,
+    /// Old clients do not know THROTTLING_QUOTA_EXCEEDED. They are never refused, but only throttled.
+    is_strict: bool,
+    throttled_until_ms: AtomicI64,
+}
+
+impl MutationQuota {
+    pub fn new(quotas: Arc<ClientQuotas>, client: QuotaClient<'_>, is_strict: bool) -> Self {
+        Self {
+            quotas,
+            user: client.user.to_owned(),
+            client_id: client.client_id.to_owned(),
+            is_strict,
+            throttled_until_ms: AtomicI64::new(0),
+        }
+    }
+
+    pub fn record(&self, partitions: usize) -> Result<(), ApiError> {
+        let client = QuotaClient {
+            user: &self.user,
+            client_id: &self.client_id,
+        };
+        let is_refused = self.quotas.with(QuotaType::ControllerMutation, |quota, now_ms| {
+            let outcome = quota.record_mutation(now_ms, client, partitions as f64, self.is_strict);
+            let (Ok(time_ms) | Err(time_ms)) = outcome;
+            self.throttled_until_ms
+                .fetch_max(now_ms + i64::from(time_ms), Ordering::Relaxed);
+            outcome.is_err()
+        });
+        match is_refused {
+            Some(true) => Err(ErrorCode::ThrottlingQuotaExceeded.into()),
+            Some(false) | None => Ok(()),
+        }
+    }
+
+    /// The time for which the request has waited for its commit is deducted.
+    pub fn throttle_time_ms(&self) -> i32 {
+        let left_ms = self.throttled_until_ms.load(Ordering::Relaxed) - self.quotas.clock.monotonic_ms();
+        i32::try_from(left_ms.max(0)).unwrap_or(i32::MAX)
+    }
+}
+
+impl fmt::Debug for MutationQuota {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "MutationQuota({:?}, {:?})", self.user, self.client_id)
+    }
+}

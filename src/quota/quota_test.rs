@@ -1,0 +1,143 @@
+use std::collections::BTreeMap;
+use std::hash::RandomState;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::client_quota::ClientQuota;
+use super::rate::SampledRate;
+use super::rules::QuotaRules;
+use super::sensors::GENERATION_SENSORS_MAX;
+use super::*;
+use crate::metadata::client_quotas::{CLIENT_ID, ClientQuotasImage, PRODUCER_BYTE_RATE, USER};
+
+const APP: QuotaClient<'static> = client("writer", "app");
+
+const fn client<'a>(user: &'a str, client_id: &'a str) -> QuotaClient<'a> {
+    QuotaClient { user, client_id }
+}
+
+/// A name is `*` for the default, and empty if the entity lacks it.
+fn quota(limits: &[(&str, &str, f64)]) -> ClientQuota {
+    let mut image = ClientQuotasImage::default();
+    for &(user, client_id, limit) in limits {
+        let entity = [(USER, user), (CLIENT_ID, client_id)]
+            .into_iter()
+            .filter(|(_, name)| !name.is_empty())
+            .map(|(kind, name)| (kind.to_owned(), (name != "*").then(|| name.to_owned())));
+        let values = BTreeMap::from([(PRODUCER_BYTE_RATE.to_owned(), limit)]);
+        image.by_entity.insert(entity.collect(), Arc::new(values));
+    }
+    let mut quota = ClientQuota::new(QuotaWindow::default(), RandomState::new());
+    quota.rules = QuotaRules::new(&image, PRODUCER_BYTE_RATE);
+    quota
+}
+
+#[test]
+fn each_level_wins_over_all_later_ones() {
+    let levels = [
+        ("writer", "app", 1.0),
+        ("writer", "*", 2.0),
+        ("writer", "", 3.0),
+        ("*", "app", 4.0),
+        ("*", "*", 5.0),
+        ("*", "", 6.0),
+        ("", "app", 7.0),
+        ("", "*", 8.0),
+    ];
+    for (index, (user, client_id, limit)) in levels.into_iter().enumerate() {
+        let (user, client_id) = (user.replace('*', "writer"), client_id.replace('*', "app"));
+        let found = quota(&levels[index..]).rules.find(APP);
+        assert_eq!(found, Some((limit, client(&user, &client_id))));
+    }
+    assert_eq!(quota(&levels[..4]).rules.find(client("reader", "other")), None);
+}
+
+#[test]
+fn users_share_the_quota_of_a_client_id_but_not_that_of_the_default_user() {
+    for (rule, throttle_time_ms) in [(("", "app", 100.0), 10_000), (("*", "", 100.0), 0)] {
+        let mut quota = quota(&[rule]);
+        assert_eq!(quota.record(0, APP, 1000.0), 0);
+        assert_eq!(quota.record(0, client("reader", "app"), 1000.0), throttle_time_ms);
+    }
+}
+
+#[test]
+fn burst_counts_until_it_has_left_the_window() {
+    let (window, mut rate) = (QuotaWindow::default(), SampledRate::default());
+    rate.record(window, 0, 1500.0);
+    let times = [0, 400, 5400, 10_999, 11_000].map(|now_ms| rate.throttle_time_ms(window, now_ms, 100.0));
+    assert_eq!(times, [5000, 4600, 4600, 4001, 0]);
+}
+
+#[test]
+fn client_that_pauses_as_told_gets_its_rate() {
+    let mut quota = quota(&[("writer", "", 1000.0)]);
+    let mut now_ms = 0;
+    for _ in 0..10_000 {
+        now_ms += 1 + i64::from(quota.record(now_ms, APP, 100.0));
+    }
+    assert!((900_000..1_100_000).contains(&now_ms), "{now_ms}");
+}
+
+#[test]
+fn strict_mutation_is_refused_while_the_bucket_is_in_debt() {
+    let mut quota = quota(&[("writer", "", 10.0)]);
+    assert_eq!(quota.record_mutation(0, APP, 160.0, true), Ok(0));
+    assert_eq!(quota.record_mutation(1000, APP, 1.0, true), Err(4000));
+    assert_eq!(quota.record_mutation(1000, APP, 10.0, false), Ok(5000));
+    assert_eq!(quota.record_mutation(6000, APP, 1.0, true), Ok(0));
+    // A long rest fills the bucket with one window's worth and no more.
+    assert_eq!(quota.record_mutation(600_000, APP, 120.0, false), Ok(1000));
+}
+
+#[test]
+fn invented_ids_take_bounded_memory_and_an_active_client_stays_known() {
+    let mut quota = quota(&[("", "*", 100.0)]);
+    quota.record(0, APP, 2000.0);
+    for number in 0..3 * GENERATION_SENSORS_MAX {
+        quota.record(0, client("writer", &number.to_string()), 1.0);
+        if number.is_multiple_of(10_000) {
+            assert_eq!(quota.record(0, APP, 0.0), 10_000);
+        }
+    }
+    assert!(quota.readings(0).len() <= 2 * GENERATION_SENSORS_MAX);
+    quota.readings(3_600_000);
+    assert_eq!(
+        quota.record(7_200_000, client("writer", &"x".repeat(30_000)), 2000.0),
+        10_000
+    );
+    assert!(quota.readings(7_200_000).is_empty());
+}
+
+#[test]
+fn protected_listener_has_only_its_own_limit() {
+    let mut rates = ConnectionRates::default();
+    rates.window = QuotaWindow::new(2, 1);
+    rates.total_limit = Some(2.0);
+    rates.listener_limits.insert("INTERNAL".to_owned(), 4.0);
+    assert_eq!(
+        [(); 5].map(|()| rates.record(0, "INTERNAL", true)),
+        [0, 0, 0, 0, 250]
+    );
+    assert_eq!(
+        [(); 5].map(|()| rates.record(0, "CLIENTS", false)),
+        [0, 0, 500, 1000, 1000]
+    );
+}
+
+#[test]
+fn refused_address_does_not_use_up_the_rate_of_others() {
+    let address = |last: u8| IpAddr::from([127, 0, 0, last]);
+    let mut rates = ConnectionRates::default();
+    rates.window = QuotaWindow::new(2, 1);
+    rates.total_limit = Some(4.0);
+    rates.address_limits = [(None, 1.0), (Some(address(2)), 2.0)].into();
+    let outcomes = [1, 1, 1, 2, 2, 2, 3].map(|last| {
+        assert_eq!(rates.record(0, "CLIENTS", false), 0);
+        rates.admit(0, "CLIENTS", false, address(last))
+    });
+    assert_eq!(
+        outcomes,
+        [Ok(()), Err(1000), Err(1000), Ok(()), Ok(()), Err(500), Ok(())]
+    );
+}

@@ -1,0 +1,48 @@
+//! A map of what clients have used, which stays bounded although clients choose its keys. Pure.
+//!
+//! It has two generations. A sensor that nobody uses during a whole generation is forgotten.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+
+/// A generation ends with this many sensors.
+pub(super) const GENERATION_SENSORS_MAX: usize = 25_000;
+/// It also ends after the time for which Kafka keeps an idle sensor.
+const GENERATION_MS: i64 = 3_600_000;
+
+#[derive(Debug)]
+pub(super) struct Sensors<K, V> {
+    current: HashMap<K, V>,
+    previous: HashMap<K, V>,
+    began_ms: i64,
+}
+
+impl<K, V> Default for Sensors<K, V> {
+    fn default() -> Self {
+        Self {
+            current: HashMap::new(),
+            previous: HashMap::new(),
+            began_ms: 0,
+        }
+    }
+}
+
+impl<K: Hash + Eq, V> Sensors<K, V> {
+    pub(super) fn get_or_create(&mut self, now_ms: i64, key: K, create: impl FnOnce() -> V) -> &mut V {
+        self.expire(now_ms);
+        let entry = self.current.entry(key);
+        entry.or_insert_with_key(|key| self.previous.remove(key).unwrap_or_else(create))
+    }
+
+    pub(super) fn all(&mut self, now_ms: i64) -> impl Iterator<Item = (&K, &V)> {
+        self.expire(now_ms);
+        self.current.iter().chain(&self.previous)
+    }
+
+    fn expire(&mut self, now_ms: i64) {
+        if self.current.len() >= GENERATION_SENSORS_MAX || now_ms - self.began_ms >= GENERATION_MS {
+            self.previous = std::mem::take(&mut self.current);
+            self.began_ms = now_ms;
+        }
+    }
+}

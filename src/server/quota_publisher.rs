@@ -1,0 +1,46 @@
+//! Puts the quotas of the metadata log into force (Kafka's `DynamicClientQuotaPublisher`).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use crate::metadata::client_quotas::{CONNECTION_CREATION_RATE, IP};
+use crate::metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
+use crate::network::ConnectionLimits;
+use crate::quota::{ClientQuotas, address};
+
+pub(super) struct QuotaPublisher {
+    pub quotas: Arc<ClientQuotas>,
+    pub connection_limits: ConnectionLimits,
+}
+
+impl MetadataPublisher for QuotaPublisher {
+    fn name(&self) -> &'static str {
+        "QuotaPublisher"
+    }
+
+    fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        let (before, now) = (&delta.previous().client_quotas, &image.client_quotas);
+        if before == now {
+            return;
+        }
+        self.quotas.update(now);
+        // Looking up host names delays the other publishers, so it is not done for other changes.
+        if before
+            .limits(CONNECTION_CREATION_RATE)
+            .eq(now.limits(CONNECTION_CREATION_RATE))
+        {
+            return;
+        }
+        let mut rates = HashMap::new();
+        for (entity, rate) in now.limits(CONNECTION_CREATION_RATE) {
+            let name = entity.get(IP).and_then(Option::as_deref);
+            let address = name.and_then(address::resolve);
+            if let (Some(name), None) = (name, address) {
+                tracing::error!("the quota of {name:?} is not in force, because that host has no address");
+                continue;
+            }
+            rates.insert(address, rate);
+        }
+        self.connection_limits.set_address_rates(&rates);
+    }
+}

@@ -1,0 +1,123 @@
+//! Quotas and limits of listeners on a running node. `compat-tests/security/quotas.py` has the exact answers.
+
+use std::time::{Duration, Instant};
+
+use kavka::protocol::StrBytes;
+use kavka::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kavka::protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest};
+
+use crate::configs::{BROKER, SET, alter, altered};
+use crate::metrics::{page, value};
+use crate::support::client::Client;
+use crate::support::node::{Node, PATIENCE};
+use crate::support::ports::Port;
+use crate::support::topic::{self, fetch_request, large_batch, produce, produce_request};
+
+fn set_for_default_user(client: &mut Client, key: &'static str, limit: f64) {
+    let entity = EntityData::default()
+        .with_entity_type(StrBytes::from_static_str("user"))
+        .with_entity_name(None);
+    let change = OpData::default()
+        .with_key(StrBytes::from_static_str(key))
+        .with_value(limit);
+    let entry = EntryData::default()
+        .with_entity(vec![entity])
+        .with_ops(vec![change]);
+    let response = client.call(1, &AlterClientQuotasRequest::default().with_entries(vec![entry]));
+    assert_eq!(response.entries[0].error_code, 0);
+}
+
+/// Sends a request and returns true if its response does not come soon.
+fn is_kept_waiting(client: &mut Client) -> bool {
+    client.send(0, &ApiVersionsRequest::default());
+    let stream = client.stream();
+    stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+    let is_waiting = stream.peek(&mut [0]).is_err();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    is_waiting
+}
+
+#[test]
+fn quota_holds_after_a_restart_and_a_muted_connection_does_not_delay_the_shutdown() {
+    let mut node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "t", 1, &[]);
+    set_for_default_user(&mut client, "producer_byte_rate", 1.0);
+    for _ in 0..2 {
+        let response = client.call(9, &produce_request("t", 0, -1, large_batch(10_000)));
+        assert!(response.throttle_time_ms > 9_000_000);
+        assert!(is_kept_waiting(&mut client));
+        node.terminate();
+        assert!(!node.output().contains("still busy"));
+        node.start_again();
+        client = Client::connect(node.address());
+    }
+}
+
+#[test]
+fn withheld_fetch_shows_as_throttled_and_not_as_sent() {
+    let port = Port::free();
+    let node = Node::start(&[("kavka.metrics.listener", &format!("127.0.0.1:{}", port.number()))]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "t", 2, &[]);
+    let small = large_batch(200);
+    produce(&mut client, "t", 0, small.clone()).unwrap();
+    produce(&mut client, "t", 1, large_batch(100_000)).unwrap();
+    set_for_default_user(&mut client, "consumer_byte_rate", 100.0);
+    assert_eq!(client.call(12, &fetch_request("t", 0, 0, 0)).throttle_time_ms, 0);
+    let withheld = client.call(12, &fetch_request("t", 1, 0, 0));
+    assert!(withheld.responses.is_empty());
+    let page = page(port.number());
+    let throttle_time = r#"kafka_server_quota_throttle_time{clientId="",resource="Fetch",user="ANONYMOUS"}"#;
+    assert_eq!(
+        value(&page, throttle_time),
+        Some(withheld.throttle_time_ms.into())
+    );
+    assert_eq!(value(&page, "kafka_server_fetch_queue_size"), Some(1.0));
+    assert_eq!(
+        value(&page, "kafka_server_brokertopicmetrics_bytesout_total"),
+        Some(small.len() as f64)
+    );
+}
+
+#[test]
+fn waiting_for_records_is_no_request_time() {
+    let node = Node::start(&[]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "t", 1, &[]);
+    // The window allows one second, and the fetch waits for two.
+    set_for_default_user(&mut client, "request_percentage", 10.0);
+    client.call(12, &fetch_request("t", 0, 0, 2000));
+    assert_eq!(client.call(1, &ApiVersionsRequest::default()).throttle_time_ms, 0);
+}
+
+#[test]
+fn connection_above_the_limit_of_its_listener_waits_for_a_place() {
+    let key = "listener.name.plaintext.max.connections";
+    let node = Node::start(&[(key, "1")]);
+    let [mut first, mut second, mut third] = [(); 3].map(|()| Client::connect(node.address()));
+    assert!(is_kept_waiting(&mut second));
+    assert_eq!(alter(&mut first, BROKER, "1", &[(key, SET, "2")]), altered());
+    second.receive_frame();
+    assert!(is_kept_waiting(&mut third));
+    drop(first);
+    third.receive_frame();
+    assert!(!node.output().contains("does not act on"));
+}
+
+#[test]
+fn new_connections_are_slowed_to_a_rate_that_is_set_while_the_node_runs() {
+    for key in [
+        "max.connection.creation.rate",
+        "listener.name.plaintext.max.connection.creation.rate",
+    ] {
+        let node = Node::start(&[("quota.window.num", "2")]);
+        let connect = || Client::connect(node.address());
+        assert_eq!(alter(&mut connect(), BROKER, "", &[(key, SET, "2")]), altered());
+        let began = Instant::now();
+        for _ in 0..5 {
+            connect().call(0, &ApiVersionsRequest::default());
+        }
+        assert!(began.elapsed() >= Duration::from_secs(1), "{key}");
+    }
+}
