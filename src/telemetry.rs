@@ -2,6 +2,8 @@
 //!
 //! A logger is `root` or a module, such as `kavka.raft`. As in Kafka, a change lasts until the process ends.
 
+pub mod log_limiter;
+
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 

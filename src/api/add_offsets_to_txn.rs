@@ -10,11 +10,18 @@ use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     request: AddOffsetsToTxnRequest,
 ) -> Result<Reply<AddOffsetsToTxnResponse>, ApiError> {
+    context.authorize(
+        AclOperation::Write,
+        ResourceType::TransactionalId,
+        &request.transactional_id,
+    )?;
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
     let broker = &context.broker;
     let partition = broker.group_coordinator.partition_for(&request.group_id);
     let (producer_id, epoch) = (request.producer_id.0, request.producer_epoch);

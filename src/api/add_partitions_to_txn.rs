@@ -4,7 +4,7 @@
 //! - Clients send versions 0 to 3. Version 2 adds PRODUCER_FENCED.
 //! - Brokers send versions 4 and 5, which carry many transactions and can ask only to verify (KIP-890).
 //!
-//! If one partition of a transaction does not exist, none is added and the others get
+//! If one partition of a transaction is denied or does not exist, none is added and the others get
 //! OPERATION_NOT_ATTEMPTED.
 
 use std::collections::{BTreeSet, HashMap};
@@ -25,6 +25,7 @@ use crate::protocol::messages::add_partitions_to_txn_response::{
 };
 use crate::protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
 
 const FIRST_BROKER_VERSION: i16 = 4;
 
@@ -33,6 +34,14 @@ pub async fn handle(
     request: AddPartitionsToTxnRequest,
 ) -> Result<Reply<AddPartitionsToTxnResponse>, ApiError> {
     let is_client = context.api_version < FIRST_BROKER_VERSION;
+    match is_client {
+        true => context.authorize(
+            AclOperation::Write,
+            ResourceType::TransactionalId,
+            &request.v3_and_below_transactional_id,
+        )?,
+        false => context.authorize_cluster(AclOperation::ClusterAction)?,
+    }
     let mut response = AddPartitionsToTxnResponse::default();
     let transactions = transactions_of(context.api_version, request);
     // The transactions of one request wait for replication together.
@@ -78,7 +87,7 @@ async fn add(
     requested: &AddPartitionsToTxnTransaction,
 ) -> Result<Vec<AddPartitionsToTxnTopicResult>, ApiError> {
     let image = context.broker.metadata.image();
-    let refusal = |topic: &str, partition: i32| refusal(&image, is_client, topic, partition);
+    let refusal = |topic: &str, partition: i32| refusal(context, &image, topic, partition);
     let any_refused = requested.topics.iter().any(|topic| {
         let mut partitions = topic.partitions.iter();
         partitions.any(|partition| refusal(&topic.name, *partition).is_some())
@@ -124,9 +133,18 @@ async fn add(
     Ok(results(&requested.topics, |_, _| error))
 }
 
-fn refusal(image: &MetadataImage, is_client: bool, topic: &str, partition: i32) -> Option<ErrorCode> {
+fn refusal(
+    context: &RequestContext,
+    image: &MetadataImage,
+    topic: &str,
+    partition: i32,
+) -> Option<ErrorCode> {
     // No client is authorized to add an internal topic.
-    if is_client && internal_topics::is_internal(topic) {
+    let may_write = || {
+        !internal_topics::is_internal(topic)
+            && context.is_authorized(AclOperation::Write, ResourceType::Topic, topic)
+    };
+    if context.api_version < FIRST_BROKER_VERSION && !may_write() {
         return Some(ErrorCode::TopicAuthorizationFailed);
     }
     let known = image.topics.by_name(topic);

@@ -8,11 +8,13 @@ use crate::protocol::StrBytes;
 use crate::protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use crate::raft::ReplicaKey;
 use crate::raft::rpc::{AddVoter, RaftRequest};
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     request: AddRaftVoterRequest,
 ) -> Result<Reply<AddRaftVoterResponse>, ApiError> {
+    context.authorize(AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)?;
     let add = AddVoter {
         cluster_id: request.cluster_id.as_deref().map(str::to_owned),
         timeout_ms: request.timeout_ms,

@@ -8,11 +8,13 @@ use crate::protocol::messages::alter_client_quotas_response::{EntityData, EntryD
 use crate::protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::quota::address;
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: AlterClientQuotasRequest,
 ) -> Result<Reply<AlterClientQuotasResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::AlterConfigs)?;
     let controller = context.controller()?;
     let unknown_hosts = unknown_hosts(&request).await?;
     let caller = context.for_controller(0).without_deadline();

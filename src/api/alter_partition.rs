@@ -4,12 +4,14 @@
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: AlterPartitionRequest,
 ) -> Result<Reply<AlterPartitionResponse>, ApiError> {
-    // Kafka answers an empty request without any check, even on a standby.
+    context.authorize_cluster(AclOperation::ClusterAction)?;
+    // Kafka answers an empty request without any further check, even on a standby.
     if request.topics.is_empty() {
         return Ok(Reply::Value(AlterPartitionResponse::default()));
     }

@@ -8,12 +8,14 @@ use crate::protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use crate::protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: AlterPartitionReassignmentsRequest,
 ) -> Result<Reply<AlterPartitionReassignmentsResponse>, ApiError> {
-    // Kafka answers an empty request without any check, even on a standby.
+    context.authorize_cluster(AclOperation::Alter)?;
+    // Kafka answers an empty request without any further check, even on a standby.
     if request.topics.is_empty() {
         return Ok(Reply::Value(AlterPartitionReassignmentsResponse::default()));
     }

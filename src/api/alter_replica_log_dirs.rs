@@ -15,11 +15,13 @@ use crate::protocol::messages::alter_replica_log_dirs_response::{
 use crate::protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::replica::AlterLogDirError;
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: AlterReplicaLogDirsRequest,
 ) -> Result<Reply<AlterReplicaLogDirsResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::Alter)?;
     let requested = requested_dirs(&request);
     let replicas = context.broker.replica_manager.clone();
     // The call blocks: it creates folders and may wait for the log cleaner.

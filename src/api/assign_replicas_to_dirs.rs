@@ -2,11 +2,13 @@
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: AssignReplicasToDirsRequest,
 ) -> Result<Reply<AssignReplicasToDirsResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let asker = context.for_controller(context.broker.config.controller_quorum_request_timeout_ms);
     let response = context
         .controller()?

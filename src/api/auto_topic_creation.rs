@@ -4,13 +4,16 @@
 //! The client does not wait for the creation. It gets a retriable error and asks again.
 
 use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::{ApiError, RequestContext, forwarding};
+use super::{ApiError, Broker, RequestContext, forwarding};
+use crate::client::MISSING_PERMISSION_ADVICE;
 use crate::config::KafkaConfig;
 use crate::protocol::internal_topics::{
-    GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+    GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, is_internal,
 };
 use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
@@ -29,9 +32,30 @@ pub struct AutoTopicCreation {
     next_warning_ms: Mutex<i64>,
 }
 
+/// Creates topics with the permissions and the quota of the client.
+pub fn create(context: &RequestContext, names: Vec<String>) {
+    start(&context.broker, names, |request| {
+        forwarding::forward(context, &request, CREATE_TOPICS_VERSION)
+    });
+}
+
+/// Creates the topic of a coordinator, for which a client needs no permission.
+pub fn create_as_broker(broker: &Arc<Broker>, name: &str) {
+    let channel = broker.controller_channel.clone();
+    start(broker, vec![name.to_owned()], |request| async move {
+        let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
+        channel.send(timeout, |_| request).await.map_err(ApiError::from)
+    });
+}
+
 /// Starts to create those of `names` that are not being created yet. The names must be valid.
-pub fn create(context: &RequestContext, mut names: Vec<String>) {
-    let broker = &context.broker;
+fn start<Response>(
+    broker: &Arc<Broker>,
+    mut names: Vec<String>,
+    send: impl FnOnce(CreateTopicsRequest) -> Response,
+) where
+    Response: Future<Output = Result<CreateTopicsResponse, ApiError>> + Send + 'static,
+{
     names.retain(|name| {
         let mut in_flight = broker.auto_topic_creation.in_flight.lock();
         in_flight.len() < TOPICS_IN_FLIGHT_MAX && in_flight.insert(name.clone())
@@ -47,7 +71,7 @@ pub fn create(context: &RequestContext, mut names: Vec<String>) {
                 .map(|name| creatable_topic(&broker.config, name))
                 .collect(),
         );
-    let response = forwarding::forward(context, &request, CREATE_TOPICS_VERSION);
+    let response = send(request);
     let broker = broker.clone();
     tokio::spawn(async move {
         let failure = first_failure(response.await, &names[0]);
@@ -64,6 +88,9 @@ pub fn create(context: &RequestContext, mut names: Vec<String>) {
             let advice = match error.code {
                 ErrorCode::InvalidReplicationFactor => {
                     format!(" Start more brokers or lower {}.", replication_factor_key(&topic))
+                }
+                ErrorCode::TopicAuthorizationFailed if is_internal(&topic) => {
+                    format!(" {MISSING_PERMISSION_ADVICE}")
                 }
                 _ => String::new(),
             };

@@ -9,11 +9,13 @@ use crate::protocol::messages::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, begin_quorum_epoch_response,
 };
 use crate::raft::rpc::{BeginEpoch, RaftRequest};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: BeginQuorumEpochRequest,
 ) -> Result<Reply<BeginQuorumEpochResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let partition = metadata_partition!(request).ok_or(ErrorCode::InvalidRequest)?;
     let begin = RaftRequest::BeginQuorumEpoch(BeginEpoch {
         cluster_id: request.cluster_id.as_deref().map(str::to_owned),

@@ -5,11 +5,13 @@
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: BrokerHeartbeatRequest,
 ) -> Result<Reply<BrokerHeartbeatResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let asker = context.for_controller(context.broker.config.broker_heartbeat_interval_ms / 2);
     let response = context
         .controller()?

@@ -5,11 +5,13 @@
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: BrokerRegistrationRequest,
 ) -> Result<Reply<BrokerRegistrationResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let asker = context.for_controller(context.broker.config.controller_quorum_request_timeout_ms);
     let response = context.controller()?.register_broker(&asker, request).await?;
     Ok(Reply::Value(response))

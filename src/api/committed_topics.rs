@@ -1,5 +1,5 @@
-//! The shared part of OffsetCommit and TxnOffsetCommit: answers the partitions that do not exist, and merges
-//! in the coordinator's results for the others.
+//! The shared part of OffsetCommit and TxnOffsetCommit: answers the partitions that are denied or do not
+//! exist, and merges in the coordinator's results for the others.
 //!
 //! The two requests have different generated types with the same fields, which `commit_topic!` bridges.
 
@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::RequestContext;
 use crate::metadata::{MetadataImage, TopicImage};
 use crate::protocol::messages::TopicName;
 use crate::protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -20,6 +21,7 @@ use crate::protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
 
 /// A topic of a request.
 pub(super) trait CommitTopic: Clone {
@@ -140,17 +142,19 @@ impl<T: ResponseTopic> CommitResults<T> {
     /// Returns the partitions that exist, with topic names and ids filled in. Records errors for the others.
     pub fn take_valid<A: CommitTopic<Response = T>>(
         &mut self,
-        image: &MetadataImage,
+        context: &RequestContext,
         asked: Vec<A>,
     ) -> Vec<A> {
+        let image = context.broker.metadata.image();
         let topics = asked.into_iter();
         topics
-            .filter_map(|topic| self.take_valid_topic(image, topic))
+            .filter_map(|topic| self.take_valid_topic(context, &image, topic))
             .collect()
     }
 
     fn take_valid_topic<A: CommitTopic<Response = T>>(
         &mut self,
+        context: &RequestContext,
         image: &MetadataImage,
         mut topic: A,
     ) -> Option<A> {
@@ -158,6 +162,14 @@ impl<T: ResponseTopic> CommitResults<T> {
             true => image.topics.by_id(topic.topic_id()).cloned(),
             false => image.topics.by_name(topic.name()).cloned(),
         };
+        let name = match self.by_id {
+            true => known.as_ref().map(|known| &*known.name),
+            false => Some(topic.name().as_str()),
+        };
+        if name.is_some_and(|name| !context.is_authorized(AclOperation::Read, ResourceType::Topic, name)) {
+            self.merge(topic.failed(ErrorCode::TopicAuthorizationFailed));
+            return None;
+        }
         let Some(known) = known else {
             let error = match self.by_id {
                 true => ErrorCode::UnknownTopicId,

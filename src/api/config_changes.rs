@@ -14,6 +14,7 @@ use crate::protocol::messages::IncrementalAlterConfigsRequest;
 use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use crate::telemetry;
 
 #[derive(Debug)]
@@ -56,8 +57,8 @@ pub(super) async fn alter(
     asked: ConfigChanges,
 ) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
     let processed = match context.scope() {
-        ListenerScope::Broker => on_broker(&context.broker, &asked),
-        ListenerScope::Controller => on_controller(&context.broker, &asked),
+        ListenerScope::Broker => on_broker(context, &asked),
+        ListenerScope::Controller => on_controller(context, &asked),
     };
     let unanswered = asked
         .resources
@@ -161,27 +162,35 @@ fn alteration(asked: &AlterConfigsResource, is_incremental: bool) -> Option<Reso
 type Processed = Vec<Option<Result<(), ApiError>>>;
 
 /// Returns `None` for each resource that is still to be stored.
-fn on_controller(broker: &Broker, asked: &ConfigChanges) -> Processed {
+fn on_controller(context: &RequestContext, asked: &ConfigChanges) -> Processed {
     let mut seen = HashSet::new();
     let unsupported = |resource: &AlterConfigsResource| {
         let message = format!("Unknown resource type {}.", resource.resource_type);
         ApiError::new(ErrorCode::UnsupportedVersion, message)
     };
+    let authorize = |operation, resource: &AlterConfigsResource| {
+        context.authorize_configs(operation, resource.resource_type, &resource.resource_name)
+    };
     let process = |resource: &AlterConfigsResource| match ConfigResourceType::from_id(resource.resource_type)
     {
         ConfigResourceType::BrokerLogger if asked.is_incremental => {
-            Some(alter_loggers(broker, resource, asked.validate_only))
+            // On a controller, Kafka asks for another permission than on a broker.
+            let allowed = authorize(AclOperation::ClusterAction, resource);
+            Some(allowed.and_then(|()| alter_loggers(&context.broker, resource, asked.validate_only)))
         }
         ConfigResourceType::Unknown => Some(Err(unsupported(resource))),
         _ if !seen.insert((resource.resource_type, resource.resource_name.clone())) => {
             Some(Err(invalid_request("Duplicate resource.")))
         }
-        _ => None,
+        ConfigResourceType::BrokerLogger => {
+            Some(Err(invalid_request("Unexpected resource type BROKER_LOGGER.")))
+        }
+        _ => authorize(AclOperation::AlterConfigs, resource).err().map(Err),
     };
     asked.resources.iter().map(process).collect()
 }
 
-fn on_broker(broker: &Broker, asked: &ConfigChanges) -> Processed {
+fn on_broker(context: &RequestContext, asked: &ConfigChanges) -> Processed {
     let mut times: HashMap<(i8, &StrBytes), usize> = HashMap::new();
     for resource in &asked.resources {
         *times
@@ -192,7 +201,7 @@ fn on_broker(broker: &Broker, asked: &ConfigChanges) -> Processed {
         if times[&(resource.resource_type, &resource.resource_name)] > 1 {
             return Some(Err(invalid_request("Each resource must appear at most once.")));
         }
-        match preprocess(broker, asked, resource) {
+        match preprocess(context, asked, resource) {
             Ok(true) => Some(Ok(())),
             Ok(false) => None,
             Err(error) => Some(Err(error)),
@@ -203,17 +212,20 @@ fn on_broker(broker: &Broker, asked: &ConfigChanges) -> Processed {
 
 /// Returns true if the resource is finished and need not be forwarded.
 fn preprocess(
-    broker: &Broker,
+    context: &RequestContext,
     asked: &ConfigChanges,
     resource: &AlterConfigsResource,
 ) -> Result<bool, ApiError> {
     check_configs(resource)?;
+    let broker = &context.broker;
     match ConfigResourceType::from_id(resource.resource_type) {
         ConfigResourceType::BrokerLogger if asked.is_incremental => {
+            context.authorize(AclOperation::AlterConfigs, ResourceType::Cluster, CLUSTER_NAME)?;
             alter_loggers(broker, resource, asked.validate_only)?;
             Ok(true)
         }
         ConfigResourceType::Broker => {
+            context.authorize(AclOperation::AlterConfigs, ResourceType::Cluster, CLUSTER_NAME)?;
             if !resource.resource_name.is_empty() {
                 check_own_id(broker, &resource.resource_name)?;
             }

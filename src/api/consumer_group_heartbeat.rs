@@ -10,6 +10,7 @@ use super::context::ClientInformation;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
 
 /// librdkafka (seen in 2.15.1) leaves its group for good if `unsubscribe()` and `subscribe()` are called
 /// while it is revoking partitions. With Apache Kafka a quick series of such calls is over before the
@@ -25,10 +26,20 @@ pub async fn handle(
     if !coordinator.serves_consumer_protocol() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    for topic in request.subscribed_topic_names.iter().flatten() {
+        context.authorize(AclOperation::Describe, ResourceType::Topic, topic)?;
+    }
     let client_id = StrBytes::from_string(context.client_id_or_empty().to_owned());
     let client_host = StrBytes::from_string(context.client_host());
     let response = coordinator
-        .consumer_group_heartbeat(client_id, client_host, context.api_version >= 1, request)
+        .consumer_group_heartbeat(
+            client_id,
+            client_host,
+            context.requester(),
+            context.api_version >= 1,
+            request,
+        )
         .await;
     let client = context.connection.client_information.get();
     if response.assignment.is_some() && client.is_some_and(is_librdkafka) {

@@ -24,6 +24,8 @@ use crate::quota::{ClientQuotas, Mute};
 use crate::raft::RaftClient;
 use crate::replica::{ProducerIdManager, ReplicaManager};
 use crate::security::Principal;
+use crate::security::acl::Authorizer;
+use crate::telemetry::log_limiter::LogLimiter;
 
 /// The services of the node. A node of the controller role alone has them too, but they stay empty.
 pub struct Broker {
@@ -35,6 +37,9 @@ pub struct Broker {
     pub current_config: Arc<CurrentConfig>,
     pub clock: Arc<dyn Clock>,
     pub metadata: MetadataCache,
+    /// `None` if every request is allowed.
+    pub authorizer: Option<Arc<Authorizer>>,
+    pub denial_log: LogLimiter,
     pub raft: RaftClient,
     /// `None` on a node without the controller role.
     pub controller: Option<ControllerService>,

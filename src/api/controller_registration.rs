@@ -2,11 +2,15 @@
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: ControllerRegistrationRequest,
 ) -> Result<Reply<ControllerRegistrationResponse>, ApiError> {
+    context
+        .authorize_cluster(AclOperation::ClusterAction)
+        .map_err(|error| ApiError::new(error.code, error.code.message()))?;
     let asker = context.for_controller(context.broker.config.controller_quorum_request_timeout_ms);
     let response = context.controller()?.register_controller(&asker, request).await?;
     Ok(Reply::Value(response))

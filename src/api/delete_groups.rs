@@ -6,14 +6,23 @@ use super::repeats::each_once;
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
-use crate::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+use crate::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     request: DeleteGroupsRequest,
 ) -> Result<Reply<DeleteGroupsResponse>, ApiError> {
-    let group_ids = each_once(&request.groups_names);
+    let mut group_ids = each_once(&request.groups_names);
+    let denied = context.take_unauthorized(AclOperation::Delete, ResourceType::Group, &mut group_ids, |id| {
+        id.as_str()
+    });
     let mut results = context.broker.group_coordinator.delete_groups(group_ids).await;
+    results.extend(
+        denied
+            .iter()
+            .map(|id| failed(id, ErrorCode::GroupAuthorizationFailed)),
+    );
     if context.api_version < 3 {
         for result in &mut results {
             if result.error_code == ErrorCode::GroupDeletionFailed.code() {
@@ -26,13 +35,18 @@ pub async fn handle(
     ))
 }
 
+fn failed(group_id: &GroupId, error: ErrorCode) -> DeletableGroupResult {
+    DeletableGroupResult::default()
+        .with_group_id(group_id.clone())
+        .with_error_code(error.code())
+}
+
 impl ErrorResponse<DeleteGroupsRequest> for DeleteGroupsResponse {
     fn error_response(_context: &RequestContext, request: &DeleteGroupsRequest, error: &ApiError) -> Self {
-        let results = request.groups_names.iter().map(|group_id| {
-            DeletableGroupResult::default()
-                .with_group_id(group_id.clone())
-                .with_error_code(error.code.code())
-        });
+        let results = request
+            .groups_names
+            .iter()
+            .map(|group_id| failed(group_id, error.code));
         Self::default().with_results(results.collect())
     }
 }

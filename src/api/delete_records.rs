@@ -17,6 +17,7 @@ use crate::protocol::messages::delete_records_request::DeleteRecordsRequest;
 use crate::protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
+use crate::security::acl::{AclOperation, ResourceType};
 
 const INVALID_LOW_WATERMARK: i64 = -1;
 
@@ -46,6 +47,13 @@ pub async fn handle(
         let topic = image.topics.by_name(&partition.topic);
         topic.is_some_and(|topic| topic.partitions.contains_key(&partition.partition))
     };
+    let mut wanted = Vec::from_iter(wanted);
+    let denied = context.take_unauthorized(
+        AclOperation::Delete,
+        ResourceType::Topic,
+        &mut wanted,
+        |(partition, _)| &*partition.topic,
+    );
     let (known, unknown): (Vec<_>, Vec<_>) =
         wanted.into_iter().partition(|(partition, _)| is_known(partition));
 
@@ -60,6 +68,13 @@ pub async fn handle(
             let error = result.error.as_ref().map_or(ErrorCode::None, replica_error);
             answers.add(&partition, result.low_watermark, error);
         }
+    }
+    for (partition, _) in denied {
+        answers.add(
+            &partition,
+            INVALID_LOW_WATERMARK,
+            ErrorCode::TopicAuthorizationFailed,
+        );
     }
     for (partition, _) in unknown {
         let error = ErrorCode::UnknownTopicOrPartition;

@@ -8,6 +8,7 @@ use crate::protocol::messages::describe_client_quotas_request::ComponentData;
 use crate::protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use crate::protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const MATCH_TYPE_EXACT: i8 = 0;
 const MATCH_TYPE_DEFAULT: i8 = 1;
@@ -18,6 +19,7 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeClientQuotasRequest,
 ) -> Result<Reply<DescribeClientQuotasResponse>, ApiError> {
+    context.authorize(AclOperation::DescribeConfigs, ResourceType::Cluster, CLUSTER_NAME)?;
     validate(&request.components)?;
     let image = context.broker.metadata.image();
     let all = image.client_quotas.by_entity.iter();

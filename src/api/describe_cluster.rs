@@ -4,10 +4,11 @@
 //! demand (KIP-1073).
 
 use super::cluster_view::{BrokerNode, ClusterView};
-use super::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext, authorized_operations};
+use super::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
 use crate::protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use crate::protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::AclOperation;
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -18,14 +19,18 @@ pub async fn handle(
 ) -> Result<Reply<DescribeClusterResponse>, ApiError> {
     let own_type = match context.scope() {
         ListenerScope::Broker => BROKERS,
-        ListenerScope::Controller => CONTROLLERS,
+        ListenerScope::Controller => {
+            // Only administrators may use a controller as their bootstrap server (KIP-919).
+            context.authorize_cluster(AclOperation::Alter)?;
+            CONTROLLERS
+        }
     };
     check_endpoint_type(own_type, request.endpoint_type, context.api_version)?;
     let mut response = DescribeClusterResponse::default();
     response.endpoint_type = own_type;
     response.cluster_id = StrBytes::from_string(context.broker.cluster_id.clone());
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = authorized_operations::CLUSTER;
+        response.cluster_authorized_operations = context.authorized_cluster_operations();
     }
     let image = context.broker.metadata.image();
     let view = ClusterView {

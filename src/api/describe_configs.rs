@@ -17,6 +17,7 @@ use crate::protocol::messages::describe_configs_response::{
 };
 use crate::protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::AclOperation;
 use crate::telemetry;
 
 /// The handler yields after this many resources, which take a few milliseconds.
@@ -44,7 +45,13 @@ pub async fn handle(
             tokio::task::yield_now().await;
         }
         let is_first = seen.insert((resource.resource_type, resource.resource_name.clone()));
-        let described = describe(&image, &config, &resource);
+        let described = context
+            .authorize_configs(
+                AclOperation::DescribeConfigs,
+                resource.resource_type,
+                &resource.resource_name,
+            )
+            .and_then(|()| describe(&image, &config, &resource));
         let mut described = result(resource, described, request.include_synonyms);
         if request.include_documentation {
             // Loggers and unknown keys have no type.

@@ -14,11 +14,13 @@ use crate::protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: DescribeLogDirsRequest,
 ) -> Result<Reply<DescribeLogDirsResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::Describe)?;
     let wanted = request.topics.map(|topics| {
         let of_topic =
             |topic: crate::protocol::messages::describe_log_dirs_request::DescribableLogDirTopic| {

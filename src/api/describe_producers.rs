@@ -13,6 +13,7 @@ use crate::protocol::messages::describe_producers_response::{
 };
 use crate::protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
@@ -25,6 +26,9 @@ pub async fn handle(
     for topic in &request.topics {
         let refusal = match topic_name::validate(&topic.name) {
             Err(message) => Some(ApiError::new(ErrorCode::InvalidTopicException, message)),
+            Ok(()) if !context.is_authorized(AclOperation::Read, ResourceType::Topic, &topic.name) => {
+                Some(ErrorCode::TopicAuthorizationFailed.into())
+            }
             Ok(()) if image.topics.by_name(&topic.name).is_none() => {
                 Some(ErrorCode::UnknownTopicOrPartition.into())
             }

@@ -12,11 +12,13 @@ use crate::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, T
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::raft::rpc::{QuorumDescription, RaftRequest, RaftResponse, ReplicaStatus};
 use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, Endpoint};
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     request: DescribeQuorumRequest,
 ) -> Result<Reply<DescribeQuorumResponse>, ApiError> {
+    context.authorize(AclOperation::Describe, ResourceType::Cluster, CLUSTER_NAME)?;
     let version = context.api_version;
     if !is_metadata_partition(&request) {
         return Ok(Reply::Value(unknown_partitions(version, &request)));

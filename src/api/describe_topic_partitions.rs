@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::cluster_view::{ClusterView, broker_ids};
-use super::{ApiError, ErrorResponse, Reply, RequestContext, authorized_operations};
+use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::controller::topic_name;
 use crate::metadata::{PartitionRegistration, TopicImage};
 use crate::protocol::internal_topics::is_internal;
@@ -18,6 +18,7 @@ use crate::protocol::messages::{
     BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
@@ -28,20 +29,34 @@ pub async fn handle(
         image: &image,
         listener: context.listener_name(),
     };
-    let topics = wanted_topics(view, &request)?;
+    let is_all = request.topics.is_empty();
+    let (topics, denied): (BTreeSet<_>, BTreeSet<_>) =
+        wanted_topics(view, &request)?
+            .into_iter()
+            .partition(|name| match is_all {
+                true => context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, name),
+                false => context.is_authorized(AclOperation::Describe, ResourceType::Topic, name),
+            });
     let limit = context
         .broker
         .config
         .max_request_partition_size_limit
         .min(request.response_partition_limit)
         .max(1);
-    Ok(Reply::Value(page(
-        view,
-        topics,
-        request.cursor.as_ref(),
-        limit as usize,
-        request.topics.is_empty(),
-    )))
+    let mut response = page(view, topics, request.cursor.as_ref(), limit as usize, is_all);
+    for topic in &mut response.topics {
+        if let Some(name) = &topic.name {
+            topic.topic_authorized_operations = context.authorized_operations(ResourceType::Topic, name);
+        }
+    }
+    if !is_all {
+        response.topics.extend(denied.into_iter().map(|name| {
+            DescribeTopicPartitionsResponseTopic::default()
+                .with_error_code(ErrorCode::TopicAuthorizationFailed.code())
+                .with_name(Some(TopicName(name)))
+        }));
+    }
+    Ok(Reply::Value(response))
 }
 
 /// Returns the requested topics from the cursor on, sorted by name.
@@ -137,7 +152,6 @@ fn existing(
     topic.name = Some(TopicName(StrBytes::from_string(image.name.to_string())));
     topic.topic_id = image.id;
     topic.is_internal = is_internal(&image.name);
-    topic.topic_authorized_operations = authorized_operations::TOPIC;
     topic.partitions = (first..end)
         .filter_map(|index| image.partitions.get_key_value(&(index as i32)))
         .map(|(index, registration)| partition(view, *index, registration))
@@ -154,7 +168,6 @@ fn missing(name: StrBytes) -> DescribeTopicPartitionsResponseTopic {
     topic.error_code = error.code();
     topic.is_internal = is_internal(&name);
     topic.name = Some(TopicName(name));
-    topic.topic_authorized_operations = authorized_operations::TOPIC;
     topic
 }
 

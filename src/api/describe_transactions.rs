@@ -10,6 +10,7 @@ use crate::protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TopicName, TransactionalId,
 };
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
@@ -21,10 +22,21 @@ pub async fn handle(
     for transactional_id in request.transactional_ids {
         let coordinator = &context.broker.transaction_coordinator;
         let is_first = seen.insert(transactional_id.0.clone());
-        let described = match coordinator.describe(transactional_id.0.clone()).await {
+        let found = match context.authorize(
+            AclOperation::Describe,
+            ResourceType::TransactionalId,
+            &transactional_id,
+        ) {
+            Ok(()) => coordinator.describe(transactional_id.0.clone()).await,
+            Err(error) => Err(error.code),
+        };
+        let mut described = match found {
             Ok(metadata) => describe(&metadata),
             Err(error) => refused(transactional_id, error),
         };
+        described.topics.retain(|topic| {
+            context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, &topic.topic)
+        });
         if !is_first {
             let topics = described.topics.iter();
             repeats.add(topics.map(|topic| 1 + topic.partitions.len()).sum())?;

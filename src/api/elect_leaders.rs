@@ -6,12 +6,14 @@ use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;
 use crate::protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use crate::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: ElectLeadersRequest,
 ) -> Result<Reply<ElectLeadersResponse>, ApiError> {
-    // Kafka answers an empty request without any check, even on a standby.
+    context.authorize_cluster(AclOperation::Alter)?;
+    // Kafka answers an empty request without any further check, even on a standby.
     if request.topic_partitions.as_ref().is_some_and(Vec::is_empty) {
         return Ok(Reply::Value(ElectLeadersResponse::default()));
     }

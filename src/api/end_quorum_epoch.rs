@@ -10,11 +10,13 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::{EndQuorumEpochRequest, EndQuorumEpochResponse, end_quorum_epoch_response};
 use crate::raft::ReplicaKey;
 use crate::raft::rpc::{EndEpoch, RaftRequest};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: EndQuorumEpochRequest,
 ) -> Result<Reply<EndQuorumEpochResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let partition = metadata_partition!(request).ok_or(ErrorCode::InvalidRequest)?;
     // Version 0 has only the first list, and version 1 only the second.
     let ids = partition

@@ -9,6 +9,7 @@ use super::{ApiError, ErrorResponse, Reply, RequestContext, cut_off};
 use crate::coordinator::transaction::{Transaction, TransactionVersion};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
+use crate::security::acl::{AclOperation, ResourceType};
 
 const FIRST_VERSION_RAISING_EPOCH: i16 = 5;
 
@@ -16,6 +17,11 @@ pub async fn handle(
     context: &RequestContext,
     request: EndTxnRequest,
 ) -> Result<Reply<EndTxnResponse>, ApiError> {
+    context.authorize(
+        AclOperation::Write,
+        ResourceType::TransactionalId,
+        &request.transactional_id,
+    )?;
     let raises_epoch = context.api_version >= FIRST_VERSION_RAISING_EPOCH;
     let client_version = match raises_epoch {
         true => TransactionVersion::V2,

@@ -14,6 +14,7 @@ use super::{Answer, ApiError, ErrorResponse, ListenerScope, Principal, Reply, Re
 use crate::protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use crate::protocol::records::principal::default_principal_data::DefaultPrincipalData;
 use crate::protocol::{Decodable, Encodable, ErrorCode};
+use crate::security::acl::AclOperation;
 
 const PRINCIPAL_DATA_VERSION: i16 = 0;
 
@@ -21,6 +22,7 @@ pub async fn handle(
     context: &RequestContext,
     request: EnvelopeRequest,
 ) -> Result<Reply<EnvelopeResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let principal = request
         .request_principal
         .and_then(decode_principal)
@@ -66,8 +68,9 @@ pub(super) fn wrap(context: &RequestContext, frame: Bytes) -> EnvelopeRequest {
 fn error_code(error: RequestError) -> ErrorCode {
     match error {
         RequestError::NotController => ErrorCode::NotController,
-        RequestError::Encode(_) | RequestError::Unanswered(_) => ErrorCode::UnknownServerError,
-        // Kafka takes an inner request that it cannot parse for one of a newer broker.
+        RequestError::Encode(_) => ErrorCode::UnknownServerError,
+        // Kafka takes an inner request that it cannot parse for one of a newer broker. The broker then
+        // closes the connection of its client.
         _ => ErrorCode::UnsupportedVersion,
     }
 }
@@ -103,6 +106,8 @@ fn decode_address(bytes: &[u8]) -> Option<IpAddr> {
 
 impl ErrorResponse<EnvelopeRequest> for EnvelopeResponse {
     fn error_response(_: &RequestContext, _: &EnvelopeRequest, error: &ApiError) -> Self {
-        Self::default().with_error_code(error.code.code())
+        Self::default()
+            .with_error_code(error.code.code())
+            .with_response_data(None)
     }
 }

@@ -131,6 +131,7 @@ fn replica_errors_have_kafkas_codes() {
             3,
         ),
         (ReplicaError::UnknownTopicId, 100),
+        (ReplicaError::TopicAuthorizationFailed, 29),
         (ReplicaError::InconsistentTopicId, 103),
         (
             ReplicaError::NotLeaderOrFollower {

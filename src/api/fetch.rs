@@ -39,6 +39,7 @@ use crate::replica::{
     FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, FetchResult, IdlePartitions,
     ReplicaError, ReplicaManager, TopicIdPartition,
 };
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
@@ -88,14 +89,15 @@ pub async fn handle(
             partitions,
         } => (SessionOutcome::Incremental { session_id, epoch }, partitions),
     };
+    let access = FetchAccess::of(context, &params);
     let mut resolved = ResolvedPartitions::default();
-    resolved.extend(partitions, &image);
+    resolved.extend(partitions, &image, access);
     // Kafka checks the level only when there is something to read. The session has advanced by then.
     if !resolved.known.is_empty() && !is_isolation_level(isolation_level) {
         return Err(ErrorCode::UnknownServerError.into());
     }
     let idle = match outcome {
-        SessionOutcome::Incremental { session_id, .. } if params.is_from_follower() => {
+        SessionOutcome::Incremental { session_id, .. } if matches!(access, FetchAccess::Follower) => {
             sessions.idle_partitions(session_id)
         }
         _ => None,
@@ -293,7 +295,39 @@ fn forgotten_partitions(request: &FetchRequest, uses_topic_ids: bool) -> Vec<Ses
     all
 }
 
-/// The partitions of a fetch, split by whether the metadata knows them.
+/// What the sender may read. Each fetch of a session is authorized anew.
+#[derive(Clone, Copy)]
+enum FetchAccess<'a> {
+    /// A consumer needs READ on each topic.
+    Consumer(&'a RequestContext),
+    /// A follower needs CLUSTER_ACTION, and may then read every topic.
+    Follower,
+    DeniedFollower,
+}
+
+impl<'a> FetchAccess<'a> {
+    fn of(context: &'a RequestContext, params: &FetchParams) -> Self {
+        if !params.is_from_follower() {
+            Self::Consumer(context)
+        } else if context.is_authorized(AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME) {
+            Self::Follower
+        } else {
+            Self::DeniedFollower
+        }
+    }
+
+    /// `None` stands for a topic id that is unknown.
+    fn allows(self, topic: Option<&str>) -> bool {
+        match self {
+            Self::Consumer(context) => topic
+                .is_none_or(|topic| context.is_authorized(AclOperation::Read, ResourceType::Topic, topic)),
+            Self::Follower => true,
+            Self::DeniedFollower => false,
+        }
+    }
+}
+
+/// The partitions of a fetch. Those that the sender may not read count as unknown.
 #[derive(Default)]
 struct ResolvedPartitions {
     known: Vec<(TopicIdPartition, FetchPartition)>,
@@ -301,10 +335,29 @@ struct ResolvedPartitions {
 }
 
 impl ResolvedPartitions {
-    fn extend(&mut self, partitions: Vec<(SessionPartition, FetchPartition)>, image: &MetadataImage) {
+    fn extend(
+        &mut self,
+        partitions: Vec<(SessionPartition, FetchPartition)>,
+        image: &MetadataImage,
+        access: FetchAccess<'_>,
+    ) {
         self.known.reserve(partitions.len());
-        for (partition, request) in partitions {
-            match resolve(&partition, image) {
+        let mut is_allowed = None;
+        let mut partitions = partitions.into_iter().peekable();
+        while let Some((partition, request)) = partitions.next() {
+            let resolved = match *is_allowed.get_or_insert_with(|| access.allows(partition.topic.as_deref()))
+            {
+                true => resolve(&partition, image),
+                false => Err(ReplicaError::TopicAuthorizationFailed),
+            };
+            // The partitions of a topic mostly follow each other, and then they share one decision.
+            if partitions
+                .peek()
+                .is_some_and(|(next, _)| next.topic != partition.topic)
+            {
+                is_allowed = None;
+            }
+            match resolved {
                 Ok(id) => self.known.push((id, request)),
                 Err(error) => self.unknown.push(SessionResponse {
                     partition,
@@ -345,7 +398,11 @@ async fn fetch_with_parked(
 ) -> FetchResult {
     let deadline = Instant::now() + Duration::from_millis(params.max_wait_ms);
     loop {
-        resolved.extend(idle.unpark(replicas), &replicas.metadata.load());
+        resolved.extend(
+            idle.unpark(replicas),
+            &replicas.metadata.load(),
+            FetchAccess::Follower,
+        );
         let fetch = async {
             if resolved.known.is_empty() && resolved.unknown.is_empty() && params.min_bytes > 0 {
                 tokio::time::sleep_until(deadline).await;

@@ -9,11 +9,13 @@ use crate::protocol::messages::fetch_snapshot_response::{self, PartitionSnapshot
 use crate::protocol::messages::{FetchSnapshotRequest, FetchSnapshotResponse, TopicName};
 use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
 use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, ReplicaKey, metadata_topic_name};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: FetchSnapshotRequest,
 ) -> Result<Reply<FetchSnapshotResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let raft = &context.broker.raft;
     let topic = request.topics.first().ok_or(ErrorCode::InvalidRequest)?;
     let index = topic

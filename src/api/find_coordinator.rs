@@ -19,6 +19,7 @@ use crate::protocol::internal_topics::{
 use crate::protocol::messages::find_coordinator_response::Coordinator;
 use crate::protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 const NO_NODE: i32 = -1;
 const FIRST_VERSION_WITH_SHARE_GROUPS: i16 = 6;
@@ -60,6 +61,9 @@ pub async fn handle(
         listener: context.listener_name(),
     };
     let coordinator_type = CoordinatorType::from_id(request.key_type).ok_or(ErrorCode::InvalidRequest)?;
+    if coordinator_type == CoordinatorType::Share && context.api_version >= FIRST_VERSION_WITH_SHARE_GROUPS {
+        context.authorize(AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)?;
+    }
     let mut response = FindCoordinatorResponse::default();
     if context.api_version >= 4 {
         for key in request.coordinator_keys {
@@ -83,9 +87,20 @@ fn find<'a>(
     coordinator_type: CoordinatorType,
     key: &str,
 ) -> Result<BrokerNode<'a>, ErrorCode> {
+    let authorize = |resource_type| {
+        context
+            .authorize(AclOperation::Describe, resource_type, key)
+            .map_err(|error| error.code)
+    };
     let topic_name = match coordinator_type {
-        CoordinatorType::Group => GROUP_METADATA_TOPIC,
-        CoordinatorType::Transaction => TRANSACTION_STATE_TOPIC,
+        CoordinatorType::Group => {
+            authorize(ResourceType::Group)?;
+            GROUP_METADATA_TOPIC
+        }
+        CoordinatorType::Transaction => {
+            authorize(ResourceType::TransactionalId)?;
+            TRANSACTION_STATE_TOPIC
+        }
         CoordinatorType::Share => {
             let is_supported = context.api_version >= FIRST_VERSION_WITH_SHARE_GROUPS;
             if !is_supported || !is_share_partition_key(key) {
@@ -100,7 +115,7 @@ fn find<'a>(
         CoordinatorType::Share => partition_for(key, partition_count(view, topic_name)),
     };
     leader_of(view, topic_name, partition).unwrap_or_else(|| {
-        super::auto_topic_creation::create(context, vec![topic_name.to_owned()]);
+        super::auto_topic_creation::create_as_broker(&context.broker, topic_name);
         Err(ErrorCode::CoordinatorNotAvailable)
     })
 }

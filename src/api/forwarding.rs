@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{ApiError, RequestContext, envelope};
 use crate::client::{self, Backoff, ControllerChannel};
 use crate::protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
-use crate::protocol::{Decodable, Encodable, ErrorCode, Request};
+use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, Request};
 
 /// Kafka's forwarding channel gives up after the same time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -69,7 +69,10 @@ async fn deliver(channel: &ControllerChannel, envelope: EnvelopeRequest) -> Resu
                 ErrorCode::None => return Ok(response.response_data.unwrap_or_default()),
                 ErrorCode::NotController => {}
                 ErrorCode::UnsupportedVersion => return Err(ErrorCode::UnsupportedVersion.into()),
-                code => return Err(unexpected(code)),
+                code => {
+                    client::warn_if_denied(ApiKey::Envelope, code.code());
+                    return Err(unexpected(code));
+                }
             },
             Err(error) if error.is_retriable() => tracing::debug!(%error, "a request is forwarded again"),
             Err(error) => return Err(unexpected(error)),

@@ -4,11 +4,13 @@
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     request: HeartbeatRequest,
 ) -> Result<Reply<HeartbeatResponse>, ApiError> {
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
     context.broker.group_coordinator.heartbeat(request).await?;
     Ok(Reply::Value(HeartbeatResponse::default()))
 }

@@ -12,6 +12,9 @@ use crate::client::{ClientError, LocalController, LocalResponse};
 use crate::controller::ControllerService;
 use crate::protocol::messages::api_versions_response::ApiVersion;
 
+/// Requests on this connection need no permission, unless they come from a client in an Envelope.
+pub(super) const IN_PROCESS_CONNECTION_ID: u64 = u64::MAX;
+
 pub struct InProcessController {
     router: Arc<Router>,
     controller: ControllerService,
@@ -23,7 +26,7 @@ impl InProcessController {
     pub fn new(router: Arc<Router>, controller: ControllerService, listener_name: &str) -> Self {
         let loopback = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let connection = Arc::new(ConnectionContext {
-            id: u64::MAX,
+            id: IN_PROCESS_CONNECTION_ID,
             listener_name: listener_name.into(),
             scope: ListenerScope::Controller,
             is_privileged: true,

@@ -10,6 +10,7 @@ use super::{ApiError, ErrorResponse, Reply, RequestContext, cut_off};
 use crate::coordinator::transaction::ProducerIdAndEpoch;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use crate::security::acl::{AclOperation, ResourceType};
 
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
@@ -18,6 +19,12 @@ pub async fn handle(
     context: &RequestContext,
     request: InitProducerIdRequest,
 ) -> Result<Reply<InitProducerIdResponse>, ApiError> {
+    match &request.transactional_id {
+        Some(id) => context.authorize(AclOperation::Write, ResourceType::TransactionalId, id)?,
+        // Whoever may write to some topic may do so idempotently (KIP-679).
+        None if context.is_authorized_on_some(AclOperation::Write, ResourceType::Topic) => {}
+        None => context.authorize_cluster(AclOperation::IdempotentWrite)?,
+    }
     let expected = expected_producer(&request)?;
     let Some(transactional_id) = request.transactional_id else {
         // As in Kafka, a producer without a transactional id always gets a new id.

@@ -9,11 +9,13 @@ use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::group::{JoiningClient, random_uuid};
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     mut request: JoinGroupRequest,
 ) -> Result<Reply<JoinGroupResponse>, ApiError> {
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
     if context.api_version == 0 {
         request.rebalance_timeout_ms = request.session_timeout_ms;
     }
@@ -23,6 +25,7 @@ pub async fn handle(
         requires_known_member_id: context.api_version >= 4,
         supports_skipping_assignment: context.api_version >= 9,
         random: random_uuid(),
+        requester: context.requester(),
     };
     let response = context.broker.group_coordinator.join_group(client, request).await;
     Ok(Reply::Value(in_version(context.api_version, response)))

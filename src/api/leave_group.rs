@@ -6,11 +6,13 @@
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::leave_group_request::MemberIdentity;
 use crate::protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     mut request: LeaveGroupRequest,
 ) -> Result<Reply<LeaveGroupResponse>, ApiError> {
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
     if context.api_version < 3 {
         request.members = vec![MemberIdentity::default().with_member_id(request.member_id.clone())];
     }

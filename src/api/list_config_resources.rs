@@ -8,6 +8,7 @@ use crate::metadata::{ConfigResourceType, MetadataImage};
 use crate::protocol::messages::list_config_resources_response::ConfigResource;
 use crate::protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::AclOperation;
 
 /// The response lists the types in this order.
 const KINDS: [ConfigResourceType; 5] = [
@@ -22,6 +23,7 @@ pub async fn handle(
     context: &RequestContext,
     request: ListConfigResourcesRequest,
 ) -> Result<Reply<ListConfigResourcesResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::DescribeConfigs)?;
     let mut wanted: Vec<ConfigResourceType> = match context.api_version {
         0 => vec![ConfigResourceType::ClientMetrics],
         _ => request

@@ -4,16 +4,22 @@
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     request: ListGroupsRequest,
 ) -> Result<Reply<ListGroupsResponse>, ApiError> {
-    let groups = context
+    let mut groups = context
         .broker
         .group_coordinator
         .list_groups(request.states_filter, request.types_filter)
         .await?;
+    if !context.has_cluster_permission(AclOperation::Describe) {
+        groups.retain(|group| {
+            context.is_authorized_quietly(AclOperation::Describe, ResourceType::Group, &group.group_id)
+        });
+    }
     Ok(Reply::Value(ListGroupsResponse::default().with_groups(groups)))
 }
 

@@ -31,6 +31,7 @@ use crate::protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
 use crate::replica::{FetchIsolation, OffsetSpec};
+use crate::security::acl::{AclOperation, ResourceType};
 
 const CONSUMER_REPLICA_ID: i32 = -1;
 const DEBUGGING_REPLICA_ID: i32 = -2;
@@ -49,6 +50,15 @@ pub async fn handle(
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&**topic.name);
         let answers = listed.entry(topic.name.clone()).or_default();
+        if !context.is_authorized(AclOperation::Describe, ResourceType::Topic, &name) {
+            answers.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|partition| failed(partition, ErrorCode::TopicAuthorizationFailed)),
+            );
+            continue;
+        }
         for partition in &topic.partitions {
             let topic_partition = TopicPartition {
                 topic: name.clone(),

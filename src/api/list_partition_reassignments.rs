@@ -6,12 +6,14 @@ use crate::protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use crate::protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: ListPartitionReassignmentsRequest,
 ) -> Result<Reply<ListPartitionReassignmentsResponse>, ApiError> {
-    // Kafka answers an empty request without any check, even on a standby.
+    context.authorize_cluster(AclOperation::Describe)?;
+    // Kafka answers an empty request without any further check, even on a standby.
     if request.topics.as_ref().is_some_and(Vec::is_empty) {
         return Ok(Reply::Value(
             ListPartitionReassignmentsResponse::default().with_error_message(None),

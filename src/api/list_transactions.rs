@@ -13,6 +13,7 @@ use crate::protocol::messages::{
     ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
 };
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
@@ -30,7 +31,14 @@ pub async fn handle(
         now_ms: context.now_ms,
     };
     let coordinator = &context.broker.transaction_coordinator;
-    let listed = coordinator.list(move |metadata| filter.passes(metadata)).await?;
+    let mut listed = coordinator.list(move |metadata| filter.passes(metadata)).await?;
+    listed.retain(|metadata| {
+        context.is_authorized_quietly(
+            AclOperation::Describe,
+            ResourceType::TransactionalId,
+            &metadata.transactional_id,
+        )
+    });
     let state = |metadata: &TransactionMetadata| {
         TransactionState::default()
             .with_transactional_id(TransactionalId(metadata.transactional_id.clone()))

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::cluster_view::{BrokerNode, ClusterView, broker_ids};
-use super::{ApiError, ErrorResponse, Reply, RequestContext, authorized_operations};
+use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::controller::topic_name;
 use crate::metadata::{PartitionRegistration, TopicImage};
 use crate::protocol::internal_topics::is_internal;
@@ -20,6 +20,7 @@ use crate::protocol::messages::metadata_response::{
 };
 use crate::protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
 
 const NO_ID: i32 = -1;
 
@@ -33,32 +34,84 @@ pub async fn handle(
         listener: context.listener_name(),
     };
     let wanted = Wanted::of(context.api_version, &request)?;
-    let mut missing = Vec::new();
-    let mut topics = match wanted {
-        Wanted::All => all_topics(context.api_version, view),
-        Wanted::Ids(ids) => topics_by_id(context.api_version, view, ids),
-        Wanted::Names(names) => topics_by_name(context.api_version, view, names, &mut missing),
+    let creates_topics = context.broker.config.auto_create_topics_enable
+        && (request.allow_auto_topic_creation || context.api_version < 4);
+    let (mut missing, mut denied) = (Vec::new(), Vec::new());
+    let mut is_allowed = |denial: Option<MetadataResponseTopic>| {
+        let is_allowed = denial.is_none();
+        denied.extend(denial);
+        is_allowed
     };
-    if context.broker.config.auto_create_topics_enable
-        && (request.allow_auto_topic_creation || context.api_version < 4)
-    {
+    let mut topics = match wanted {
+        Wanted::All => all_topics(context.api_version, view, |name| {
+            context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, name)
+        }),
+        Wanted::Ids(mut ids) => {
+            ids.retain(|id| is_allowed(denial_by_id(context, view, *id)));
+            topics_by_id(context.api_version, view, ids)
+        }
+        Wanted::Names(mut names) => {
+            names.retain(|name| is_allowed(denial_by_name(context, view, name, creates_topics)));
+            topics_by_name(context.api_version, view, names, &mut missing)
+        }
+    };
+    if creates_topics {
         super::auto_topic_creation::create(context, missing);
     }
     if context.api_version >= 8 && request.include_topic_authorized_operations {
-        // A topic whose id is unknown has no name and gets no operations.
-        for topic in topics.iter_mut().filter(|topic| topic.name.is_some()) {
-            topic.topic_authorized_operations = authorized_operations::TOPIC;
+        for topic in &mut topics {
+            // A topic whose id is unknown has no name and gets no operations.
+            if let Some(name) = &topic.name {
+                topic.topic_authorized_operations = context.authorized_operations(ResourceType::Topic, name);
+            }
         }
     }
+    topics.append(&mut denied);
     let mut response = MetadataResponse::default();
     response.brokers = view.alive_nodes().map(broker).collect();
     response.cluster_id = Some(StrBytes::from_string(context.broker.cluster_id.clone()));
     response.controller_id = BrokerId(view.random_alive_broker_id().unwrap_or(NO_ID));
     response.topics = topics;
     if (8..=10).contains(&context.api_version) && request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = authorized_operations::CLUSTER;
+        response.cluster_authorized_operations = context.authorized_cluster_operations();
     }
     Ok(Reply::Value(response))
+}
+
+/// A denial does not reveal the name of the topic.
+fn denial_by_id(context: &RequestContext, view: ClusterView<'_>, id: Uuid) -> Option<MetadataResponseTopic> {
+    let topic = view.image.topics.by_id(id)?;
+    let error = context
+        .authorize(AclOperation::Describe, ResourceType::Topic, &topic.name)
+        .err()?;
+    Some(
+        MetadataResponseTopic::default()
+            .with_error_code(error.code.code())
+            .with_name(None)
+            .with_topic_id(id),
+    )
+}
+
+/// A topic is denied if the client may not describe it, or if the client would create it and may not.
+fn denial_by_name(
+    context: &RequestContext,
+    view: ClusterView<'_>,
+    name: &StrBytes,
+    creates_topics: bool,
+) -> Option<MetadataResponseTopic> {
+    let may_describe = context.is_authorized(AclOperation::Describe, ResourceType::Topic, name);
+    let may_create = || {
+        context.has_cluster_permission(AclOperation::Create)
+            || context.is_authorized(AclOperation::Create, ResourceType::Topic, name)
+    };
+    let is_denied =
+        !may_describe || creates_topics && view.image.topics.by_name(name).is_none() && !may_create();
+    is_denied.then(|| {
+        MetadataResponseTopic::default()
+            .with_error_code(ErrorCode::TopicAuthorizationFailed.code())
+            .with_name(Some(TopicName(name.clone())))
+            .with_is_internal(may_describe && is_internal(name))
+    })
 }
 
 enum Wanted {
@@ -108,10 +161,15 @@ impl Wanted {
     }
 }
 
-fn all_topics(api_version: i16, view: ClusterView<'_>) -> Vec<MetadataResponseTopic> {
+fn all_topics(
+    api_version: i16,
+    view: ClusterView<'_>,
+    is_visible: impl Fn(&str) -> bool,
+) -> Vec<MetadataResponseTopic> {
     let topics = view.image.topics.sorted_by_name();
     topics
         .into_iter()
+        .filter(|topic| is_visible(&topic.name))
         .map(|topic| existing(api_version, view, topic))
         .collect()
 }

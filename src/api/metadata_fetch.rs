@@ -17,6 +17,7 @@ use crate::protocol::messages::fetch_response::{
 use crate::protocol::messages::{FetchRequest, FetchResponse};
 use crate::raft::rpc::{FetchAnswer, FetchContent, MetadataFetch, RaftRequest, RaftResponse};
 use crate::raft::{CLUSTER_METADATA_TOPIC_ID, ReplicaKey, metadata_topic_name};
+use crate::security::acl::AclOperation;
 
 const FIRST_VERSION_WITH_ENDPOINTS: i16 = 17;
 
@@ -24,6 +25,7 @@ pub async fn handle(
     context: &RequestContext,
     request: FetchRequest,
 ) -> Result<Reply<FetchResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let Some(fetch) = metadata_fetch(&request) else {
         return Ok(Reply::Value(top_level_error(ErrorCode::InvalidRequest)));
     };

@@ -20,7 +20,7 @@ fn one_topic(brokers: [(i32, &str, bool); 2]) -> MetadataImage {
 }
 
 fn only_partition(version: i16, image: &MetadataImage) -> MetadataResponsePartition {
-    let mut topics = all_topics(version, view(image));
+    let mut topics = all_topics(version, view(image), |_| true);
     assert_eq!(topics.len(), 1);
     topics.remove(0).partitions.remove(0)
 }

@@ -1,10 +1,10 @@
 //! The router, its table, and one file for each API.
 //!
 //! To add an API, write a file with `handle` and `impl ErrorResponse`, and add a row to `table.rs`. A handler
-//! validates the request, makes one call to a lower layer and shapes the response. Rules and state live in
-//! the lower layers, and this one never touches a socket or a file.
+//! authorizes and validates the request, makes one call to a lower layer and shapes the response. Rules and
+//! state live in the lower layers, and this one never touches a socket or a file.
 
-pub mod authorized_operations;
+mod authorization;
 pub mod auto_topic_creation;
 pub mod cluster_view;
 mod committed_topics;
@@ -39,11 +39,14 @@ pub mod begin_quorum_epoch;
 pub mod broker_heartbeat;
 pub mod broker_registration;
 pub mod controller_registration;
+mod create_acls;
 pub mod create_partitions;
 pub mod create_topics;
+mod delete_acls;
 pub mod delete_groups;
 pub mod delete_records;
 pub mod delete_topics;
+mod describe_acls;
 pub mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;

@@ -7,14 +7,16 @@
 use super::committed_topics::{CommitResults, CommitTopic};
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     mut request: OffsetCommitRequest,
 ) -> Result<Reply<OffsetCommitResponse>, ApiError> {
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
     let mut answer = CommitResults::new(context.api_version >= 10);
     let topics = std::mem::take(&mut request.topics);
-    request.topics = answer.take_valid(&context.broker.metadata.image(), topics);
+    request.topics = answer.take_valid(context, topics);
     if !request.topics.is_empty() {
         let asked = request.topics.clone();
         let committed = context

@@ -18,6 +18,7 @@ use crate::protocol::messages::offset_fetch_response::{
 };
 use crate::protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
 
 /// A group's response is searched for repeated partitions only if it has this much offset metadata.
 const SMALL_BYTES: usize = 16 * 1024 * 1024;
@@ -85,13 +86,27 @@ async fn fetch_group(
     mut group: OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
+    if !context.is_authorized(AclOperation::Describe, ResourceType::Group, &group.group_id) {
+        return group_error(context.api_version, &group, ErrorCode::GroupAuthorizationFailed);
+    }
     let by_id = context.api_version >= 10;
     let image = context.broker.metadata.image();
-    let unknown = match by_id {
+    let mut refused = match by_id {
         true => take_unknown_topics(&image, &mut group),
         false => Vec::new(),
     };
     let asked = group.clone();
+    if let Some(topics) = &mut group.topics {
+        let denied =
+            context.take_unauthorized(AclOperation::Describe, ResourceType::Topic, topics, |topic| {
+                topic.name.as_str()
+            });
+        refused.extend(
+            denied
+                .iter()
+                .map(|topic| failed_topic(topic, ErrorCode::TopicAuthorizationFailed)),
+        );
+    }
     let fetched = context
         .broker
         .group_coordinator
@@ -102,6 +117,11 @@ async fn fetch_group(
             group_error(context.api_version, &asked, ErrorCode::CoordinatorNotAvailable)
         }
         Ok(mut response) => {
+            if asked.topics.is_none() {
+                response.topics.retain(|topic| {
+                    context.is_authorized_quietly(AclOperation::Describe, ResourceType::Topic, &topic.name)
+                });
+            }
             if by_id && asked.topics.is_none() {
                 // A deleted topic has no id, so its offsets are left out.
                 response.topics.retain_mut(|topic| {
@@ -109,7 +129,7 @@ async fn fetch_group(
                     !topic.topic_id.is_nil()
                 });
             }
-            response.topics.extend(unknown);
+            response.topics.extend(refused);
             response
         }
         Err(error) => group_error(context.api_version, &asked, error),

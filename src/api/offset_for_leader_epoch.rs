@@ -16,19 +16,26 @@ use crate::protocol::messages::offset_for_leader_epoch_request::{
 use crate::protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     request: OffsetForLeaderEpochRequest,
 ) -> Result<Reply<OffsetForLeaderEpochResponse>, ApiError> {
     let mut response = OffsetForLeaderEpochResponse::default();
+    let is_broker = context.has_cluster_permission(AclOperation::ClusterAction);
     for topic in &request.topics {
+        let is_authorized =
+            is_broker || context.is_authorized(AclOperation::Describe, ResourceType::Topic, &topic.topic);
         let mut result = OffsetForLeaderTopicResult::default();
         result.topic = topic.topic.clone();
         result.partitions = topic
             .partitions
             .iter()
-            .map(|partition| end_offset(context, &topic.topic, partition))
+            .map(|partition| match is_authorized {
+                true => end_offset(context, &topic.topic, partition),
+                false => answer(partition, ErrorCode::TopicAuthorizationFailed),
+            })
             .collect();
         response.topics.push(result);
     }

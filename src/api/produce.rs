@@ -31,14 +31,15 @@ use super::error_map::replica_error;
 use super::produce_transaction::{self, Refusals};
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::log::TopicPartition;
-use crate::metadata::MetadataImage;
-use crate::protocol::messages::produce_request::ProduceRequest;
+use crate::metadata::{MetadataImage, TopicImage};
+use crate::protocol::messages::produce_request::{ProduceRequest, TopicProduceData};
 use crate::protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceResponse, ProduceResponse, TopicProduceResponse,
 };
 use crate::protocol::messages::{BrokerId, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::replica::{AppendResult, Appended, TopicIdPartition};
+use crate::security::acl::{AclOperation, ResourceType};
 
 /// `AdminUtils.ADMIN_CLIENT_ID`: the one client that may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
@@ -49,7 +50,8 @@ pub async fn handle(
     request: ProduceRequest,
 ) -> Result<Reply<ProduceResponse>, ApiError> {
     let acks = request.acks;
-    if let Err(error) = check_transactional(&request) {
+    let may_use = |id: &str| context.is_authorized(AclOperation::Write, ResourceType::TransactionalId, id);
+    if let Err(error) = check_transactional(&request, may_use) {
         return if acks == 0 {
             Ok(Reply::CloseConnection)
         } else {
@@ -59,8 +61,7 @@ pub async fn handle(
     let timeout_ms = request.timeout_ms.max(0) as u64;
     let internal_topics_allowed = context.client_id_or_empty() == ADMIN_CLIENT_ID;
     let transactional_id = request.transactional_id.as_ref().map(|id| id.0.clone());
-    let (mut layout, mut entries) =
-        split_request(context.api_version, request, &context.broker.metadata.image());
+    let (mut layout, mut entries) = split_request(context, request, &context.broker.metadata.image());
     let guards = match produce_transaction::verify(context, transactional_id, &entries).await {
         Ok((guards, refusals)) => {
             layout.refuse(&mut entries, refusals);
@@ -126,32 +127,25 @@ struct ResponseLayout {
 }
 
 fn split_request(
-    version: i16,
+    context: &RequestContext,
     request: ProduceRequest,
     image: &MetadataImage,
 ) -> (ResponseLayout, Vec<(TopicIdPartition, Bytes)>) {
-    let is_by_id = version >= FIRST_VERSION_WITH_TOPIC_IDS;
+    let version = context.api_version;
     let is_single = matches!(request.topic_data.as_slice(), [topic] if topic.partition_data.len() == 1);
     let mut entries: Vec<(TopicIdPartition, Bytes)> = Vec::new();
     let mut seen: HashMap<(Uuid, i32), usize> = HashMap::new();
     let mut refused: HashSet<(TopicName, Uuid, i32)> = HashSet::new();
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
-        let known = if is_by_id {
-            image.topics.by_id(topic.topic_id)
-        } else {
-            image.topics.by_name(&topic.name)
+        let (known, error) = match writable_topic(context, image, &topic) {
+            Ok(known) => (Some(known), ErrorCode::UnknownTopicOrPartition),
+            Err(error) => (None, error),
         };
         let mut outcomes = Vec::with_capacity(topic.partition_data.len());
         for partition in topic.partition_data {
             let index = partition.index;
             let Some(known) = known.filter(|topic| topic.partitions.contains_key(&index)) else {
-                let is_unknown_id = is_by_id && known.is_none();
-                let error = if is_unknown_id {
-                    ErrorCode::UnknownTopicId
-                } else {
-                    ErrorCode::UnknownTopicOrPartition
-                };
                 if is_single || refused.insert((topic.name.clone(), topic.topic_id, index)) {
                     outcomes.push(PartitionOutcome::Refused(index, error, None));
                 }
@@ -179,6 +173,26 @@ fn split_request(
         topics.push((topic.name, topic.topic_id, outcomes));
     }
     (ResponseLayout { topics }, entries)
+}
+
+fn writable_topic<'a>(
+    context: &RequestContext,
+    image: &'a MetadataImage,
+    topic: &TopicProduceData,
+) -> Result<&'a Arc<TopicImage>, ErrorCode> {
+    let (known, name) = if context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS {
+        let known = image
+            .topics
+            .by_id(topic.topic_id)
+            .ok_or(ErrorCode::UnknownTopicId)?;
+        (Some(known), &*known.name)
+    } else {
+        (image.topics.by_name(&topic.name), topic.name.as_str())
+    };
+    if !context.is_authorized(AclOperation::Write, ResourceType::Topic, name) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
+    known.ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// Why the bytes are not a batch of any format.
@@ -268,16 +282,16 @@ fn is_transactional(batch: &[u8]) -> bool {
     attributes(batch) & TRANSACTIONAL != 0
 }
 
-/// Transactional records need a transactional id. Kafka checks this first, on the first batch of every
-/// partition, so one unreadable batch fails the whole request.
-fn check_transactional(request: &ProduceRequest) -> Result<(), ApiError> {
+/// Transactional records need a transactional id that the client may use. Kafka checks this first, on the
+/// first batch of every partition, so one unreadable batch fails the whole request.
+fn check_transactional(request: &ProduceRequest, may_use: impl Fn(&str) -> bool) -> Result<(), ApiError> {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     for records in partitions.filter_map(|partition| partition.records.as_ref()) {
         let first = first_batch(records).map_err(MalformedBatch::into_error)?;
         if matches!(first, Some((_, 2))) && is_transactional(records) {
-            return match request.transactional_id {
-                Some(_) => Ok(()),
-                None => Err(ErrorCode::TransactionalIdAuthorizationFailed.into()),
+            return match &request.transactional_id {
+                Some(id) if may_use(id) => Ok(()),
+                _ => Err(ErrorCode::TransactionalIdAuthorizationFailed.into()),
             };
         }
     }

@@ -109,14 +109,14 @@ fn request(transactional_id: Option<&'static str>, records: &[Vec<u8>]) -> Produ
 #[test]
 fn transactional_records_without_an_id_fail_the_request() {
     let transactional = with_attributes(0x10);
-    let found = check_transactional(&request(None, &[batch(), transactional.clone()]));
+    let found = check_transactional(&request(None, &[batch(), transactional.clone()]), |_| true);
     assert_eq!(found, Err(ErrorCode::TransactionalIdAuthorizationFailed.into()));
     assert_eq!(
-        check_transactional(&request(Some("tx"), &[transactional])),
+        check_transactional(&request(Some("tx"), &[transactional]), |_| true),
         Ok(())
     );
     assert_eq!(
-        check_transactional(&request(None, &[batch(), Vec::new()])),
+        check_transactional(&request(None, &[batch(), Vec::new()]), |_| true),
         Ok(())
     );
 }
@@ -128,17 +128,17 @@ fn what_is_no_batch_fails_the_request_with_its_reason() {
     let mut after_a_good_one = batch();
     after_a_good_one.extend(&magic);
     let reason = "Invalid magic found in record: 7";
-    let found = check_transactional(&request(None, &[batch(), magic]));
+    let found = check_transactional(&request(None, &[batch(), magic]), |_| true);
     assert_eq!(found, Err(ApiError::new(ErrorCode::CorruptMessage, reason)));
     // Behind a first batch it is that partition's fault alone.
     assert_eq!(
-        check_transactional(&request(None, &[after_a_good_one.clone()])),
+        check_transactional(&request(None, &[after_a_good_one.clone()]), |_| true),
         Ok(())
     );
     assert_eq!(check(9, after_a_good_one), Err(2));
     let mut length = batch();
     length[8..12].copy_from_slice(&13i32.to_be_bytes());
     let reason = "Record size 13 is less than the minimum record overhead (14)";
-    let found = check_transactional(&request(None, &[length]));
+    let found = check_transactional(&request(None, &[length]), |_| true);
     assert_eq!(found, Err(ApiError::new(ErrorCode::CorruptMessage, reason)));
 }

@@ -6,11 +6,13 @@ use crate::protocol::StrBytes;
 use crate::protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use crate::raft::ReplicaKey;
 use crate::raft::rpc::{RaftRequest, RemoveVoter};
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
     request: RemoveRaftVoterRequest,
 ) -> Result<Reply<RemoveRaftVoterResponse>, ApiError> {
+    context.authorize(AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)?;
     let remove = RemoveVoter {
         cluster_id: request.cluster_id.as_deref().map(str::to_owned),
         voter: ReplicaKey::new(request.voter_id, request.voter_directory_id),

@@ -2,6 +2,7 @@
 //! description may have hundreds of kilobytes. Apache Kafka answers such requests until its heap is full.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 
 use super::ApiError;
 use crate::protocol::messages::GroupId;
@@ -36,6 +37,13 @@ impl Repeats {
             )),
         }
     }
+}
+
+/// Returns the topics that a request names more than once. The controller refuses these whatever the client
+/// may do, and Kafka reports that rather than a missing permission.
+pub(super) fn duplicates<T: Hash + Eq>(topics: impl Iterator<Item = T>) -> HashSet<T> {
+    let mut seen = HashSet::new();
+    topics.filter_map(|topic| seen.replace(topic)).collect()
 }
 
 /// Returns the group ids without duplicates.

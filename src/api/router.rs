@@ -210,6 +210,8 @@ where
                 Some(body) => Reply::Encoded(vec![ResponsePart::Bytes(body)]),
                 None => Reply::CloseConnection,
             })
+    } else if let Err(error) = context.check_authorizer_is_ready() {
+        Err(error)
     } else {
         handle(context, request).await
     };

@@ -6,6 +6,7 @@
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{SyncGroupRequest, SyncGroupResponse};
+use crate::security::acl::{AclOperation, ResourceType};
 
 pub async fn handle(
     context: &RequestContext,
@@ -15,6 +16,7 @@ pub async fn handle(
     if context.api_version >= 5 && !names_protocol {
         return Err(ErrorCode::InconsistentGroupProtocol.into());
     }
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
     let response = context.broker.group_coordinator.sync_group(request).await?;
     Ok(Reply::Value(response))
 }

@@ -13,6 +13,7 @@ use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponseTopic;
 use crate::protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use crate::record::NO_SEQUENCE;
+use crate::security::acl::{AclOperation, ResourceType};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 
@@ -20,9 +21,15 @@ pub async fn handle(
     context: &RequestContext,
     mut request: TxnOffsetCommitRequest,
 ) -> Result<Reply<TxnOffsetCommitResponse>, ApiError> {
+    context.authorize(
+        AclOperation::Write,
+        ResourceType::TransactionalId,
+        &request.transactional_id,
+    )?;
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
     let mut answer = CommitResults::new(context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS);
     let topics = std::mem::take(&mut request.topics);
-    request.topics = answer.take_valid(&context.broker.metadata.image(), topics);
+    request.topics = answer.take_valid(context, topics);
     if request.topics.is_empty() {
         return Ok(Reply::Value(response(answer)));
     }

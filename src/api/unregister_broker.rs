@@ -3,11 +3,13 @@
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: UnregisterBrokerRequest,
 ) -> Result<Reply<UnregisterBrokerResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::Alter)?;
     let caller = context.for_controller(0).without_deadline();
     let response = context
         .controller()?

@@ -3,11 +3,13 @@
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: UnregisterControllerRequest,
 ) -> Result<Reply<UnregisterControllerResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::Alter)?;
     let caller = context.for_controller(0).without_deadline();
     let response = context
         .controller()?

@@ -6,11 +6,13 @@
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: UpdateFeaturesRequest,
 ) -> Result<Reply<UpdateFeaturesResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::Alter)?;
     let asker = context.for_controller(request.timeout_ms);
     let response = context
         .controller()?

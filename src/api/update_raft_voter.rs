@@ -6,11 +6,13 @@ use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use crate::raft::rpc::{RaftRequest, UpdateVoter};
 use crate::raft::{ReplicaKey, VoterNode};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: UpdateRaftVoterRequest,
 ) -> Result<Reply<UpdateRaftVoterResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let update = UpdateVoter {
         cluster_id: request.cluster_id.as_deref().map(str::to_owned),
         current_leader_epoch: request.current_leader_epoch,

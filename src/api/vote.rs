@@ -8,8 +8,10 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::{VoteRequest, VoteResponse, vote_response};
 use crate::raft::ReplicaKey;
 use crate::raft::rpc::{Candidacy, RaftRequest, RaftResponse};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(context: &RequestContext, request: VoteRequest) -> Result<Reply<VoteResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
     let partition = metadata_partition!(request).ok_or(ErrorCode::InvalidRequest)?;
     let vote = RaftRequest::Vote(Candidacy {
         cluster_id: request.cluster_id.as_deref().map(str::to_owned),

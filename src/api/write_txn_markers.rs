@@ -17,11 +17,15 @@ use crate::protocol::messages::write_txn_markers_response::{
 };
 use crate::protocol::messages::{ProducerId, TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::AclOperation;
 
 pub async fn handle(
     context: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> Result<Reply<WriteTxnMarkersResponse>, ApiError> {
+    if !context.has_cluster_permission(AclOperation::Alter) {
+        context.authorize_cluster(AclOperation::ClusterAction)?;
+    }
     let mut answer = MarkerResults::default();
     let mut remaining = &request.markers[..];
     while !remaining.is_empty() {

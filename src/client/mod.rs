@@ -15,6 +15,7 @@ mod codec;
 mod connection;
 mod controller_channel;
 mod error;
+mod missing_permission;
 mod peer;
 
 pub use address::Address;
@@ -22,4 +23,5 @@ pub use backoff::Backoff;
 pub use codec::{decode_response, encode_request};
 pub use controller_channel::{ControllerChannel, ControllerNode, LocalController, LocalResponse};
 pub use error::ClientError;
+pub use missing_permission::{MISSING_PERMISSION_ADVICE, warn_if_denied};
 pub use peer::{Connector, Peer};

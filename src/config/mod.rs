@@ -4,6 +4,7 @@
 //! [`KafkaConfig`]. `support` says which keys kavka acts on. `dynamic_config` applies the changes that are
 //! stored in the metadata log, and `describe` reports the result.
 
+pub mod authorizer_config;
 pub mod client_metrics_config;
 pub mod current_config;
 pub mod definition;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::definition::{ConfigDefinition, ConfigKey, topic_synonym};
 use super::listeners::LISTENER_LIMITS;
-use super::{ConfigError, KafkaConfig, SecurityProtocol, properties, value};
+use super::{ConfigError, KafkaConfig, SecurityProtocol, authorizer_config, properties, value};
 
 /// Keys whose values change what kavka does.
 pub const ACTED_ON: &[&str] = &[
@@ -145,6 +145,9 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.metadata.log.reserve.bytes",
     "kavka.metrics.listener",
     "kavka.unserved.features.allowed",
+    // Authorization
+    "authorizer.class.name",
+    "early.start.listeners",
     // Groups and offsets
     "group.consumer.assignment.interval.ms",
     "group.consumer.assignors",
@@ -213,7 +216,6 @@ const JMX_REPORTER: &str = "org.apache.kafka.common.metrics.JmxReporter";
 
 pub const REFUSED: &[RefusedKey] = &[
     // Security
-    refused("authorizer.class.name", &[], "every request would be allowed"),
     refused(
         "principal.builder.class",
         &[],
@@ -291,6 +293,7 @@ pub(super) fn without_listener_prefix(name: &str) -> Option<&str> {
 }
 
 pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError> {
+    authorizer_config::check(config)?;
     refuse_unsupported_in(config.file_properties())?;
     refuse_unsupported_listeners(config)
 }
@@ -363,7 +366,7 @@ pub fn neglected(properties: &BTreeMap<String, String>) -> Vec<&str> {
 
 /// Warns of unknown keys, of keys without effect, and of the values that Kafka warns of.
 pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = authorizer_config::warnings(config);
     let mut neglected = Vec::new();
     for (name, text) in config.file_properties() {
         if let Some(hint) = properties::syntax_hint(name, text).filter(|_| ACTED_ON.contains(&name.as_str()))
@@ -375,6 +378,7 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
                 "Configuration {name} is ignored: it is a topic's key, and the node's is {}.",
                 topic_synonym(name).unwrap_or_default()
             )),
+            None if authorizer_config::KEYS.contains(&name.as_str()) => {}
             None if name.starts_with("kavka.") => {
                 warnings.push(format!("Unknown configuration {name} is ignored."))
             }

@@ -22,10 +22,7 @@ fn every_named_key_is_in_the_table_and_in_one_list() {
 #[test]
 fn key_that_weakens_when_neglected_refuses_to_start() {
     for (key, text) in [
-        (
-            "authorizer.class.name",
-            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        ),
+        ("authorizer.class.name", "com.example.Authorizer"),
         ("ssl.client.auth", "required"),
         ("listener.name.plaintext.ssl.client.auth", "required"),
         ("config.providers", "file"),

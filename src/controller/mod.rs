@@ -10,6 +10,7 @@
 //!
 //! The image changes only by replaying records, with the same code on active and standby controllers.
 
+pub mod acls;
 pub mod activation;
 mod alter_partition;
 pub mod brokers;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::controllers::needs_registration;
 use super::service::ControllerService;
-use crate::client::{Backoff, ControllerChannel};
+use crate::client::{Backoff, ControllerChannel, warn_if_denied};
+use crate::protocol::ApiKey;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,7 +27,9 @@ impl ControllerService {
             let active = channel.active_controller().borrow().clone();
             if active.is_some_and(|node| node.id != request.controller_id) {
                 let response = channel.send(REQUEST_TIMEOUT, |_| (*request).clone()).await;
-                let error_code = response.map(|response| response.error_code);
+                let error_code = response
+                    .map(|response| response.error_code)
+                    .inspect(|code| warn_if_denied(ApiKey::ControllerRegistration, *code));
                 tracing::debug!(?error_code, "controller: sent this node's registration");
             }
             tokio::time::sleep(backoff.next_delay()).await;

@@ -10,11 +10,12 @@ use uuid::Uuid;
 
 use super::broker_lifecycle::{Action, BrokerLifecycle, BrokerLifecycleConfig, BrokerState};
 use super::{MetadataDelta, MetadataImage, MetadataPublisher};
+use crate::client::warn_if_denied;
 use crate::io::clock::Clock;
-use crate::protocol::ApiError;
 use crate::protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
+use crate::protocol::{ApiError, ApiKey};
 
 const ORDERS_MAX: usize = 64;
 
@@ -279,6 +280,7 @@ async fn answer_of(in_flight: &mut Option<ChannelFuture<'_, ControllerResponse>>
 async fn register(channel: &dyn LifecycleChannel, request: BrokerRegistrationRequest) -> ControllerResponse {
     let answer = channel.register(request).await;
     ControllerResponse::Registration(answer.and_then(|response| {
+        warn_if_denied(ApiKey::BrokerRegistration, response.error_code);
         ApiError::check(response.error_code)?;
         Ok(response.broker_epoch)
     }))
@@ -287,6 +289,7 @@ async fn register(channel: &dyn LifecycleChannel, request: BrokerRegistrationReq
 async fn heartbeat(channel: &dyn LifecycleChannel, request: BrokerHeartbeatRequest) -> ControllerResponse {
     let answer = channel.heartbeat(request).await;
     ControllerResponse::Heartbeat(answer.and_then(|response| {
+        warn_if_denied(ApiKey::BrokerHeartbeat, response.error_code);
         ApiError::check(response.error_code)?;
         Ok(response)
     }))

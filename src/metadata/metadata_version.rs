@@ -55,6 +55,10 @@ impl MetadataVersion {
         self.0 >= 30
     }
 
+    pub fn is_cidr_acl_supported(self) -> bool {
+        self.0 >= 32
+    }
+
     pub fn is_controller_unregistration_supported(self) -> bool {
         self.0 >= 33
     }

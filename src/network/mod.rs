@@ -20,7 +20,6 @@ pub mod connection_quota;
 pub mod descriptors;
 pub mod frame;
 pub mod host_name;
-pub mod log_limiter;
 pub mod memory;
 pub mod request_metrics;
 pub mod sendfile;
@@ -32,6 +31,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::api::{ConnectionContext, Router};
+use crate::telemetry::log_limiter;
 
 pub use crate::api::table::Handling;
 pub use connection_limits::ConnectionLimits;

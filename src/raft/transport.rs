@@ -14,7 +14,7 @@ use super::client::RaftShared;
 use super::driver::RaftCommand;
 use super::rpc::{OutgoingRequest, RaftRequest, RaftResponse, SendFailure, SendResult};
 use super::{RaftConfig, wire};
-use crate::client::{Address, ClientError, Connector, Peer};
+use crate::client::{Address, ClientError, Connector, MISSING_PERMISSION_ADVICE, Peer};
 use crate::protocol::ErrorCode;
 
 const IDLE_CONNECTIONS_PER_NODE_MAX: usize = 2;
@@ -73,6 +73,10 @@ impl RaftTransport {
             Ok(RaftResponse::Failed(ErrorCode::InconsistentClusterId)) => {
                 Some("it belongs to a cluster with another cluster.id".to_owned())
             }
+            Ok(response) if response.error() == ErrorCode::ClusterAuthorizationFailed => Some(format!(
+                "it answered {}. {MISSING_PERMISSION_ADVICE}",
+                response.error()
+            )),
             Ok(RaftResponse::Failed(error)) => Some(format!("it answered {error}")),
             Ok(response) if response.error() == ErrorCode::UnknownTopicId => {
                 Some("this is the port of a broker, not of a controller".to_owned())

@@ -17,9 +17,9 @@ use uuid::Uuid;
 
 use crate::client::{Backoff, ControllerChannel};
 use crate::metadata::{MetadataCache, MetadataImage};
-use crate::protocol::ApiError;
 use crate::protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerId};
+use crate::protocol::{ApiError, ErrorCode};
 
 /// `AssignReplicasToDirsRequest.MAX_ASSIGNMENTS_PER_REQUEST`.
 const ASSIGNMENTS_PER_REQUEST_MAX: usize = 2250;
@@ -184,7 +184,7 @@ impl DirectoryAssignments {
                 }
             }
             Ok(response) => tracing::warn!(
-                error_code = response.error_code,
+                error = %ErrorCode::from_code(response.error_code),
                 "the controller did not take the replicas' directories; they are sent again"
             ),
             Err(error) => {

@@ -14,6 +14,8 @@ pub enum ReplicaError {
     UnknownTopicOrPartition { partition: String },
     #[error("this server does not host this topic ID")]
     UnknownTopicId,
+    #[error("the client may not read this topic")]
+    TopicAuthorizationFailed,
     #[error("the log's topic ID did not match the topic ID in the request")]
     InconsistentTopicId,
     #[error("this server is not the leader for {partition}")]
@@ -55,6 +57,7 @@ impl ReplicaError {
         let code = match self {
             Self::UnknownTopicOrPartition { .. } => ErrorCode::UnknownTopicOrPartition,
             Self::UnknownTopicId => ErrorCode::UnknownTopicId,
+            Self::TopicAuthorizationFailed => ErrorCode::TopicAuthorizationFailed,
             Self::InconsistentTopicId => ErrorCode::InconsistentTopicId,
             Self::NotLeaderOrFollower { .. } => ErrorCode::NotLeaderOrFollower,
             Self::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,

@@ -11,11 +11,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::client::ControllerChannel;
+use crate::client::{ControllerChannel, warn_if_denied};
 use crate::io::clock::Clock;
 use crate::metadata::MetadataCache;
-use crate::protocol::ApiError;
 use crate::protocol::messages::AllocateProducerIdsRequest;
+use crate::protocol::{ApiError, ApiKey};
 
 const PREFETCH_PERCENT: i64 = 90;
 const RETRY_BACKOFF_MS: i64 = 50;
@@ -182,6 +182,7 @@ impl ProducerIdAllocator for ControllerProducerIdAllocator {
             let response = controller
                 .send(REQUEST_TIMEOUT, |_| request)
                 .await
+                .inspect(|response| warn_if_denied(ApiKey::AllocateProducerIds, response.error_code))
                 .map_err(ApiError::from)
                 .and_then(|response| ApiError::check(response.error_code).map(|()| response))
                 .inspect_err(|error| tracing::info!(%error, "the controller gave no producer ids"))

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use crate::client::{Connector, ControllerChannel};
+use crate::client::{Connector, ControllerChannel, warn_if_denied};
 use crate::log::TopicPartition;
 use crate::metadata::PartitionRegistration;
 use crate::metadata::partition::directory_id;
+use crate::protocol::ApiKey;
 use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use crate::replica::fetcher::FetcherPool;
 use crate::replica::fetcher::task::run_fetchers;
@@ -63,8 +64,9 @@ impl ReplicaManager {
             };
             let build = |version| alter_partition::for_version(request, version);
             let response = links.controller.send(ALTER_PARTITION_TIMEOUT, build).await;
-            let response =
-                response.inspect_err(|error| tracing::debug!(%error, "AlterPartition is sent again"));
+            let response = response
+                .inspect(|response| warn_if_denied(ApiKey::AlterPartition, response.error_code))
+                .inspect_err(|error| tracing::debug!(%error, "AlterPartition is sent again"));
             for partition in self.on_alter_partition_response(response.ok().as_ref()) {
                 // Each has its own task, so that a stalled disk does not hold up the other partitions.
                 let (manager, log_dir) = (self.clone(), partition.log().parent_dir());

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::protocol::StrBytes;
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
     pub principal_type: StrBytes,
     pub name: StrBytes,

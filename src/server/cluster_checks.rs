@@ -1,6 +1,6 @@
 //! Compares a starting broker with the cluster that it joins, and words what does not fit. Pure.
 
-use crate::config::KafkaConfig;
+use crate::config::{KafkaConfig, authorizer_config};
 use crate::metadata::MetadataImage;
 use crate::metadata::features::SUPPORTED_FEATURES;
 use crate::protocol::internal_topics::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
@@ -86,6 +86,18 @@ pub(super) fn voter_warning(
     } else {
         None
     }
+}
+
+/// As in Kafka, such a node starts, because that is how an operator switches authorization off.
+pub(super) fn unenforced_acls(config: &KafkaConfig, image: &MetadataImage) -> Option<String> {
+    let count = image.acls.by_id.len();
+    (count > 0 && !authorizer_config::is_enabled(config)).then(|| {
+        format!(
+            "The cluster has {count} ACL(s), but this node allows every request. To enforce them, set \
+             authorizer.class.name={}.",
+            authorizer_config::STANDARD_AUTHORIZER
+        )
+    })
 }
 
 /// Says why a broker gives up that has got no metadata from the quorum.

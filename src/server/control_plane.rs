@@ -44,6 +44,7 @@ impl ControlPlane {
         let channel = ControllerChannel::new(config.node_id, connector.clone(), raft.active_controller());
         let loader = start_loader(node, &raft)?;
         raft.register(loader.listener());
+        warn_of_unenforced_acls(node, &loader);
         let mut controller = None;
         if config.is_controller() {
             let bootstrap_records = raft::storage::read_bootstrap_records(&**disk, &config.metadata_log_dir)?;
@@ -121,6 +122,21 @@ impl ControlPlane {
         };
         let _ = published.wait_for(is_published).await;
     }
+}
+
+fn warn_of_unenforced_acls(node: &NodeEnvironment, loader: &MetadataLoader) {
+    let (config, cache, mut published) = (
+        node.config.clone(),
+        loader.cache().clone(),
+        loader.published_offset(),
+    );
+    node.control.spawn(async move {
+        if published.wait_for(|offset| *offset >= 0).await.is_ok()
+            && let Some(warning) = cluster_checks::unenforced_acls(&config, &cache.load())
+        {
+            tracing::warn!("{warning}");
+        }
+    });
 }
 
 fn start_loader(node: &NodeEnvironment, raft: &RaftClient) -> Result<MetadataLoader, ServerError> {

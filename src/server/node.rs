@@ -19,6 +19,7 @@ use super::storage::Storage;
 use super::{NodeEnvironment, ServerError, cluster_checks, millis, registration, services};
 use crate::api::{Broker, InProcessController, Router};
 use crate::client::LocalController;
+use crate::config::authorizer_config;
 use crate::metadata::BrokerLifecycleManager;
 use crate::metadata::heartbeat_channel::HeartbeatChannel;
 use crate::metrics::{MetricsServer, Registry};
@@ -89,8 +90,7 @@ impl Node {
             let server = MetricsServer::start(listener, Arc::new(self.metrics_registry()), control);
             self.metrics = Some(server.map_err(ServerError::system("serve its metrics"))?);
         }
-        self.sockets
-            .start(take(&mut self.listeners.controller), control)?;
+        self.start_controller_listeners().await?;
         let advertised = if self.broker.config.is_broker() {
             self.start_broker().await?;
             &self.listeners.advertised_broker
@@ -109,6 +109,26 @@ impl Node {
             milliseconds = self.began.elapsed().as_millis() as u64,
             "kavka started"
         );
+        Ok(())
+    }
+
+    /// A listener that `early.start.listeners` leaves out opens when the ACLs are loaded.
+    async fn start_controller_listeners(&mut self) -> Result<(), ServerError> {
+        let NodeEnvironment { config, control, .. } = &self.environment;
+        let (early, late): (Vec<_>, Vec<_>) = take(&mut self.listeners.controller)
+            .into_iter()
+            .partition(|bound| authorizer_config::starts_early(config, &bound.endpoint().listener_name));
+        self.sockets.start(early, control)?;
+        if !late.is_empty() {
+            tracing::info!("controller listeners that are not in early.start.listeners wait for the ACLs");
+            let _ = self
+                .plane
+                .loader
+                .published_offset()
+                .wait_for(|offset| *offset >= 0)
+                .await;
+            self.sockets.start(late, control)?;
+        }
         Ok(())
     }
 

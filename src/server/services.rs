@@ -18,6 +18,7 @@ use crate::quota::ClientQuotas;
 use crate::replica::{
     ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
 };
+use crate::security::acl::Authorizer;
 
 pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Broker {
     let NodeEnvironment { config, clock, .. } = node;
@@ -63,6 +64,8 @@ pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPl
         current_config,
         clock: clock.clone(),
         metadata: cache,
+        authorizer: Authorizer::from_config(config).map(Arc::new),
+        denial_log: Default::default(),
         raft: plane.raft.clone(),
         controller: plane.controller.clone(),
         controller_channel: plane.channel.with_own_connection(),

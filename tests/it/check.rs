@@ -89,9 +89,9 @@ fn request_metrics_reveal_old_clients() {
             "No request version",
         ),
         (
-            "requests_total{request=\"CreateAcls\",version=\"3\"} 7",
+            "requests_total{request=\"ShareFetch\",version=\"1\"} 7",
             0,
-            "lacks: CreateAcls",
+            "lacks: ShareFetch",
         ),
         ("Connection refused", 1, "has no metric"),
     ] {

@@ -3,6 +3,7 @@
 // A test's helper that meets the unexpected should fail the test at once.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod acls;
 mod bad_input;
 mod check;
 mod configs;

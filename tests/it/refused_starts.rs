@@ -208,10 +208,7 @@ fn file_and_values_that_make_no_sense_are_named() {
             "listeners",
             "PLAINTEXT://127.0.0.1:70000,CONTROLLER://127.0.0.1:9093",
         ),
-        (
-            "authorizer.class.name",
-            "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-        ),
+        ("authorizer.class.name", "com.example.Authorizer"),
     ] {
         let line = Refused::new(&[(key, value)]).line();
         // A list is named by the entry that is wrong, and Kafka's own words on an advertised listener name

@@ -146,6 +146,7 @@ impl Fixture {
             client_id: text("client"),
             client_host: text("/127.0.0.1"),
             new_member_id: text("made-up"),
+            requester: None,
         };
         let outcome = self.shard.consumer_group_heartbeat(&context, &client, request)?;
         Ok(self.apply(outcome))

@@ -195,6 +195,7 @@ impl Fixture {
             requires_known_member_id: self.requires_known_member_id,
             supports_skipping_assignment: self.supports_skipping_assignment,
             random: Uuid::from_u128(u128::from(token)),
+            requester: None,
         };
         let context = self.context();
         let outcome = self.shard.join_group(

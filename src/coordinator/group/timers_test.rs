@@ -154,6 +154,7 @@ fn heartbeats_of_ten_thousand_groups_leave_their_timers_where_they_are() {
         client_id: text("client"),
         client_host: text("/127.0.0.1"),
         new_member_id: text("none"),
+        requester: None,
     };
     let mut timers = Timers {
         queue: TimerQueue::default(),

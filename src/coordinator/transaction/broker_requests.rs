@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::broker_channel::RequestEntry;
 use super::{PartitionErrors, Transaction, by_topic, same_error};
-use crate::client::{ClientError, Peer};
+use crate::client::{ClientError, Peer, warn_if_denied};
 use crate::coordinator::runtime::TransactionEnd;
 use crate::log::TopicPartition;
 use crate::protocol::messages::add_partitions_to_txn_request::{
@@ -15,7 +15,7 @@ use crate::protocol::messages::write_txn_markers_request::{WritableTxnMarker, Wr
 use crate::protocol::messages::{
     AddPartitionsToTxnRequest, ProducerId, TopicName, TransactionalId, WriteTxnMarkersRequest,
 };
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::protocol::{ApiKey, ErrorCode, StrBytes};
 
 fn partition_error(topic: &str, partition: i32, code: i16) -> (TopicPartition, ErrorCode) {
     (TopicPartition::new(topic, partition), ErrorCode::from_code(code))
@@ -73,7 +73,10 @@ impl RequestEntry for MarkerEntry {
         let response = peer.send(timeout, request).await?;
         let results = response.markers.iter().map(|marker| {
             let errors = marker.topics.iter().flat_map(|topic| {
-                let results = topic.partitions.iter();
+                let results = topic
+                    .partitions
+                    .iter()
+                    .inspect(|result| warn_if_denied(ApiKey::WriteTxnMarkers, result.error_code));
                 results.map(|result| partition_error(&topic.name, result.partition_index, result.error_code))
             });
             (marker.producer_id.0, errors.collect())
@@ -126,6 +129,7 @@ impl RequestEntry for VerificationEntry {
                 .with_transactions(entries.iter().map(Self::to_wire).collect())
         };
         let response = peer.send(timeout, request).await?;
+        warn_if_denied(ApiKey::AddPartitionsToTxn, response.error_code);
         let error = match ErrorCode::from_code(response.error_code) {
             // As in Kafka, the producer does not see an authorization failure between brokers.
             ErrorCode::ClusterAuthorizationFailed => ErrorCode::InvalidTxnState,

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::{FetcherAction, FetcherHandle, LogChange, LogUpdate};
-use crate::client::{Address, Peer};
+use crate::client::{Address, Peer, warn_if_denied};
 use crate::metadata::MetadataVersion;
-use crate::protocol::Request;
 use crate::protocol::messages::{FetchRequest, ListOffsetsRequest};
+use crate::protocol::{ApiKey, Request};
 use crate::replica::{ClusterLinks, ReplicaError, ReplicaManager};
 
 /// A fetch that lacks a new partition gets this long before it is abandoned. A busy leader answers within
@@ -133,6 +133,7 @@ impl FetcherTask {
         let Some(response) = response else { return };
         let errors = handle.fetcher.lock().on_fetch_response(self.now_ms(), response);
         for (id, error) in errors {
+            warn_if_denied(ApiKey::Fetch, error.code());
             let (partition, leader, error) = (id.topic_partition, handle.leader_id, error.name());
             tracing::warn!(%partition, leader, error, "the leader refuses this replica's fetches");
         }
@@ -140,6 +141,9 @@ impl FetcherTask {
 
     async fn list_offsets(&mut self, request: ListOffsetsRequest) {
         if let Some(response) = self.send(list_offsets_version, |_| request).await {
+            for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+                warn_if_denied(ApiKey::ListOffsets, partition.error_code);
+            }
             self.handle
                 .fetcher
                 .lock()

@@ -2,6 +2,8 @@
 //! member, and start a rebalance. The request then stays parked until `rebalance` completes the join phase.
 //! Pure.
 
+use std::sync::Arc;
+
 use uuid::Uuid;
 
 use super::group::ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
@@ -15,6 +17,7 @@ use crate::coordinator::group::shard::{GroupOutcome, GroupReply, GroupShard};
 use crate::coordinator::runtime::{Effect, OperationContext, Token};
 use crate::protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::security::acl::Requester;
 
 /// A new member cannot send heartbeats before its first JoinGroup is answered, so its first session is long.
 pub const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
@@ -32,6 +35,8 @@ pub struct JoiningClient {
     pub supports_skipping_assignment: bool,
     /// Becomes part of the member id if the sender has none yet.
     pub random: Uuid,
+    /// It is `None` if the sender may describe every topic.
+    pub requester: Option<Arc<Requester>>,
 }
 
 /// A JoinGroup whose reply is parked under `token`.

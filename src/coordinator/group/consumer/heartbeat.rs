@@ -28,6 +28,7 @@ use crate::protocol::messages::consumer_group_heartbeat_response::{
 };
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::security::acl::Requester;
 
 /// The sender of a heartbeat.
 #[derive(Debug, Clone)]
@@ -36,6 +37,8 @@ pub struct HeartbeatClient {
     pub client_host: StrBytes,
     /// Becomes the member id if the request has none, which version 0 allows.
     pub new_member_id: StrBytes,
+    /// It is `None` if the sender may describe every topic.
+    pub requester: Option<Arc<Requester>>,
 }
 
 /// The group's subscriptions after a member's request.
@@ -80,7 +83,7 @@ impl ConsumerOperation<'_> {
         let sender = MemberClaim::new(&member_id, instance_id.as_ref(), request.member_epoch);
         let member = self.find_member(sender, owned_partitions)?;
         let updated = updated_member(&member, context, request);
-        let change = self.change_member(&member, &updated)?;
+        let change = self.change_member(&member, &updated, context.requester.as_ref())?;
         let target = self.target_for(&change, &member, &updated);
         let updated = self.reconcile(updated, target, &change, owned_partitions)?;
         let session = MemberDeadline::Session.of(self.group.group_id(), &updated.member_id);
@@ -204,6 +207,7 @@ impl ConsumerOperation<'_> {
         &mut self,
         member: &ConsumerMember,
         updated: &ConsumerMember,
+        requester: Option<&Arc<Requester>>,
     ) -> Result<SubscriptionChange, ApiError> {
         let group_id = self.group.group_id().clone();
         let mut is_names_changed = false;
@@ -212,7 +216,7 @@ impl ConsumerOperation<'_> {
             is_names_changed = updated.subscribed_topic_names != member.subscribed_topic_names;
         }
         let is_regex_changed = member.subscribed_topic_regex != updated.subscribed_topic_regex;
-        let is_regex_resolved = self.update_regexes(member, updated)?;
+        let is_regex_resolved = self.update_regexes(member, updated, requester)?;
         // A new pattern raises the epoch only once it is resolved. A classic member can only drop a pattern.
         let bump = match updated.uses_classic_protocol() {
             true => is_names_changed || is_regex_changed,

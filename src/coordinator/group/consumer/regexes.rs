@@ -2,7 +2,10 @@
 //!
 //! A heartbeat schedules the resolution of all of its group's patterns when one is new, when a topic was
 //! created, or when the refresh interval has passed, but at most every ten seconds. Members get the topics
-//! with a later heartbeat.
+//! with a later heartbeat. As in Kafka, the patterns match only the topics that the sender of the first
+//! heartbeat may describe.
+
+use std::sync::Arc;
 
 use super::group::{ResolvedRegex, subscribe_by_regex};
 use super::member::ConsumerMember;
@@ -13,6 +16,7 @@ use crate::coordinator::group::subscription_regex::SubscriptionRegex;
 use crate::coordinator::runtime::{OperationContext, TimerEvent};
 use crate::metadata::MetadataImage;
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::security::acl::Requester;
 
 /// Kafka's `REGEX_BATCH_REFRESH_MIN_INTERVAL_MS`.
 const REFRESH_INTERVAL_MIN_MS: i64 = 10_000;
@@ -24,6 +28,7 @@ impl ConsumerOperation<'_> {
         &mut self,
         member: &ConsumerMember,
         updated: &ConsumerMember,
+        requester: Option<&Arc<Requester>>,
     ) -> Result<bool, ApiError> {
         let mut is_resolved = false;
         let mut is_unknown = false;
@@ -43,11 +48,17 @@ impl ConsumerOperation<'_> {
                 None => is_resolved = member.regex().is_some(),
             }
         }
-        self.maybe_resolve(member, updated, is_unknown);
+        self.maybe_resolve(member, updated, is_unknown, requester);
         Ok(is_resolved)
     }
 
-    fn maybe_resolve(&mut self, member: &ConsumerMember, updated: &ConsumerMember, is_unknown: bool) {
+    fn maybe_resolve(
+        &mut self,
+        member: &ConsumerMember,
+        updated: &ConsumerMember,
+        is_unknown: bool,
+        requester: Option<&Arc<Requester>>,
+    ) {
         let group = self.group;
         if !is_unknown && group.subscribed_regexes().is_empty() {
             return;
@@ -70,7 +81,7 @@ impl ConsumerOperation<'_> {
             || self.now_ms > last_ms.saturating_add(self.config.consumer_group_regex_refresh_interval_ms);
         if is_due && !subscribed.is_empty() {
             let regexes = subscribed.into_keys().collect();
-            let timer = GroupTimer::ResolveRegexes(group.group_id().clone(), regexes);
+            let timer = GroupTimer::ResolveRegexes(group.group_id().clone(), regexes, requester.cloned());
             self.effects.push(timer.after_if_absent(0));
         }
     }
@@ -87,11 +98,19 @@ fn validate(regex: &StrBytes) -> Result<(), ApiError> {
 }
 
 /// Returns the topics that match now. An invalid pattern, which can come from the log, matches nothing.
-fn resolve(regex: &StrBytes, image: &MetadataImage, now_ms: i64) -> ResolvedRegex {
+fn resolve(
+    regex: &StrBytes,
+    image: &MetadataImage,
+    now_ms: i64,
+    requester: Option<&Requester>,
+) -> ResolvedRegex {
     let pattern = SubscriptionRegex::new(regex)
         .inspect_err(|error| tracing::error!(%regex, %error, "an invalid pattern matches no topic"));
     let names = image.topics.iter().map(|topic| &topic.name);
     let names = names.filter(|name| pattern.as_ref().is_ok_and(|pattern| pattern.matches(name)));
+    let names = names.filter(|name| {
+        requester.is_none_or(|requester| requester.may_describe_topic(&image.acls.index, name))
+    });
     ResolvedRegex {
         topics: names.map(|name| StrBytes::from(name.to_string())).collect(),
         version: image.offset(),
@@ -106,6 +125,7 @@ impl GroupShard {
         context: &OperationContext,
         group_id: &StrBytes,
         regexes: &[StrBytes],
+        requester: Option<&Requester>,
     ) -> GroupOutcome<()> {
         let Ok(mut consumer) = self.consumer(None, group_id, context.now_ms) else {
             return GroupOutcome::of(());
@@ -118,7 +138,7 @@ impl GroupShard {
             .iter()
             .filter(|regex| group.subscribers_of_regex(regex) > 0)
         {
-            let new = resolve(regex, consumer.image, context.now_ms);
+            let new = resolve(regex, consumer.image, context.now_ms, requester);
             let old = group.regexes().get(regex);
             let is_same = match old {
                 Some(old) => old.topics == new.topics,

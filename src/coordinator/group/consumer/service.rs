@@ -1,5 +1,7 @@
 //! The async entry of ConsumerGroupHeartbeat and ConsumerGroupDescribe, with the checks that need no group.
 
+use std::sync::Arc;
+
 use super::heartbeat::{HeartbeatClient, heartbeat_error};
 use super::member::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
 use crate::coordinator::group::assignor::Assignor;
@@ -11,6 +13,7 @@ use crate::coordinator::runtime::coordinator_error;
 use crate::protocol::messages::consumer_group_describe_response::DescribedGroup;
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::security::acl::Requester;
 
 fn check_assignor(name: &str, assignors: &[Assignor]) -> Result<(), ApiError> {
     if assignors.iter().any(|assignor| assignor.name() == name) {
@@ -90,6 +93,7 @@ impl GroupCoordinatorService {
         &self,
         client_id: StrBytes,
         client_host: StrBytes,
+        requester: Option<Arc<Requester>>,
         needs_member_id: bool,
         request: ConsumerGroupHeartbeatRequest,
     ) -> ConsumerGroupHeartbeatResponse {
@@ -101,6 +105,7 @@ impl GroupCoordinatorService {
             client_id,
             client_host,
             new_member_id: uuid_text(random_uuid()),
+            requester,
         };
         let result = self.runtime.write(partition, move |shard, operation| {
             shard.consumer_group_heartbeat(operation, &client, &request)

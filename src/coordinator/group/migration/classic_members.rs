@@ -62,7 +62,7 @@ impl GroupShard {
             embedded::subscription(&protocol.metadata).map_err(|_| ErrorCode::InconsistentGroupProtocol)?;
         let mut updated = member.clone();
         updated.update_from_classic(&joining, &subscription);
-        let change = consumer.change_member(&member, &updated)?;
+        let change = consumer.change_member(&member, &updated, join.client.requester.as_ref())?;
         let owned_partitions = embedded::owned_partitions(&subscription, consumer.image);
 
         let mut effects = vec![MemberDeadline::Join.of(&group_id, member_id).cancel()];

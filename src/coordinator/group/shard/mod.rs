@@ -191,8 +191,8 @@ impl CoordinatorShard for GroupShard {
                 Some(Group::Unserved(group)) => GroupOutcome::with_records(group.fence(&member_id), ()),
                 _ => self.on_member_deadline(context, &group_id, &member_id, deadline),
             },
-            GroupTimer::ResolveRegexes(group_id, regexes) => {
-                self.resolve_regexes(context, &group_id, &regexes)
+            GroupTimer::ResolveRegexes(group_id, regexes, requester) => {
+                self.resolve_regexes(context, &group_id, &regexes, requester.as_deref())
             }
             GroupTimer::Expiration => GroupOutcome::splittable(self.expire(context.now_ms))
                 .with_effects([timer.after(self.config.offsets_retention_check_interval_ms)]),

@@ -2,9 +2,12 @@
 //!
 //! A timer can outlive its group or member, so each handler first checks that it still applies.
 
+use std::sync::Arc;
+
 use crate::coordinator::group::classic::group::ClassicGroup;
 use crate::coordinator::runtime::TimerEvent;
 use crate::protocol::StrBytes;
+use crate::security::acl::Requester;
 
 /// Every variant that concerns a group begins with the group id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -12,8 +15,8 @@ pub enum GroupTimer {
     Classic(StrBytes, ClassicTimer),
     /// A deadline of the member with this id, in a group that is not classic. Missing it removes the member.
     Member(StrBytes, StrBytes, MemberDeadline),
-    /// Matches these patterns of a consumer group against the topics.
-    ResolveRegexes(StrBytes, Vec<StrBytes>),
+    /// Matches these patterns of a consumer group against the topics that the requester may describe.
+    ResolveRegexes(StrBytes, Vec<StrBytes>, Option<Arc<Requester>>),
     /// Removes expired offsets and groups.
     Expiration,
 }
@@ -65,7 +68,7 @@ impl TimerEvent for GroupTimer {
             }
             Self::Classic(_, ClassicTimer::PendingSync(generation_id)) => *generation_id = 0,
             Self::Member(_, _, MemberDeadline::Revocation(member_epoch)) => *member_epoch = 0,
-            Self::ResolveRegexes(_, regexes) => regexes.clear(),
+            Self::ResolveRegexes(_, regexes, requester) => (*regexes, *requester) = (Vec::new(), None),
             Self::Classic(..) | Self::Member(..) | Self::Expiration => {}
         }
         key

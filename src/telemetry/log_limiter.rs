@@ -1,4 +1,4 @@
-//! Limits log lines about connections, so that a misbehaving client cannot fill the disk with them.
+//! Limits log lines about connections and requests, so that a misbehaving client cannot fill the disk.
 
 use parking_lot::Mutex;
 

@@ -1,0 +1,198 @@
+//! Finds the ACLs that apply to a client and a resource. Pure.
+//!
+//! A decision takes time by the lengths of the principal and the name, however many ACLs concern other
+//! principals or other names. It does not allocate.
+
+use core::net::IpAddr;
+use std::iter;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::entry::{AccessControlEntry, AclFilter, AclOperation, ResourceType, WILDCARD};
+use super::host::HostPattern;
+use super::prefix_tree::PrefixTree;
+use crate::security::Principal;
+
+/// This stands for principals of every type.
+const WILDCARD_PRINCIPAL: &str = "User:*";
+
+/// Who sends a request, and from where.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientIdentity<'a> {
+    pub principal: &'a Principal,
+    pub address: IpAddr,
+}
+
+#[derive(Debug, Clone)]
+struct IndexedAcl {
+    id: Uuid,
+    entry: Arc<AccessControlEntry>,
+    host: HostPattern,
+}
+
+impl IndexedAcl {
+    fn covers(&self, client: ClientIdentity<'_>, operation: AclOperation) -> bool {
+        self.entry.covers_operation(operation) && self.host.matches(client.address)
+    }
+}
+
+/// The number of ACLs that have one resource name.
+#[derive(Debug, Clone, Default)]
+struct PatternCounts {
+    literal: usize,
+    prefixed: usize,
+}
+
+impl PatternCounts {
+    fn of(&mut self, entry: &AccessControlEntry) -> &mut usize {
+        if entry.is_literal() {
+            &mut self.literal
+        } else {
+            &mut self.prefixed
+        }
+    }
+}
+
+type AclsByResource = PrefixTree<Vec<IndexedAcl>>;
+
+fn resource_key(resource_type: i8, name: &str) -> impl Iterator<Item = u8> {
+    iter::once(resource_type as u8).chain(name.bytes())
+}
+
+/// Clones are cheap, and a change of one does not show in the other.
+#[derive(Debug, Clone, Default)]
+pub struct AclIndex {
+    by_principal: PrefixTree<AclsByResource>,
+    counts_by_resource: PrefixTree<PatternCounts>,
+}
+
+impl AclIndex {
+    pub fn insert(&mut self, id: Uuid, entry: Arc<AccessControlEntry>) {
+        let key: Vec<u8> = resource_key(entry.resource_type, &entry.resource_name).collect();
+        *self.counts_by_resource.get_or_insert_default(&key).of(&entry) += 1;
+        let of_principal = self
+            .by_principal
+            .get_or_insert_default(entry.principal.as_bytes());
+        let host = HostPattern::of(&entry.host);
+        of_principal
+            .get_or_insert_default(&key)
+            .push(IndexedAcl { id, entry, host });
+    }
+
+    /// The entry must have been inserted with this id.
+    pub fn remove(&mut self, id: Uuid, entry: &AccessControlEntry) {
+        let key: Vec<u8> = resource_key(entry.resource_type, &entry.resource_name).collect();
+        let counts = self.counts_by_resource.get_or_insert_default(&key);
+        *counts.of(entry) -= 1;
+        if counts.literal + counts.prefixed == 0 {
+            self.counts_by_resource.remove(&key);
+        }
+        let of_principal = self
+            .by_principal
+            .get_or_insert_default(entry.principal.as_bytes());
+        let acls = of_principal.get_or_insert_default(&key);
+        acls.retain(|acl| acl.id != id);
+        if acls.is_empty() {
+            of_principal.remove(&key);
+        }
+        if of_principal.is_empty() {
+            self.by_principal.remove(entry.principal.as_bytes());
+        }
+    }
+
+    pub fn contains(&self, entry: &AccessControlEntry) -> bool {
+        self.by_principal
+            .get(entry.principal.bytes())
+            .and_then(|acls| acls.get(resource_key(entry.resource_type, &entry.resource_name)))
+            .is_some_and(|acls| acls.iter().any(|acl| *acl.entry == *entry))
+    }
+
+    pub fn matching(&self, filter: AclFilter<'_>) -> Vec<(Uuid, &AccessControlEntry)> {
+        let principals: Vec<&AclsByResource> = match filter.principal {
+            Some(principal) => self.by_principal.get(principal.bytes()).into_iter().collect(),
+            None => self.by_principal.values().collect(),
+        };
+        let acls = principals.into_iter().flat_map(|acls| acls.values()).flatten();
+        acls.filter(|acl| filter.matches(&acl.entry))
+            .map(|acl| (acl.id, &*acl.entry))
+            .collect()
+    }
+
+    /// True if any ACL applies to the resource, whatever its principal, host and operation.
+    pub(super) fn has_acls(&self, resource_type: ResourceType, name: &str) -> bool {
+        let wildcard = self
+            .counts_by_resource
+            .get(resource_key(resource_type as i8, WILDCARD));
+        let mut prefixes = self
+            .counts_by_resource
+            .prefixes(resource_key(resource_type as i8, name));
+        wildcard.is_some_and(|counts| counts.literal > 0)
+            || prefixes.any(|(counts, is_whole)| is_whole || counts.prefixed > 0)
+    }
+
+    fn acls_of(&self, principal: &Principal) -> impl Iterator<Item = &AclsByResource> {
+        let key = principal
+            .principal_type
+            .bytes()
+            .chain([b':'])
+            .chain(principal.name.bytes());
+        let own = self.by_principal.get(key);
+        own.into_iter()
+            .chain(self.by_principal.get(WILDCARD_PRINCIPAL.bytes()))
+    }
+
+    /// Returns the ACLs that allow or deny this.
+    pub(super) fn applicable(
+        &self,
+        client: ClientIdentity<'_>,
+        operation: AclOperation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> impl Iterator<Item = &AccessControlEntry> {
+        let of_resource = self.acls_of(client.principal).flat_map(move |acls| {
+            let named =
+                acls.prefixes(resource_key(resource_type as i8, name))
+                    .flat_map(|(acls, is_whole)| {
+                        acls.iter().filter(move |acl| is_whole || !acl.entry.is_literal())
+                    });
+            let wildcards = acls.get(resource_key(resource_type as i8, WILDCARD));
+            named.chain(
+                wildcards
+                    .into_iter()
+                    .flatten()
+                    .filter(|acl| acl.entry.is_literal()),
+            )
+        });
+        of_resource
+            .filter(move |acl| acl.covers(client, operation))
+            .map(|acl| &*acl.entry)
+    }
+
+    /// True if an ACL allows the operation, and no single ACL denies it on all the resources of that one.
+    pub(super) fn allows_on_some_resource(
+        &self,
+        client: ClientIdentity<'_>,
+        operation: AclOperation,
+        resource_type: ResourceType,
+    ) -> bool {
+        let is_overruled = |allowed: &AccessControlEntry| {
+            self.applicable(client, operation, resource_type, &allowed.resource_name)
+                .filter(|entry| !entry.allows())
+                .any(|denied| {
+                    denied.is_wildcard()
+                        || !allowed.is_wildcard() && (allowed.is_literal() || !denied.is_literal())
+                })
+        };
+        let acls = self
+            .acls_of(client.principal)
+            .flat_map(|acls| acls.values())
+            .flatten();
+        acls.filter(|acl| acl.entry.resource_type == resource_type as i8 && acl.covers(client, operation))
+            .any(|acl| acl.entry.allows() && !is_overruled(&acl.entry))
+    }
+}
+
+#[cfg(test)]
+#[path = "index_test.rs"]
+mod index_test;
