@@ -5,11 +5,11 @@ it has printed, prints `F <text>` when a commit fails, and leaves the group when
 """
 import os
 import pathlib
-import shutil
 import subprocess
 import threading
 import time
 
+import programs
 import servers
 from results import BOOTSTRAP
 
@@ -26,18 +26,8 @@ def wait_for(what, condition):
         time.sleep(0.02)
 
 
-def python_of(name, *packages):
-    """The python of the virtual environment that another family uses too."""
-    done = subprocess.run([AGENTS.parents[1] / "lib" / "venv", name, *packages], capture_output=True, text=True, check=True,
-                          env=dict(os.environ, COMPAT_CACHE=str(CACHE)))
-    return done.stdout.strip()
-
-
 def go_program(name):
-    program = CACHE / f"groups-{name}"
-    subprocess.run(["go", "build", "-o", program, "."], cwd=AGENTS / name, check=True,
-                   env=dict(os.environ, GOFLAGS="-mod=mod", GOTOOLCHAIN="local"))
-    return [program]
+    return [programs.build_go(AGENTS / name, f"groups-{name}")]
 
 
 def java_program(version):
@@ -48,25 +38,15 @@ def java_program(version):
     return ["java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-cp", f"{classes}:{libs}/*", "Agent"]
 
 
-def node_program():
-    directory = CACHE / "kafkajs"
-    directory.mkdir(exist_ok=True)
-    shutil.copy(AGENTS.parents[1] / "kafkajs" / "package.json", directory)
-    shutil.copy(AGENTS / "kafkajs_agent.js", directory)
-    if not (directory / "node_modules" / "kafkajs").exists():
-        subprocess.run(["npm", "install", "--silent", "--no-audit", "--no-fund", "--no-package-lock"], cwd=directory, check=True)
-    return ["node", directory / "kafkajs_agent.js"]
-
-
 PROGRAMS = {
     "java 2.8.2": lambda: java_program("2.8.2"),
     "java 3.9.1": lambda: java_program("3.9.1"),
     "java 4.4.0": lambda: java_program("4.4.0"),
-    "librdkafka": lambda: [python_of("librdkafka", "confluent-kafka==2.16.1"), AGENTS / "confluent_agent.py"],
+    "librdkafka": lambda: [programs.python_with("librdkafka"), AGENTS / "confluent_agent.py"],
     "franz-go": lambda: go_program("franz-go"),
     "sarama": lambda: go_program("sarama"),
-    "kafkajs": node_program,
-    "aiokafka": lambda: [python_of("aiokafka", "aiokafka==0.14.0", "cramjam"), AGENTS / "aiokafka_agent.py"],
+    "kafkajs": lambda: programs.kafkajs_command(AGENTS / "kafkajs_agent.js"),
+    "aiokafka": lambda: [programs.python_with("aiokafka"), AGENTS / "aiokafka_agent.py"],
 }
 _built = {}
 

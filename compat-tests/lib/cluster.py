@@ -107,6 +107,9 @@ class Node:
     # Java's system properties. kavka reads them from KAFKA_OPTS.
     system_properties: dict[str, object] = dataclasses.field(default_factory=dict)
     environment: dict[str, str] = dataclasses.field(default_factory=dict)
+    # The arguments with which wire.Connection gets into the broker listener and the controller listener.
+    access: Struct = dataclasses.field(default_factory=dict, repr=False)
+    controller_access: Struct = dataclasses.field(default_factory=dict, repr=False)
     directory: Path = dataclasses.field(init=False, repr=False)
     process: "subprocess.Popen[bytes] | None" = dataclasses.field(default=None, init=False)
     is_paused: bool = dataclasses.field(default=False, init=False)
@@ -156,14 +159,17 @@ class Node:
         tail = [line[:300] for line in self.log().splitlines()[-lines:]]
         return "\n".join([f"--- node {self.id} ({self.kind}, {self.roles})", *tail])
 
+    def connect(self) -> wire.Connection:
+        return wire.Connection(self.address, **self.access)
+
     def ask(self, name: str, version: int, /, **fields: Any) -> Struct:
         """Sends one request to the broker listener."""
-        with wire.Connection(self.address) as connection:
+        with self.connect() as connection:
             return dict(connection.ask(name, version, **fields))
 
     def ask_controller(self, name: str, version: int, /, **fields: Any) -> Struct:
         """Sends one request to the controller listener."""
-        with wire.Connection(self.controller_address) as connection:
+        with wire.Connection(self.controller_address, **self.controller_access) as connection:
             return dict(connection.ask(name, version, **fields))
 
 
@@ -172,6 +178,11 @@ class Cluster:
 
     The controllers among `nodes` are the first voters. Pass `properties={}` for Kafka's defaults.
     """
+
+    broker_listener = "PLAINTEXT"
+    # The files with which Java clients log in, as a user and as a super user, if the cluster is secured.
+    client_config: Path | None = None
+    admin_config: Path | None = None
 
     def __init__(
         self,
@@ -195,8 +206,7 @@ class Cluster:
 
     def __enter__(self) -> "Cluster":
         try:
-            self.format()
-            self.start()
+            self._prepare()
         except BaseException:
             print(self.log_tail(), flush=True)
             self.close()
@@ -225,6 +235,18 @@ class Cluster:
     @property
     def bootstrap(self) -> str:
         return ",".join(node.address for node in self.brokers)
+
+    @property
+    def plaintext_bootstrap(self) -> str:
+        """Where a client connects that has neither TLS nor SASL."""
+        return self.bootstrap
+
+    @property
+    def client_jvm_flags(self) -> list[str]:
+        return [
+            *jvm.quick_flags(),
+            *([f"-Dclient.config={self.client_config}"] if self.client_config else []),
+        ]
 
     def log_tail(self, lines: int = 15) -> str:
         return "\n".join(node.log_tail(lines) for node in self.nodes.values())
@@ -424,6 +446,10 @@ class Cluster:
             raise RuntimeError(f"creating {name} failed: {answer}")
         self.wait_for_partitions(name, "to have leaders", lambda each: each["leaderId"] >= 0)
 
+    def _prepare(self) -> None:
+        self.format()
+        self.start()
+
     def _chosen(self, ids: Sequence[int]) -> list[Node]:
         return [self[node_id] for node_id in ids or self.nodes]
 
@@ -443,7 +469,7 @@ class Cluster:
         return [*arguments, "--initial-controllers", ",".join(voters)]
 
     def _write_config(self, node: Node) -> None:
-        listeners = [f"PLAINTEXT://{node.address}"] if node.is_broker else []
+        listeners = [f"{self.broker_listener}://{node.address}"] if node.is_broker else []
         listeners += [f"CONTROLLER://{node.controller_address}"] if node.is_controller else []
         listeners += [f"{name}://{node.host}:{port}" for name, port in node.other_ports.items()]
         config: dict[str, object] = {

@@ -6,18 +6,22 @@ with cluster, cluster.connect("USERS", "writer") as connection:
     connection.ask("Metadata", 12, topics=None)
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
 
 import servers
 import wire
 from certificates import Authority
 from cluster import TEST_PROPERTIES, Cluster, Kind, Node
+from tunnel import Tunnel
 
 Properties = Mapping[str, object]
 
 PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
 SCRAM_MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
+DEFAULT_SCRAM = "SCRAM-SHA-256"
 # The node's own connections and the methods of Cluster use the listeners that have no security.
 AUTHORIZER: Properties = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -51,6 +55,36 @@ def add_scram_arguments(*users: str) -> list[str]:
         f"{each}=[name={user},password={password_of(user)}]" for user in users for each in SCRAM_MECHANISMS
     )
     return [word for credential in credentials for word in ("--add-scram", credential)]
+
+
+def write_client_properties(path: Path, authority: Authority, user: str) -> Path:
+    """Writes the file with which a Java client logs in over TLS and SCRAM."""
+    properties = {
+        "security.protocol": "SASL_SSL",
+        "sasl.mechanism": DEFAULT_SCRAM,
+        "sasl.jaas.config": jaas(SCRAM_MODULE, username=user, password=password_of(user)),
+        **authority.trust_store(),
+    }
+    path.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
+    return path
+
+
+def allow(cluster: Cluster, principal: str, prefix: str = "") -> None:
+    """Allows everything on the topics, groups and transactional ids whose names begin with the prefix."""
+    topic, group, transactional_id = 2, 3, 5
+    literal, prefixed, all_operations, allowed = 3, 4, 2, 3
+    acl = {
+        "resourceName": prefix or "*",
+        "resourcePatternType": prefixed if prefix else literal,
+        "principal": principal,
+        "host": "*",
+        "operation": all_operations,
+        "permissionType": allowed,
+    }
+    creations = [acl | {"resourceType": each} for each in (topic, group, transactional_id)]
+    answer = cluster.live_brokers()[0].ask("CreateAcls", 3, creations=creations)
+    assert not any(result["errorCode"] for result in answer["results"]), answer
+    cluster.wait_for_metadata()
 
 
 class SecuredNode(Cluster):
@@ -95,3 +129,68 @@ class SecuredNode(Cluster):
         tls = self.authority.client_context() if self.protocols[listener].endswith("SSL") else None
         login = (mechanism, user, password_of(user)) if user else None
         return wire.Connection(self.address(listener), client_id, tls=tls, login=login)
+
+
+class SecuredCluster(Cluster):
+    """A cluster with TLS and a login on every listener, in which only ACLs let the load in.
+
+    Logins use SCRAM. Several controllers use their certificates instead, because SCRAM credentials are in the
+    metadata log, which has no leader until the controllers have logged in to each other.
+    """
+
+    broker_listener = "SASL_SSL"
+
+    def __init__(self, nodes: Iterable[Node], **options: Any) -> None:
+        super().__init__(nodes, **options)
+        authority = Authority(self.directory / "authority")
+        self.client_config = write_client_properties(
+            self.directory / "writer.properties", authority, "writer"
+        )
+        self.admin_config = write_client_properties(self.directory / "admin.properties", authority, "admin")
+        controller_protocol = "SASL_SSL" if len(self.controllers) == 1 else "SSL"
+        protocols = f"SASL_SSL:SASL_SSL,TUNNEL:SASL_SSL,CONTROLLER:{controller_protocol}"
+        self.properties |= {
+            **AUTHORIZER,
+            **authority.trust_store(),
+            "super.users": "User:admin;User:node",
+            "listener.security.protocol.map": protocols,
+            "security.inter.broker.protocol": "SASL_SSL",
+            "sasl.enabled.mechanisms": DEFAULT_SCRAM,
+            "sasl.mechanism.inter.broker.protocol": DEFAULT_SCRAM,
+            "sasl.mechanism.controller.protocol": DEFAULT_SCRAM,
+            "listener.name.controller.ssl.client.auth": "required",
+            "ssl.principal.mapping.rules": "RULE:CN=(.*)/$1/",
+        }
+        for listener in ("sasl_ssl", "tunnel", "controller"):
+            key = f"listener.name.{listener}.{DEFAULT_SCRAM.lower()}.sasl.jaas.config"
+            self.properties[key] = jaas(SCRAM_MODULE, username="node", password=password_of("node"))
+        tls = authority.client_context(authority.issue("admin"))
+        for node in self.nodes.values():
+            node.properties |= authority.issue("node", f"IP:{node.host}").key_store("PKCS12")
+            node.access = {"tls": tls, "login": (DEFAULT_SCRAM, "admin", password_of("admin"))}
+            node.controller_access = {"tls": tls} if controller_protocol == "SSL" else node.access
+        self._tunnels = [self._open_tunnel(node, authority) for node in self.brokers]
+
+    def _open_tunnel(self, node: Node, authority: Authority) -> Tunnel:
+        port = node.other_ports["TUNNEL"] = servers.free_ports(1)[0]
+        tls, login = authority.client_context(), (DEFAULT_SCRAM, "writer", password_of("writer"))
+        tunnel = Tunnel(lambda: wire.Connection(f"{node.host}:{port}", tls=tls, login=login))
+        node.properties["advertised.listeners"] = f"SASL_SSL://{node.address},TUNNEL://{tunnel.address}"
+        return tunnel
+
+    @property
+    def plaintext_bootstrap(self) -> str:
+        return ",".join(tunnel.address for tunnel in self._tunnels)
+
+    def _prepare(self) -> None:
+        super()._prepare()
+        allow(self, "User:writer")
+
+    def _format_arguments(self, node: Node) -> list[str]:
+        users = add_scram_arguments("node", "admin", "writer") if node.is_controller else []
+        return super()._format_arguments(node) + users
+
+    def close(self) -> None:
+        super().close()
+        for tunnel in self._tunnels:
+            tunnel.close()

@@ -1,0 +1,36 @@
+"""Installs and builds client programs. The families share these installations."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from servers import CACHE, ROOT
+
+COMPAT = ROOT / "compat-tests"
+PYTHON_PACKAGES = {"librdkafka": ["confluent-kafka==2.16.1"], "aiokafka": ["aiokafka==0.14.0", "cramjam"]}
+
+
+def python_with(client: str) -> Path:
+    """The interpreter of the client's virtual environment."""
+    command = [str(COMPAT / "lib" / "venv"), client, *PYTHON_PACKAGES[client]]
+    return Path(
+        subprocess.check_output(command, text=True, env=os.environ | {"COMPAT_CACHE": str(CACHE)}).strip()
+    )
+
+
+def build_go(module: Path, name: str) -> Path:
+    program = CACHE / name
+    environment = os.environ | {"GOFLAGS": "-mod=mod", "GOTOOLCHAIN": "local"}
+    subprocess.run(["go", "build", "-o", program, "."], cwd=module, check=True, env=environment)
+    return program
+
+
+def kafkajs_command(script: Path) -> list[object]:
+    directory = CACHE / "kafkajs"
+    if not (directory / "node_modules" / "kafkajs").exists():
+        directory.mkdir(exist_ok=True)
+        shutil.copy(COMPAT / "kafkajs" / "package.json", directory)
+        install = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--no-package-lock"]
+        subprocess.run(install, cwd=directory, check=True)
+    return ["env", f"NODE_PATH={directory / 'node_modules'}", "node", script]

@@ -1,0 +1,73 @@
+"""Runs the cases of client_matrix.py with confluent-kafka. Its wheel has no GSSAPI, so kcat does that."""
+
+import contextlib
+import json
+import subprocess
+import sys
+import time
+from typing import Any
+
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+
+PATIENCE_SECONDS = 60
+
+
+def config_of(case: dict[str, Any]) -> dict[str, Any]:
+    config = {
+        "bootstrap.servers": case["address"],
+        "broker.address.family": "v4",
+        "security.protocol": case["protocol"],
+        "ssl.ca.location": case["authority"],
+        "ssl.key.location": case["key"],
+        "ssl.certificate.location": case["certificate"],
+        "sasl.mechanism": case["mechanism"],
+        "log_level": "0",
+    }
+    if case["mechanism"] == "OAUTHBEARER":
+        config["oauth_cb"] = lambda _: (case["token"], time.time() + 3600)
+    elif case["mechanism"] == "GSSAPI":
+        # The ticket is in the cache already.
+        config["sasl.kerberos.min.time.before.relogin"] = "0"
+    elif case["mechanism"]:
+        config |= {"sasl.username": case["user"], "sasl.password": case["password"]}
+    return {key: value for key, value in config.items() if value}
+
+
+def with_kcat(case: dict[str, Any]) -> str:
+    kcat = ["kcat", "-t", case["topic"], *(f"-X{key}={value}" for key, value in config_of(case).items())]
+    subprocess.run([*kcat, "-P"], input=case["value"], text=True, check=True, timeout=PATIENCE_SECONDS)
+    return subprocess.check_output([*kcat, "-C", "-o-1", "-c1", "-f%s"], text=True, timeout=PATIENCE_SECONDS)
+
+
+def produce(case: dict[str, Any]) -> int:
+    events: list[tuple[Any, Any]] = []
+    producer = Producer(config_of(case), retries=0, error_cb=lambda error: events.append((error, None)))
+    for pause_ms in (0, case["pause_ms"]):
+        time.sleep(pause_ms / 1000)
+        producer.produce(case["topic"], case["value"], on_delivery=lambda *event: events.append(event))
+        while not events:
+            producer.poll(0.02)
+        error, message = events.pop(0)
+        if error:
+            raise KafkaException(error)
+    return int(message.offset())
+
+
+def produce_and_fetch(case: dict[str, Any]) -> str:
+    if case["mechanism"] == "GSSAPI":
+        return with_kcat(case)
+    offset = produce(case)
+    config = config_of(case) | {"group.id": "matrix", "enable.auto.commit": False, "fetch.wait.max.ms": 10}
+    with contextlib.closing(Consumer(config)) as consumer:
+        consumer.assign([TopicPartition(case["topic"], 0, offset)])
+        return str(consumer.poll(PATIENCE_SECONDS).value().decode())
+
+
+for line in sys.stdin:
+    try:
+        outcome = {"value": produce_and_fetch(json.loads(line))}
+    except KafkaException as failure:
+        outcome = {"error": failure.args[0].name(), "message": failure.args[0].str()}
+    except subprocess.SubprocessError as failure:
+        outcome = {"error": "kcat failed", "message": str(failure)}
+    print(json.dumps(outcome), flush=True)
