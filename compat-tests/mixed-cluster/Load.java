@@ -1,4 +1,5 @@
 import java.io.BufferedReader;
+import java.io.FileReader;
 import java.io.InputStreamReader;
 import java.time.Duration;
 import java.util.*;
@@ -20,6 +21,7 @@ import org.apache.kafka.common.serialization.*;
  *   isr N      waits until each partition of the load has N in-sync replicas
  *   verify     stops the writers and checks that all that was acknowledged is there, once and in order
  *
+ * The system property client.config may name a file with the settings for TLS and SASL.
  * Any failure ends the program with exit code 1.
  */
 public class Load {
@@ -28,6 +30,7 @@ public class Load {
     static final int PARTITIONS = 3;
     static final int KEYS = 4;
     static final String GROUP = "load";
+    static final Properties login = new Properties();
     static String bootstrap;
     static int slowdown = 1;
     static Admin admin;
@@ -220,6 +223,7 @@ public class Load {
 
     static Map<String, Object> clientConfig(Map<String, Object> more) {
         var config = new HashMap<>(more);
+        login.forEach((key, value) -> config.put((String) key, value));
         config.putAll(Map.of("bootstrap.servers", bootstrap, "request.timeout.ms", 4000,
             "socket.connection.setup.timeout.ms", 2000, "metadata.max.age.ms", 3000));
         return config;
@@ -290,6 +294,8 @@ public class Load {
             Runtime.getRuntime().halt(1);
         });
         bootstrap = args[0];
+        String loginFile = System.getProperty("client.config");
+        if (loginFile != null) login.load(new FileReader(loginFile));
         admin = Admin.create(clientConfig(Map.of("default.api.timeout.ms", 4000)));
         List<Writer> writers = createWriters();
         if (args.length > 1) slowdown = Integer.parseInt(args[1]);

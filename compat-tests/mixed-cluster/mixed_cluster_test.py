@@ -31,8 +31,10 @@ from cluster import (
     apache,
     wait_for,
 )
+from history import History, history_binary
 from network import Network
 from results import Absent, check, finish
+from secured import SecuredCluster
 
 TESTED = KINDS[os.environ.get("COMPAT_AGAINST", "kavka")]
 SELECTION = os.environ.get("MIXED")
@@ -55,7 +57,9 @@ class Trial:
     def __init__(self, cluster: Cluster, network: Network) -> None:
         self.cluster = cluster
         self.network = network
-        command = jvm.command(Path(__file__).with_name("Load.java"), cluster.bootstrap)
+        command = jvm.command(
+            Path(__file__).with_name("Load.java"), cluster.bootstrap, flags=cluster.client_jvm_flags
+        )
         self._load = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def expect(self, command: str) -> None:
@@ -135,10 +139,12 @@ def exchange(trial: Trial, node: Node) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def under_load(nodes: Sequence[Node], static_quorum: bool = False) -> Iterator[Trial]:
+def under_load(
+    nodes: Sequence[Node], static_quorum: bool = False, cluster_type: type[Cluster] = Cluster
+) -> Iterator[Trial]:
     with (
         contextlib.closing(Network(nodes)) as network,
-        Cluster(nodes, properties=PROPERTIES, static_quorum=static_quorum) as cluster,
+        cluster_type(nodes, properties=PROPERTIES, static_quorum=static_quorum) as cluster,
         contextlib.closing(Trial(cluster, network)) as trial,
     ):
         try:
@@ -162,6 +168,24 @@ def brokers(mix: str, controller: Kind, faults: Sequence[tuple[Fault, int]]) -> 
     with under_load(nodes, static_quorum=stock != APACHE) as trial:
         for fault, node_id in faults:
             trial.survive(fault, trial.cluster[node_id])
+
+
+def secured() -> None:
+    """The exchange of the controller makes each kind of broker log in to each kind of controller."""
+    nodes = [
+        Node(1, TESTED, BROKER),
+        Node(2, TESTED, BROKER),
+        Node(3, APACHE, BROKER),
+        Node(10, TESTED, CONTROLLER),
+    ]
+    with (
+        under_load(nodes, cluster_type=SecuredCluster) as trial,
+        contextlib.closing(History(trial.cluster)) as history,
+    ):
+        history.wait_for_load()
+        for fault, node_id in ((lose_disk, 1), (exchange, 10), (kill, 2)):
+            trial.survive(fault, trial.cluster[node_id])
+        print(f"REPORT\tsecured: the history of {history.judge()['total']['records']} records has no anomaly")
 
 
 def make_active_controller(trial: Trial, chosen: Node) -> None:
@@ -228,11 +252,15 @@ def short_scenarios() -> dict[str, Callable[[], None]]:
         "brokers KKA under apache": lambda: brokers("KKA", APACHE, [(lose_disk, 1)]),
         "brokers KAA under kavka": lambda: brokers("KAA", TESTED, [(lose_disk, 3)]),
         "quorum KKA": lambda: quorum("KKA", False, [(kill, 1), (cut, 3), (pause, 2)]),
+        "secured": secured,
     }
 
 
 def all_scenarios() -> dict[str, Callable[[], None]]:
-    scenarios: dict[str, Callable[[], None]] = {"join a default cluster": join_default_cluster}
+    scenarios: dict[str, Callable[[], None]] = {
+        "join a default cluster": join_default_cluster,
+        "secured": secured,
+    }
     # Node 1 is always kavka, and node 3 is Apache Kafka in every mix that has it.
     faults: list[tuple[Fault, int]] = [(lose_disk, 1), (kill, 10), (lose_disk, 3), (cut, 1), (exchange, 2)]
     for controller in (TESTED, APACHE, *map(apache, OLDER_VERSIONS)):
@@ -249,7 +277,8 @@ def all_scenarios() -> dict[str, Callable[[], None]]:
 
 def main() -> None:
     if "--download" in sys.argv:
-        # The test's own network reaches no Maven repository.
+        # The test's own network reaches no package registry.
+        history_binary()
         for version in OLDER_VERSIONS if SELECTION else ():
             jvm.libs(version)
         return

@@ -101,7 +101,7 @@ class OpenTransaction:
         produce(self.cluster, self.name, wire.batch([value], self.id, self.epoch, sequence, True), self.name)
 
     def _committed(self) -> list[str]:
-        with wire.Connection(self.cluster[self.cluster.leader(self.name)].address) as connection:
+        with self.cluster[self.cluster.leader(self.name)].connect() as connection:
             return list(wire.committed_values(connection, self.name))
 
 

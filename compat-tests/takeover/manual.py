@@ -30,7 +30,7 @@ class Shell:
 
     def __init__(self, cluster: Cluster, node: Node) -> None:
         self.node = node
-        self.flags: list[str] = []
+        self.flags = ["--command-config", str(cluster.admin_config)] if cluster.admin_config else []
         version = node.kind.apache_version or servers.APACHE_VERSION
         programs = {
             "kavka": [str(servers.kavka_binary())],

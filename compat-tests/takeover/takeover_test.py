@@ -16,6 +16,7 @@ import servers
 from clients import Clients
 from cluster import APACHE, BROKER, CONTROLLER, KAVKA, TEST_PROPERTIES, Cluster, Kind, Node, apache
 from results import check, expect, finish
+from secured import SecuredCluster
 
 PROPERTIES = {
     **TEST_PROPERTIES,
@@ -180,6 +181,15 @@ def from_3_9() -> None:
         takeover.there_and_back([1, 2, 3])
 
 
+def secured() -> None:
+    nodes = [Node(node_id, APACHE) for node_id in (1, 2, 3)]
+    features = ["--feature", "share.version=0", "--feature", "streams.version=0"]
+    with under_load(
+        "secured", SecuredCluster(nodes, properties=PROPERTIES, format_arguments=features)
+    ) as takeover:
+        takeover.there_and_back([1, 2, 3])
+
+
 def given_up() -> None:
     nodes = [Node(node_id, APACHE) for node_id in (1, 2, 3)]
     cluster = Cluster(nodes, properties=PROPERTIES, static_quorum=True, format_arguments=["-r", "3.9-IV0"])
@@ -206,7 +216,13 @@ def refused() -> None:
 def main() -> None:
     scenarios: dict[str, Callable[[], None]] = {"refused": refused}
     if selection := os.environ.get("TAKEOVER", ""):
-        scenarios |= {"brokers": brokers, "six nodes": six_nodes, "from 3.9": from_3_9, "given up": given_up}
+        scenarios |= {
+            "brokers": brokers,
+            "six nodes": six_nodes,
+            "from 3.9": from_3_9,
+            "given up": given_up,
+            "secured": secured,
+        }
     for name, scenario in scenarios.items():
         if selection == "all" or re.search(selection, name):
             check("takeover", name, scenario)
