@@ -172,13 +172,20 @@ fn pools_at_most_double_and_at_least_halve() {
 
 #[test]
 fn what_kavka_would_neglect_at_a_cost_is_refused() {
-    for (key, text) in [
-        ("listener.name.plaintext.max.connections", "100"),
-        ("max.connection.creation.rate", "5"),
-        ("config.providers", "file"),
-    ] {
+    for (key, text) in [("metric.reporters", "a.B"), ("config.providers", "file")] {
         let message = one_broker(&[(key, text)]).unwrap_err();
         assert!(message.contains("kavka does not act on it yet"), "{message}");
+    }
+}
+
+#[test]
+fn limit_of_connections_may_change_but_not_to_zero() {
+    for key in [
+        "listener.name.plaintext.max.connections",
+        "max.connection.creation.rate",
+    ] {
+        assert!(one_broker(&[(key, "5")]).is_ok(), "{key}");
+        assert!(one_broker(&[(key, "0")]).is_err(), "{key}");
     }
 }
 

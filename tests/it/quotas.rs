@@ -2,14 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use kavka::protocol::StrBytes;
 use kavka::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
-use kavka::protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest};
+use kavka::protocol::messages::{AlterClientQuotasRequest, ApiVersionsRequest, CreateTopicsRequest};
+use kavka::protocol::{ErrorCode, StrBytes};
 
 use crate::configs::{BROKER, SET, alter, altered};
 use crate::metrics::{page, value};
 use crate::support::client::Client;
-use crate::support::node::{Node, PATIENCE};
+use crate::support::cluster::Cluster;
+use crate::support::node::{Node, PATIENCE, wait_until};
 use crate::support::ports::Port;
 use crate::support::topic::{self, fetch_request, large_batch, produce, produce_request};
 
@@ -120,4 +121,32 @@ fn new_connections_are_slowed_to_a_rate_that_is_set_while_the_node_runs() {
         }
         assert!(began.elapsed() >= Duration::from_secs(1), "{key}");
     }
+}
+
+#[test]
+fn cluster_throttles_its_clients_but_neither_replication_nor_forwarding() {
+    let cluster = Cluster::with_own_controller(2, &[]);
+    set_for_default_user(&mut cluster.client(1), "producer_byte_rate", 1.0);
+    set_for_default_user(&mut cluster.client(1), "consumer_byte_rate", 1.0);
+    set_for_default_user(&mut cluster.client(1), "controller_mutation_rate", 0.001);
+    cluster.create_topic("t", &[&[1, 2]], &[("min.insync.replicas", "2")]);
+    let produce = produce_request("t", 0, -1, large_batch(10_000));
+    wait_until("a replicated produce is throttled", || {
+        let response = cluster.client(1).call(9, &produce);
+        response.responses[0].partition_responses[0].error_code == 0 && response.throttle_time_ms > 0
+    });
+    let create = CreateTopicsRequest::default()
+        .with_topics(vec![topic::creatable("u", 500, &[])])
+        .with_validate_only(true);
+    // The controller may have created the first topic before it had put the quota into force.
+    wait_until("the bucket is in debt", || {
+        cluster.client(1).call(7, &create).throttle_time_ms > 0
+    });
+    // This request would get no response if the connection from the broker to the controller were muted.
+    let mut client = cluster.client(1);
+    assert_eq!(
+        client.call(7, &create).topics[0].error_code,
+        ErrorCode::ThrottlingQuotaExceeded.code()
+    );
+    assert!(is_kept_waiting(&mut client));
 }
