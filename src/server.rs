@@ -12,6 +12,8 @@ mod log_tasks;
 mod node;
 mod quota_publisher;
 mod registration;
+mod sasl;
+mod security;
 mod services;
 mod signals;
 mod storage;
@@ -23,7 +25,6 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use uuid::Uuid;
 
-use crate::client::Connector;
 use crate::config::{ConfigError, KafkaConfig};
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
@@ -78,7 +79,7 @@ struct NodeEnvironment {
     descriptors: DescriptorBudget,
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
-    connector: Connector,
+    security: security::NodeSecurity,
     control: Handle,
     data: Handle,
     bulk: Handle,
@@ -92,13 +93,13 @@ pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
     let control = runtime("control", CONTROL_THREADS)?;
     let data = runtime("data", data_threads())?;
     let bulk = runtime("bulk", BULK_THREADS)?;
-    let connect_timeout = millis(config.socket_connection_setup_timeout_ms);
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let outcome = control.block_on(run_until_stopped(NodeEnvironment {
-        connector: Connector::new(config.node_id.to_string(), connect_timeout),
+        security: security::NodeSecurity::new(&config, &clock)?,
         config: Arc::new(config),
         descriptors,
         disk: Arc::new(SystemDisk::new()),
-        clock: Arc::new(SystemClock::new()),
+        clock,
         control: control.handle().clone(),
         data: data.handle().clone(),
         bulk: bulk.handle().clone(),

@@ -21,6 +21,20 @@ pub async fn handle(
     context: &RequestContext,
     request: ApiVersionsRequest,
 ) -> Result<Reply<ApiVersionsResponse>, ApiError> {
+    let response = answer(context, &request)?;
+    if context.api_version >= 5
+        && context.scope() == ListenerScope::Broker
+        && is_meant_for_another(context, &request)
+    {
+        return Err(ErrorCode::RebootstrapRequired.into());
+    }
+    Ok(Reply::Value(response))
+}
+
+pub(super) fn answer(
+    context: &RequestContext,
+    request: &ApiVersionsRequest,
+) -> Result<ApiVersionsResponse, ApiError> {
     if context.requested_version != context.api_version {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
@@ -33,17 +47,11 @@ pub async fn handle(
         {
             return Err(ErrorCode::InvalidRequest.into());
         }
-        remember_client(context, &request);
-    }
-    if context.api_version >= 5
-        && context.scope() == ListenerScope::Broker
-        && is_meant_for_another(context, &request)
-    {
-        return Err(ErrorCode::RebootstrapRequired.into());
+        remember_client(context, request);
     }
     let image = context.broker.metadata.load();
     let kraft_version = context.broker.raft.kraft_version();
-    Ok(Reply::Value(response(context, &image, kraft_version)))
+    Ok(response(context, &image, kraft_version))
 }
 
 fn response(context: &RequestContext, image: &MetadataImage, kraft_version: i16) -> ApiVersionsResponse {

@@ -236,7 +236,7 @@ where
 
 /// Serves the requests of all connections.
 pub struct Router {
-    broker: Arc<Broker>,
+    pub(super) broker: Arc<Broker>,
     bulk: Handle,
 }
 

@@ -3,8 +3,8 @@
 //! - 1: session lifetime (KIP-368).
 //! - 2: flexible.
 //!
-//! On a PLAINTEXT listener a connection counts as authenticated from the start, so Kafka answers
-//! ILLEGAL_SASL_STATE. A client reports that error, whereas it would retry a closed connection for ever.
+//! `network/login` serves the requests of a login. One that comes here is out of turn, or its listener has no
+//! SASL. A client reports ILLEGAL_SASL_STATE, whereas it would retry a closed connection for ever.
 
 use super::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::ErrorCode;

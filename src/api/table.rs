@@ -7,8 +7,9 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 
+use super::before_login::refuse_for;
 use super::router::{answer, decode_for};
-use super::{Answer, ListenerScope, RequestContext, RequestError};
+use super::{Answer, ApiError, ListenerScope, RequestContext, RequestError, ResponseFrame};
 use crate::protocol::ApiKey;
 
 pub type Handling<'a> = Pin<Box<dyn Future<Output = Result<Answer, RequestError>> + Send + 'a>>;
@@ -18,6 +19,9 @@ pub type Handler = for<'a> fn(&'a RequestContext, Bytes) -> Handling<'a>;
 
 /// Decodes a body and drops it, for fuzzers and tests.
 pub type Check = fn(ApiKey, i16, Bytes) -> Result<(), RequestError>;
+
+/// Decodes a body and encodes the response for an error, without running the handler.
+pub type Refuse = fn(&RequestContext, Bytes, &ApiError) -> Result<ResponseFrame, RequestError>;
 
 pub struct ApiRow {
     pub key: ApiKey,
@@ -29,6 +33,7 @@ pub struct ApiRow {
     pub on_controller: bool,
     pub handler: Handler,
     pub check: Check,
+    pub refuse: Refuse,
 }
 
 impl ApiRow {
@@ -63,6 +68,7 @@ macro_rules! table {
             on_controller: table!(@scope $scope).1,
             handler: |context, body| Box::pin(answer(context, body, table!(@scope $scope).2, super::$module::handle)),
             check: |key, version, body| decode_for(key, version, body, super::$module::handle),
+            refuse: |context, body, error| refuse_for(context, body, error, super::$module::handle),
         },)*]
     };
 }
@@ -103,6 +109,10 @@ pub static TABLE: &[ApiRow] = table! {
     DescribeLogDirs 1 to 5 on broker => describe_log_dirs,
     SaslAuthenticate 0 to 2 on both => sasl_authenticate,
     CreatePartitions 0 to 3 on forwarded => create_partitions,
+    CreateDelegationToken 1 to 3 on both => create_delegation_token,
+    RenewDelegationToken 1 to 2 on both => renew_delegation_token,
+    ExpireDelegationToken 1 to 2 on both => expire_delegation_token,
+    DescribeDelegationToken 1 to 3 on both => describe_delegation_token,
     DeleteGroups 0 to 3 on broker => delete_groups,
     ElectLeaders 0 to 2 on forwarded => elect_leaders,
     IncrementalAlterConfigs 0 to 1 on both => incremental_alter_configs,
@@ -111,6 +121,8 @@ pub static TABLE: &[ApiRow] = table! {
     OffsetDelete 0 to 0 on broker => offset_delete,
     DescribeClientQuotas 0 to 1 on broker => describe_client_quotas,
     AlterClientQuotas 0 to 1 on forwarded => alter_client_quotas,
+    DescribeUserScramCredentials 0 to 0 on both => describe_user_scram_credentials,
+    AlterUserScramCredentials 0 to 0 on forwarded => alter_user_scram_credentials,
     Vote 0 to 2 on controller => vote,
     BeginQuorumEpoch 0 to 1 on controller => begin_quorum_epoch,
     EndQuorumEpoch 0 to 1 on controller => end_quorum_epoch,

@@ -7,79 +7,12 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use hmac::{Hmac, Mac};
-use sha2::{Digest, Sha256, Sha512};
 
 use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::UserScramCredentialRecord;
+use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
 
 use super::CliError;
-
-const MIN_ITERATIONS: i32 = 4096;
-const MAX_ITERATIONS: i32 = 16384;
-
-/// The numbers are those of the metadata record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mechanism {
-    Sha256 = 1,
-    Sha512 = 2,
-}
-
-impl Mechanism {
-    fn from_name(name: &str) -> Option<Self> {
-        match name {
-            "SCRAM-SHA-256" => Some(Self::Sha256),
-            "SCRAM-SHA-512" => Some(Self::Sha512),
-            _ => None,
-        }
-    }
-
-    fn java_name(self) -> &'static str {
-        match self {
-            Self::Sha256 => "SCRAM_SHA_256",
-            Self::Sha512 => "SCRAM_SHA_512",
-        }
-    }
-
-    fn hash(self, data: &[u8]) -> Vec<u8> {
-        match self {
-            Self::Sha256 => Sha256::digest(data).to_vec(),
-            Self::Sha512 => Sha512::digest(data).to_vec(),
-        }
-    }
-
-    fn hmac(self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
-        // The error case cannot happen, because an HMAC takes a key of any length.
-        match self {
-            Self::Sha256 => {
-                Hmac::<Sha256>::new_from_slice(key).map_or_else(|_| Vec::new(), |mac| digest(mac, parts))
-            }
-            Self::Sha512 => {
-                Hmac::<Sha512>::new_from_slice(key).map_or_else(|_| Vec::new(), |mac| digest(mac, parts))
-            }
-        }
-    }
-
-    /// RFC 5802's Hi: PBKDF2 with one block.
-    fn salted_password(self, password: &str, salt: &[u8], iterations: i32) -> Vec<u8> {
-        let mut block = self.hmac(password.as_bytes(), &[salt, &[0, 0, 0, 1]]);
-        let mut salted = block.clone();
-        for _ in 1..iterations {
-            block = self.hmac(password.as_bytes(), &[&block]);
-            salted
-                .iter_mut()
-                .zip(&block)
-                .for_each(|(byte, next)| *byte ^= next);
-        }
-        salted
-    }
-}
-
-fn digest<M: Mac>(mut mac: M, parts: &[&[u8]]) -> Vec<u8> {
-    parts.iter().for_each(|part| mac.update(part));
-    mac.finalize().into_bytes().to_vec()
-}
 
 /// Parses one `--add-scram`; `random` makes a salt where none is given.
 pub(super) fn parse(
@@ -92,7 +25,7 @@ pub(super) fn parse(
             "Failed to find equals sign in SCRAM argument '{argument}'"
         ))
     })?;
-    let mechanism = Mechanism::from_name(name)
+    let mechanism = ScramMechanism::from_name(name)
         .ok_or_else(|| CliError::new(format!("The add-scram mechanism {name} is not supported.")))?;
     let inner = configuration
         .strip_prefix('[')
@@ -124,7 +57,7 @@ fn components(text: &str) -> Result<BTreeMap<String, String>, CliError> {
 }
 
 fn record(
-    mechanism: Mechanism,
+    mechanism: ScramMechanism,
     components: &mut BTreeMap<String, String>,
     random: impl FnMut() -> u128,
 ) -> Result<UserScramCredentialRecord, CliError> {
@@ -152,7 +85,7 @@ fn record(
         if is_outside {
             refuse!(
                 "The 'iterations' value must be {bound} for add-scram using {}",
-                mechanism.java_name()
+                mechanism.name().replace('-', "_")
             );
         }
     }
@@ -177,16 +110,8 @@ fn record(
             refuse!("You must supply one of 'password' or 'saltedpassword' to add-scram");
         }
     };
-    let client_key = mechanism.hmac(&salted_password, &[b"Client Key"]);
-    Ok(UserScramCredentialRecord {
-        name: StrBytes::from_string(name),
-        mechanism: mechanism as i8,
-        salt: Bytes::from(salt),
-        stored_key: Bytes::from(mechanism.hash(&client_key)),
-        server_key: Bytes::from(mechanism.hmac(&salted_password, &[b"Server Key"])),
-        iterations,
-        ..UserScramCredentialRecord::default()
-    })
+    let credential = mechanism.credential(&salted_password, &salt, iterations);
+    Ok(credential.into_record(StrBytes::from_string(name), mechanism))
 }
 
 /// The salt is a number in base 36, like the salts that Kafka generates.

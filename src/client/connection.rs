@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 
 use super::{Address, ClientError, codec};
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
@@ -31,6 +32,8 @@ pub(super) struct Connection {
     received: BytesMut,
     correlation_id: i32,
     pub(super) api_versions: ApiVersionsResponse,
+    /// From this time on, the SASL session is too near its end for a new request.
+    pub(super) renewal: Option<Instant>,
 }
 
 impl Connection {
@@ -53,6 +56,7 @@ impl Connection {
             received: BytesMut::new(),
             correlation_id: 0,
             api_versions: ApiVersionsResponse::default(),
+            renewal: None,
         };
         connection.api_versions = connection.ask_for_api_versions().await?;
         Ok(connection)
@@ -137,7 +141,15 @@ impl Connection {
         let _ = self.stream.peek(&mut [0]).await;
     }
 
-    fn disconnected(&self, source: io::Error) -> ClientError {
+    pub(super) fn needs_renewal(&self) -> bool {
+        self.renewal.is_some_and(|renewal| renewal <= Instant::now())
+    }
+
+    fn disconnected(&self, mut source: io::Error) -> ClientError {
+        // A node that reads a request only after the session has ended closes the connection, but is alive.
+        if self.needs_renewal() {
+            source = io::Error::other(format!("{source}; the SASL session may have expired"));
+        }
         ClientError::Disconnected {
             address: self.address.clone(),
             source,

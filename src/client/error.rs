@@ -11,6 +11,13 @@ pub enum ClientError {
     /// The request was not sent.
     #[error("cannot connect to {address}: {source}")]
     Connect { address: Address, source: io::Error },
+    /// The request was not sent. The other node is alive, and may know the credentials a moment later.
+    #[error("the {mechanism} login at {address} failed: {reason}")]
+    Login {
+        address: Address,
+        mechanism: String,
+        reason: String,
+    },
     /// The other node may have acted on the request.
     #[error("the connection to {address} ended: {source}")]
     Disconnected { address: Address, source: io::Error },
@@ -65,7 +72,9 @@ impl ClientError {
 impl From<ClientError> for ApiError {
     fn from(error: ClientError) -> Self {
         let code = match error {
-            ClientError::Connect { .. } | ClientError::Disconnected { .. } => ErrorCode::NetworkException,
+            ClientError::Connect { .. } | ClientError::Login { .. } | ClientError::Disconnected { .. } => {
+                ErrorCode::NetworkException
+            }
             ClientError::TimedOut => ErrorCode::RequestTimedOut,
             ClientError::NoController | ClientError::ControllerChanged => ErrorCode::NotController,
             ClientError::UnsupportedVersion { .. } => ErrorCode::UnsupportedVersion,

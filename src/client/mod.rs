@@ -4,6 +4,7 @@
 //! controller_channel   the one door to the active controller, in this process or elsewhere
 //! peer                 one other node: connects when needed, with one request in flight
 //! connection           one socket and the API versions of the node at its other end
+//! sasl                 the login of a new connection
 //! codec                requests and responses as bytes
 //! ```
 //!
@@ -17,6 +18,7 @@ mod controller_channel;
 mod error;
 mod missing_permission;
 mod peer;
+mod sasl;
 
 pub use address::Address;
 pub use backoff::Backoff;

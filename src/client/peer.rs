@@ -1,11 +1,15 @@
 //! Another node as its callers see it: they send a request, and a connection is made when there is none.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
+
 use super::connection::Connection;
-use super::{Address, ClientError};
+use super::{Address, ClientError, sasl};
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::{Request, StrBytes};
+use crate::security::sasl::SaslClient;
 
 /// The settings with which this node connects to others.
 #[derive(Debug, Clone)]
@@ -13,6 +17,7 @@ pub struct Connector {
     client_id: StrBytes,
     /// `socket.connection.setup.timeout.ms`
     connect_timeout: Duration,
+    sasl: Option<Arc<ArcSwap<SaslClient>>>,
 }
 
 impl Connector {
@@ -20,11 +25,29 @@ impl Connector {
         Self {
             client_id: StrBytes::from_string(client_id.into()),
             connect_timeout,
+            sasl: None,
         }
     }
 
     pub fn with_client_id(&self, client_id: impl Into<String>) -> Self {
-        Self::new(client_id, self.connect_timeout)
+        Self {
+            client_id: StrBytes::from_string(client_id.into()),
+            ..self.clone()
+        }
+    }
+
+    pub fn with_sasl(self, client: Option<SaslClient>) -> Self {
+        Self {
+            sasl: client.map(|client| Arc::new(ArcSwap::from_pointee(client))),
+            ..self
+        }
+    }
+
+    /// Changes the credentials for the new connections of this connector and of all its clones.
+    pub fn replace_sasl(&self, client: SaslClient) {
+        if let Some(sasl) = &self.sasl {
+            sasl.store(Arc::new(client));
+        }
     }
 
     pub fn peer(&self, address: Address) -> Peer {
@@ -68,6 +91,9 @@ impl Peer {
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
         let attempt = async {
+            // The old connection stays open until the new one has carried a request, because a controller
+            // suspects a broker whose last heartbeat came on a connection that has closed.
+            let _expiring = self.connection.take_if(|connection| connection.needs_renewal());
             let mut connection = self.take_connection().await?;
             let response = connection.send(max_version, build).await?;
             self.connection = Some(connection);
@@ -98,16 +124,20 @@ impl Peer {
         if let Some(connection) = self.connection.take().filter(Connection::is_usable) {
             return Ok(connection);
         }
-        let Connector {
-            client_id,
-            connect_timeout,
-        } = &self.connector;
-        Box::pin(Connection::open(
+        Box::pin(self.connect()).await
+    }
+
+    async fn connect(&self) -> Result<Connection, ClientError> {
+        let mut connection = Connection::open(
             &self.address,
-            client_id.clone(),
-            *connect_timeout,
-        ))
-        .await
+            self.connector.client_id.clone(),
+            self.connector.connect_timeout,
+        )
+        .await?;
+        if let Some(client) = &self.connector.sasl {
+            connection.renewal = sasl::log_in(&mut connection, &self.address, &client.load_full()).await?;
+        }
+        Ok(connection)
     }
 }
 

@@ -34,6 +34,10 @@ impl SecurityProtocol {
         }
     }
 
+    pub fn uses_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+
     /// Ignores case, like `SecurityProtocol.forName`.
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Plaintext, Self::Ssl, Self::SaslPlaintext, Self::SaslSsl]

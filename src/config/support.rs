@@ -176,6 +176,22 @@ pub const ACTED_ON: &[&str] = &[
     "offsets.topic.num.partitions",
     "offsets.topic.replication.factor",
     "offsets.topic.segment.bytes",
+    // SASL
+    "connection.failed.authentication.delay.ms",
+    "connections.max.reauth.ms",
+    "delegation.token.expiry.check.interval.ms",
+    "delegation.token.expiry.time.ms",
+    "delegation.token.max.lifetime.ms",
+    "delegation.token.secret.key",
+    "sasl.client.callback.handler.class",
+    "sasl.enabled.mechanisms",
+    "sasl.jaas.config",
+    "sasl.login.callback.handler.class",
+    "sasl.login.class",
+    "sasl.mechanism.controller.protocol",
+    "sasl.mechanism.inter.broker.protocol",
+    "sasl.server.callback.handler.class",
+    "sasl.server.max.receive.size",
     // Transactions
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",
@@ -287,9 +303,14 @@ pub(super) fn base_key(name: &str) -> Option<&'static ConfigKey> {
 pub(super) fn without_listener_prefix(name: &str) -> Option<&str> {
     let (_listener, base) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
     match base.split_once('.') {
-        Some((_mechanism, rest)) if rest.starts_with("sasl.") => Some(rest),
+        Some((_mechanism, rest)) if is_sasl_key(rest) => Some(rest),
         _ => Some(base),
     }
+}
+
+/// True for the keys that can be set for one listener and for one of its mechanisms.
+fn is_sasl_key(name: &str) -> bool {
+    name.starts_with("sasl.") || name == "connections.max.reauth.ms"
 }
 
 pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError> {
@@ -327,7 +348,7 @@ fn refuse_unsupported_listeners(config: &KafkaConfig) -> Result<(), ConfigError>
         .iter()
         .map(|endpoint| (&endpoint.listener_name, &endpoint.security_protocol));
     for (name, protocol) in bound.chain(controllers) {
-        if *protocol != SecurityProtocol::Plaintext {
+        if matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl) {
             return Err(ConfigError::Unsupported {
                 key: "listeners".to_owned(),
                 value: name.clone(),
@@ -385,8 +406,12 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
             None => warnings.push(format!(
                 "Unknown configuration {name} is ignored: Apache Kafka 4.4 has no such key."
             )),
+            Some(_) if name == "sasl.jaas.config" => warnings.push(format!(
+                "Configuration {name} is ignored: a node reads listener.name.<listener>.<mechanism>.{name}."
+            )),
             Some(key) if key.name == name && ACTED_ON.contains(&key.name) => {}
             Some(key) if LISTENER_LIMITS.contains(&key.name) => {}
+            Some(key) if is_sasl_key(key.name) && ACTED_ON.contains(&key.name) => {}
             Some(key) if key.default.is_some_and(|default| default == text.trim()) => {}
             Some(key) if REFUSED.iter().any(|refused| refused.key == key.name) => {}
             Some(_) => neglected.push(name.as_str()),

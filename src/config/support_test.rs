@@ -67,7 +67,7 @@ fn harmless_values_of_refused_keys_start() {
 
 #[test]
 fn listener_that_is_not_plaintext_refuses_to_start() {
-    for protocol in ["SSL", "SASL_PLAINTEXT", "SASL_SSL"] {
+    for protocol in ["SSL", "SASL_SSL"] {
         let listeners = format!("{protocol}://localhost:9092,CONTROLLER://localhost:9093");
         let map = "CONTROLLER:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
         let message = load(&[

@@ -87,6 +87,7 @@ enum PeriodicTask {
     FenceExpiredBrokers,
     UncleanElections,
     PreferredElections,
+    RemoveExpiredTokens,
 }
 
 pub struct ControllerWorker {
@@ -255,7 +256,9 @@ impl ControllerWorker {
     }
 
     fn activate(&mut self, epoch: i32) {
-        use PeriodicTask::{FenceExpiredBrokers, PreferredElections, UncleanElections, WriteNoOp};
+        use PeriodicTask::{
+            FenceExpiredBrokers, PreferredElections, RemoveExpiredTokens, UncleanElections, WriteNoOp,
+        };
         tracing::info!(epoch, "controller: this node is the active controller");
         let now_ms = self.clock.monotonic_ms();
         self.state.activate(now_ms);
@@ -265,6 +268,7 @@ impl ControllerWorker {
             FenceExpiredBrokers,
             UncleanElections,
             PreferredElections,
+            RemoveExpiredTokens,
         ]
         .map(|task| (now_ms.saturating_add(self.interval_ms(task)), task))
         .to_vec();
@@ -420,6 +424,7 @@ impl ControllerWorker {
             PeriodicTask::PreferredElections => config
                 .leader_imbalance_check_interval_seconds
                 .saturating_mul(1000),
+            PeriodicTask::RemoveExpiredTokens => config.delegation_token_expiry_check_interval_ms,
         }
     }
 
@@ -447,6 +452,9 @@ impl ControllerWorker {
             }
             PeriodicTask::PreferredElections => {
                 records.extend(self.state.preferred_elections().take(ELECTIONS_PER_ROUND_MAX))
+            }
+            PeriodicTask::RemoveExpiredTokens => {
+                records.extend(self.state.expired_token_removals(self.clock.now_ms()))
             }
         }
         let is_full_round = records.len() == ELECTIONS_PER_ROUND_MAX;

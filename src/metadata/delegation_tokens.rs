@@ -1,9 +1,11 @@
-//! Delegation tokens. They are kept for snapshots, but not used. Pure.
+//! Delegation tokens. Their principals have the form `User:name`. Pure.
 
 use std::sync::Arc;
 
 use super::shared_map::SharedMap;
+use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::{DelegationTokenRecord, RemoveDelegationTokenRecord};
+use crate::raft::VersionedRecord;
 
 /// The HMAC is not stored, because it follows from the token id and the cluster's secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +16,41 @@ pub struct DelegationToken {
     pub issue_timestamp: i64,
     pub max_timestamp: i64,
     pub expiration_timestamp: i64,
+}
+
+impl DelegationToken {
+    pub fn is_owner_or_renewer(&self, principal: &str) -> bool {
+        &*self.owner == principal || self.renewers.iter().any(|renewer| &**renewer == principal)
+    }
+
+    /// The owner, the requester and the renewers.
+    pub fn principals(&self) -> impl Iterator<Item = &str> {
+        [&self.owner, &self.requester]
+            .into_iter()
+            .chain(&self.renewers)
+            .map(|principal| &**principal)
+    }
+
+    pub fn to_record(&self, token_id: &str) -> VersionedRecord {
+        let text = |text: &str| StrBytes::from_string(text.to_owned());
+        let record = DelegationTokenRecord {
+            owner: text(&self.owner),
+            requester: text(&self.requester),
+            renewers: self.renewers.iter().map(|renewer| text(renewer)).collect(),
+            issue_timestamp: self.issue_timestamp,
+            max_timestamp: self.max_timestamp,
+            expiration_timestamp: self.expiration_timestamp,
+            token_id: text(token_id),
+            ..DelegationTokenRecord::default()
+        };
+        (record.into(), 0)
+    }
+}
+
+/// Returns the type and the name.
+pub fn split_principal(principal: &str) -> (StrBytes, StrBytes) {
+    let (principal_type, name) = principal.split_once(':').unwrap_or(("", principal));
+    (principal_type.to_owned().into(), name.to_owned().into())
 }
 
 #[derive(Debug, Clone, PartialEq, Default)]

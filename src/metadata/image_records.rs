@@ -4,8 +4,8 @@
 
 use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::{
-    AccessControlEntryRecord, ConfigRecord, DelegationTokenRecord, FeatureLevelRecord, ProducerIdsRecord,
-    TopicRecord, UserScramCredentialRecord,
+    AccessControlEntryRecord, ConfigRecord, FeatureLevelRecord, ProducerIdsRecord, TopicRecord,
+    UserScramCredentialRecord,
 };
 
 use super::acls::AclsImage;
@@ -165,19 +165,10 @@ fn scram(scram: &ScramImage) -> impl Iterator<Item = VersionedRecord> + '_ {
 }
 
 fn delegation_tokens(tokens: &DelegationTokensImage) -> impl Iterator<Item = VersionedRecord> + '_ {
-    tokens.by_token_id.iter().map(|(token_id, token)| {
-        let record = DelegationTokenRecord {
-            owner: text(&token.owner),
-            requester: text(&token.requester),
-            renewers: token.renewers.iter().map(|renewer| text(renewer)).collect(),
-            issue_timestamp: token.issue_timestamp,
-            max_timestamp: token.max_timestamp,
-            expiration_timestamp: token.expiration_timestamp,
-            token_id: text(token_id),
-            ..DelegationTokenRecord::default()
-        };
-        (record.into(), 0)
-    })
+    tokens
+        .by_token_id
+        .iter()
+        .map(|(token_id, token)| token.to_record(token_id))
 }
 
 #[cfg(test)]

@@ -36,6 +36,10 @@ impl MetadataVersion {
         self.0 >= 13
     }
 
+    pub fn is_delegation_token_supported(self) -> bool {
+        self.0 >= 14
+    }
+
     pub fn is_controller_registration_supported(self) -> bool {
         self.0 >= 15
     }

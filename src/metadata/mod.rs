@@ -14,6 +14,7 @@ pub mod cache;
 pub mod client_quotas;
 pub mod cluster;
 pub mod configs;
+pub mod credentials;
 pub mod delegation_tokens;
 pub mod delta;
 pub mod feature_table;

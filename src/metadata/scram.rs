@@ -1,29 +1,10 @@
-//! SCRAM credentials. They are kept for snapshots, but not used. Pure.
+//! The SCRAM credentials of users. Pure.
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::shared_map::SharedMap;
 use crate::protocol::records::metadata::{RemoveUserScramCredentialRecord, UserScramCredentialRecord};
-
-#[derive(Clone, PartialEq, Eq)]
-pub struct ScramCredential {
-    pub salt: Bytes,
-    pub stored_key: Bytes,
-    pub server_key: Bytes,
-    pub iterations: i32,
-}
-
-/// Keys do not belong in a log line.
-impl std::fmt::Debug for ScramCredential {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter
-            .debug_struct("ScramCredential")
-            .field("iterations", &self.iterations)
-            .finish_non_exhaustive()
-    }
-}
+use crate::security::sasl::scram::{ScramCredential, ScramMechanism};
 
 /// Credentials by mechanism number and user.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -32,6 +13,11 @@ pub struct ScramImage {
 }
 
 impl ScramImage {
+    pub fn credential(&self, mechanism: ScramMechanism, user: &str) -> Option<&Arc<ScramCredential>> {
+        self.by_mechanism_and_user
+            .get(&(mechanism as i8, Arc::<str>::from(user)))
+    }
+
     pub(super) fn replay_user_scram_credential(&mut self, record: &UserScramCredentialRecord) {
         let credential = ScramCredential {
             salt: record.salt.clone(),

@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use super::connection_quota::{RequestBytes, Usage};
 use super::frame::{Frame, FrameError, FrameReader};
+use super::login::{ExpiringSession, ListenerLogin};
 use super::request_metrics::{RequestMetrics, TimedRequest};
 use super::sendfile::write_frame;
 use super::{Handling, RequestHandler};
@@ -48,6 +49,10 @@ pub enum ConnectionEnd {
     Idle,
     #[error("evicted, because its place or its memory was needed")]
     Evicted,
+    #[error("the SASL login failed: {0}")]
+    Login(String),
+    #[error("its SASL session has expired, and the client did not log in again")]
+    SessionExpired,
     #[error("the node shuts down")]
     Shutdown,
     #[error(transparent)]
@@ -68,6 +73,7 @@ impl ConnectionEnd {
     pub fn is_misbehaviour(&self) -> bool {
         match self {
             Self::Frame(FrameError::NegativeSize(_) | FrameError::TooLarge { .. }) => true,
+            Self::Login(_) | Self::SessionExpired => true,
             Self::Request(_) | Self::Encode(_) | Self::Evicted | Self::Panicked => true,
             Self::PeerClosed | Self::Idle | Self::Shutdown | Self::Write(_) => false,
             Self::Frame(FrameError::Io(_)) => false,
@@ -79,6 +85,7 @@ impl ConnectionEnd {
         match self {
             Self::Frame(FrameError::NegativeSize(_) | FrameError::TooLarge { .. }) => true,
             Self::Request(_) | Self::Panicked | Self::PeerClosed | Self::Shutdown => true,
+            Self::Login(_) | Self::SessionExpired => true,
             // No answer may follow a lost one, and a broken socket takes none.
             Self::Encode(_) | Self::Write(_) | Self::Frame(FrameError::Io(_)) => false,
             Self::Idle | Self::Evicted => false,
@@ -114,6 +121,8 @@ pub struct ServedConnection {
     pub(super) unanswered: VecDeque<TimedRequest>,
     /// With `None`, the connection may be idle for ever.
     pub max_idle: Option<Duration>,
+    pub sasl: Option<Arc<ListenerLogin>>,
+    pub(super) session: Option<Box<ExpiringSession>>,
     /// With `None`, the connection is never evicted.
     pub usage: Option<Arc<Usage>>,
     /// Turns true when the node shuts down.
@@ -166,6 +175,7 @@ impl ServedConnection {
         activity: &Activity,
         pending: &mut VecDeque<PendingAnswer>,
     ) -> Result<(), ConnectionEnd> {
+        self.log_in(None).await?;
         // One future serves all requests, so that a request does not touch the shared channel.
         let mut shutdown = self.shutdown.clone();
         let mut stopped = pin!(super::wait_for_signal(&mut shutdown));
@@ -201,6 +211,13 @@ impl ServedConnection {
         arrived: Instant,
     ) -> Result<(), ConnectionEnd> {
         let Frame { bytes, memory } = frame;
+        if let Some(session) = &self.session
+            && session.is_renewed_by(&bytes)?
+        {
+            drop(memory);
+            self.finish(pending).await?;
+            return self.log_in(Some(bytes)).await;
+        }
         self.request_bytes.set_complete(bytes.len());
         let timed = TimedRequest::new(&bytes, arrived);
         let handler = self.handler.clone();

@@ -265,6 +265,24 @@ impl FrameReader {
         }
     }
 
+    /// Waits between two frames for the size of the next. Returns `None` when the peer has closed.
+    pub(super) async fn next_size(&mut self, stream: &TcpStream) -> Result<Option<usize>, FrameError> {
+        loop {
+            if let Some(size) = self.buffer.next_size()? {
+                return Ok(Some(size));
+            }
+            stream.readable().await?;
+            if self.read(stream)? == Some(0) {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Begins that frame outside `queued.max.request.bytes`, which clients without a login must not use up.
+    pub(super) fn begin_unreserved(&mut self, size: usize) {
+        self.buffer.begin(size, None);
+    }
+
     fn count_partial(&self, held: &mut RequestBytes) {
         let partial_bytes = self.buffer.partial_bytes();
         if partial_bytes >= RequestBytes::LARGE {

@@ -5,6 +5,7 @@
 //!   accept_limits     limits new connections, and those of one listener (changed by `connection_limits`)
 //!   connection_quota  limits connections and request memory (with `descriptors` and `memory`)
 //!   connection        one task for each connection: frame -> handler -> answer
+//!     login           authenticates the client by SASL
 //!     frame           reads a request (with `buffer_pool`)
 //!     sendfile        writes a response (with `cold_read`)
 //! ```
@@ -20,6 +21,7 @@ pub mod connection_quota;
 pub mod descriptors;
 pub mod frame;
 pub mod host_name;
+pub mod login;
 pub mod memory;
 pub mod request_metrics;
 pub mod sendfile;
@@ -53,11 +55,20 @@ pub enum NetworkError {
 pub trait RequestHandler: Send + Sync + 'static {
     /// `frame` is a request without its size prefix. An error closes the connection.
     fn handle<'a>(&'a self, connection: &'a Arc<ConnectionContext>, frame: Bytes) -> Handling<'a>;
+
+    /// The router makes the answers that a client gets before its SASL login.
+    fn router(&self) -> Option<&Router> {
+        None
+    }
 }
 
 impl RequestHandler for Router {
     fn handle<'a>(&'a self, connection: &'a Arc<ConnectionContext>, frame: Bytes) -> Handling<'a> {
         Box::pin(Router::handle(self, connection, frame))
+    }
+
+    fn router(&self) -> Option<&Router> {
+        Some(self)
     }
 }
 

@@ -20,6 +20,7 @@ use super::connection::{ConnectionEnd, ServedConnection};
 use super::connection_quota::{ConnectionQuota, ConnectionSlot};
 use super::frame::{FrameReader, RequestMemory};
 use super::log_limiter::LogLimiter;
+use super::login::ListenerLogin;
 use super::request_metrics::RequestMetrics;
 use super::{ConnectionLimits, NetworkError, RequestHandler};
 use crate::api::{ConnectionContext, ListenerScope, Principal};
@@ -98,6 +99,7 @@ fn explicit_size(config: &KafkaConfig, key: &str, bytes: i32) -> i32 {
 /// A listener that is bound but not served yet.
 #[derive(Debug)]
 pub struct BoundListener {
+    pub sasl: Option<Arc<ListenerLogin>>,
     endpoint: Endpoint,
     scope: ListenerScope,
     listener: TcpListener,
@@ -117,6 +119,7 @@ impl BoundListener {
         let listener = bind_any(endpoint, config).map_err(failed)?;
         let local = listener.local_addr().map_err(failed)?;
         Ok(Self {
+            sasl: None,
             endpoint: endpoint.clone(),
             scope,
             listener,
@@ -294,6 +297,7 @@ impl SocketServer {
                 listener,
                 listener_name: Arc::from(bound.endpoint.listener_name.as_str()),
                 scope: bound.scope,
+                sasl: bound.sasl,
                 is_privileged,
                 is_protected: is_privileged && !is_only,
                 shutdown: self.shutdown.subscribe(),
@@ -328,6 +332,7 @@ struct Acceptor {
     listener: tokio::net::TcpListener,
     listener_name: Arc<str>,
     scope: ListenerScope,
+    sasl: Option<Arc<ListenerLogin>>,
     is_privileged: bool,
     is_protected: bool,
     shutdown: watch::Receiver<bool>,
@@ -455,6 +460,8 @@ impl Acceptor {
             max_idle: u64::try_from(shared.config.connections_max_idle_ms)
                 .ok()
                 .map(Duration::from_millis),
+            sasl: self.sasl.clone(),
+            session: None,
             usage: slot.usage(),
             shutdown: self.shutdown.clone(),
         };

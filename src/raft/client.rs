@@ -23,8 +23,8 @@ use super::timings::QuorumTimings;
 use super::transport::RaftTransport;
 use super::voters::{QuorumHistory, VoterSet};
 use super::{
-    BOOTSTRAP_SNAPSHOT_ID, LeaderAndEpoch, OffsetAndEpoch, RaftConfig, RaftError, RaftListener,
-    VersionedRecord,
+    BOOTSTRAP_SNAPSHOT_ID, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftConfig, RaftError,
+    RaftListener, VersionedRecord,
 };
 use crate::client::{Connector, ControllerNode};
 use crate::io::clock::Clock;
@@ -95,6 +95,29 @@ impl RaftClient {
 
     pub fn node_id(&self) -> i32 {
         self.shared.node_id
+    }
+
+    /// Visits the latest snapshot, or else the bootstrap records, and then the log, committed or not. It
+    /// can fail if a leader truncates the log meanwhile.
+    pub fn visit_records_on_disk(&self, visit: &mut dyn FnMut(&MetadataRecord)) -> Result<(), RaftError> {
+        let log = &self.shared.log;
+        let (mut offset, end) = (log.log_start_offset(), log.end_offset().offset);
+        if let Some(snapshot) = log.open_latest_snapshot()? {
+            offset = snapshot.snapshot_id.offset;
+            for batch in snapshot {
+                batch?.records.iter().for_each(&mut *visit);
+            }
+        } else if let Some(metadata_log_dir) = log.dir().parent() {
+            let bootstrap = super::storage::read_bootstrap_records(&**log.disk(), metadata_log_dir)?;
+            bootstrap.iter().flatten().for_each(|(record, _)| visit(record));
+        }
+        while offset < end {
+            for batch in log.read_batches(offset, end)? {
+                batch.records.iter().for_each(&mut *visit);
+                offset = batch.last_offset + 1;
+            }
+        }
+        Ok(())
     }
 
     /// Queues one atomic batch and returns the offset of its last record, without waiting for the disk. The

@@ -29,10 +29,10 @@ impl ControlPlane {
             config,
             disk,
             clock,
-            connector,
             control,
             ..
         } = node;
+        let connector = &node.security.to_controllers;
         let Storage { identities, logs, .. } = storage;
         let cluster_id = identities.cluster_id.clone();
         let log = logs.open_metadata_log(&config.metadata_log_dir, raft::metadata_log_config(config))?;

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::TcpListener;
 
+use super::security::NodeSecurity;
 use super::{ServerError, registration};
 use crate::api::ListenerScope;
 use crate::config::{ConfigError, Endpoint, KafkaConfig};
@@ -19,7 +20,7 @@ pub(super) struct NodeListeners {
 }
 
 impl NodeListeners {
-    pub(super) fn bind(config: &KafkaConfig) -> Result<Self, ServerError> {
+    pub(super) fn bind(config: &KafkaConfig, security: &NodeSecurity) -> Result<Self, ServerError> {
         // The metrics come first, so that they can be reached as soon as the node can.
         let address = config.kavka_metrics_listener.as_deref();
         let metrics = address
@@ -27,7 +28,13 @@ impl NodeListeners {
             .map(bind_metrics)
             .transpose()?;
         let network = &NetworkConfig::from(config);
-        let bind = |scope| move |endpoint| BoundListener::bind(endpoint, scope, network);
+        let bind = |scope| {
+            move |endpoint: &Endpoint| {
+                let mut bound = BoundListener::bind(endpoint, scope, network)?;
+                bound.sasl = security.sasl.of_listener(&endpoint.listener_name);
+                Ok::<_, ServerError>(bound)
+            }
+        };
         let broker = config.broker_listeners().map(bind(ListenerScope::Broker));
         let broker = broker.collect::<Result<Vec<_>, _>>()?;
         let controller = config.controller_listeners().map(bind(ListenerScope::Controller));

@@ -23,7 +23,7 @@ use crate::config::authorizer_config;
 use crate::metadata::BrokerLifecycleManager;
 use crate::metadata::heartbeat_channel::HeartbeatChannel;
 use crate::metrics::{MetricsServer, Registry};
-use crate::network::{NetworkConfig, SocketServer};
+use crate::network::{NetworkConfig, SocketServer, login};
 use crate::replica::ClusterLinks;
 
 /// Kafka's broker waits as long for its controlled shutdown.
@@ -52,8 +52,9 @@ impl Node {
         let began = Instant::now();
         let config = &*environment.config;
         let storage = Storage::open(&environment)?;
-        let listeners = NodeListeners::bind(config)?;
+        let listeners = NodeListeners::bind(config, &environment.security)?;
         let plane = ControlPlane::start(&environment, &storage, &listeners.advertised_controller)?;
+        environment.security.sasl.load_credentials(config, &plane);
         let broker = Arc::new(services::build(&environment, &storage, &plane));
         storage.handle_failures(&environment, &broker.replica_manager);
         let router = Arc::new(Router::new(broker.clone(), environment.bulk.clone()));
@@ -164,6 +165,10 @@ impl Node {
             Arc::new(lifecycle.clone()),
         ]);
         broker.replica_manager.wait_until_started().await?;
+        let security = &self.environment.security;
+        security
+            .sasl
+            .apply_stored_settings(&broker.current_config.load(), &security.to_brokers)?;
         self.start_replication(lifecycle.clone());
         lifecycle.set_ready_to_unfence().await;
         if !lifecycle.unfenced().await {
@@ -203,7 +208,7 @@ impl Node {
     fn start_replication(&self, lifecycle: BrokerLifecycleManager) {
         let node = &self.environment;
         let links = ClusterLinks {
-            connector: node.connector.clone(),
+            connector: node.security.to_brokers.clone(),
             controller: self.plane.channel.with_own_connection(),
             listener_name: node.config.inter_broker_listener_name.clone(),
             socket_timeout: millis(node.config.replica_socket_timeout_ms),
@@ -241,6 +246,8 @@ impl Node {
         let (broker, requests) = (self.broker.clone(), self.sockets.request_metrics());
         let connections = self.sockets.connection_limits();
         let mut registry = Registry::default();
+        let logins = self.environment.security.sasl.listeners.clone();
+        registry.add(move |page| login::collect_metrics(&logins, page));
         registry.add(move |page| {
             requests.collect_metrics(page);
             connections.collect_metrics(page, broker.clock.monotonic_ms());

@@ -27,6 +27,7 @@ mod replication;
 mod restart;
 mod restart_topics;
 mod roles;
+mod sasl;
 mod support;
 mod takeover;
 mod tidy;

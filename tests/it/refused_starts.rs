@@ -10,7 +10,7 @@ use crate::support::ports::Port;
 use crate::support::topic;
 
 /// A node that is never started as a `Node`, since it must not start.
-struct Refused {
+pub struct Refused {
     directory: tempfile::TempDir,
     _ports: [Port; 2],
     properties: Vec<(String, String)>,
@@ -18,7 +18,7 @@ struct Refused {
 
 impl Refused {
     /// A combined node with ports of its own and the log directory `data` of its own.
-    fn new(changes: &[(&str, &str)]) -> Self {
+    pub fn new(changes: &[(&str, &str)]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let ports = [Port::free(), Port::free()];
         let [port, controller_port] = &ports;
@@ -58,7 +58,7 @@ impl Refused {
     }
 
     /// What stands on stderr, which is one line, after an end with exit code 1.
-    fn line(&self) -> String {
+    pub fn line(&self) -> String {
         let path = self.directory.path().join("server.properties");
         let text: Vec<String> = self
             .properties

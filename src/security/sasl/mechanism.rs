@@ -55,7 +55,7 @@ pub trait ClientMechanism: Send + Sync {
 
 /// One login at another node.
 pub trait ClientExchange: Send {
-    /// Returns the next token to send, or `None` when the login is complete. The first challenge is empty, and
-    /// each further one is the server's response to the previous token.
+    /// Returns the next token to send, or `None` when the login is complete. The first challenge is empty,
+    /// and each further one is the server's response to the previous token.
     fn step(&mut self, challenge: &[u8], now_ms: i64) -> Result<Option<Vec<u8>>, SaslError>;
 }

@@ -1,3 +1,15 @@
 //! SASL: the mechanisms by which clients and other nodes log in. `mechanism` says what each must provide.
+//!
+//! `settings` builds them from the configuration and from `jaas`. The tokens travel through `network/login`
+//! and `client/sasl.rs`.
 
+pub mod jaas;
 pub mod mechanism;
+mod password;
+mod plain;
+pub mod scram;
+mod settings;
+mod token_secret;
+
+pub use settings::{EnabledMechanism, SaslClient, SaslServer};
+pub use token_secret::TokenSecret;

@@ -37,6 +37,11 @@ impl Cluster {
 
     /// Formats nodes with the given ids and roles for a static quorum, and starts none of them.
     pub fn formatted(roles: &[(i32, &str)], overrides: &[(&str, &str)]) -> Cluster {
+        Cluster::formatted_with(roles, overrides, &[])
+    }
+
+    /// The same with further flags for `kavka format`.
+    pub fn formatted_with(roles: &[(i32, &str)], overrides: &[(&str, &str)], flags: &[&str]) -> Cluster {
         let mut nodes: BTreeMap<_, _> = roles
             .iter()
             .map(|(id, _)| (*id, Node::new(Vec::new(), &[])))
@@ -67,7 +72,7 @@ impl Cluster {
             ]);
             node.configure(overrides);
             let mut format = kavka_command(&["format", "-t", CLUSTER_ID, "-c"].map(Path::new));
-            let output = format.arg(node.properties_path()).output().unwrap();
+            let output = format.arg(node.properties_path()).args(flags).output().unwrap();
             assert!(output.status.success(), "{output:?}");
         }
         Cluster { nodes }

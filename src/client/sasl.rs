@@ -1,0 +1,109 @@
+//! Logs a new connection in to another node (Kafka's `SaslClientAuthenticator`).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::connection::Connection;
+use super::{Address, ClientError};
+use crate::io::clock::{Clock, SystemClock};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use crate::security::sasl::SaslClient;
+use crate::security::sasl::mechanism::SaslError;
+
+/// A connection is replaced after this part of its session.
+const RENEWAL_PERCENT: u32 = 80;
+/// Callers retry a failed login many times a second, and most of them do so quietly.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+static LAST_LOGGED: Mutex<Option<Instant>> = Mutex::new(None);
+
+#[derive(Debug, thiserror::Error)]
+enum LoginError {
+    #[error(transparent)]
+    Request(#[from] ClientError),
+    #[error(transparent)]
+    Mechanism(#[from] SaslError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+    #[error("that listener does not use SASL")]
+    NoSasl,
+    #[error("that listener offers only {0:?}")]
+    OtherMechanisms(Vec<String>),
+    #[error("it answered {0:?}")]
+    Refused(String),
+}
+
+/// Returns the time from which the connection must not be used for new requests, if its session expires.
+pub(super) async fn log_in(
+    connection: &mut Connection,
+    address: &Address,
+    client: &SaslClient,
+) -> Result<Option<Instant>, ClientError> {
+    exchange_tokens(connection, &address.host, client)
+        .await
+        .map_err(|cause| {
+            let error = ClientError::Login {
+                address: address.clone(),
+                mechanism: client.mechanism_name.clone(),
+                reason: cause.to_string(),
+            };
+            let mut last_logged = LAST_LOGGED.lock();
+            if last_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                *last_logged = Some(Instant::now());
+                tracing::warn!("{error}");
+            }
+            error
+        })
+}
+
+async fn exchange_tokens(
+    connection: &mut Connection,
+    host: &str,
+    client: &SaslClient,
+) -> Result<Option<Instant>, LoginError> {
+    let handshake = SaslHandshakeRequest::default().with_mechanism(client.mechanism_name.clone().into());
+    let response = connection.send(i16::MAX, |_| handshake).await?;
+    match ErrorCode::from_code(response.error_code) {
+        ErrorCode::None => {}
+        ErrorCode::IllegalSaslState => return Err(LoginError::NoSasl),
+        _ => {
+            return Err(LoginError::OtherMechanisms(
+                response.mechanisms.iter().map(ToString::to_string).collect(),
+            ));
+        }
+    }
+    let mut exchange = client.mechanism.start(host);
+    let (mut challenge, mut renewal) = (Bytes::new(), None);
+    loop {
+        let token;
+        (token, exchange) = tokio::task::spawn_blocking(move || {
+            (exchange.step(&challenge, SystemClock::new().now_ms()), exchange)
+        })
+        .await?;
+        let Some(token) = token? else {
+            return Ok(renewal);
+        };
+        // The session cannot have begun before this moment.
+        let sent = Instant::now();
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
+        let response = connection.send(i16::MAX, |_| request).await?;
+        let code = ErrorCode::from_code(response.error_code);
+        if code.is_error() {
+            return Err(LoginError::Refused(
+                response
+                    .error_message
+                    .as_deref()
+                    .unwrap_or(code.message())
+                    .to_owned(),
+            ));
+        }
+        if response.session_lifetime_ms > 0 {
+            let lifetime = Duration::from_millis(response.session_lifetime_ms.unsigned_abs());
+            renewal = sent.checked_add(lifetime / 100 * RENEWAL_PERCENT);
+        }
+        challenge = response.auth_bytes;
+    }
+}

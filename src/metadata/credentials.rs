@@ -1,0 +1,105 @@
+//! Looks up SCRAM users and delegation tokens for logins.
+//!
+//! The controllers must log in to each other before any metadata can be published. Until then a controller
+//! knows the users that are on its own disk. Apache Kafka does not, so its voters cannot start on SCRAM.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
+
+use super::MetadataCache;
+use super::delegation_tokens::split_principal;
+use super::scram::ScramImage;
+use crate::config::KafkaConfig;
+use crate::raft::{MetadataRecord, RaftClient, RaftError};
+use crate::security::Principal;
+use crate::security::sasl::TokenSecret;
+use crate::security::sasl::scram::{
+    CredentialStore, MIN_ITERATIONS, ScramCredential, ScramIdentity, ScramMechanism,
+};
+
+const CACHED_TOKENS_MAX: usize = 10_000;
+
+pub struct ClusterCredentials {
+    /// The listeners are configured before the metadata loader exists.
+    metadata: OnceLock<MetadataCache>,
+    users_on_disk: OnceLock<ScramImage>,
+    token_secret: Option<TokenSecret>,
+    /// Deriving a credential is too expensive to do it for each attempt to log in.
+    token_credentials: Mutex<HashMap<(ScramMechanism, String), Arc<ScramCredential>>>,
+}
+
+impl ClusterCredentials {
+    pub fn new(config: &KafkaConfig) -> Self {
+        Self {
+            metadata: OnceLock::new(),
+            users_on_disk: OnceLock::new(),
+            token_secret: TokenSecret::of(config),
+            token_credentials: Mutex::default(),
+        }
+    }
+
+    pub fn follow(&self, metadata: MetadataCache) {
+        let _ = self.metadata.set(metadata);
+    }
+
+    pub fn load_users_on_disk(&self, raft: &RaftClient) -> Result<(), RaftError> {
+        let mut users = ScramImage::default();
+        raft.visit_records_on_disk(&mut |record| match record {
+            MetadataRecord::UserScramCredential(record) => users.replay_user_scram_credential(record),
+            MetadataRecord::RemoveUserScramCredential(record) => {
+                users.replay_remove_user_scram_credential(record)
+            }
+            _ => {}
+        })?;
+        let _ = self.users_on_disk.set(users);
+        Ok(())
+    }
+
+    fn token_credential(&self, mechanism: ScramMechanism, token_id: &str) -> Option<Arc<ScramCredential>> {
+        let key = (mechanism, token_id.to_owned());
+        if let Some(credential) = self.token_credentials.lock().get(&key) {
+            return Some(credential.clone());
+        }
+        let password = STANDARD.encode(self.token_secret.as_ref()?.hmac(token_id));
+        // A token id is random and unique, which is all that a salt must be.
+        let salt = token_id.as_bytes();
+        let salted_password = mechanism.salted_password(&password, salt, MIN_ITERATIONS);
+        let credential = Arc::new(mechanism.credential(&salted_password, salt, MIN_ITERATIONS));
+        let mut cached = self.token_credentials.lock();
+        if cached.len() >= CACHED_TOKENS_MAX {
+            cached.clear();
+        }
+        cached.insert(key, credential.clone());
+        Some(credential)
+    }
+}
+
+impl CredentialStore for ClusterCredentials {
+    fn user(&self, mechanism: ScramMechanism, name: &str) -> Option<Arc<ScramCredential>> {
+        let image = self.metadata.get()?.load();
+        // The first users are committed together with metadata.version.
+        let users = match image.features.metadata_version {
+            Some(_) => &image.scram,
+            None => self.users_on_disk.get()?,
+        };
+        users.credential(mechanism, name).cloned()
+    }
+
+    fn token(&self, mechanism: ScramMechanism, token_id: &str) -> Option<ScramIdentity> {
+        let image = self.metadata.get()?.image();
+        let token = image.delegation_tokens.by_token_id.get(token_id)?;
+        Some(ScramIdentity {
+            credential: self.token_credential(mechanism, token_id)?,
+            // As in Kafka, the holder is a user whatever the type of the owner is.
+            principal: Principal {
+                is_token_authenticated: true,
+                ..Principal::user(split_principal(&token.owner).1)
+            },
+            expires_ms: Some(token.expiration_timestamp),
+        })
+    }
+}

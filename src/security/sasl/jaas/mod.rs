@@ -1,0 +1,88 @@
+//! Finds the login modules of a mechanism, in `sasl.jaas.config` or else in the JAAS file (`JaasContext`).
+
+mod parser;
+mod tokenizer;
+
+pub use parser::{JaasError, parse_file, parse_line};
+
+use super::mechanism::LoginModule;
+use crate::config::jvm_options::system_property;
+use crate::config::{ConfigError, ListenerSettings};
+
+const JAAS_KEY: &str = "sasl.jaas.config";
+const FILE_PROPERTY: &str = "java.security.auth.login.config";
+
+pub(super) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(super) const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+pub(super) const OAUTHBEARER_MODULE: &str =
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+pub(super) const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
+
+/// Returns the modules with which a node both accepts logins on a listener and logs in to it on other nodes.
+pub(super) fn of_node(
+    settings: &ListenerSettings<'_>,
+    mechanism: &str,
+) -> Result<Vec<LoginModule>, ConfigError> {
+    let listener = settings.listener_name().to_lowercase();
+    let key = format!("listener.name.{listener}.{}.{JAAS_KEY}", mechanism.to_lowercase());
+    // Kafka's nodes ignore the key unless it names both the listener and the mechanism.
+    let line = settings
+        .text(JAAS_KEY)
+        .filter(|_| settings.name_in_force(JAAS_KEY) == key);
+    load(&key, line, &[&format!("{listener}.KafkaServer"), "KafkaServer"])
+}
+
+pub(super) fn of_client(settings: &ListenerSettings<'_>) -> Result<Vec<LoginModule>, ConfigError> {
+    load(
+        &settings.name_in_force(JAAS_KEY),
+        settings.text(JAAS_KEY),
+        &["KafkaClient"],
+    )
+}
+
+fn load(key: &str, line: Option<&str>, entry_names: &[&str]) -> Result<Vec<LoginModule>, ConfigError> {
+    if let Some(line) = line {
+        let module = parse_line(line).map_err(|error| ConfigError::invalid(key, "[hidden]", error))?;
+        return refuse_foreign_modules(key, vec![module]);
+    }
+    let missing = |file: &str| {
+        ConfigError::rule(format!(
+            "{key} is not set. Could not find a '{}' entry in the JAAS configuration. System property \
+             '{FILE_PROPERTY}' is {file}",
+            entry_names.join("' or '")
+        ))
+    };
+    let location = system_property(FILE_PROPERTY).ok_or_else(|| missing("not set in KAFKA_OPTS"))?;
+    // With a second equals sign, Java reads this file alone.
+    let path = location.trim_start_matches('=').trim_start_matches("file:");
+    let bytes = std::fs::read(path).map_err(|error| ConfigError::File {
+        path: path.into(),
+        reason: error.to_string(),
+    })?;
+    let mut entries =
+        parse_file(&String::from_utf8_lossy(&bytes), &system_property).map_err(|(line, error)| {
+            ConfigError::Syntax {
+                path: path.into(),
+                line,
+                message: error.to_string(),
+            }
+        })?;
+    let modules = entry_names.iter().find_map(|name| entries.remove(*name));
+    refuse_foreign_modules(path, modules.ok_or_else(|| missing(path))?)
+}
+
+fn refuse_foreign_modules(source: &str, modules: Vec<LoginModule>) -> Result<Vec<LoginModule>, ConfigError> {
+    let known = [PLAIN_MODULE, SCRAM_MODULE, OAUTHBEARER_MODULE, KERBEROS_MODULE];
+    match modules
+        .iter()
+        .find(|module| !known.contains(&module.class.as_str()))
+    {
+        None => Ok(modules),
+        Some(module) => Err(ConfigError::rule(format!(
+            "{source} names the login module {}, but kavka cannot run Java classes. Use one of {}",
+            // A misplaced quote can pull the options into the name.
+            module.class.split([' ', '=']).next().unwrap_or_default(),
+            known.join(", ")
+        ))),
+    }
+}

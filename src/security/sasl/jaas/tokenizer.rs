@@ -1,0 +1,105 @@
+//! Cuts a JAAS configuration into tokens by the rules of Java's `StreamTokenizer`. Pure.
+
+use std::iter::Peekable;
+use std::str::Chars;
+
+#[derive(PartialEq, Eq)]
+pub(super) enum JaasToken {
+    /// A word or a quoted string.
+    Text(String),
+    /// Any other character. Java reads a number from a digit on, which is valid nowhere in JAAS.
+    Symbol(char),
+}
+
+pub(super) struct JaasTokenizer<'a> {
+    characters: Peekable<Chars<'a>>,
+    /// Only in a file may a word contain `*`.
+    is_file: bool,
+    pub line: usize,
+}
+
+fn is_line_end(character: char) -> bool {
+    matches!(character, '\n' | '\r')
+}
+
+impl<'a> JaasTokenizer<'a> {
+    pub fn new(text: &'a str, is_file: bool) -> Self {
+        Self {
+            characters: text.chars().peekable(),
+            is_file,
+            line: 1,
+        }
+    }
+
+    pub fn next_token(&mut self) -> Option<JaasToken> {
+        let is_file = self.is_file;
+        let is_letter =
+            |c: char| c.is_ascii_alphabetic() || matches!(c, '_' | '$' | '\u{a0}'..) || (is_file && c == '*');
+        loop {
+            match self.take_if(|_| true)? {
+                '\0'..=' ' => {}
+                '/' => self.skip_comment(),
+                quote @ ('"' | '\'') => return Some(JaasToken::Text(self.quoted(quote))),
+                first if is_letter(first) => {
+                    let mut word = String::from(first);
+                    while let Some(next) =
+                        self.take_if(|c| is_letter(c) || matches!(c, '0'..='9' | '.' | '-'))
+                    {
+                        word.push(next);
+                    }
+                    return Some(JaasToken::Text(word));
+                }
+                other => return Some(JaasToken::Symbol(other)),
+            }
+        }
+    }
+
+    fn take_if(&mut self, is_wanted: impl FnOnce(char) -> bool) -> Option<char> {
+        let character = self.characters.next_if(|next| is_wanted(*next))?;
+        self.line += usize::from(character == '\n');
+        Some(character)
+    }
+
+    /// A single slash begins a line comment, too.
+    fn skip_comment(&mut self) {
+        if self.take_if(|c| c == '*').is_none() {
+            while self.take_if(|c| !is_line_end(c)).is_some() {}
+            return;
+        }
+        while let Some(character) = self.take_if(|_| true) {
+            if character == '*' && self.take_if(|c| c == '/').is_some() {
+                return;
+            }
+        }
+    }
+
+    /// The end of the line closes a string as its quote does.
+    fn quoted(&mut self, quote: char) -> String {
+        let mut text = String::new();
+        while let Some(character) = self.take_if(|c| !is_line_end(c)).filter(|c| *c != quote) {
+            match character {
+                '\\' => text.extend(self.escaped()),
+                _ => text.push(character),
+            }
+        }
+        text
+    }
+
+    fn escaped(&mut self) -> Option<char> {
+        Some(match self.take_if(|_| true)? {
+            'a' => '\x07',
+            'b' => '\x08',
+            'f' => '\x0c',
+            'n' => '\n',
+            'r' => '\r',
+            't' => '\t',
+            'v' => '\x0b',
+            first @ '0'..='7' => {
+                let further_digits = if first <= '3' { 2 } else { 1 };
+                let digits = (0..further_digits).map_while(|_| self.take_if(|c| c.is_digit(8))?.to_digit(8));
+                char::from_u32(digits.fold(first.to_digit(8)?, |code, digit| code * 8 + digit))?
+            }
+            other => other,
+        })
+    }
+}

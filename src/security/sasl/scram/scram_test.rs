@@ -1,0 +1,91 @@
+use std::sync::Arc;
+
+use super::*;
+use crate::security::Principal;
+use crate::security::sasl::mechanism::{ClientMechanism, ServerMechanism, ServerStep};
+use crate::security::sasl::password::PasswordLogin;
+
+const NAME: &str = "writer=2C,1";
+
+struct OneUser(Arc<ScramCredential>);
+
+impl CredentialStore for OneUser {
+    fn user(&self, _: ScramMechanism, name: &str) -> Option<Arc<ScramCredential>> {
+        (name == NAME).then(|| self.0.clone())
+    }
+
+    fn token(&self, _: ScramMechanism, _: &str) -> Option<ScramIdentity> {
+        None
+    }
+}
+
+fn server(mechanism: ScramMechanism, salt: &[u8], iterations: i32) -> ScramServer {
+    let credential = mechanism.credential(
+        &mechanism.salted_password("secret", salt, iterations),
+        salt,
+        iterations,
+    );
+    ScramServer::new(mechanism, Arc::new(OneUser(Arc::new(credential))), || {
+        Ok("server".to_owned())
+    })
+}
+
+fn client(mechanism: ScramMechanism, password: &str) -> ScramClient {
+    let login = PasswordLogin {
+        username: NAME.to_owned(),
+        password: password.to_owned(),
+        is_token: false,
+    };
+    ScramClient::new(mechanism, login, || Ok("client".to_owned()))
+}
+
+/// `network` sees each message on its way.
+fn log_in(
+    client: &ScramClient,
+    server: &ScramServer,
+    mut network: impl FnMut(&mut [u8]),
+) -> Result<Option<Principal>, SaslError> {
+    let (mut client, mut server) = (client.start("host"), server.start());
+    let (mut challenge, mut accepted) = (Vec::new(), None);
+    while let Some(mut token) = client.step(&challenge, 0)? {
+        network(&mut token);
+        (challenge, accepted) = match server.step(&token, 0)? {
+            ServerStep::Challenge(token) => (token, None),
+            ServerStep::Done { token, principal, .. } => (token, Some(principal)),
+        };
+        network(&mut challenge);
+    }
+    Ok(accepted)
+}
+
+#[test]
+fn only_the_right_password_logs_in_also_after_the_salt_has_changed() {
+    for mechanism in ScramMechanism::ALL {
+        let (right, wrong) = (client(mechanism, "secret"), client(mechanism, "wrong"));
+        for (salt, iterations) in [(b"one", 4096), (b"two", 4096), (b"two", 4097)] {
+            let server = server(mechanism, salt, iterations);
+            assert_eq!(log_in(&right, &server, |_| {}), Ok(Some(Principal::user(NAME))));
+            assert_eq!(
+                log_in(&wrong, &server, |_| {}),
+                Err(invalid(format!("the password of User:{NAME} is wrong")))
+            );
+        }
+    }
+}
+
+#[test]
+fn any_changed_byte_of_any_message_fails_the_login() {
+    let mechanism = ScramMechanism::Sha256;
+    let (client, server) = (client(mechanism, "secret"), server(mechanism, b"one", 4096));
+    let mut total = 0;
+    log_in(&client, &server, |message| total += message.len()).unwrap();
+    for changed in 0..total {
+        let mut positions = 0..;
+        let result = log_in(&client, &server, |message| {
+            for (byte, position) in message.iter_mut().zip(&mut positions) {
+                *byte ^= u8::from(position == changed);
+            }
+        });
+        assert!(result.is_err(), "byte {changed}");
+    }
+}

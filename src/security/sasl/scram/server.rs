@@ -1,0 +1,127 @@
+//! The server's side of a SCRAM login. Pure.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::messages::{ClientFinal, ClientFirst};
+use super::{MIN_ITERATIONS, NonceSource, ScramCredential, ScramMechanism, invalid};
+use crate::security::Principal;
+use crate::security::sasl::mechanism::{SaslError, ServerExchange, ServerMechanism, ServerStep};
+use crate::security::sasl::password::check_authorization_id;
+
+/// A credential, and who a client is that proves to know its password.
+#[derive(Clone)]
+pub struct ScramIdentity {
+    pub credential: Arc<ScramCredential>,
+    pub principal: Principal,
+    pub expires_ms: Option<i64>,
+}
+
+/// The SCRAM users and delegation tokens of the cluster.
+pub trait CredentialStore: Send + Sync {
+    fn user(&self, mechanism: ScramMechanism, name: &str) -> Option<Arc<ScramCredential>>;
+    fn token(&self, mechanism: ScramMechanism, token_id: &str) -> Option<ScramIdentity>;
+}
+
+#[derive(Clone)]
+pub struct ScramServer {
+    mechanism: ScramMechanism,
+    store: Arc<dyn CredentialStore>,
+    new_nonce: NonceSource,
+    challenge: Option<SentChallenge>,
+}
+
+#[derive(Clone)]
+struct SentChallenge {
+    identity: ScramIdentity,
+    nonce: String,
+    first_messages: String,
+}
+
+impl ScramServer {
+    pub fn new(mechanism: ScramMechanism, store: Arc<dyn CredentialStore>, new_nonce: NonceSource) -> Self {
+        Self {
+            mechanism,
+            store,
+            new_nonce,
+            challenge: None,
+        }
+    }
+
+    /// The errors leave out an unknown name, because people type passwords into the wrong field.
+    fn identify(&self, first: &ClientFirst<'_>) -> Result<ScramIdentity, SaslError> {
+        if first.is_token {
+            let token = self.store.token(self.mechanism, &first.username);
+            return token.ok_or_else(|| invalid("the delegation token is unknown"));
+        }
+        let credential = self.store.user(self.mechanism, &first.username);
+        Ok(ScramIdentity {
+            credential: credential.ok_or_else(|| invalid("the user has no credential for this mechanism"))?,
+            principal: Principal::user(first.username.clone()),
+            expires_ms: None,
+        })
+    }
+
+    fn answer_first(&mut self, message: &[u8]) -> Result<ServerStep, SaslError> {
+        let first = ClientFirst::parse(message).ok_or_else(|| invalid("the first message is malformed"))?;
+        let identity = self.identify(&first)?;
+        check_authorization_id(first.authorization_id, &first.username)?;
+        let ScramCredential { salt, iterations, .. } = &*identity.credential;
+        if *iterations < MIN_ITERATIONS {
+            return Err(invalid("the stored credential has too few iterations"));
+        }
+        let nonce = format!("{}{}", first.nonce, (self.new_nonce)()?);
+        let server_first = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
+        self.challenge = Some(SentChallenge {
+            identity,
+            nonce,
+            first_messages: format!("{},{server_first}", first.bare),
+        });
+        Ok(ServerStep::Challenge(server_first.into_bytes()))
+    }
+
+    fn answer_final(&self, challenge: SentChallenge, message: &[u8]) -> Result<ServerStep, SaslError> {
+        let last = ClientFinal::parse(message).ok_or_else(|| invalid("the final message is malformed"))?;
+        if last.nonce != challenge.nonce {
+            return Err(invalid(match last.nonce.ends_with(&challenge.nonce) {
+                true => "the client repeats its nonce as librdkafka before 2.6.1 does, which Kafka 4 refuses",
+                false => "the final message has the wrong nonce",
+            }));
+        }
+        let ScramIdentity {
+            credential,
+            principal,
+            expires_ms,
+        } = challenge.identity;
+        let auth_message = format!("{},{}", challenge.first_messages, last.without_proof);
+        if !self
+            .mechanism
+            .is_valid_proof(&credential, &auth_message, &last.proof)
+        {
+            return Err(invalid(format!("the password of {principal} is wrong")));
+        }
+        let signature = self.mechanism.server_signature(&credential, &auth_message);
+        Ok(ServerStep::Done {
+            token: format!("v={}", STANDARD.encode(signature)).into_bytes(),
+            principal,
+            expires_ms,
+        })
+    }
+}
+
+impl ServerMechanism for ScramServer {
+    fn start(&self) -> Box<dyn ServerExchange> {
+        Box::new(self.clone())
+    }
+}
+
+impl ServerExchange for ScramServer {
+    fn step(&mut self, token: &[u8], _: i64) -> Result<ServerStep, SaslError> {
+        match self.challenge.take() {
+            None => self.answer_first(token),
+            Some(challenge) => self.answer_final(challenge, token),
+        }
+    }
+}

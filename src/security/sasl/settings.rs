@@ -1,0 +1,203 @@
+//! Builds the mechanisms that a listener offers, and the one with which this process logs in to others.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::jaas;
+use super::mechanism::{ClientMechanism, LoginModule, ServerMechanism};
+use super::password::PasswordLogin;
+use super::plain::{PlainClient, PlainServer};
+use super::scram::{CredentialStore, ScramClient, ScramMechanism, ScramServer, random_nonce};
+use crate::config::java_order::sort_as_java_hash_map;
+use crate::config::{ConfigError, ListenerSettings};
+
+const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
+
+#[derive(Clone, Copy)]
+enum MechanismKind {
+    Plain,
+    Scram(ScramMechanism),
+    OAuthBearer,
+    Gssapi,
+}
+
+impl MechanismKind {
+    /// `key` is the setting that names the mechanism.
+    fn parse(key: &str, name: &str) -> Result<Self, ConfigError> {
+        match name {
+            "PLAIN" => Ok(Self::Plain),
+            "OAUTHBEARER" => Ok(Self::OAuthBearer),
+            "GSSAPI" => Ok(Self::Gssapi),
+            _ => ScramMechanism::from_name(name).map(Self::Scram).ok_or_else(|| {
+                ConfigError::invalid(
+                    key,
+                    name,
+                    "the mechanisms are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER and GSSAPI",
+                )
+            }),
+        }
+    }
+
+    /// OAUTHBEARER and GSSAPI judge their classes themselves.
+    fn refuse_foreign_classes(self, settings: &ListenerSettings<'_>) -> Result<(), ConfigError> {
+        let server_handler = match self {
+            Self::Plain => "plain.internals.PlainServerCallbackHandler",
+            Self::Scram(_) => "scram.internals.ScramServerCallbackHandler",
+            Self::OAuthBearer | Self::Gssapi => return Ok(()),
+        };
+        for (key, default) in [
+            ("sasl.server.callback.handler.class", server_handler),
+            (
+                "sasl.client.callback.handler.class",
+                "authenticator.SaslClientCallbackHandler",
+            ),
+            (
+                "sasl.login.callback.handler.class",
+                "authenticator.AbstractLogin$DefaultLoginCallbackHandler",
+            ),
+            ("sasl.login.class", "authenticator.DefaultLogin"),
+        ] {
+            // A key without a mechanism in its name may be meant for another mechanism.
+            let is_kafkas = |name: &str| {
+                name == default || name.starts_with("oauthbearer.") || name.starts_with("kerberos.")
+            };
+            if let Some(class) = settings.text(key).filter(|class| !class.is_empty())
+                && !class
+                    .strip_prefix("org.apache.kafka.common.security.")
+                    .is_some_and(is_kafkas)
+            {
+                return Err(ConfigError::invalid(
+                    &settings.name_in_force(key),
+                    class,
+                    "kavka cannot run Java classes. Remove the key, and keep the users in the JAAS line (PLAIN), \
+                     in the cluster (SCRAM) or at an identity provider (OAUTHBEARER)",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub struct EnabledMechanism {
+    pub name: String,
+    pub server: Arc<dyn ServerMechanism>,
+    /// `connections.max.reauth.ms`, if it is positive.
+    pub max_reauth_ms: Option<i64>,
+}
+
+/// The SASL settings of one listener.
+pub struct SaslServer {
+    /// They are in the order in which Kafka lists them to a client.
+    pub mechanisms: Vec<Arc<EnabledMechanism>>,
+    pub max_receive_size: usize,
+}
+
+impl SaslServer {
+    pub fn new(
+        settings: &ListenerSettings<'_>,
+        store: &Arc<dyn CredentialStore>,
+    ) -> Result<Self, ConfigError> {
+        let key = settings.name_in_force(ENABLED_MECHANISMS);
+        let mut mechanisms: Vec<Arc<EnabledMechanism>> = Vec::new();
+        for name in settings.get::<Vec<String>>(ENABLED_MECHANISMS)? {
+            if mechanisms.iter().any(|mechanism| mechanism.name == name) {
+                continue;
+            }
+            let (kind, settings) = (MechanismKind::parse(&key, &name)?, settings.for_mechanism(&name));
+            kind.refuse_foreign_classes(&settings)?;
+            let modules = modules_of_node(&settings, &key, &name)?;
+            let server: Arc<dyn ServerMechanism> = match kind {
+                MechanismKind::Plain => Arc::new(PlainServer::new(&modules)),
+                MechanismKind::Scram(scram) => Arc::new(ScramServer::new(scram, store.clone(), random_nonce)),
+                MechanismKind::OAuthBearer | MechanismKind::Gssapi => {
+                    return Err(ConfigError::rule(format!("kavka lacks {name}")));
+                }
+            };
+            let max_reauth_ms = Some(settings.get::<i64>("connections.max.reauth.ms")?).filter(|ms| *ms > 0);
+            mechanisms.push(Arc::new(EnabledMechanism {
+                name,
+                server,
+                max_reauth_ms,
+            }));
+        }
+        if mechanisms.is_empty() {
+            return Err(ConfigError::invalid(&key, "[]", "No SASL mechanisms are enabled"));
+        }
+        sort_as_java_hash_map(&mut mechanisms, |mechanism| &mechanism.name);
+        let max_receive_size: i32 = settings.get("sasl.server.max.receive.size")?;
+        // Kafka takes -1 for no limit.
+        Ok(Self {
+            mechanisms,
+            max_receive_size: usize::try_from(max_receive_size).unwrap_or(i32::MAX as usize),
+        })
+    }
+
+    pub fn mechanism(&self, name: &str) -> Option<&Arc<EnabledMechanism>> {
+        self.mechanisms.iter().find(|mechanism| mechanism.name == name)
+    }
+}
+
+/// The mechanism and the credentials with which this process logs in.
+pub struct SaslClient {
+    pub mechanism_name: String,
+    pub mechanism: Arc<dyn ClientMechanism>,
+}
+
+impl SaslClient {
+    /// Reads the settings of a command: `sasl.jaas.config`, or else the entry `KafkaClient` of the JAAS file.
+    pub fn new(settings: &ListenerSettings<'_>, name: &str) -> Result<Self, ConfigError> {
+        let (kind, settings) = (
+            MechanismKind::parse("sasl.mechanism", name)?,
+            settings.for_mechanism(name),
+        );
+        Self::build(kind, name, &settings, &jaas::of_client(&settings)?)
+    }
+
+    /// Reads the settings of a node. `key` is the setting whose value is `name`.
+    pub fn of_node(settings: &ListenerSettings<'_>, key: &str, name: &str) -> Result<Self, ConfigError> {
+        let (kind, settings) = (MechanismKind::parse(key, name)?, settings.for_mechanism(name));
+        Self::build(kind, name, &settings, &modules_of_node(&settings, key, name)?)
+    }
+
+    fn build(
+        kind: MechanismKind,
+        name: &str,
+        settings: &ListenerSettings<'_>,
+        modules: &[LoginModule],
+    ) -> Result<Self, ConfigError> {
+        kind.refuse_foreign_classes(settings)?;
+        let mechanism: Arc<dyn ClientMechanism> = match kind {
+            MechanismKind::Plain => Arc::new(PlainClient::new(PasswordLogin::of(modules))),
+            MechanismKind::Scram(scram) => {
+                Arc::new(ScramClient::new(scram, PasswordLogin::of(modules), random_nonce))
+            }
+            MechanismKind::OAuthBearer | MechanismKind::Gssapi => {
+                return Err(ConfigError::rule(format!("kavka lacks {name}")));
+            }
+        };
+        Ok(Self {
+            mechanism_name: name.to_owned(),
+            mechanism,
+        })
+    }
+}
+
+impl fmt::Debug for SaslClient {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.mechanism_name)
+    }
+}
+
+/// An error names the key that asks for the mechanism, because its default of GSSAPI surprises people.
+fn modules_of_node(
+    settings: &ListenerSettings<'_>,
+    key: &str,
+    name: &str,
+) -> Result<Vec<LoginModule>, ConfigError> {
+    jaas::of_node(settings, name).map_err(|error| {
+        ConfigError::rule(format!(
+            "The listener {} cannot use {name}, which {key} asks for: {error}",
+            settings.listener_name()
+        ))
+    })
+}

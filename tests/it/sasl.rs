@@ -1,0 +1,369 @@
+//! SASL between real processes. `compat-tests/security/logins.py` compares single answers with Kafka's.
+
+use std::io::Write;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use kavka::config::{KafkaConfig, ListenerSettings};
+use kavka::protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kavka::protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use kavka::protocol::messages::{
+    AlterConfigsRequest, AlterUserScramCredentialsRequest, CreateDelegationTokenRequest,
+    DescribeDelegationTokenRequest, MetadataRequest, ProduceRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest,
+};
+use kavka::security::sasl::SaslClient;
+use kavka::security::sasl::scram::ScramMechanism;
+
+use crate::metrics;
+use crate::refused_starts::Refused;
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
+use crate::support::node::{Node, wait_until};
+use crate::support::ports::Port;
+use crate::support::topic;
+
+const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+const SCRAM: &str = "SCRAM-SHA-512";
+const PLAIN_JAAS_KEY: &str = "listener.name.plaintext.plain.sasl.jaas.config";
+/// The broker listener keeps the name that all test nodes give it.
+const PLAIN_LISTENER: [(&str, &str); 4] = [
+    (
+        "listener.security.protocol.map",
+        "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    ),
+    ("inter.broker.listener.name", "PLAINTEXT"),
+    ("sasl.enabled.mechanisms", "PLAIN"),
+    ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
+];
+
+fn login_line(password: &str) -> String {
+    format!("{SCRAM_MODULE} required username=admin password={password};")
+}
+
+fn users_line(password: &str) -> String {
+    format!("{PLAIN_MODULE} required user_admin={password};")
+}
+
+/// Returns `None` if the node refuses this password for the user admin.
+fn log_in(address: SocketAddr, mechanism: &'static str, password: &str) -> Option<Client> {
+    let config = KafkaConfig::development_with(&[("sasl.jaas.config", &login_line(password))]).unwrap();
+    let sasl = SaslClient::new(&ListenerSettings::new(&config, ""), mechanism).unwrap();
+    let (mut client, mut exchange) = (Client::connect(address), sasl.mechanism.start("localhost"));
+    client.call(
+        1,
+        &SaslHandshakeRequest::default().with_mechanism(mechanism.into()),
+    );
+    let mut challenge = bytes::Bytes::new();
+    while let Some(token) = exchange.step(&challenge, 0).unwrap() {
+        let response = client.call(
+            2,
+            &SaslAuthenticateRequest::default().with_auth_bytes(token.into()),
+        );
+        challenge = (response.error_code == 0).then_some(response.auth_bytes)?;
+    }
+    Some(client)
+}
+
+fn plain_node(overrides: &[(&str, &str)]) -> Node {
+    let line = users_line("first-secret");
+    Node::start(&[&PLAIN_LISTENER[..], &[(PLAIN_JAAS_KEY, line.as_str())], overrides].concat())
+}
+
+fn count(metrics_port: &Port, name: &str) -> f64 {
+    metrics::value(
+        &metrics::page(metrics_port.number()),
+        &format!("kafka_server_socket_server_metrics_{name}"),
+    )
+    .unwrap()
+}
+
+/// Three nodes that use SCRAM between them. Only the listener of the test's own client has no SASL.
+fn scram_cluster(overrides: &[(&str, &str)]) -> (Cluster, [Port; 3]) {
+    let roles = [1, 2, 3].map(|id| (id, "broker,controller"));
+    let user = format!("{SCRAM}=[name=admin,password=first-secret]");
+    let mut cluster = Cluster::formatted_with(&roles, overrides, &["--add-scram", &user]);
+    let ports = [1, 2, 3].map(|id| {
+        let (node, port) = (cluster.node(id), Port::free());
+        let listeners = format!(
+            "PLAINTEXT://{},CONTROLLER://{},BROKERS://127.0.0.1:{port}",
+            node.address(),
+            node.controller_address()
+        );
+        node.configure(&[
+            ("listeners", &listeners),
+            ("advertised.listeners", &listeners),
+            (
+                "listener.security.protocol.map",
+                "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT,BROKERS:SASL_PLAINTEXT",
+            ),
+            ("inter.broker.listener.name", "BROKERS"),
+            ("sasl.enabled.mechanisms", SCRAM),
+            ("sasl.mechanism.inter.broker.protocol", SCRAM),
+            ("sasl.mechanism.controller.protocol", SCRAM),
+        ]);
+        set_password(node, "first-secret");
+        port
+    });
+    (cluster, ports)
+}
+
+fn set_password(node: &mut Node, password: &str) {
+    node.configure(&[
+        (
+            "listener.name.controller.scram-sha-512.sasl.jaas.config",
+            &login_line(password),
+        ),
+        (
+            "listener.name.brokers.scram-sha-512.sasl.jaas.config",
+            &login_line(password),
+        ),
+    ]);
+}
+
+#[test]
+fn cluster_on_scram_starts_cold_from_bootstrap_records_log_and_snapshot() {
+    for snapshot_bytes in ["20000000", "1"] {
+        let (cluster, _ports) =
+            scram_cluster(&[("metadata.log.max.record.bytes.between.snapshots", snapshot_bytes)]);
+        let mut cluster = cluster.started();
+        cluster.create_topic("events", &[&[1, 2, 3]], &[("min.insync.replicas", "3")]);
+        cluster.produce("events", 0, "before");
+        let upsertion = ScramCredentialUpsertion::default()
+            .with_name("admin".into())
+            .with_mechanism(2)
+            .with_iterations(4096)
+            .with_salt("salt".into())
+            .with_salted_password(
+                ScramMechanism::Sha512
+                    .salted_password("second-secret", b"salt", 4096)
+                    .into(),
+            );
+        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
+        assert_eq!(cluster.client(1).call(0, &request).results[0].error_code, 0);
+        let addresses = [1, 2, 3].map(|id| cluster.node(id).controller_address());
+        wait_until("all know the new password", || {
+            addresses
+                .iter()
+                .all(|address| log_in(*address, SCRAM, "second-secret").is_some())
+        });
+        for id in 1..=3 {
+            cluster.node(id).kill();
+            set_password(cluster.node(id), "second-secret");
+        }
+
+        // Without a quorum, the password of the bootstrap records must not become valid again.
+        cluster.node(1).start_again();
+        wait_until("the controller listens", || {
+            Client::try_connect(addresses[0]).is_ok()
+        });
+        assert!(log_in(addresses[0], SCRAM, "second-secret").is_some());
+        assert!(log_in(addresses[0], SCRAM, "first-secret").is_none());
+        cluster.node(1).kill();
+
+        let cluster = cluster.started();
+        cluster.wait_for_isr("events", 0, &[1, 2, 3]);
+        cluster.produce("events", 0, "after");
+        assert_eq!(cluster.values("events", 0), ["before", "after"]);
+    }
+}
+
+#[test]
+fn nodes_renew_their_sessions_and_report_a_wrong_password() {
+    let (mut cluster, _ports) = scram_cluster(&[("connections.max.reauth.ms", "4000")]);
+    let metrics_ports = [1, 2, 3].map(|id| {
+        let port = Port::free();
+        cluster
+            .node(id)
+            .configure(&[("kavka.metrics.listener", &format!("127.0.0.1:{port}"))]);
+        port
+    });
+    let mut cluster = cluster.started();
+    cluster.create_topic("events", &[&[1, 2, 3]], &[("min.insync.replicas", "3")]);
+    let total = |name| metrics_ports.iter().map(|port| count(port, name)).sum::<f64>();
+    let logins = total("successful_authentication_total");
+    wait_until(
+        "the connections for heartbeats and metadata have been renewed",
+        || {
+            cluster.produce("events", 0, "value");
+            total("successful_authentication_total") > logins + 4.0
+        },
+    );
+    assert_eq!(total("expired_connections_killed_count"), 0.0);
+    assert!((1..=3).all(|id| !cluster.node(id).output().contains("fencing a broker")));
+
+    let node = cluster.node(3);
+    node.kill();
+    set_password(node, "wrong-secret");
+    node.start_again();
+    wait_until("the failure is logged", || {
+        node.output()
+            .contains("failed: it answered \"Authentication failed")
+    });
+    assert!((1..=3).all(|id| !cluster.node(id).output().contains("-secret")));
+}
+
+#[test]
+fn failed_login_is_delayed_counted_and_logged_without_the_password() {
+    let port = Port::free();
+    let node = plain_node(&[
+        ("connection.failed.authentication.delay.ms", "400"),
+        ("kavka.metrics.listener", &format!("127.0.0.1:{port}")),
+    ]);
+    assert!(log_in(node.address(), "PLAIN", "first-secret").is_some());
+    let began = Instant::now();
+    assert!(log_in(node.address(), "PLAIN", "wrong-secret").is_none());
+    assert!(began.elapsed() >= Duration::from_millis(400));
+    assert_eq!(count(&port, "failed_authentication_total"), 1.0);
+    wait_until("the failure is logged", || {
+        node.output().contains("Invalid username or password")
+    });
+    assert!(!node.output().contains("-secret") && !node.output().contains("does not act on"));
+}
+
+#[test]
+fn reauthentication_between_pipelined_requests_keeps_the_order() {
+    let node = plain_node(&[("connections.max.reauth.ms", "600000")]);
+    let mut client = log_in(node.address(), "PLAIN", "first-secret").unwrap();
+    topic::create(&mut client, "events", 1, &[]);
+    let produce = topic::produce_request("events", 0, -1, topic::batch(None, &["value".to_owned()]));
+    client.send(9, &produce);
+    client.send(1, &SaslHandshakeRequest::default().with_mechanism("PLAIN".into()));
+    client.send(
+        2,
+        &SaslAuthenticateRequest::default().with_auth_bytes("\0admin\0first-secret".into()),
+    );
+    client.send(9, &produce);
+    let offset = |client: &mut Client| {
+        client.receive::<ProduceRequest>(9).responses[0].partition_responses[0].base_offset
+    };
+    assert_eq!(offset(&mut client), 0);
+    assert_eq!(client.receive::<SaslHandshakeRequest>(1).error_code, 0);
+    assert_eq!(
+        client.receive::<SaslAuthenticateRequest>(2).session_lifetime_ms,
+        600_000
+    );
+    assert_eq!(offset(&mut client), 1);
+}
+
+#[test]
+fn unfinished_logins_are_evicted_and_take_no_memory_from_requests() {
+    let node = plain_node(&[
+        ("socket.request.max.bytes", "1000000"),
+        ("queued.max.request.bytes", "1000000"),
+    ]);
+    let mut stalled: Vec<_> = (0..50).map(|_| Client::connect(node.address())).collect();
+    for client in &mut stalled {
+        client.stream().write_all(&500_000_u32.to_be_bytes()).unwrap();
+    }
+    wait_until("a login is evicted", || node.output().contains("evicted"));
+    let mut client = log_in(node.address(), "PLAIN", "first-secret").unwrap();
+    assert_eq!(client.call(12, &MetadataRequest::default()).brokers.len(), 1);
+}
+
+#[test]
+fn expired_tokens_are_swept_and_others_survive_a_restart() {
+    let mut node = plain_node(&[
+        ("delegation.token.secret.key", "key"),
+        ("delegation.token.expiry.check.interval.ms", "20"),
+    ]);
+    let mut client = log_in(node.address(), "PLAIN", "first-secret").unwrap();
+    let [brief, lasting] = [1, -1].map(|ms| {
+        client.call(
+            3,
+            &CreateDelegationTokenRequest::default().with_max_lifetime_ms(ms),
+        )
+    });
+    assert_eq!((brief.error_code, lasting.error_code), (0, 0));
+    node.kill();
+    node.start_again();
+    let mut client = log_in(node.address(), "PLAIN", "first-secret").unwrap();
+    wait_until("only the lasting token is left", || {
+        let response = client.call(3, &DescribeDelegationTokenRequest::default().with_owners(None));
+        response
+            .tokens
+            .iter()
+            .map(|token| &token.hmac)
+            .eq([&lasting.hmac])
+    });
+}
+
+#[test]
+fn stored_jaas_line_wins_over_the_listeners_entry_which_wins_over_kafka_server() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let entries = format!(
+        "KafkaServer {{ {} }};\nplaintext.KafkaServer {{ {} }};",
+        users_line("general"),
+        users_line("listener")
+    );
+    std::fs::write(&file, entries).unwrap();
+    let options = format!(
+        "KAFKA_OPTS=-Djava.security.auth.login.config={}",
+        file.path().display()
+    );
+    let mut node = Node::start_through(vec!["env".to_owned(), options], &PLAIN_LISTENER);
+    assert!(log_in(node.address(), "PLAIN", "general").is_none());
+    let mut client = log_in(node.address(), "PLAIN", "listener").unwrap();
+    let line = AlterableConfig::default()
+        .with_name(PLAIN_JAAS_KEY.into())
+        .with_value(Some(users_line("stored").into()));
+    let broker = AlterConfigsResource::default()
+        .with_resource_type(4)
+        .with_resource_name("1".into())
+        .with_configs(vec![line]);
+    assert_eq!(
+        client
+            .call(2, &AlterConfigsRequest::default().with_resources(vec![broker]))
+            .responses[0]
+            .error_code,
+        0
+    );
+    node.kill();
+    node.start_again();
+    assert!(log_in(node.address(), "PLAIN", "listener").is_none());
+    assert!(log_in(node.address(), "PLAIN", "stored").is_some());
+}
+
+#[test]
+fn settings_that_cannot_work_stop_the_start_and_show_no_password() {
+    let (valid, unquoted) = (users_line("first-secret"), users_line("two word-secret"));
+    for (key, value, expected) in [
+        (PLAIN_JAAS_KEY, unquoted.as_str(), "may lack its quotes"),
+        (
+            PLAIN_JAAS_KEY,
+            "com.example.Ldap required key=a-secret;",
+            "module com.example.Ldap",
+        ),
+        (
+            "listener.name.plaintext.plain.sasl.server.callback.handler.class",
+            "com.example.Users",
+            "com.example.Users",
+        ),
+        ("sasl.login.class", "com.example.Login", "com.example.Login"),
+        (
+            "sasl.enabled.mechanisms",
+            "PLAIN,SCRAM-SHA-256",
+            "scram-sha-256.sasl.jaas.config is not set",
+        ),
+        (
+            "sasl.enabled.mechanisms",
+            "PLAIN,DIGEST-MD5",
+            "the mechanisms are",
+        ),
+        ("sasl.mechanism.inter.broker.protocol", SCRAM, "must be included"),
+    ] {
+        let line = Refused::new(
+            &[
+                &PLAIN_LISTENER[..],
+                &[(PLAIN_JAAS_KEY, valid.as_str()), (key, value)],
+            ]
+            .concat(),
+        )
+        .line();
+        assert!(
+            line.contains(key) && line.contains(expected) && !line.contains("-secret"),
+            "{line}"
+        );
+    }
+}
