@@ -43,7 +43,9 @@ class Client:
             return CLOSED
 
     def versions(self, version: int = 3, software: str = "raw", **fields: Any) -> Any:
-        answer = self.ask("ApiVersions", version, clientSoftwareName=software, clientSoftwareVersion="1", **fields)
+        answer = self.ask(
+            "ApiVersions", version, clientSoftwareName=software, clientSoftwareVersion="1", **fields
+        )
         return answer if answer == CLOSED else answer["errorCode"]
 
     def handshake(self, mechanism: str = "PLAIN", version: int = 1) -> Any:
@@ -58,8 +60,15 @@ class Client:
     def is_served(self) -> bool:
         return bool(self.ask("DescribeCluster", 0) != CLOSED)
 
-    def scram(self, name: str, password: str, bits: int = 256, header: str = "n,,", extensions: str = "",
-              nonce_prefix: str = "") -> Any:
+    def scram(
+        self,
+        name: str,
+        password: str,
+        bits: int = 256,
+        header: str = "n,,",
+        extensions: str = "",
+        nonce_prefix: str = "",
+    ) -> Any:
         """Returns the last answer. Its token is replaced by whether the node's signature is right."""
         digest = f"sha{bits}"
         self.handshake(f"SCRAM-SHA-{bits}")
@@ -76,8 +85,14 @@ class Client:
         signature = hmac.digest(hashlib.new(digest, key).digest(), signed, digest)
         proof = bytes(left ^ right for left, right in zip(key, signature, strict=True))
         answer = self.token(f"{final},p={base64.b64encode(proof).decode()}")
-        expected = b"v=" + base64.b64encode(hmac.digest(hmac.digest(salted, b"Server Key", digest), signed, digest))
-        return {**answer, "authBytes": answer["authBytes"] == expected, "sessionLifetimeMs": answer["sessionLifetimeMs"] > 0}
+        expected = b"v=" + base64.b64encode(
+            hmac.digest(hmac.digest(salted, b"Server Key", digest), signed, digest)
+        )
+        return {
+            **answer,
+            "authBytes": answer["authBytes"] == expected,
+            "sessionLifetimeMs": answer["sessionLifetimeMs"] > 0,
+        }
 
 
 def logged_in(port: int, name: str) -> Client:
@@ -99,7 +114,10 @@ def order_of_requests(ports: Ports) -> Answers:
         "versions first": lambda c: [c.versions(), c.plain("admin"), c.versions()],
         "versions twice": lambda c: [c.versions(), c.versions()],
         "invalid versions, then valid": lambda c: [c.versions(software="-"), c.versions(), c.plain("admin")],
-        "versions of another cluster": lambda c: [c.versions(5, clusterId="other", nodeId=7), c.plain("admin")],
+        "versions of another cluster": lambda c: [
+            c.versions(5, clusterId="other", nodeId=7),
+            c.plain("admin"),
+        ],
         "no login": lambda c: [],
         "token without handshake": lambda c: c.token(good),
         "raw token without handshake": lambda c: c.raw(b"\x60" * 40),
@@ -115,7 +133,11 @@ def order_of_requests(ports: Ports) -> Answers:
         "same user again": lambda c: [c.plain("admin"), c.plain("admin")],
         "other user": lambda c: [c.plain("admin"), c.plain("writer")],
         "wrong password later": lambda c: [c.plain("admin"), c.handshake(), c.token("\0admin\0wrong")],
-        "other mechanism": lambda c: [c.plain("admin"), c.handshake("SCRAM-SHA-256"), c.token("n,,n=admin,r=x")],
+        "other mechanism": lambda c: [
+            c.plain("admin"),
+            c.handshake("SCRAM-SHA-256"),
+            c.token("n,,n=admin,r=x"),
+        ],
     }
     for listener in ("LONG", "ENDLESS"):
         for name, case in cases.items():
@@ -124,8 +146,17 @@ def order_of_requests(ports: Ports) -> Answers:
 
 
 def plain_tokens(ports: Ports) -> Answers:
-    for text in ("", "a\0b", "a\0b\0c\0d\0e\0f", "\0\0x", "\0admin\0", "\0nobody\0x", "\0admin\0admin-secre",
-                 "writer\0admin\0admin-secret", "admin\0admin\0admin-secret"):
+    for text in (
+        "",
+        "a\0b",
+        "a\0b\0c\0d\0e\0f",
+        "\0\0x",
+        "\0admin\0",
+        "\0nobody\0x",
+        "\0admin\0admin-secre",
+        "writer\0admin\0admin-secret",
+        "admin\0admin\0admin-secret",
+    ):
         client = Client(ports["LONG"])
         client.handshake()
         yield repr(text), [client.token(text), client.is_served()]
@@ -140,18 +171,40 @@ def expired_sessions(ports: Ports) -> Answers:
 
 def credential(name: str, mechanism: int = 1, iterations: int = 4096) -> dict[str, Any]:
     salted = hashlib.pbkdf2_hmac("sha512" if mechanism == 2 else "sha256", b"secret", b"salt", iterations)
-    return {"name": name, "mechanism": mechanism, "iterations": iterations, "salt": b"salt", "saltedPassword": salted}
+    return {
+        "name": name,
+        "mechanism": mechanism,
+        "iterations": iterations,
+        "salt": b"salt",
+        "saltedPassword": salted,
+    }
 
 
 def scram_users(ports: Ports) -> Answers:
     port = ports["LONG"]
     admin, reader = logged_in(port, "admin"), logged_in(port, "reader")
     alter = functools.partial(admin.ask, "AlterUserScramCredentials", 0)
-    yield "create", alter(
-        deletions=[{"name": "absent", "mechanism": 1}, {"name": "", "mechanism": 1}, {"name": "odd", "mechanism": 0}],
-        upsertions=[credential("writer"), credential("a=b,c", 2), credential("twice"), credential("twice", 2),
-                    credential("few", 1, 4095), credential("many", 1, 16385), credential("unknown", 3),
-                    credential("absent"), {**credential("empty"), "saltedPassword": b""}])
+    yield (
+        "create",
+        alter(
+            deletions=[
+                {"name": "absent", "mechanism": 1},
+                {"name": "", "mechanism": 1},
+                {"name": "odd", "mechanism": 0},
+            ],
+            upsertions=[
+                credential("writer"),
+                credential("a=b,c", 2),
+                credential("twice"),
+                credential("twice", 2),
+                credential("few", 1, 4095),
+                credential("many", 1, 16385),
+                credential("unknown", 3),
+                credential("absent"),
+                {**credential("empty"), "saltedPassword": b""},
+            ],
+        ),
+    )
     wait_until("the user is known", lambda: Client(port).scram("writer", "secret")["errorCode"] == 0)
     for names in (None, [], ["writer", "nobody", "a=b,c", "a=b,c"]):
         users = names and [{"name": name} for name in names]
@@ -182,8 +235,12 @@ def user(name: str, kind: str = "User") -> dict[str, str]:
 
 def comparable(answer: dict[str, Any]) -> dict[str, Any]:
     """Turns times into hours from now, and a token's id and HMAC into whether they fit each other."""
-    answer = {key: f"in {round((value / 1000 - time.time()) / 3600)} h" if "Timestamp" in key and value > 0 else value
-              for key, value in answer.items()}
+    answer = {
+        key: f"in {round((value / 1000 - time.time()) / 3600)} h"
+        if "Timestamp" in key and value > 0
+        else value
+        for key, value in answer.items()
+    }
     if answer.get("tokenId"):
         fitting = hmac.digest(SECRET_KEY.encode(), answer["tokenId"].encode(), "sha512")
         answer.update(tokenId=len(answer["tokenId"]), hmac=answer["hmac"] == fitting)
@@ -202,7 +259,10 @@ def delegation_tokens(ports: Ports) -> Answers:
     token = writer.ask("CreateDelegationToken", 1, renewers=[user("reader")], maxLifetimeMs=10 * hour)
     yield "create", [comparable(foreign), comparable(token)]
     name, password, extension = token["tokenId"], base64.b64encode(token["hmac"]).decode(), ",tokenauth=true"
-    wait_until("the token is known", lambda: Client(port).scram(name, password, extensions=extension)["errorCode"] == 0)
+    wait_until(
+        "the token is known",
+        lambda: Client(port).scram(name, password, extensions=extension)["errorCode"] == 0,
+    )
     holder = Client(port)
     yield "login", holder.scram(name, password, 512, extensions=extension)
     yield "login without tokenauth", Client(port).scram(name, password)
@@ -217,22 +277,45 @@ def delegation_tokens(ports: Ports) -> Answers:
         yield f"describe by {who}", comparable(client.ask("DescribeDelegationToken", 2, owners=None))
     for who, client in clients.items():
         for which, code in (("own", token["hmac"]), ("foreign", foreign["hmac"]), ("unknown", b"x")):
-            yield f"change {which} token by {who}", [
-                comparable(client.ask("RenewDelegationToken", 2, hmac=code, renewPeriodMs=30 * hour)),
-                comparable(client.ask("ExpireDelegationToken", 1, hmac=code, expiryTimePeriodMs=30 * hour))]
-    yield "remove", comparable(writer.ask("ExpireDelegationToken", 2, hmac=token["hmac"], expiryTimePeriodMs=-1))
-    wait_until("the token is gone", lambda: Client(port).scram(name, password, extensions=extension)["errorCode"] != 0)
+            yield (
+                f"change {which} token by {who}",
+                [
+                    comparable(client.ask("RenewDelegationToken", 2, hmac=code, renewPeriodMs=30 * hour)),
+                    comparable(
+                        client.ask("ExpireDelegationToken", 1, hmac=code, expiryTimePeriodMs=30 * hour)
+                    ),
+                ],
+            )
+    yield (
+        "remove",
+        comparable(writer.ask("ExpireDelegationToken", 2, hmac=token["hmac"], expiryTimePeriodMs=-1)),
+    )
+    wait_until(
+        "the token is gone",
+        lambda: Client(port).scram(name, password, extensions=extension)["errorCode"] != 0,
+    )
     brief = writer.ask("CreateDelegationToken", 3, maxLifetimeMs=1)
-    wait_until("the token has expired", lambda: writer.ask("RenewDelegationToken", 2, hmac=brief["hmac"])["errorCode"] == 66)
-    yield "expire an expired token", writer.ask("ExpireDelegationToken", 2, hmac=brief["hmac"], expiryTimePeriodMs=hour)
-    wait_until("the broker knows the token", lambda: brief["tokenId"] in str(writer.ask("DescribeDelegationToken", 3, owners=None)))
+    wait_until(
+        "the token has expired",
+        lambda: writer.ask("RenewDelegationToken", 2, hmac=brief["hmac"])["errorCode"] == 66,
+    )
+    yield (
+        "expire an expired token",
+        writer.ask("ExpireDelegationToken", 2, hmac=brief["hmac"], expiryTimePeriodMs=hour),
+    )
+    wait_until(
+        "the broker knows the token",
+        lambda: brief["tokenId"] in str(writer.ask("DescribeDelegationToken", 3, owners=None)),
+    )
     late = Client(port)
     answer = late.scram(brief["tokenId"], base64.b64encode(brief["hmac"]).decode(), extensions=extension)
     yield "login with an expired token", [answer, late.is_served()]
 
 
 def main() -> None:
-    cluster = SecuredNode(KIND, {**AUTHORIZER, "delegation.token.secret.key": SECRET_KEY, "sasl.server.max.receive.size": 2000})
+    cluster = SecuredNode(
+        KIND, {**AUTHORIZER, "delegation.token.secret.key": SECRET_KEY, "sasl.server.max.receive.size": 2000}
+    )
     users = plain("admin", "writer", "reader")
     cluster.listen("ENDLESS", "SASL_PLAINTEXT", users)
     cluster.listen("LONG", "SASL_PLAINTEXT", scram(), users, {"plain.connections.max.reauth.ms": 3_600_000})
