@@ -319,6 +319,7 @@ fn check_node_change(
         proposed.insert(name, changed.map_err(|error| invalid_config(error.to_string()))?);
     }
     dynamic_config::validate_change(&broker.current_config.load(), &proposed, for_one_broker)
+        .and_then(|changed| broker.tls.validate(&changed))
         .map_err(|error| invalid_request(dynamic_config::message_of(&error)))
 }
 

@@ -25,6 +25,7 @@ use crate::raft::RaftClient;
 use crate::replica::{ProducerIdManager, ReplicaManager};
 use crate::security::Principal;
 use crate::security::acl::Authorizer;
+use crate::security::tls::NodeTls;
 use crate::telemetry::log_limiter::LogLimiter;
 
 /// The services of the node. A node of the controller role alone has them too, but they stay empty.
@@ -35,6 +36,7 @@ pub struct Broker {
     pub config: Arc<KafkaConfig>,
     /// The configuration with the dynamic configs of the metadata log applied.
     pub current_config: Arc<CurrentConfig>,
+    pub tls: Arc<NodeTls>,
     pub clock: Arc<dyn Clock>,
     pub metadata: MetadataCache,
     /// `None` if every request is allowed.

@@ -4,16 +4,15 @@
 //! it.
 
 use std::io;
-use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::{Address, ClientError, codec};
+use super::{Address, ClientError, Connector, codec};
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::protocol::{ErrorCode, Request, StrBytes};
+use crate::security::Socket;
 
 const SIZE_PREFIX_BYTES: usize = 4;
 /// Most responses arrive with one read of this size.
@@ -27,7 +26,7 @@ const API_VERSIONS_VERSIONS: [i16; 2] = [4, 3];
 pub(super) struct Connection {
     address: Address,
     client_id: StrBytes,
-    stream: TcpStream,
+    stream: Socket,
     /// Its memory is used again once the caller has dropped the previous response.
     received: BytesMut,
     correlation_id: i32,
@@ -37,12 +36,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(
-        address: &Address,
-        client_id: StrBytes,
-        timeout: Duration,
-    ) -> Result<Self, ClientError> {
-        let stream = tokio::time::timeout(timeout, connect(address))
+    pub(super) async fn open(address: &Address, connector: &Connector) -> Result<Self, ClientError> {
+        let stream = tokio::time::timeout(connector.connect_timeout, connect(address, connector))
             .await
             .unwrap_or_else(|elapsed| Err(elapsed.into()))
             .map_err(|source| ClientError::Connect {
@@ -51,14 +46,21 @@ impl Connection {
             })?;
         let mut connection = Self {
             address: address.clone(),
-            client_id,
+            client_id: connector.client_id.clone(),
             stream,
             received: BytesMut::new(),
             correlation_id: 0,
             api_versions: ApiVersionsResponse::default(),
             renewal: None,
         };
-        connection.api_versions = connection.ask_for_api_versions().await?;
+        connection.api_versions = match connection.ask_for_api_versions().await {
+            // With TLS 1.3, a client learns only now that its certificate was refused.
+            Err(ClientError::Disconnected { address, source }) if connection.stream.is_tls() => {
+                let source = handshake_failed(source);
+                return Err(ClientError::Connect { address, source });
+            }
+            result => result?,
+        };
         Ok(connection)
     }
 
@@ -138,7 +140,7 @@ impl Connection {
 
     /// Waits until this idle connection is no longer usable.
     pub(super) async fn closed(&self) {
-        let _ = self.stream.peek(&mut [0]).await;
+        while self.stream.readable().await.is_ok() && self.is_usable() {}
     }
 
     pub(super) fn needs_renewal(&self) -> bool {
@@ -157,7 +159,12 @@ impl Connection {
     }
 }
 
-async fn connect(address: &Address) -> io::Result<TcpStream> {
+/// The error's kind is dropped. A node that breaks a handshake off is alive, and must not be taken for gone.
+fn handshake_failed(error: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("the TLS handshake failed: {error}"))
+}
+
+async fn connect(address: &Address, connector: &Connector) -> io::Result<Socket> {
     let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
     // While nobody listens on a local port of the ephemeral range, Linux may connect a socket to itself.
     if stream.local_addr()? == stream.peer_addr()? {
@@ -165,5 +172,11 @@ async fn connect(address: &Address) -> io::Result<TcpStream> {
     }
     stream.set_nodelay(true)?;
     socket2::SockRef::from(&stream).set_keepalive(true)?;
-    Ok(stream)
+    let mut socket = Socket::from(stream);
+    if let Some(tls) = &connector.tls {
+        Box::pin(tls.connect(&mut socket, &address.host))
+            .await
+            .map_err(handshake_failed)?;
+    }
+    Ok(socket)
 }

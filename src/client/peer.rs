@@ -10,13 +10,15 @@ use super::{Address, ClientError, sasl};
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::{Request, StrBytes};
 use crate::security::sasl::SaslClient;
+use crate::security::tls::TlsClient;
 
 /// The settings with which this node connects to others.
 #[derive(Debug, Clone)]
 pub struct Connector {
-    client_id: StrBytes,
+    pub(super) client_id: StrBytes,
     /// `socket.connection.setup.timeout.ms`
-    connect_timeout: Duration,
+    pub(super) connect_timeout: Duration,
+    pub(super) tls: Option<Arc<TlsClient>>,
     sasl: Option<Arc<ArcSwap<SaslClient>>>,
 }
 
@@ -26,6 +28,7 @@ impl Connector {
             client_id: StrBytes::from_string(client_id.into()),
             connect_timeout,
             sasl: None,
+            tls: None,
         }
     }
 
@@ -34,6 +37,11 @@ impl Connector {
             client_id: StrBytes::from_string(client_id.into()),
             ..self.clone()
         }
+    }
+
+    pub fn with_tls(mut self, tls: Arc<TlsClient>) -> Self {
+        self.tls = Some(tls);
+        self
     }
 
     pub fn with_sasl(self, client: Option<SaslClient>) -> Self {
@@ -128,12 +136,7 @@ impl Peer {
     }
 
     async fn connect(&self) -> Result<Connection, ClientError> {
-        let mut connection = Connection::open(
-            &self.address,
-            self.connector.client_id.clone(),
-            self.connector.connect_timeout,
-        )
-        .await?;
+        let mut connection = Connection::open(&self.address, &self.connector).await?;
         if let Some(client) = &self.connector.sasl {
             connection.renewal = sasl::log_in(&mut connection, &self.address, &client.load_full()).await?;
         }

@@ -68,7 +68,7 @@ pub fn validate_change(
     current: &KafkaConfig,
     proposed: &BTreeMap<String, String>,
     for_one_broker: bool,
-) -> Result<(), ConfigError> {
+) -> Result<KafkaConfig, ConfigError> {
     refuse_names(proposed, is_read_only, "Cannot update these configs dynamically")?;
     refuse_names(
         proposed,
@@ -94,8 +94,9 @@ pub fn validate_change(
     let changed = match for_one_broker {
         true => current.with_dynamic(current.dynamic_default(), proposed),
         false => current.with_dynamic(proposed, current.dynamic_broker()),
-    };
-    check_reconfiguration(current, &changed?)
+    }?;
+    check_reconfiguration(current, &changed)?;
+    Ok(changed)
 }
 
 fn refuse_names(

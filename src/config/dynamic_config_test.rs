@@ -19,7 +19,9 @@ fn one_broker(entries: &[(&str, &str)]) -> Result<(), String> {
 
 fn change(entries: &[(&str, &str)], for_one_broker: bool) -> Result<(), String> {
     let config = KafkaConfig::development_defaults().unwrap();
-    validate_change(&config, &settings(entries), for_one_broker).map_err(|error| message_of(&error))
+    validate_change(&config, &settings(entries), for_one_broker)
+        .map(drop)
+        .map_err(|error| message_of(&error))
 }
 
 fn refused(message: &str) -> Result<(), String> {
@@ -257,7 +259,7 @@ fn key_that_needs_a_later_one_stays_beside_a_bad_value() {
 }
 
 #[test]
-fn protocol_that_is_not_served_is_left_out_alone() {
+fn changed_protocol_of_a_listener_is_left_out_alone() {
     const KEY: &str = "listener.security.protocol.map";
     let file = KafkaConfig::development_defaults().unwrap();
     let own = settings(&[

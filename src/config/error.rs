@@ -30,6 +30,9 @@ pub enum ConfigError {
         reason: &'static str,
         expected: &'static str,
     },
+    /// A key store or trust store cannot be used. A client is told `exception`, which says less, as by Kafka.
+    #[error("{message}")]
+    KeyStore { message: String, exception: String },
     #[error("Cannot read {}: {reason}", path.display())]
     File { path: PathBuf, reason: String },
     #[error("{}:{line}: {message}", path.display())]

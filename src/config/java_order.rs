@@ -18,7 +18,7 @@ pub fn sort_as_java_hash_map<T>(entries: &mut [T], name: impl Fn(&T) -> &str) {
 }
 
 /// `String.hashCode`.
-fn java_hash(text: &str) -> u32 {
+pub fn java_hash(text: &str) -> u32 {
     text.encode_utf16().fold(0_u32, |hash, unit| {
         hash.wrapping_mul(31).wrapping_add(u32::from(unit))
     })

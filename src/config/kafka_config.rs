@@ -317,11 +317,22 @@ impl KafkaConfig {
         dynamic_default: &BTreeMap<String, String>,
         dynamic_broker: &BTreeMap<String, String>,
     ) -> Result<Self, ConfigError> {
-        Self::from_sources(Sources {
+        let changed = Self::from_sources(Sources {
             file: self.sources.file.clone(),
             dynamic_default: dynamic_default.clone(),
             dynamic_broker: dynamic_broker.clone(),
-        })
+        })?;
+        // The configuration must not claim a protocol that the listener does not speak.
+        let bound = self.listeners.iter().map(|endpoint| &*endpoint.listener_name);
+        for name in bound.chain([self.controller_listener_name()]) {
+            let protocol = changed.listener_security_protocol_map.get(name);
+            if protocol.is_some() && protocol != self.listener_security_protocol_map.get(name) {
+                return Err(ConfigError::rule(format!(
+                    "Security protocol cannot be updated for existing listener ListenerName({name})"
+                )));
+            }
+        }
+        Ok(changed)
     }
 
     fn from_sources(sources: Sources) -> Result<Self, ConfigError> {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::definition::{ConfigDefinition, ConfigKey, topic_synonym};
 use super::listeners::LISTENER_LIMITS;
-use super::{ConfigError, KafkaConfig, SecurityProtocol, authorizer_config, properties, value};
+use super::{ConfigError, KafkaConfig, authorizer_config, properties, value};
 
 /// Keys whose values change what kavka does.
 pub const ACTED_ON: &[&str] = &[
@@ -78,6 +78,25 @@ pub const ACTED_ON: &[&str] = &[
     "max.connection.creation.rate",
     "quota.window.num",
     "quota.window.size.seconds",
+    // TLS
+    "ssl.allow.dn.changes",
+    "ssl.allow.san.changes",
+    "ssl.cipher.suites",
+    "ssl.client.auth",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.password",
+    "ssl.keystore.certificate.chain",
+    "ssl.keystore.key",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.principal.mapping.rules",
+    "ssl.protocol",
+    "ssl.truststore.certificates",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
     // Logs
     "compression.gzip.level",
     "compression.lz4.level",
@@ -237,11 +256,6 @@ pub const REFUSED: &[RefusedKey] = &[
         &[],
         "principals, and so permissions, would be others",
     ),
-    refused(
-        "ssl.client.auth",
-        &["none"],
-        "clients without a certificate would be let in",
-    ),
     refused("ssl.engine.factory.class", &[], "TLS would be made otherwise"),
     refused(
         "security.providers",
@@ -315,8 +329,7 @@ fn is_sasl_key(name: &str) -> bool {
 
 pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError> {
     authorizer_config::check(config)?;
-    refuse_unsupported_in(config.file_properties())?;
-    refuse_unsupported_listeners(config)
+    refuse_unsupported_in(config.file_properties())
 }
 
 /// Checks the keys of a file or of a dynamic change.
@@ -332,28 +345,6 @@ pub(crate) fn refuse_unsupported_in(properties: &BTreeMap<String, String>) -> Re
                 value: text.clone(),
                 reason: refused.reason,
                 expected,
-            });
-        }
-    }
-    Ok(())
-}
-
-fn refuse_unsupported_listeners(config: &KafkaConfig) -> Result<(), ConfigError> {
-    // A broker reaches controllers by the protocol of their listener, whether or not it binds it.
-    let controllers = config
-        .listener_security_protocol_map
-        .get_key_value(config.controller_listener_name());
-    let bound = config
-        .listeners
-        .iter()
-        .map(|endpoint| (&endpoint.listener_name, &endpoint.security_protocol));
-    for (name, protocol) in bound.chain(controllers) {
-        if matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl) {
-            return Err(ConfigError::Unsupported {
-                key: "listeners".to_owned(),
-                value: name.clone(),
-                reason: "connections would be neither encrypted nor authenticated",
-                expected: "only listeners whose protocol is PLAINTEXT can be served so far",
             });
         }
     }
@@ -412,6 +403,7 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
             Some(key) if key.name == name && ACTED_ON.contains(&key.name) => {}
             Some(key) if LISTENER_LIMITS.contains(&key.name) => {}
             Some(key) if is_sasl_key(key.name) && ACTED_ON.contains(&key.name) => {}
+            Some(key) if key.name.starts_with("ssl.") && ACTED_ON.contains(&key.name) => {}
             Some(key) if key.default.is_some_and(|default| default == text.trim()) => {}
             Some(key) if REFUSED.iter().any(|refused| refused.key == key.name) => {}
             Some(_) => neglected.push(name.as_str()),

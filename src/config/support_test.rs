@@ -23,8 +23,6 @@ fn every_named_key_is_in_the_table_and_in_one_list() {
 fn key_that_weakens_when_neglected_refuses_to_start() {
     for (key, text) in [
         ("authorizer.class.name", "com.example.Authorizer"),
-        ("ssl.client.auth", "required"),
-        ("listener.name.plaintext.ssl.client.auth", "required"),
         ("config.providers", "file"),
         ("remote.log.storage.system.enable", "true"),
         ("client.quota.callback.class", "a.B"),
@@ -56,40 +54,12 @@ fn limit_of_a_listener_must_be_a_count() {
 fn harmless_values_of_refused_keys_start() {
     for (key, text) in [
         ("authorizer.class.name", ""),
-        ("ssl.client.auth", "none"),
         ("metric.reporters", ""),
         ("metric.reporters", "org.apache.kafka.common.metrics.JmxReporter"),
         ("remote.log.storage.system.enable", "FALSE"),
     ] {
         assert!(load(&[(key, text)]).is_ok(), "{key}={text}");
     }
-}
-
-#[test]
-fn listener_that_is_not_plaintext_refuses_to_start() {
-    for protocol in ["SSL", "SASL_SSL"] {
-        let listeners = format!("{protocol}://localhost:9092,CONTROLLER://localhost:9093");
-        let map = "CONTROLLER:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
-        let message = load(&[
-            ("listeners", &listeners),
-            ("listener.security.protocol.map", map),
-            ("inter.broker.listener.name", protocol),
-        ])
-        .unwrap_err();
-        assert!(
-            message.contains("neither encrypted nor authenticated"),
-            "{message}"
-        );
-    }
-    let message = load(&[(
-        "listener.security.protocol.map",
-        "CONTROLLER:SSL,PLAINTEXT:PLAINTEXT",
-    )])
-    .unwrap_err();
-    assert!(
-        message.contains("Invalid value CONTROLLER for configuration listeners"),
-        "{message}"
-    );
 }
 
 #[test]

@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -29,6 +28,8 @@ use super::{Handling, RequestHandler};
 use crate::api::reply::{BoxFuture, EncodeError};
 use crate::api::{Answer, ConnectionContext, RequestError, ResponseFrame};
 use crate::quota::Mute;
+use crate::security::Socket;
+use crate::security::tls::{HandshakeError, ListenerTls};
 
 /// While this many answers are pending, no further request is read.
 pub const PENDING_ANSWERS_MAX: usize = 128;
@@ -55,6 +56,8 @@ pub enum ConnectionEnd {
     SessionExpired,
     #[error("the node shuts down")]
     Shutdown,
+    #[error("the TLS handshake failed: {0}")]
+    Handshake(Box<HandshakeError>),
     #[error(transparent)]
     Frame(FrameError),
     #[error(transparent)]
@@ -76,7 +79,9 @@ impl ConnectionEnd {
             Self::Login(_) | Self::SessionExpired => true,
             Self::Request(_) | Self::Encode(_) | Self::Evicted | Self::Panicked => true,
             Self::PeerClosed | Self::Idle | Self::Shutdown | Self::Write(_) => false,
-            Self::Frame(FrameError::Io(_)) => false,
+            // This kind stands for a bad TLS record.
+            Self::Frame(FrameError::Io(error)) => error.kind() == io::ErrorKind::InvalidData,
+            Self::Handshake(error) => !matches!(**error, HandshakeError::Io(_)),
         }
     }
 
@@ -88,7 +93,7 @@ impl ConnectionEnd {
             Self::Login(_) | Self::SessionExpired => true,
             // No answer may follow a lost one, and a broken socket takes none.
             Self::Encode(_) | Self::Write(_) | Self::Frame(FrameError::Io(_)) => false,
-            Self::Idle | Self::Evicted => false,
+            Self::Idle | Self::Evicted | Self::Handshake(_) => false,
         }
     }
 }
@@ -110,7 +115,8 @@ impl PendingAnswer {
 
 pub struct ServedConnection {
     pub context: Arc<ConnectionContext>,
-    pub stream: TcpStream,
+    pub stream: Socket,
+    pub tls: Option<Arc<ListenerTls>>,
     pub reader: FrameReader,
     /// Counts the bytes read and written, for the idle timeout.
     pub bytes_moved: Arc<AtomicU64>,
@@ -175,6 +181,9 @@ impl ServedConnection {
         activity: &Activity,
         pending: &mut VecDeque<PendingAnswer>,
     ) -> Result<(), ConnectionEnd> {
+        if let Some(tls) = self.tls.take() {
+            Box::pin(self.handshake(&tls)).await?;
+        }
         self.log_in(None).await?;
         // One future serves all requests, so that a request does not touch the shared channel.
         let mut shutdown = self.shutdown.clone();

@@ -7,12 +7,12 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use tokio::net::TcpStream;
+use bytes::{Buf, Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::buffer_pool::{BufferPool, POOLED_FROM, SLACK};
 use super::connection_quota::RequestBytes;
+use crate::security::Socket;
 
 /// The size of a read through the stack.
 const SMALL_READ: usize = 4096;
@@ -33,7 +33,7 @@ pub enum FrameError {
 /// Names the protocol whose first four bytes were read as this size, so that nobody raises the limit for it.
 fn other_protocol(size: i32) -> &'static str {
     match &size.to_be_bytes() {
-        [0x16, 0x03, ..] => "; the client speaks TLS, but this listener is PLAINTEXT",
+        [0x16, 0x03, ..] => "; the client speaks TLS, but this listener does not",
         b"GET " | b"HEAD" | b"POST" | b"PUT " | b"OPTI" | b"DELE" | b"PRI " => {
             "; the client speaks HTTP, but this is a Kafka listener"
         }
@@ -193,13 +193,12 @@ impl FrameBuffer {
 
     /// Reads once without waiting. With `may_expect`, a buffer of the last frame's size is used before the
     /// size of the next is known.
-    fn read(&mut self, stream: &TcpStream, may_expect: bool) -> io::Result<usize> {
+    fn read(&mut self, stream: &Socket, may_expect: bool) -> io::Result<usize> {
         let Some(partial) = &mut self.partial else {
             let expected = SIZE_PREFIX + self.last_size.min(FIRST_RESERVE);
             if may_expect && expected > SMALL_READ && self.ahead.is_empty() {
                 self.ahead = self.buffers.take(expected);
-                let mut limited = BufMut::limit(&mut self.ahead, expected);
-                let result = stream.try_read_buf(&mut limited);
+                let result = stream.try_read_buf(&mut self.ahead, expected);
                 if self.ahead.is_empty() {
                     self.release_read_ahead();
                 }
@@ -215,8 +214,7 @@ impl FrameBuffer {
             partial.buffer.reserve(missing);
         }
         // The buffer may have spare room, but the bytes after this frame must stay in the socket.
-        let mut limited = BufMut::limit(&mut partial.buffer, missing);
-        stream.try_read_buf(&mut limited)
+        stream.try_read_buf(&mut partial.buffer, missing)
     }
 }
 
@@ -245,7 +243,7 @@ impl FrameReader {
     /// is charged to `held`. Cancel-safe.
     pub async fn next(
         &mut self,
-        stream: &TcpStream,
+        stream: &Socket,
         held: &mut RequestBytes,
     ) -> Result<Option<Frame>, FrameError> {
         loop {
@@ -266,7 +264,7 @@ impl FrameReader {
     }
 
     /// Waits between two frames for the size of the next. Returns `None` when the peer has closed.
-    pub(super) async fn next_size(&mut self, stream: &TcpStream) -> Result<Option<usize>, FrameError> {
+    pub(super) async fn next_size(&mut self, stream: &Socket) -> Result<Option<usize>, FrameError> {
         loop {
             if let Some(size) = self.buffer.next_size()? {
                 return Ok(Some(size));
@@ -291,7 +289,7 @@ impl FrameReader {
     }
 
     /// Like [`Self::next`], but never waits. Errors and the end of the stream are left for `next` to report.
-    pub fn next_if_arrived(&mut self, stream: &TcpStream, held: &mut RequestBytes) -> Option<Frame> {
+    pub fn next_if_arrived(&mut self, stream: &Socket, held: &mut RequestBytes) -> Option<Frame> {
         let frame = self.take_if_arrived(stream);
         if frame.is_none() {
             self.count_partial(held);
@@ -299,7 +297,7 @@ impl FrameReader {
         frame
     }
 
-    fn take_if_arrived(&mut self, stream: &TcpStream) -> Option<Frame> {
+    fn take_if_arrived(&mut self, stream: &Socket) -> Option<Frame> {
         if self.memory.free.is_some() {
             return None;
         }
@@ -322,7 +320,7 @@ impl FrameReader {
     }
 
     /// Returns `None` if nothing has arrived.
-    fn read(&mut self, stream: &TcpStream) -> Result<Option<usize>, FrameError> {
+    fn read(&mut self, stream: &Socket) -> Result<Option<usize>, FrameError> {
         match self.buffer.read(stream, self.memory.free.is_none()) {
             Ok(count) => {
                 self.bytes_moved.fetch_add(count as u64, Ordering::Relaxed);

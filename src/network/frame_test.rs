@@ -89,7 +89,7 @@ fn pattern(number: usize, size: usize) -> Vec<u8> {
 async fn reader_of(
     sent: Vec<Vec<u8>>,
     chunk: usize,
-) -> (FrameReader, TcpStream, RequestBytes, std::thread::JoinHandle<()>) {
+) -> (FrameReader, Socket, RequestBytes, std::thread::JoinHandle<()>) {
     use super::super::connection_quota::ConnectionQuota;
     use std::io::Write;
 
@@ -110,7 +110,7 @@ async fn reader_of(
     let quota = ConnectionQuota::new(i32::MAX, i32::MAX, "", 10, usize::MAX).unwrap();
     let slot = quota.admit(peer.ip(), false).await.unwrap();
     let reader = FrameReader::new(usize::MAX, RequestMemory::new(-1));
-    (reader, stream, slot.request_bytes(), writer)
+    (reader, stream.into(), slot.request_bytes(), writer)
 }
 
 #[tokio::test]

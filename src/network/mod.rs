@@ -5,6 +5,7 @@
 //!   accept_limits     limits new connections, and those of one listener (changed by `connection_limits`)
 //!   connection_quota  limits connections and request memory (with `descriptors` and `memory`)
 //!   connection        one task for each connection: frame -> handler -> answer
+//!     tls_handshake   comes first on a listener with TLS
 //!     login           authenticates the client by SASL
 //!     frame           reads a request (with `buffer_pool`)
 //!     sendfile        writes a response (with `cold_read`)
@@ -26,6 +27,7 @@ pub mod memory;
 pub mod request_metrics;
 pub mod sendfile;
 pub mod socket_server;
+mod tls_handshake;
 
 use std::io;
 use std::sync::Arc;

@@ -2,9 +2,9 @@
 //!
 //! All pieces but the last are sent with MSG_MORE; otherwise TCP_NODELAY would give a header its own packet.
 //! One call sends at most a megabyte, so that the worker can serve others in between. A file that does not
-//! support sendfile is copied.
+//! support sendfile is copied. So are the files of a TLS connection, unless the kernel encrypts it.
 
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -16,12 +16,17 @@ use tokio::net::TcpStream;
 use super::cold_read::load_into_page_cache;
 use crate::api::{ResponseFrame, ResponsePart};
 use crate::io::disk::FileSlice;
+use crate::security::Socket;
+use crate::security::tls::RecordWriter;
 
 /// The most buffers in one sendmsg call.
 const PIECES_MAX: usize = 64;
 const COPY_BUFFER: usize = 64 * 1024;
 /// Up to this size, copying an answer and sending it by one call is cheaper than sendfile.
 const GATHERED_MAX: usize = 8 * 1024;
+/// The kernel is asked to encrypt once a connection sends a file range of this size. Other connections would
+/// gain nothing, and a producer's must not end because an older kernel cannot replace its key.
+const KERNEL_TLS_FROM: usize = 64 * 1024;
 
 /// A socket that counts the bytes sent, so that a slow reader is not taken for idle.
 #[derive(Clone, Copy)]
@@ -41,8 +46,65 @@ impl CountingSocket<'_> {
 
 /// Writes all of `frame`; adds to `bytes_moved` what the socket has taken.
 pub async fn write_frame(
+    socket: &Socket,
+    mut frame: ResponseFrame,
+    bytes_moved: &AtomicU64,
+) -> io::Result<()> {
+    let stream = socket.tcp();
+    let Some(session) = socket.session() else {
+        return write_plaintext(stream, &frame, bytes_moved).await;
+    };
+    session.begin_message(stream, frame.len()).await?;
+    let is_large_file =
+        |part: &ResponsePart| matches!(part, ResponsePart::File(slice) if slice.length >= KERNEL_TLS_FROM);
+    if frame.parts.iter().any(is_large_file) {
+        session.offer_to_kernel(stream);
+    }
+    if session.is_encrypted_by_kernel() {
+        // After MSG_MORE, the kernel would hold a record back for ever if only empty parts followed.
+        frame.parts.retain(|part| !part.is_empty());
+        write_plaintext(stream, &frame, bytes_moved).await?;
+    } else {
+        write_records(RecordWriter::new(stream, session, Some(bytes_moved)), &frame).await?;
+    }
+    session.end_message();
+    Ok(())
+}
+
+async fn write_records(mut writer: RecordWriter<'_>, frame: &ResponseFrame) -> io::Result<()> {
+    for part in &frame.parts {
+        match part {
+            ResponsePart::Bytes(bytes) => writer.write(bytes).await?,
+            ResponsePart::File(slice) => encrypt_slice(&mut writer, slice).await?,
+        }
+    }
+    writer.finish().await
+}
+
+async fn encrypt_slice(writer: &mut RecordWriter<'_>, slice: &FileSlice) -> io::Result<()> {
+    let (mut position, end) = (slice.position, slice.position + slice.length as u64);
+    let mut ready_to = position;
+    while position < end {
+        if position >= ready_to {
+            ready_to = load_into_page_cache(slice, position, (end - position) as usize).await?;
+        }
+        let read = |places: &mut [IoSliceMut<'_>]| match slice.file.as_file() {
+            Some(file) => Ok(rustix::io::preadv(file, places, position)?),
+            None => slice.file.read_at(&mut places[0], position),
+        };
+        let count = writer.fill((ready_to - position) as usize, read).await?;
+        slice.guard.check()?;
+        if count == 0 {
+            return Err(file_too_short(slice));
+        }
+        position += count as u64;
+    }
+    Ok(())
+}
+
+async fn write_plaintext(
     stream: &TcpStream,
-    frame: ResponseFrame,
+    frame: &ResponseFrame,
     bytes_moved: &AtomicU64,
 ) -> io::Result<()> {
     let socket = CountingSocket { stream, bytes_moved };

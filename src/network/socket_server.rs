@@ -26,6 +26,7 @@ use super::{ConnectionLimits, NetworkError, RequestHandler};
 use crate::api::{ConnectionContext, ListenerScope, Principal};
 use crate::config::{Endpoint, KafkaConfig};
 use crate::io::clock::Clock;
+use crate::security::tls::ListenerTls;
 
 /// How long an accept loop rests after the process ran out of descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -104,6 +105,7 @@ pub struct BoundListener {
     scope: ListenerScope,
     listener: TcpListener,
     local: SocketAddr,
+    pub tls: Option<Arc<ListenerTls>>,
 }
 
 impl BoundListener {
@@ -124,6 +126,7 @@ impl BoundListener {
             scope,
             listener,
             local,
+            tls: None,
         })
     }
 
@@ -297,6 +300,7 @@ impl SocketServer {
                 listener,
                 listener_name: Arc::from(bound.endpoint.listener_name.as_str()),
                 scope: bound.scope,
+                tls: bound.tls,
                 sasl: bound.sasl,
                 is_privileged,
                 is_protected: is_privileged && !is_only,
@@ -332,6 +336,7 @@ struct Acceptor {
     listener: tokio::net::TcpListener,
     listener_name: Arc<str>,
     scope: ListenerScope,
+    tls: Option<Arc<ListenerTls>>,
     sasl: Option<Arc<ListenerLogin>>,
     is_privileged: bool,
     is_protected: bool,
@@ -450,7 +455,8 @@ impl Acceptor {
                 heartbeats: Default::default(),
                 is_follower: Default::default(),
             }),
-            stream,
+            stream: stream.into(),
+            tls: self.tls.clone(),
             bytes_moved: reader.bytes_moved(),
             reader,
             request_bytes: slot.request_bytes(),

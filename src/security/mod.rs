@@ -1,7 +1,11 @@
 //! SECURITY: who a client is, what it may do, and how the bytes between two sockets are encrypted.
 
 pub mod acl;
+pub mod java_regex;
 mod principal;
 pub mod sasl;
+mod socket;
+pub mod tls;
 
 pub use principal::Principal;
+pub use socket::Socket;

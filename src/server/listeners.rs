@@ -31,6 +31,7 @@ impl NodeListeners {
         let bind = |scope| {
             move |endpoint: &Endpoint| {
                 let mut bound = BoundListener::bind(endpoint, scope, network)?;
+                bound.tls = security.tls.listener(&endpoint.listener_name);
                 bound.sasl = security.sasl.of_listener(&endpoint.listener_name);
                 Ok::<_, ServerError>(bound)
             }

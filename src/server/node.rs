@@ -20,8 +20,8 @@ use super::{NodeEnvironment, ServerError, cluster_checks, millis, registration, 
 use crate::api::{Broker, InProcessController, Router};
 use crate::client::LocalController;
 use crate::config::authorizer_config;
-use crate::metadata::BrokerLifecycleManager;
 use crate::metadata::heartbeat_channel::HeartbeatChannel;
+use crate::metadata::{BrokerLifecycleManager, MetadataPublisher};
 use crate::metrics::{MetricsServer, Registry};
 use crate::network::{NetworkConfig, SocketServer, login};
 use crate::replica::ClusterLinks;
@@ -96,9 +96,11 @@ impl Node {
             self.start_broker().await?;
             &self.listeners.advertised_broker
         } else {
-            self.plane
-                .loader
-                .install_publishers(vec![self.dynamic_config(), self.quotas()]);
+            self.plane.loader.install_publishers(vec![
+                self.dynamic_config(),
+                self.tls_publisher(),
+                self.quotas(),
+            ]);
             &self.listeners.advertised_controller
         };
         let (config, replicas) = (self.broker.current_config.load(), &self.broker.replica_manager);
@@ -158,6 +160,7 @@ impl Node {
         // The configuration comes first, because the other publishers act by it.
         plane.loader.install_publishers(vec![
             self.dynamic_config(),
+            self.tls_publisher(),
             self.quotas(),
             broker.replica_manager.clone(),
             broker.group_coordinator.clone(),
@@ -165,6 +168,7 @@ impl Node {
             Arc::new(lifecycle.clone()),
         ]);
         broker.replica_manager.wait_until_started().await?;
+        broker.tls.check_started()?;
         let security = &self.environment.security;
         security
             .sasl
@@ -240,6 +244,12 @@ impl Node {
             quotas: self.broker.quotas.clone(),
             connection_limits: self.sockets.connection_limits(),
         })
+    }
+
+    fn tls_publisher(&self) -> Arc<dyn MetadataPublisher> {
+        self.environment
+            .security
+            .tls_publisher(self.broker.current_config.clone())
     }
 
     fn metrics_registry(&self) -> Registry {

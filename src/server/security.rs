@@ -1,29 +1,82 @@
 //! Reads the security settings before anything is opened, so that a mistake in them stops the start at once.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::millis;
 use super::sasl::{self, NodeSasl};
+use super::{ServerError, millis};
 use crate::client::Connector;
-use crate::config::{ConfigError, KafkaConfig};
+use crate::config::{CurrentConfig, KafkaConfig};
 use crate::io::clock::Clock;
+use crate::log::meta_properties::CLUSTER_METADATA_DIR_NAME;
+use crate::metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
+use crate::raft::QUORUM_STATE_FILE_NAME;
+use crate::security::tls::NodeTls;
 
 pub(super) struct NodeSecurity {
+    pub tls: Arc<NodeTls>,
+    pub sasl: NodeSasl,
     pub to_brokers: Connector,
     pub to_controllers: Connector,
-    pub sasl: NodeSasl,
 }
 
 impl NodeSecurity {
-    pub fn new(config: &KafkaConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
-        let connector = Connector::new(
-            config.node_id.to_string(),
-            millis(config.socket_connection_setup_timeout_ms),
-        );
+    pub(super) fn new(config: &KafkaConfig, clock: &Arc<dyn Clock>) -> Result<Self, ServerError> {
+        let metadata_log = config.metadata_log_dir.join(CLUSTER_METADATA_DIR_NAME);
+        let has_run_before = metadata_log.join(QUORUM_STATE_FILE_NAME).exists();
+        let tls = Arc::new(NodeTls::new(config, has_run_before)?);
+        tls.watch_files()
+            .map_err(ServerError::system("watch its key stores"))?;
         Ok(Self {
             sasl: NodeSasl::new(config, clock)?,
-            to_brokers: connector.clone().with_sasl(sasl::client_to_brokers(config)?),
-            to_controllers: connector.with_sasl(sasl::client_to_controllers(config)?),
+            to_brokers: connector(config, &config.inter_broker_listener_name, &tls)
+                .with_sasl(sasl::client_to_brokers(config)?),
+            to_controllers: connector(config, config.controller_listener_name(), &tls)
+                .with_sasl(sasl::client_to_controllers(config)?),
+            tls,
         })
+    }
+
+    /// It must be installed after the publisher that updates `current`.
+    pub(super) fn tls_publisher(&self, current: Arc<CurrentConfig>) -> Arc<dyn MetadataPublisher> {
+        Arc::new(TlsPublisher {
+            tls: self.tls.clone(),
+            current,
+            is_start: AtomicBool::new(true),
+        })
+    }
+}
+
+/// A node connects to a listener of another node with its own settings for that listener.
+fn connector(config: &KafkaConfig, listener_name: &str, tls: &NodeTls) -> Connector {
+    let connector = Connector::new(
+        config.node_id.to_string(),
+        millis(config.socket_connection_setup_timeout_ms),
+    );
+    match tls.listener(listener_name) {
+        Some(listener) => connector.with_tls(listener.client()),
+        None => connector,
+    }
+}
+
+struct TlsPublisher {
+    tls: Arc<NodeTls>,
+    current: Arc<CurrentConfig>,
+    is_start: AtomicBool,
+}
+
+impl MetadataPublisher for TlsPublisher {
+    fn name(&self) -> &'static str {
+        "TlsPublisher"
+    }
+
+    fn on_metadata_update(&self, delta: &MetadataDelta, _image: &Arc<MetadataImage>) {
+        let is_start = self.is_start.swap(false, Ordering::Relaxed);
+        if delta
+            .changed_configs()
+            .contains(&ConfigResource::broker(self.current.file().node_id))
+        {
+            self.tls.reconfigure(&self.current.load(), is_start);
+        }
     }
 }

@@ -62,6 +62,7 @@ pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPl
         cluster_id: storage.identities.cluster_id.clone(),
         config: config.clone(),
         current_config,
+        tls: node.security.tls.clone(),
         clock: clock.clone(),
         metadata: cache,
         authorizer: Authorizer::from_config(config).map(Arc::new),

@@ -31,3 +31,4 @@ mod sasl;
 mod support;
 mod takeover;
 mod tidy;
+mod tls;

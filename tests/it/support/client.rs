@@ -12,6 +12,7 @@ use super::node::PATIENCE;
 /// A connection to a node.
 pub struct Client {
     stream: TcpStream,
+    tls: Option<rustls::ClientConnection>,
     correlation_id: i32,
 }
 
@@ -22,6 +23,7 @@ impl Client {
         stream.set_nodelay(true).unwrap();
         Client {
             stream,
+            tls: None,
             correlation_id: 0,
         }
     }
@@ -33,15 +35,40 @@ impl Client {
         stream.set_nodelay(true)?;
         Ok(Client {
             stream,
+            tls: None,
             correlation_id: 0,
         })
+    }
+
+    /// The handshake is made with the first request.
+    pub fn with_tls(mut self, config: std::sync::Arc<rustls::ClientConfig>) -> Client {
+        self.tls = Some(rustls::ClientConnection::new(config, "127.0.0.1".try_into().unwrap()).unwrap());
+        self
+    }
+
+    pub fn tls(&mut self) -> &mut rustls::ClientConnection {
+        self.tls.as_mut().unwrap()
+    }
+
+    fn write_all(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(tls, &mut self.stream).write_all(bytes),
+            None => self.stream.write_all(bytes),
+        }
+    }
+
+    fn read_exact(&mut self, buffer: &mut [u8]) -> std::io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(tls, &mut self.stream).read_exact(buffer),
+            None => self.stream.read_exact(buffer),
+        }
     }
 
     /// Like `call`, but `None` when the connection ends before the response.
     pub fn try_call<R: Request>(&mut self, version: i16, request: &R) -> Option<R::Response> {
         self.correlation_id += 1;
         let frame = encode_request(version, self.correlation_id, request);
-        self.stream.write_all(&frame).ok()?;
+        self.write_all(&frame).ok()?;
         let frame = self.try_receive_frame()?;
         Some(decode_response::<R>(version, self.correlation_id, frame))
     }
@@ -61,7 +88,7 @@ impl Client {
     pub fn send<R: Request>(&mut self, version: i16, request: &R) {
         self.correlation_id += 1;
         let frame = encode_request(version, self.correlation_id, request);
-        self.stream.write_all(&frame).unwrap();
+        self.write_all(&frame).unwrap();
     }
 
     /// Receives the response of an earlier `send`.
@@ -86,11 +113,11 @@ impl Client {
     /// One frame, or `None` when the peer closed the connection.
     pub fn try_receive_frame(&mut self) -> Option<Bytes> {
         let mut length = [0; 4];
-        if self.stream.read_exact(&mut length).is_err() {
+        if self.read_exact(&mut length).is_err() {
             return None;
         }
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        self.stream.read_exact(&mut frame).ok()?;
+        self.read_exact(&mut frame).ok()?;
         Some(Bytes::from(frame))
     }
 }

@@ -1,0 +1,106 @@
+//! The socket under listeners and under connections to other nodes. It carries plaintext or TLS.
+
+use std::io;
+
+use bytes::{Buf, BufMut, BytesMut};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+use super::tls::{RecordWriter, TlsSession};
+
+#[derive(Debug)]
+pub struct Socket {
+    tcp: TcpStream,
+    session: Option<Box<TlsSession>>,
+}
+
+impl From<TcpStream> for Socket {
+    fn from(tcp: TcpStream) -> Self {
+        Self { tcp, session: None }
+    }
+}
+
+impl Socket {
+    /// Bytes that are written here bypass TLS, unless the kernel encrypts them.
+    pub fn tcp(&self) -> &TcpStream {
+        &self.tcp
+    }
+
+    pub fn is_tls(&self) -> bool {
+        self.session.is_some()
+    }
+
+    pub fn session(&self) -> Option<&TlsSession> {
+        self.session.as_deref()
+    }
+
+    pub(super) fn start_session(&mut self, session: TlsSession) {
+        self.session = Some(Box::new(session));
+    }
+
+    /// The read that follows may still find nothing. Cancel-safe.
+    pub async fn readable(&self) -> io::Result<()> {
+        match &self.session {
+            Some(session) if session.has_unread() => Ok(()),
+            _ => self.tcp.readable().await,
+        }
+    }
+
+    pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        match &self.session {
+            None => self.tcp.try_read(buffer),
+            Some(session) => session.try_read(&self.tcp, buffer),
+        }
+    }
+
+    /// Appends at most `limit` bytes to `buffer`, which must have spare room.
+    pub fn try_read_buf(&self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
+        match &self.session {
+            None => self.tcp.try_read_buf(&mut buffer.limit(limit)),
+            Some(session) => session.try_read_buf(&self.tcp, buffer, limit),
+        }
+    }
+
+    /// Waits for bytes and appends them to `buffer`, which must have spare room. Cancel-safe.
+    pub async fn read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
+        if !self.is_tls() {
+            return tokio::io::AsyncReadExt::read_buf(&mut self.tcp, buffer).await;
+        }
+        loop {
+            self.readable().await?;
+            match self.try_read_buf(buffer, usize::MAX) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                result => return result,
+            }
+        }
+    }
+
+    pub async fn write_all_buf(&mut self, bytes: &mut impl Buf) -> io::Result<()> {
+        let Some(session) = &self.session else {
+            return self.tcp.write_all_buf(bytes).await;
+        };
+        session.begin_message(&self.tcp, bytes.remaining()).await?;
+        if session.is_encrypted_by_kernel() {
+            self.tcp.write_all_buf(bytes).await?;
+        } else {
+            let mut writer = RecordWriter::new(&self.tcp, session, None);
+            while bytes.has_remaining() {
+                let chunk = bytes.chunk();
+                let length = chunk.len();
+                writer.write(chunk).await?;
+                bytes.advance(length);
+            }
+            writer.finish().await?;
+        }
+        session.end_message();
+        Ok(())
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        if let Some(session) = &self.session {
+            session.send_last_alert(&self.tcp);
+        }
+    }
+}

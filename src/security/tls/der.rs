@@ -1,0 +1,52 @@
+//! Takes DER apart where the exact bytes of an element are needed, and puts small values together. Pure.
+
+use x509_parser::asn1_rs::{Any, FromDer};
+use x509_parser::certificate::X509Certificate;
+
+pub(super) const INTEGER: u8 = 0x02;
+pub(super) const OCTET_STRING: u8 = 0x04;
+pub(super) const SEQUENCE: u8 = 0x30;
+
+#[derive(Clone, Copy)]
+pub(super) struct DerElement<'a> {
+    pub tag: u8,
+    pub content: &'a [u8],
+    /// The tag, the length and the content.
+    pub encoded: &'a [u8],
+}
+
+/// Returns the elements of a SEQUENCE or SET.
+pub(super) fn children(encoded: &[u8]) -> Option<Vec<DerElement<'_>>> {
+    let mut rest = Any::from_der(encoded).ok()?.1.data;
+    let mut elements = Vec::new();
+    while let Some(&tag) = rest.first() {
+        let (behind, element) = Any::from_der(rest).ok()?;
+        elements.push(DerElement {
+            tag,
+            content: element.data,
+            encoded: &rest[..rest.len() - behind.len()],
+        });
+        rest = behind;
+    }
+    Some(elements)
+}
+
+/// Returns the first `N` elements of a SEQUENCE.
+pub(super) fn fields<const N: usize>(encoded: &[u8]) -> Option<[DerElement<'_>; N]> {
+    children(encoded)?.first_chunk().copied()
+}
+
+pub(super) fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let content = parts.concat();
+    let length = content.len().to_be_bytes();
+    let digits = &length[content.len().leading_zeros() as usize / 8..];
+    match content.len() {
+        short @ ..0x80 => [&[tag, short as u8][..], &content].concat(),
+        _ => [&[tag, 0x80 | digits.len() as u8][..], digits, &content].concat(),
+    }
+}
+
+pub(super) fn certificate(encoded: &[u8]) -> Option<X509Certificate<'_>> {
+    let (rest, certificate) = X509Certificate::from_der(encoded).ok()?;
+    rest.is_empty().then_some(certificate)
+}

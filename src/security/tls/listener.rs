@@ -1,0 +1,278 @@
+//! The TLS of one listener, for the connections that it accepts and for those that are made to it elsewhere.
+//!
+//! New stores apply to new connections. Stores that fail a check never replace those in force.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use rustls::{ClientConfig, ServerConfig};
+
+use super::distinguished_name::rfc2253;
+use super::handshake::{self, HandshakeError};
+use super::options::{ClientAuth, TlsOptions};
+use super::principal_mapper::PrincipalMapper;
+use super::replacement::ReplacementRules;
+use super::store::{FileStamps, StoreSettings, Stores};
+use super::trust;
+use crate::config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
+use crate::security::{Principal, Socket};
+
+/// Files that were refused are tried again after this many looks, because a certificate may become valid.
+const LOOKS_BETWEEN_RETRIES: u64 = 60;
+
+/// Makes TLS connections to other nodes.
+pub struct TlsClient {
+    config: ArcSwap<ClientConfig>,
+}
+
+impl fmt::Debug for TlsClient {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("TlsClient").finish_non_exhaustive()
+    }
+}
+
+impl TlsClient {
+    /// Returns a client whose stores are read once.
+    pub fn new(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+        let stores = StoreSettings::new(settings)?.load(true)?;
+        let config = TlsOptions::new(settings, false)?.client_config(&stores)?;
+        Ok(Self {
+            config: config.into(),
+        })
+    }
+
+    pub fn config(&self) -> Arc<ClientConfig> {
+        self.config.load_full()
+    }
+
+    pub async fn connect(&self, socket: &mut Socket, host: &str) -> Result<(), HandshakeError> {
+        let session = handshake::connect(socket.tcp(), self.config(), host).await?;
+        socket.start_session(session);
+        Ok(())
+    }
+}
+
+struct ListenerState {
+    options: TlsOptions,
+    stores: Stores,
+    /// The latest settings, even if their stores were refused.
+    settings: StoreSettings,
+    /// The state of the files when they were last read, and when they were last looked at.
+    stamps_read: FileStamps,
+    stamps_seen: FileStamps,
+    /// While the latest stores are refused, this counts the looks at their files.
+    looks_since_refusal: Option<u64>,
+    /// The reason why no stores are in force yet. Until there are, each handshake fails.
+    start_failure: Option<ConfigError>,
+}
+
+pub struct ListenerTls {
+    pub(super) name: String,
+    has_sasl: bool,
+    is_bound: bool,
+    is_inter_broker: bool,
+    /// This node connects to the listener of this name on other nodes.
+    is_outbound: bool,
+    mapper: PrincipalMapper,
+    rules: ReplacementRules,
+    /// `connection.failed.authentication.delay.ms`
+    pub failure_delay: Duration,
+    server: ArcSwap<ServerConfig>,
+    client: Arc<TlsClient>,
+    /// No connection takes this lock, so it may be held while files are read.
+    state: Mutex<ListenerState>,
+}
+
+impl fmt::Debug for ListenerTls {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "ListenerTls({})", self.name)
+    }
+}
+
+impl ListenerTls {
+    /// If the stores cannot be used, [`Self::check_started`] tells why.
+    pub(super) fn new(config: &KafkaConfig, name: &str) -> Result<Self, ConfigError> {
+        const RULES: &str = "ssl.principal.mapping.rules";
+        let settings = ListenerSettings::new(config, name);
+        let has_sasl = config.listener_security_protocol_map.get(name) == Some(&SecurityProtocol::SaslSsl);
+        let is_inter_broker = config.is_broker() && name == config.inter_broker_listener_name;
+        let (options, stores) = (TlsOptions::new(&settings, has_sasl)?, Stores::trusting_nobody());
+        let rules: String = settings.get(RULES)?;
+        let delay_ms: i32 = settings.get("connection.failed.authentication.delay.ms")?;
+        let listener = Self {
+            name: name.to_owned(),
+            has_sasl,
+            is_bound: config
+                .listeners
+                .iter()
+                .any(|endpoint| endpoint.listener_name == name),
+            is_inter_broker,
+            is_outbound: is_inter_broker || name == config.controller_listener_name(),
+            mapper: PrincipalMapper::new(&rules)
+                .map_err(|error| ConfigError::invalid(&settings.name_in_force(RULES), &rules, error))?,
+            rules: ReplacementRules::new(&settings)?,
+            failure_delay: Duration::from_millis(delay_ms.unsigned_abs().into()),
+            server: options.server_config(&stores)?.into(),
+            client: Arc::new(TlsClient {
+                config: options.client_config(&stores)?.into(),
+            }),
+            state: Mutex::new(ListenerState {
+                options,
+                stores,
+                settings: StoreSettings::new(&settings)?,
+                stamps_read: FileStamps::default(),
+                stamps_seen: FileStamps::default(),
+                looks_since_refusal: None,
+                start_failure: None,
+            }),
+        };
+        let mut state = listener.state.lock();
+        state.start_failure = listener.reload(&mut state, true).err();
+        drop(state);
+        Ok(listener)
+    }
+
+    pub(super) fn check_started(&self) -> Result<(), ConfigError> {
+        self.state.lock().start_failure.clone().map_or(Ok(()), Err)
+    }
+
+    /// The client follows each change of this listener's stores.
+    pub fn client(&self) -> Arc<TlsClient> {
+        self.client.clone()
+    }
+
+    /// Makes the handshake, and returns who the client is. With SASL, only the login says that.
+    pub async fn accept(&self, socket: &mut Socket) -> Result<Principal, HandshakeError> {
+        let (session, certificate) = handshake::accept(socket.tcp(), self.server.load_full()).await?;
+        socket.start_session(session);
+        let Some(certificate) = certificate.filter(|_| !self.has_sasl) else {
+            return Ok(Principal::anonymous());
+        };
+        let subject = rfc2253(trust::parse(&certificate).map_err(rustls::Error::from)?.subject());
+        self.mapper
+            .map(&subject)
+            .map(Principal::user)
+            .ok_or(HandshakeError::NoPrincipal(subject))
+    }
+
+    /// Checks that the stores that `config` names could replace those in force.
+    pub(super) fn validate(&self, config: &KafkaConfig) -> Result<(), ConfigError> {
+        let settings = ListenerSettings::new(config, &self.name);
+        TlsOptions::new(&settings, self.has_sasl)?;
+        let settings = StoreSettings::new(&settings)?;
+        let state = self.state.lock();
+        match settings == state.settings {
+            true => Ok(()),
+            false => self.load_checked(&state, &settings, false).map(drop),
+        }
+    }
+
+    /// Applies dynamic configs. As in Kafka, only the stores change after the start.
+    pub(super) fn reconfigure(&self, config: &KafkaConfig, is_start: bool) -> Result<(), ConfigError> {
+        let settings = ListenerSettings::new(config, &self.name);
+        let options = TlsOptions::new(&settings, self.has_sasl)?;
+        let settings = StoreSettings::new(&settings)?;
+        let mut state = self.state.lock();
+        if options != state.options && is_start {
+            state.options = options;
+            self.publish(&state.options, &state.stores)?;
+        } else if options != state.options {
+            tracing::warn!(
+                listener = self.name,
+                "TLS settings other than the stores change with the next restart"
+            );
+        }
+        let is_current = settings == state.settings && settings.stamps() == state.stamps_read;
+        if is_current && state.looks_since_refusal.is_none() {
+            return Ok(());
+        }
+        state.settings = settings;
+        self.reload(&mut state, is_start)
+    }
+
+    /// Reads files that have changed and then stayed the same for two looks, so that their writer is done.
+    pub(super) fn look_at_files(&self) -> Result<(), ConfigError> {
+        let mut state = self.state.lock();
+        let stamps = state.settings.stamps();
+        let is_settled = std::mem::replace(&mut state.stamps_seen, stamps) == stamps;
+        state.looks_since_refusal = state.looks_since_refusal.map(|looks| looks + 1);
+        let is_due = stamps != state.stamps_read || state.looks_since_refusal >= Some(LOOKS_BETWEEN_RETRIES);
+        match is_settled && is_due && state.start_failure.is_none() {
+            true => self.reload(&mut state, false),
+            false => Ok(()),
+        }
+    }
+
+    fn reload(&self, state: &mut ListenerState, is_start: bool) -> Result<(), ConfigError> {
+        state.stamps_read = state.settings.stamps();
+        state.looks_since_refusal = Some(0);
+        let stores = self.load_checked(state, &state.settings, is_start)?;
+        self.publish(&state.options, &stores)?;
+        for warning in state.options.warnings.iter().chain(&stores.warnings) {
+            tracing::warn!(listener = self.name, "{warning}");
+        }
+        if self.is_bound && stores.keys.is_empty() {
+            tracing::warn!(
+                listener = self.name,
+                "no client can connect, because ssl.keystore.location is not set"
+            );
+        }
+        if !is_start {
+            tracing::info!(
+                listener = self.name,
+                "new connections use the new key store and trust store"
+            );
+        }
+        (state.stores, state.looks_since_refusal, state.start_failure) = (stores, None, None);
+        Ok(())
+    }
+
+    fn publish(&self, options: &TlsOptions, stores: &Stores) -> Result<(), ConfigError> {
+        self.server.store(options.server_config(stores)?);
+        self.client.config.store(options.client_config(stores)?);
+        Ok(())
+    }
+
+    fn load_checked(
+        &self,
+        state: &ListenerState,
+        settings: &StoreSettings,
+        is_start: bool,
+    ) -> Result<Stores, ConfigError> {
+        let (options, old) = (&state.options, &state.stores);
+        let new = settings.load(self.is_outbound || options.client_auth != ClientAuth::None)?;
+        if !is_start {
+            self.rules.check(old, &new)?;
+        }
+        if self.is_inter_broker {
+            self.rehearse(options, &new, &new)?;
+            // Other brokers still have the old stores. But an expired certificate must be replaceable.
+            if !is_start && self.rehearse(options, old, old).is_ok() {
+                self.rehearse(options, old, &new)?;
+                self.rehearse(options, &new, old)?;
+            }
+        }
+        Ok(new)
+    }
+
+    fn rehearse(&self, options: &TlsOptions, client: &Stores, server: &Stores) -> Result<(), ConfigError> {
+        let mut options = options.clone();
+        options.checks_host = false;
+        let reason = match handshake::rehearse(options.client_config(client)?, options.server_config(server)?)
+        {
+            Ok(()) => return Ok(()),
+            Err(_) if server.keys.is_empty() => "ssl.keystore.location is not set".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let message = format!(
+            "Brokers could not connect to each other with the ssl.keystore and ssl.truststore settings of the \
+             listener {}: {reason}",
+            self.name
+        );
+        let exception = format!("javax.net.ssl.SSLHandshakeException: {reason}");
+        Err(ConfigError::KeyStore { message, exception })
+    }
+}

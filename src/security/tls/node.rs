@@ -1,0 +1,117 @@
+//! The TLS of all listeners that a node binds or connects to.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::ListenerTls;
+use crate::config::{ConfigError, KafkaConfig, SecurityProtocol};
+
+const FILE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub struct NodeTls {
+    listeners: Vec<Arc<ListenerTls>>,
+}
+
+impl NodeTls {
+    /// If the node `may_have_stored_configs`, those may name better stores than the file does. Bad stores
+    /// of a broker's listener are then left for [`Self::check_started`].
+    pub fn new(config: &KafkaConfig, may_have_stored_configs: bool) -> Result<Self, ConfigError> {
+        let bound = config
+            .listeners
+            .iter()
+            .map(|endpoint| endpoint.listener_name.as_str());
+        let names: BTreeSet<&str> = bound.chain([config.controller_listener_name()]).collect();
+        let mut listeners = Vec::new();
+        for name in names {
+            let protocol = config.listener_security_protocol_map.get(name);
+            if !matches!(protocol, Some(SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)) {
+                continue;
+            }
+            let listener = ListenerTls::new(config, name)?;
+            let is_of_broker = config
+                .broker_listeners()
+                .any(|endpoint| endpoint.listener_name == name);
+            match listener.check_started() {
+                Err(error) if may_have_stored_configs && is_of_broker => {
+                    tracing::warn!(
+                        "the node will stop unless its dynamic configs name other stores: {error}"
+                    );
+                }
+                started => started?,
+            }
+            listeners.push(Arc::new(listener));
+        }
+        Ok(Self { listeners })
+    }
+
+    /// Returns `None` if the listener has no TLS.
+    pub fn listener(&self, name: &str) -> Option<Arc<ListenerTls>> {
+        self.listeners
+            .iter()
+            .find(|listener| listener.name == name)
+            .cloned()
+    }
+
+    pub fn check_started(&self) -> Result<(), ConfigError> {
+        self.listeners
+            .iter()
+            .try_for_each(|listener| listener.check_started())
+    }
+
+    /// Checks the configuration that a dynamic change would lead to. The error's text is sent to the client.
+    pub fn validate(&self, changed: &KafkaConfig) -> Result<(), ConfigError> {
+        const EXCEPTION: &str = "org.apache.kafka.common.config.ConfigException";
+        let validated = self
+            .listeners
+            .iter()
+            .try_for_each(|listener| listener.validate(changed));
+        validated.map_err(|error| {
+            tracing::warn!("a change of TLS settings was refused: {error}");
+            let cause = match error {
+                ConfigError::KeyStore { exception, .. } => exception,
+                error => format!("{EXCEPTION}: {error}"),
+            };
+            ConfigError::rule(format!(
+                "Invalid value {EXCEPTION}: Validation of dynamic config update of SSLFactory failed: \
+                 {cause} for configuration Invalid dynamic configuration"
+            ))
+        })
+    }
+
+    /// The configs that were stored before the start need not be compatible with those of the file.
+    pub fn reconfigure(&self, config: &KafkaConfig, is_start: bool) {
+        self.change_each(|listener| listener.reconfigure(config, is_start));
+    }
+
+    /// Starts a thread that reads changed stores until this value is dropped. A node without TLS has none.
+    pub fn watch_files(self: &Arc<Self>) -> io::Result<()> {
+        if self.listeners.is_empty() {
+            return Ok(());
+        }
+        let node = Arc::downgrade(self);
+        let watch = move || {
+            while let Some(node) = node.upgrade() {
+                node.change_each(ListenerTls::look_at_files);
+                std::thread::sleep(FILE_LOOK_INTERVAL);
+            }
+        };
+        std::thread::Builder::new()
+            .name("kavka-tls-files".to_owned())
+            .spawn(watch)
+            .map(drop)
+    }
+
+    fn change_each(&self, change: impl Fn(&ListenerTls) -> Result<(), ConfigError>) {
+        for listener in &self.listeners {
+            if let Err(error) = change(listener) {
+                tracing::error!(
+                    listener = listener.name,
+                    "the key store and trust store stay as they were: {error}"
+                );
+            }
+        }
+    }
+}

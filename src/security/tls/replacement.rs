@@ -1,0 +1,106 @@
+//! Kafka's rules for replacing the stores of a running listener (`SslFactory`). The texts are Kafka's.
+
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+
+use super::der;
+use super::distinguished_name::{canonical, rfc2253};
+use super::host_name::{address_of, alternative_names};
+use super::store::Stores;
+use crate::config::java_order::java_hash;
+use crate::config::{ConfigError, ListenerSettings};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ReplacementRules {
+    allows_dn_changes: bool,
+    allows_san_changes: bool,
+}
+
+impl ReplacementRules {
+    pub(super) fn new(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+        Ok(Self {
+            allows_dn_changes: settings.get("ssl.allow.dn.changes")?,
+            allows_san_changes: settings.get("ssl.allow.san.changes")?,
+        })
+    }
+
+    pub(super) fn check(self, old: &Stores, new: &Stores) -> Result<(), ConfigError> {
+        let refusal = match (old.keys.is_empty(), new.keys.is_empty()) {
+            (true, false) => {
+                "Cannot add SSL keystore to an existing listener for which no keystore was configured."
+            }
+            (false, true) => {
+                "Cannot remove the SSL keystore from an existing listener for which a keystore was configured."
+            }
+            _ if old.anchors.is_none() && new.anchors.is_some() => {
+                "Cannot add SSL truststore to an existing listener for which no truststore was configured."
+            }
+            _ if self.allows_dn_changes && self.allows_san_changes => return Ok(()),
+            _ => return self.check_entries(&entries(old), &entries(new)),
+        };
+        Err(ConfigError::rule(refusal))
+    }
+
+    fn check_entries(self, old: &[NamedEntry<'_>], new: &[NamedEntry<'_>]) -> Result<(), ConfigError> {
+        if old.len() != new.len() {
+            return Err(ConfigError::rule(format!(
+                "Keystore entries do not match, existing store contains {} entries, new store contains {} entries",
+                old.len(),
+                new.len()
+            )));
+        }
+        for ((old_alias, old), (new_alias, new)) in old.iter().zip(new) {
+            let mismatch = |what: &str, old: String, new: String| {
+                Err(ConfigError::rule(format!(
+                    "Keystore {what} not match:  existing={{alias={old_alias}, {old}}}, new={{alias={new_alias}, {new}}}"
+                )))
+            };
+            if !self.allows_dn_changes && canonical(old.subject()) != canonical(new.subject()) {
+                return mismatch("DistinguishedName does", subject_text(old), subject_text(new));
+            }
+            let (old, new) = (alternative_name_texts(old), alternative_name_texts(new));
+            if !self.allows_san_changes && !old.iter().all(|name| new.contains(name)) {
+                let text = |names: Vec<String>| format!("SAN=[{}]", names.join(", "));
+                return mismatch("SubjectAltNames do", text(old), text(new));
+            }
+        }
+        Ok(())
+    }
+}
+
+type NamedEntry<'a> = (&'a str, X509Certificate<'a>);
+
+fn entries(stores: &Stores) -> Vec<NamedEntry<'_>> {
+    let entries = stores.key_store_entries.iter();
+    entries
+        .filter_map(|(alias, encoded)| Some((alias.as_str(), der::certificate(encoded)?)))
+        .collect()
+}
+
+fn subject_text(certificate: &X509Certificate<'_>) -> String {
+    format!("DN={}", rfc2253(certificate.subject()).replace(',', ", "))
+}
+
+/// Java shows a hash set of lists, each with the number of a name's type and its text.
+fn alternative_name_texts(certificate: &X509Certificate<'_>) -> Vec<String> {
+    let typed = |name: &GeneralName<'_>| match name {
+        GeneralName::RFC822Name(mail) => (1_u32, mail.to_string()),
+        GeneralName::DNSName(host) => (2, host.to_string()),
+        GeneralName::URI(uri) => (6, uri.to_string()),
+        GeneralName::IPAddress(octets) => (
+            7,
+            address_of(octets).map_or_else(String::new, |address| address.to_string()),
+        ),
+        other => (0, format!("{other:?}")),
+    };
+    let mut names: Vec<_> = alternative_names(certificate).iter().map(typed).collect();
+    let buckets = (names.len() * 4 / 3 + 1).next_power_of_two().max(16);
+    names.sort_by_key(|(name_type, text)| {
+        let hash = java_hash(text).wrapping_add(31 * (31 + name_type));
+        (hash ^ (hash >> 16)) as usize % buckets
+    });
+    names
+        .iter()
+        .map(|(name_type, text)| format!("[{name_type}, {text}]"))
+        .collect()
+}

@@ -1,0 +1,70 @@
+//! Reads PEM. Line ends do not matter, because a properties file joins the lines of a value. Pure.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use rustls::pki_types::PrivateKeyDer;
+
+use super::{StoreAccess, StoreEntry, StoreError, private_key};
+
+/// Kafka gives the entries of a PEM store this name.
+const ALIAS: &str = "kafka";
+
+/// Reads a private key that comes without a certificate.
+pub fn pem_private_key(text: &str, password: Option<&str>) -> Result<PrivateKeyDer<'static>, StoreError> {
+    let [_, mut keys] = certificates_and_keys(text, true, password)?;
+    keys.pop()
+        .ok_or(StoreError::NoKey)?
+        .try_into()
+        .map_err(|_| StoreError::Damaged)
+}
+
+fn certificates_and_keys(
+    text: &str,
+    wants_keys: bool,
+    password: Option<&str>,
+) -> Result<[Vec<Vec<u8>>; 2], StoreError> {
+    let (mut certificates, mut keys) = (Vec::new(), Vec::new());
+    for block in text.split("-BEGIN").skip(1) {
+        let (label, rest) = block.split_once('-').ok_or(StoreError::Damaged)?;
+        let (body, _) = rest.split_once("-END").ok_or(StoreError::Damaged)?;
+        match &*label.split_whitespace().collect::<String>() {
+            "CERTIFICATE" | "X509CERTIFICATE" => certificates.push(decode(body)?),
+            label if !label.ends_with("PRIVATEKEY") || !wants_keys => {}
+            "ENCRYPTEDPRIVATEKEY" => {
+                let password = password.ok_or(StoreError::WrongKeyPassword)?;
+                keys.push(private_key::decrypt(&decode(body)?, password)?);
+            }
+            _ if body.contains("DEK-Info:") => return Err(StoreError::UnsupportedEncryption),
+            _ => keys.push(decode(body)?),
+        }
+    }
+    Ok([certificates, keys])
+}
+
+pub(super) fn parse(text: &str, access: &StoreAccess) -> Result<Vec<StoreEntry>, StoreError> {
+    let [certificates, mut keys] =
+        certificates_and_keys(text, access.wants_keys, access.key_password.as_deref())?;
+    let entry = |chain, key| StoreEntry {
+        alias: ALIAS.to_owned(),
+        chain,
+        key,
+    };
+    match keys.len() {
+        _ if certificates.is_empty() => Err(StoreError::NoCertificate),
+        0 => Ok(certificates
+            .into_iter()
+            .map(|certificate| entry(vec![certificate], None))
+            .collect()),
+        1 => Ok(vec![entry(certificates, keys.pop())]),
+        _ => Err(StoreError::SeveralKeys),
+    }
+}
+
+/// An environment variable or a command line may deliver a line end as a backslash and a letter.
+fn decode(body: &str) -> Result<Vec<u8>, StoreError> {
+    let body = body.trim_matches('-').replace("\\n", "").replace("\\r", "");
+    let letters: String = body.split_whitespace().collect();
+    STANDARD_NO_PAD
+        .decode(letters.trim_end_matches('='))
+        .map_err(|_| StoreError::Damaged)
+}

@@ -1,0 +1,73 @@
+//! Turns the bags of a PKCS12 file into the entries that Java sees in it. Pure.
+//!
+//! A certificate is an entry only if it has a key or Java's mark of trust. The others just complete
+//! chains, and must not become trusted when the file serves as a trust store.
+
+use p12_keystore::error::Error;
+use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
+
+use super::{StoreAccess, StoreEntry, StoreError, der};
+
+pub(super) fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry>, StoreError> {
+    let archive = match &access.store_password {
+        Some(password) => Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| match error {
+            Error::MacError(_) => StoreError::WrongStorePassword,
+            error => StoreError::UnknownFormat(error.to_string()),
+        })?,
+        // Without a password, Java skips the integrity check and does not see what is encrypted.
+        None => {
+            let [version, content] = der::fields(bytes).ok_or(StoreError::Damaged)?;
+            let without_mac = der::encode(der::SEQUENCE, &[version.encoded, content.encoded]);
+            Pkcs12Archive::from_pkcs12(&without_mac, "").unwrap_or_default()
+        }
+    };
+    // The store's password has decrypted the keys, so any other is wrong.
+    if access.key_password.is_some() && access.key_password != access.store_password {
+        return Err(StoreError::WrongKeyPassword);
+    }
+    let keys = archive.keys.iter().filter_map(|bag| {
+        Some(StoreEntry {
+            alias: bag.friendly_name.clone().unwrap_or_else(|| "1".to_owned()),
+            chain: chain_of(leaf_of(bag, &archive)?, &archive),
+            key: access.wants_keys.then(|| bag.key.as_der().to_vec()),
+        })
+    });
+    let trusted = archive
+        .certs
+        .iter()
+        .filter(|bag| bag.trusted)
+        .map(|bag| StoreEntry {
+            alias: bag.friendly_name.clone().unwrap_or_default(),
+            chain: vec![bag.cert.as_der().to_vec()],
+            key: None,
+        });
+    Ok(keys.chain(trusted).collect())
+}
+
+fn leaf_of<'a>(key: &PrivateKeyBag, archive: &'a Pkcs12Archive) -> Option<&'a CertificateBag> {
+    let id: Option<&[u8]> = key.local_key_id.as_ref().map(|id| id.as_ref());
+    let bags = || archive.certs.iter();
+    bags()
+        .find(|bag| id.is_some() && bag.local_key_id.as_deref() == id)
+        .or_else(|| bags().find(|bag| key.friendly_name.is_some() && bag.friendly_name == key.friendly_name))
+        .or_else(|| bags().next().filter(|_| id.is_none() && archive.keys.len() == 1))
+}
+
+fn chain_of(leaf: &CertificateBag, archive: &Pkcs12Archive) -> Vec<Vec<u8>> {
+    let mut last = &leaf.cert;
+    let mut chain = vec![last];
+    while last.issuer() != last.subject() {
+        let mut certificates = archive.certs.iter().map(|bag| &bag.cert);
+        let Some(issuer) =
+            certificates.find(|other| other.subject() == last.issuer() && !chain.contains(other))
+        else {
+            break;
+        };
+        chain.push(issuer);
+        last = issuer;
+    }
+    chain
+        .iter()
+        .map(|certificate| certificate.as_der().to_vec())
+        .collect()
+}

@@ -1,0 +1,102 @@
+//! Decrypts PKCS#8 keys, and makes a key that can sign from a key and its certificates.
+
+use cbc::cipher::block_padding::Pkcs7;
+use cbc::cipher::{BlockModeDecrypt, KeyIvInit};
+use pkcs8::EncryptedPrivateKeyInfoRef;
+use pkcs12::kdf::{Pkcs12KeyType, derive_key_utf8};
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::CertifiedKey;
+
+use super::{StoreError, der};
+use crate::security::tls::trust::has_supported_key;
+
+/// 1.2.840.113549.1.12.1.3, which `openssl pkcs8 -v1 PBE-SHA1-3DES` writes.
+const PBE_SHA1_3DES: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x0c, 0x01, 0x03];
+/// Java has the same limit for key stores.
+const ITERATIONS_MAX: u32 = 5_000_000;
+/// The tag of the public key within an ECPrivateKey (RFC 5915).
+const EC_PUBLIC_KEY: u8 = 0xa1;
+
+pub(super) fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
+    let [algorithm, data] = der::fields(encrypted).ok_or(StoreError::Damaged)?;
+    let [oid, parameters] = der::fields(algorithm.encoded).ok_or(StoreError::Damaged)?;
+    if oid.content == PBE_SHA1_3DES {
+        return decrypt_3des(parameters.encoded, data.content, password).ok_or(StoreError::WrongKeyPassword);
+    }
+    let info =
+        EncryptedPrivateKeyInfoRef::try_from(encrypted).map_err(|_| StoreError::UnsupportedEncryption)?;
+    let derivation = info
+        .encryption_algorithm
+        .pbes2()
+        .and_then(|scheme| scheme.kdf.pbkdf2());
+    if derivation.is_none_or(|derivation| derivation.iteration_count > ITERATIONS_MAX) {
+        return Err(StoreError::UnsupportedEncryption);
+    }
+    let key = info.decrypt(password).map_err(|_| StoreError::WrongKeyPassword)?;
+    Ok(key.as_bytes().to_vec())
+}
+
+fn decrypt_3des(parameters: &[u8], data: &[u8], password: &str) -> Option<Vec<u8>> {
+    let [salt, iterations] = der::fields(parameters)?;
+    let add_digit =
+        |sum: u32, digit: &u8| Some(sum * 256 + u32::from(*digit)).filter(|sum| *sum <= ITERATIONS_MAX);
+    let iterations = iterations.content.iter().try_fold(0, add_digit)? as i32;
+    let derive = |purpose, length| {
+        derive_key_utf8::<sha1::Sha1>(password, salt.content, purpose, iterations, length).ok()
+    };
+    let (key, iv) = (
+        derive(Pkcs12KeyType::EncryptionKey, 24)?,
+        derive(Pkcs12KeyType::Iv, 8)?,
+    );
+    let cipher = cbc::Decryptor::<des::TdesEde3>::new_from_slices(&key, &iv).ok()?;
+    cipher
+        .decrypt_padded_vec::<Pkcs7>(data)
+        .ok()
+        .filter(|key| der::fields::<3>(key).is_some())
+}
+
+pub(super) fn certify(key: &[u8], chain: &[Vec<u8>]) -> Result<CertifiedKey, StoreError> {
+    let leaf = chain
+        .first()
+        .and_then(|leaf| der::certificate(leaf))
+        .ok_or(StoreError::Damaged)?;
+    if !has_supported_key(&leaf) {
+        return Err(StoreError::UnsupportedKey);
+    }
+    let public_key = leaf.public_key().raw;
+    let signer = match with_ec_public_key(key, public_key) {
+        Some(key) => {
+            any_supported_type(&PrivateKeyDer::Sec1(key.into())).map_err(|_| StoreError::KeyMismatch)?
+        }
+        None => {
+            let key = PrivateKeyDer::try_from(key).map_err(|_| StoreError::Damaged)?;
+            any_supported_type(&key).map_err(|_| StoreError::UnsupportedKey)?
+        }
+    };
+    if signer.public_key().as_deref() != Some(public_key) {
+        return Err(StoreError::KeyMismatch);
+    }
+    Ok(CertifiedKey::new(
+        chain.iter().cloned().map(Into::into).collect(),
+        signer,
+    ))
+}
+
+/// Java stores an EC key without its public half, which ring needs and checks. So that half is taken from the
+/// certificate. Returns `None` for any other type of key.
+fn with_ec_public_key(pkcs8: &[u8], public_key_info: &[u8]) -> Option<Vec<u8>> {
+    let [_version, _algorithm, wrapped] = der::fields(pkcs8)?;
+    let [version, secret] = der::fields(wrapped.content)?;
+    if wrapped.content.first() != Some(&der::SEQUENCE)
+        || (version.tag, secret.tag) != (der::INTEGER, der::OCTET_STRING)
+    {
+        return None;
+    }
+    let [_algorithm, point] = der::fields(public_key_info)?;
+    let public_key = der::encode(EC_PUBLIC_KEY, &[point.encoded]);
+    Some(der::encode(
+        der::SEQUENCE,
+        &[version.encoded, secret.encoded, &public_key],
+    ))
+}

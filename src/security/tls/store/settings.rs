@@ -1,0 +1,285 @@
+//! Finds the key store and the trust store of a listener in its settings, and loads them.
+
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::{fs, io};
+
+use rustls::sign::CertifiedKey;
+
+use super::{StoreAccess, StoreEntry, StoreError, private_key};
+use crate::config::jvm_options::system_property;
+use crate::config::{ConfigError, ListenerSettings};
+use crate::security::tls::distinguished_name::rfc2253;
+use crate::security::tls::trust::{SUPPORTED_KEYS, TrustAnchors, has_supported_key};
+
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+/// The device, inode, size and change time of each store's file. Symbolic links are followed.
+pub(in crate::security::tls) type FileStamps = [Option<(u64, u64, u64, i64, i64)>; 2];
+
+#[derive(Default)]
+pub(in crate::security::tls) struct Stores {
+    pub keys: Vec<Arc<CertifiedKey>>,
+    /// The alias and the certificate of each entry, which a replacement is compared with.
+    pub key_store_entries: Vec<(String, Vec<u8>)>,
+    /// With `None`, the authorities of the system are trusted.
+    pub anchors: Option<Arc<TrustAnchors>>,
+    pub warnings: Vec<String>,
+}
+
+impl Stores {
+    pub fn trusting_nobody() -> Self {
+        Self {
+            anchors: Some(Arc::default()),
+            ..Self::default()
+        }
+    }
+
+    fn load_keys(&mut self, source: &StoreSource) -> Result<(), StoreError> {
+        let mut entries = source.read()?;
+        entries.sort_by_key(|entry| (entry.key.is_none(), entry.alias.clone()));
+        let mut failure = StoreError::NoKey;
+        for StoreEntry {
+            alias,
+            mut chain,
+            key,
+        } in entries
+        {
+            match key.map(|key| private_key::certify(&key, &chain)) {
+                Some(Ok(key)) => self.keys.push(Arc::new(key)),
+                Some(Err(error)) => {
+                    self.warnings.push(format!(
+                        "the entry {alias:?} of {} is not used: {error}",
+                        source.key
+                    ));
+                    failure = error;
+                }
+                None => {}
+            }
+            self.key_store_entries.push((alias, chain.swap_remove(0)));
+        }
+        if self.keys.is_empty() {
+            Err(failure)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn load_anchors(&mut self, source: &StoreSource, is_needed: bool) -> Result<(), StoreError> {
+        let anchors = TrustAnchors::new(
+            source
+                .read()?
+                .into_iter()
+                .map(|mut entry| entry.chain.swap_remove(0)),
+        );
+        let anchors = self.anchors.insert(Arc::new(anchors));
+        let (usable, unusable): (Vec<_>, Vec<_>) = anchors.certificates().partition(has_supported_key);
+        match (usable.is_empty(), unusable.is_empty()) {
+            _ if !is_needed => {}
+            (true, true) => return Err(StoreError::NothingTrusted),
+            (true, false) => return Err(StoreError::UnsupportedKey),
+            (false, true) => {}
+            (false, false) => {
+                let names: Vec<_> = unusable.iter().map(|anchor| rfc2253(anchor.subject())).collect();
+                self.warnings.push(format!(
+                    "{names:?} of {} are not trusted, because kavka has only {SUPPORTED_KEYS}",
+                    source.key
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(PartialEq, Eq)]
+enum StorePlace {
+    File(String),
+    Inline(String),
+}
+
+#[derive(PartialEq, Eq)]
+struct StoreSource {
+    /// The key of the configuration that names or holds the store.
+    key: String,
+    place: StorePlace,
+    store_type: String,
+    access: StoreAccess,
+}
+
+impl StoreSource {
+    /// `store` is `ssl.keystore` or `ssl.truststore`. Either all of `inline_keys` are set, or none.
+    fn new(
+        settings: &ListenerSettings<'_>,
+        store: &str,
+        inline_keys: &[&str],
+    ) -> Result<Option<Self>, ConfigError> {
+        let name = |suffix: &str| settings.name_in_force(&format!("{store}.{suffix}"));
+        let text = |suffix: &str| settings.text(&format!("{store}.{suffix}"));
+        let filled = |suffix: &str| text(suffix).filter(|text| !text.is_empty());
+        let conflict = |one: &str, verdict: &str, other: &str| {
+            Err(ConfigError::rule(format!(
+                "{} {verdict} {}",
+                name(one),
+                name(other)
+            )))
+        };
+        let store_type = text("type").unwrap_or("JKS");
+        let (is_pem, wants_keys) = (store_type.eq_ignore_ascii_case("PEM"), store == "ssl.keystore");
+        let (given, missing): (Vec<&str>, Vec<&str>) =
+            inline_keys.iter().partition(|key| filled(key).is_some());
+        let (suffix, place) = match (given.first(), missing.first(), filled("location")) {
+            (Some(given), Some(missing), _) => return conflict(given, "is set without", missing),
+            (Some(given), _, Some(_)) => return conflict(given, "cannot be set together with", "location"),
+            (Some(given), ..) if !is_pem => return conflict(given, "needs the value PEM in", "type"),
+            (Some(first), ..) => (
+                *first,
+                StorePlace::Inline(given.iter().filter_map(|key| filled(key)).collect()),
+            ),
+            (None, _, Some(path)) if path.contains("-BEGIN") => {
+                return conflict("location", "takes a path; PEM text belongs in", inline_keys[0]);
+            }
+            (None, _, Some(path)) => ("location", StorePlace::File(path.to_owned())),
+            (None, _, None) if filled("password").is_some() => {
+                return conflict("password", "is set without", "location");
+            }
+            (None, _, None) => return Ok(None),
+        };
+        if !["PEM", "PKCS12", "JKS"].contains(&&*store_type.to_uppercase()) {
+            return Err(ConfigError::invalid(
+                &name("type"),
+                store_type,
+                "kavka reads PEM, PKCS12 and JKS",
+            ));
+        }
+        if is_pem && filled("password").is_some() {
+            return conflict("password", "cannot be set with the value PEM in", "type");
+        }
+        if !is_pem && wants_keys && text("password").is_none() {
+            return conflict(
+                "location",
+                "names a JKS or PKCS12 file (the type is not PEM), which needs",
+                "password",
+            );
+        }
+        let access = StoreAccess {
+            is_pem,
+            wants_keys,
+            store_password: text("password").map(str::to_owned),
+            key_password: settings
+                .text("ssl.key.password")
+                .filter(|_| wants_keys)
+                .map(str::to_owned),
+        };
+        Ok(Some(Self {
+            key: name(suffix),
+            place,
+            store_type: store_type.to_owned(),
+            access,
+        }))
+    }
+
+    /// Java takes this trust store in place of the system's.
+    fn of_system_property() -> Option<Self> {
+        const PROPERTY: &str = "javax.net.ssl.trustStore";
+        Some(Self {
+            key: format!("-D{PROPERTY}"),
+            place: StorePlace::File(system_property(PROPERTY)?),
+            store_type: "JKS".to_owned(),
+            access: StoreAccess {
+                is_pem: false,
+                wants_keys: false,
+                store_password: system_property("javax.net.ssl.trustStorePassword"),
+                key_password: None,
+            },
+        })
+    }
+
+    fn read(&self) -> Result<Vec<StoreEntry>, StoreError> {
+        match &self.place {
+            StorePlace::Inline(text) => super::parse(text.as_bytes(), &self.access),
+            StorePlace::File(path) => {
+                let bytes = read_file(path).map_err(|error| StoreError::Unreadable(error.to_string()))?;
+                super::parse(&bytes, &self.access)
+            }
+        }
+    }
+
+    fn failed(&self, error: StoreError) -> ConfigError {
+        const INVALID: &str = "org.apache.kafka.common.errors.InvalidConfigurationException";
+        let exception = match &self.place {
+            StorePlace::File(path) if self.access.is_pem => {
+                format!("{INVALID}: Failed to load PEM SSL keystore {path}")
+            }
+            StorePlace::File(path) => format!(
+                "org.apache.kafka.common.KafkaException: Failed to load SSL keystore {path} of type {}",
+                self.store_type
+            ),
+            StorePlace::Inline(_) if self.access.wants_keys => {
+                format!("{INVALID}: Invalid PEM keystore configs")
+            }
+            StorePlace::Inline(_) => format!("{INVALID}: Invalid PEM truststore configs"),
+        };
+        let message = match &self.place {
+            StorePlace::File(path) => format!("Failed to load {path:?} ({}): {error}", self.key),
+            StorePlace::Inline(_) => format!("Failed to load {}: {error}", self.key),
+        };
+        ConfigError::KeyStore { message, exception }
+    }
+}
+
+/// A dynamic config can name any path, and a pipe or a device would never end.
+fn read_file(path: &str) -> io::Result<Vec<u8>> {
+    let metadata = fs::metadata(path)?;
+    match metadata.is_file() && (1..=FILE_BYTES_MAX).contains(&metadata.len()) {
+        true => fs::read(path),
+        false => Err(io::Error::other(
+            "it is empty, larger than 16 MiB, or not a regular file",
+        )),
+    }
+}
+
+#[derive(PartialEq, Eq)]
+pub(in crate::security::tls) struct StoreSettings {
+    key_store: Option<StoreSource>,
+    trust_store: Option<StoreSource>,
+}
+
+impl StoreSettings {
+    pub fn new(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+        Ok(Self {
+            key_store: StoreSource::new(settings, "ssl.keystore", &["key", "certificate.chain"])?,
+            trust_store: StoreSource::new(settings, "ssl.truststore", &["certificates"])?
+                .or_else(StoreSource::of_system_property),
+        })
+    }
+
+    /// An empty trust store is an error only for a listener that `verifies_peers`.
+    pub fn load(&self, verifies_peers: bool) -> Result<Stores, ConfigError> {
+        let mut stores = Stores::default();
+        if let Some(source) = &self.key_store {
+            stores.load_keys(source).map_err(|error| source.failed(error))?;
+        }
+        if let Some(source) = &self.trust_store {
+            stores
+                .load_anchors(source, verifies_peers)
+                .map_err(|error| source.failed(error))?;
+        }
+        Ok(stores)
+    }
+
+    pub fn stamps(&self) -> FileStamps {
+        [&self.key_store, &self.trust_store].map(|source| {
+            let StorePlace::File(path) = &source.as_ref()?.place else {
+                return None;
+            };
+            let file = fs::metadata(path).ok()?;
+            Some((
+                file.dev(),
+                file.ino(),
+                file.len(),
+                file.ctime(),
+                file.ctime_nsec(),
+            ))
+        })
+    }
+}

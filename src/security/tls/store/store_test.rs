@@ -1,0 +1,58 @@
+//! The files that keytool and openssl write are tested in `compat-tests/security/stores.py`.
+
+use super::*;
+use crate::security::tls::certificates_test::issue;
+
+fn access(is_pem: bool) -> StoreAccess {
+    StoreAccess {
+        is_pem,
+        wants_keys: true,
+        store_password: None,
+        key_password: None,
+    }
+}
+
+#[test]
+fn pem_is_read_whatever_became_of_its_line_ends() {
+    let identity = issue("node", None, |_| {});
+    let text = format!(
+        "Bag Attributes\n{}{}",
+        identity.certificate.pem(),
+        identity.key.serialize_pem()
+    );
+    for line_end in ["\n", "\r\n", " ", "", "\\n"] {
+        let entries = parse(text.replace('\n', line_end).as_bytes(), &access(true)).unwrap();
+        private_key::certify(entries[0].key.as_ref().unwrap(), &entries[0].chain).unwrap();
+    }
+    assert_eq!(
+        parse(text.as_bytes(), &access(false)).err(),
+        Some(StoreError::IsPem)
+    );
+    assert_eq!(
+        parse(&text.as_bytes()[..text.len() - 40], &access(true)).err(),
+        Some(StoreError::Damaged)
+    );
+}
+
+#[test]
+fn key_of_another_certificate_is_refused() {
+    let [one, other] = ["one", "other"].map(|name| issue(name, None, |_| {}));
+    let certified = private_key::certify(&one.key.serialize_der(), &[other.certificate.der().to_vec()]);
+    assert_eq!(certified.err(), Some(StoreError::KeyMismatch));
+}
+
+#[test]
+fn damaged_jks_causes_no_panic_and_a_short_one_is_refused() {
+    let certificate = issue("root", None, |_| {}).certificate.der().to_vec();
+    let size = (certificate.len() as u32).to_be_bytes();
+    let head = b"\0\0\0\x02\0\0\0\x01\0\0\0\x02\0\x02ca\0\0\0\0\0\0\0\0\0\x05X.509";
+    let file = [&jks::MAGIC[..], head, &size, &certificate, &[0; 20]].concat();
+    assert_eq!(parse(&file, &access(false)).unwrap()[0].chain, [certificate]);
+    let mut random = fastrand::Rng::with_seed(1);
+    for position in 0..file.len() {
+        assert!(parse(&file[..position], &access(false)).is_err());
+        let mut changed = file.clone();
+        changed[position] = random.u8(..);
+        let _ = parse(&changed, &access(false));
+    }
+}

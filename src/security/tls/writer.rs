@@ -1,0 +1,123 @@
+//! Sends one message as TLS records. Its bytes are copied once, from memory or from the page cache to their
+//! places in the records, and are encrypted there.
+
+use std::cell::RefCell;
+use std::io::{self, IoSliceMut};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rustix::net::SendFlags;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+
+use super::TlsSession;
+use super::record::{APPLICATION_DATA, CONTENT_BYTES_MAX, RECORD_BYTES_MAX};
+
+/// This many records leave by one call. They fit the processor's cache, and a slow reader holds no more.
+const RECORDS_TOGETHER: usize = 8;
+const CAPACITY: usize = RECORDS_TOGETHER * CONTENT_BYTES_MAX;
+const SPARE_BUFFERS_MAX: usize = 4;
+
+thread_local! {
+    static SPARE_BUFFERS: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+}
+
+pub struct RecordWriter<'a> {
+    tcp: &'a TcpStream,
+    session: &'a TlsSession,
+    bytes_moved: Option<&'a AtomicU64>,
+    buffer: Vec<u8>,
+    content_bytes: usize,
+    prefix_bytes: usize,
+    overhead_bytes: usize,
+}
+
+impl<'a> RecordWriter<'a> {
+    /// The bytes that the socket takes are added to `bytes_moved`.
+    pub fn new(tcp: &'a TcpStream, session: &'a TlsSession, bytes_moved: Option<&'a AtomicU64>) -> Self {
+        let (prefix_bytes, overhead_bytes) =
+            session.with_write_key(|key| (key.prefix_bytes(), key.overhead_bytes()));
+        let spare = SPARE_BUFFERS.with_borrow_mut(Vec::pop);
+        Self {
+            tcp,
+            session,
+            bytes_moved,
+            buffer: spare.unwrap_or_else(|| vec![0; RECORDS_TOGETHER * RECORD_BYTES_MAX]),
+            content_bytes: 0,
+            prefix_bytes,
+            overhead_bytes,
+        }
+    }
+
+    pub async fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            self.fill(bytes.len(), |places| io::Read::read_vectored(&mut bytes, places))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Lets `read` put up to `limit` bytes into the records, and returns their number.
+    pub async fn fill(
+        &mut self,
+        mut limit: usize,
+        read: impl FnOnce(&mut [IoSliceMut<'_>]) -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        if self.content_bytes == CAPACITY {
+            self.flush(SendFlags::MORE).await?;
+        }
+        let records = self
+            .buffer
+            .chunks_exact_mut(CONTENT_BYTES_MAX + self.overhead_bytes);
+        let mut records = records
+            .take(RECORDS_TOGETHER)
+            .skip(self.content_bytes / CONTENT_BYTES_MAX);
+        let mut used = self.content_bytes % CONTENT_BYTES_MAX;
+        let mut places: [_; RECORDS_TOGETHER] = std::array::from_fn(|_| {
+            let Some(record) = records.next() else {
+                return IoSliceMut::new(&mut []);
+            };
+            let length = limit.min(CONTENT_BYTES_MAX - used);
+            limit -= length;
+            IoSliceMut::new(&mut record[self.prefix_bytes + std::mem::take(&mut used)..][..length])
+        });
+        let count = read(&mut places)?;
+        self.content_bytes += count;
+        Ok(count)
+    }
+
+    async fn flush(&mut self, flags: SendFlags) -> io::Result<()> {
+        let content_bytes = std::mem::take(&mut self.content_bytes);
+        let length = content_bytes + content_bytes.div_ceil(CONTENT_BYTES_MAX) * self.overhead_bytes;
+        let mut records = self.buffer[..length].chunks_mut(CONTENT_BYTES_MAX + self.overhead_bytes);
+        self.session
+            .with_write_key(|key| records.try_for_each(|record| key.seal(APPLICATION_DATA, record)))?;
+        send_all(self.tcp, &self.buffer[..length], flags, self.bytes_moved).await
+    }
+
+    pub async fn finish(mut self) -> io::Result<()> {
+        self.flush(SendFlags::empty()).await?;
+        SPARE_BUFFERS.with_borrow_mut(|spare| {
+            if spare.len() < SPARE_BUFFERS_MAX {
+                spare.push(self.buffer);
+            }
+        });
+        Ok(())
+    }
+}
+
+pub(super) async fn send_all(
+    tcp: &TcpStream,
+    mut bytes: &[u8],
+    flags: SendFlags,
+    bytes_moved: Option<&AtomicU64>,
+) -> io::Result<()> {
+    while !bytes.is_empty() {
+        let send = || Ok(rustix::net::send(tcp, bytes, flags | SendFlags::NOSIGNAL)?);
+        let sent = tcp.async_io(Interest::WRITABLE, send).await?;
+        if let Some(bytes_moved) = bytes_moved {
+            bytes_moved.fetch_add(sent as u64, Ordering::Relaxed);
+        }
+        bytes = &bytes[sent..];
+    }
+    Ok(())
+}
