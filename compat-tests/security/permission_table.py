@@ -1,7 +1,7 @@
 """Every request with the permissions that it needs. permissions.py sends them.
 
 Most requests name three topics: `orders` and `absent`, which the permissions cover, and `hidden`, which they
-do not. `absent` does not exist. A request that could harm the node names a node or a producer that is unknown.
+do not. `absent` does not exist. A request that could harm the node names an unknown node or producer.
 """
 
 import dataclasses
