@@ -106,8 +106,6 @@ fn decode_address(bytes: &[u8]) -> Option<IpAddr> {
 
 impl ErrorResponse<EnvelopeRequest> for EnvelopeResponse {
     fn error_response(_: &RequestContext, _: &EnvelopeRequest, error: &ApiError) -> Self {
-        Self::default()
-            .with_error_code(error.code.code())
-            .with_response_data(None)
+        Self::default().with_error_code(error.code.code())
     }
 }

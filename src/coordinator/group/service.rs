@@ -368,7 +368,8 @@ impl MetadataPublisher for GroupCoordinatorService {
         let changes = delta.topics_delta().local_changes(self.node_id);
         self.runtime.on_local_changes(&changes);
         let topics = TopicChanges::of(delta);
-        if !topics.topics.is_empty() || !delta.changed_configs().is_empty() {
+        let acls_changed = delta.previous().acls != image.acls;
+        if !topics.topics.is_empty() || !delta.changed_configs().is_empty() || acls_changed {
             self.runtime.on_metadata_update(image, &topics);
         }
         let deleted: Vec<DeletedTopic> = delta

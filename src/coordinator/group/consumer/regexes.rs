@@ -1,9 +1,9 @@
 //! Resolves the patterns that members subscribe by into lists of topics. Pure.
 //!
 //! A heartbeat schedules the resolution of all of its group's patterns when one is new, when a topic was
-//! created, or when the refresh interval has passed, but at most every ten seconds. Members get the topics
-//! with a later heartbeat. As in Kafka, the patterns match only the topics that the sender of the first
-//! heartbeat may describe.
+//! created or an ACL changed, or when the refresh interval has passed, but at most every ten seconds. As in
+//! Kafka, they match only the topics that the sender of this heartbeat may describe. Members get the topics
+//! with a later heartbeat.
 
 use std::sync::Arc;
 

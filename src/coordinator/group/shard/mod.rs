@@ -150,10 +150,11 @@ impl CoordinatorShard for GroupShard {
 
     /// A group that subscribes to a changed topic checks it at its next heartbeat.
     fn on_metadata_update(&mut self, image: &Arc<MetadataImage>, changes: &TopicChanges) {
-        self.image = image.clone();
-        if changes.has_new_topics {
+        // For a pattern, a topic that its members may now describe is as good as a new one.
+        if changes.has_new_topics || self.image.acls != image.acls {
             self.new_topics_version = image.offset();
         }
+        self.image = image.clone();
         for topic in changes.topics.keys() {
             self.topic_hashes.forget(*topic);
         }
