@@ -9,10 +9,9 @@ import uuid
 from collections.abc import Sequence
 from typing import Any
 
-from permission_table import ANY_ACL, Case, table
-
 import wire
 from cluster import Struct, wait_for
+from permission_table import ANY_ACL, Case, table
 from secured import AUTHORIZER, SecuredNode, plain
 from transcript import KIND, Lines, compare
 
