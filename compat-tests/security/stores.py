@@ -34,7 +34,15 @@ class Files:
     def join(self, target: str, *sources: str) -> None:
         (self.directory / target).write_text("".join((self.directory / each).read_text() for each in sources))
 
-    def issue(self, name: str, issuer: str = "root", extension: str = "", key: str = EC, subject: str = "", sign: str = "") -> str:
+    def issue(
+        self,
+        name: str,
+        issuer: str = "root",
+        extension: str = "",
+        key: str = EC,
+        subject: str = "",
+        sign: str = "",
+    ) -> str:
         """Without an extension, openssl before 3.2 makes a certificate of version 1."""
         subject = shlex.quote(subject or f"/CN={name}")
         self.run(f"openssl req -utf8 -newkey {key} -nodes -subj {subject} -keyout {name}.key -out csr")
@@ -80,7 +88,9 @@ def client_certificates(files: Files) -> list[str]:
         issue("unknown-critical", extension="1.2.3=critical,DER:0500"),
         issue("x.a.test", "constrained"),
         issue("x.b.test", "constrained"),
-        issue("full-name", subject="/DC=test/C=DE/ST=a/L=b/street=c/O=Ä, Inc./OU=x+UID=y/emailAddress=r@a.test"),
+        issue(
+            "full-name", subject="/DC=test/C=DE/ST=a/L=b/street=c/O=Ä, Inc./OU=x+UID=y/emailAddress=r@a.test"
+        ),
         issue("odd-name", subject=r'/serialNumber=7/title=t/OU= a  b /CN=#a=b\+c;"<d>"\\'),
         *(
             issue(f"below-{issuer}", issuer)
@@ -99,7 +109,9 @@ def listeners(files: Files) -> dict[str, Properties]:
     files.join("pbes2.pem", "pbes2.key", "node.crt")
     files.join("3des.pem", "3des.key", "node.crt")
     files.keytool("-genkeypair -keyalg EC -dname CN=node -keystore keytool.p12")
-    files.keytool("-genkeypair -keyalg RSA -dname CN=node -keystore key.jks -storetype JKS -keypass key-secret")
+    files.keytool(
+        "-genkeypair -keyalg RSA -dname CN=node -keystore key.jks -storetype JKS -keypass key-secret"
+    )
     files.keytool("-importcert -file root.crt -keystore trust.p12")
     files.keytool("-importcert -file root.crt -keystore trust.jks -storetype JKS")
     return {
@@ -145,7 +157,9 @@ def main() -> None:
     def answers() -> Lines:
         for listener, client in cases:
             versions = (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3)
-            names = [principal(cluster.address(listener), files.directory / client, each) for each in versions]
+            names = [
+                principal(cluster.address(listener), files.directory / client, each) for each in versions
+            ]
             yield f"{listener} {client}: {' | '.join(dict.fromkeys(names))}"
 
     # Whether Apache Kafka reads PBES2 depends on the version of Java, so only kavka is asked.

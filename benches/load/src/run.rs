@@ -6,6 +6,7 @@
 //! runs from the same moment to the arrival of the batch at a consumer.
 
 mod consumer;
+mod link;
 mod producer;
 
 use std::collections::HashMap;
@@ -22,6 +23,7 @@ use crate::metadata::{self, Leader};
 use crate::wire;
 use crate::{Arguments, now_ns};
 use consumer::Consumer;
+use link::{Link, TlsListener};
 use producer::{Load, Producer};
 
 /// What is asked of a run.
@@ -35,6 +37,7 @@ pub struct Plan {
     pub fetch: wire::FetchLimits,
     /// Consumers read from the first offset and begin again at the end; else they follow the tail.
     pub from_earliest: bool,
+    pub tls: Option<TlsListener>,
 }
 
 /// When the batch at (partition, base offset) was due, and who received it when.
@@ -98,7 +101,7 @@ enum Role {
 }
 
 struct Connection {
-    stream: TcpStream,
+    stream: Link,
     role: Role,
     waits_to_write: bool,
 }
@@ -124,8 +127,7 @@ fn connect_clients(
                 let starts = consumer::start_offsets(leader, plan)?;
                 Role::Consumer(Consumer::new(plan, &leader.partitions, &starts))
             };
-            let stream = open(leader.address)?;
-            stream.set_nonblocking(true)?;
+            let stream = Link::open(leader.address, plan.tls.as_ref())?;
             connections.push(Connection {
                 stream,
                 role,
@@ -179,9 +181,10 @@ impl Engine {
     fn pump(&mut self, index: usize) -> Result<()> {
         let connection = &mut self.connections[index];
         let blocked = match &mut connection.role {
-            Role::Producer(producer) => producer.pump(&connection.stream, &self.plan, &mut self.load)?,
-            Role::Consumer(consumer) => consumer.pump(&connection.stream, &self.plan)?,
+            Role::Producer(producer) => producer.pump(&mut connection.stream, &self.plan, &mut self.load)?,
+            Role::Consumer(consumer) => consumer.pump(&mut connection.stream, &self.plan)?,
         };
+        let blocked = connection.stream.has_unsent()? || blocked;
         if blocked != connection.waits_to_write {
             connection.waits_to_write = blocked;
             let mut flags = epoll::EventFlags::IN;
@@ -199,8 +202,12 @@ impl Engine {
     fn receive(&mut self, index: usize) -> Result<()> {
         let connection = &mut self.connections[index];
         match &mut connection.role {
-            Role::Producer(producer) => producer.receive(&connection.stream, &self.plan, &mut self.timings),
-            Role::Consumer(consumer) => consumer.receive(&connection.stream, &self.plan, &mut self.timings),
+            Role::Producer(producer) => {
+                producer.receive(&mut connection.stream, &self.plan, &mut self.timings)
+            }
+            Role::Consumer(consumer) => {
+                consumer.receive(&mut connection.stream, &self.plan, &mut self.timings)
+            }
         }
     }
 
@@ -310,6 +317,7 @@ pub fn run(mut arguments: Arguments) -> Result<()> {
             partition_max_bytes: arguments.get("partition-max-bytes", 1 << 20)?,
         },
         from_earliest: producers == 0,
+        tls: TlsListener::from_arguments(&mut arguments)?,
     };
     arguments.finish()?;
     let batch = batch::build(codec, batch_records, record_size)?;

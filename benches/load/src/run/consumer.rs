@@ -2,13 +2,10 @@
 //! the records between are dropped in the kernel, not copied.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
 
 use anyhow::{Result, bail};
-use rustix::io::Errno;
-use rustix::net::RecvFlags;
 
-use super::{Plan, Timings};
+use super::{Link, Plan, Timings};
 use crate::batch::BATCH_HEADER;
 use crate::metadata::Leader;
 use crate::now_ns;
@@ -105,7 +102,7 @@ impl Consumer {
     }
 
     /// Sends the next Fetch if none is in flight. Returns true if the socket is full.
-    pub fn pump(&mut self, mut stream: &TcpStream, plan: &Plan) -> Result<bool> {
+    pub fn pump(&mut self, stream: &mut Link, plan: &Plan) -> Result<bool> {
         if !self.waits {
             if plan.from_earliest {
                 for (offset, high_watermark) in self.offsets.iter_mut().zip(&self.high_watermarks) {
@@ -130,20 +127,22 @@ impl Consumer {
         Ok(false)
     }
 
-    pub fn receive(&mut self, mut stream: &TcpStream, plan: &Plan, timings: &mut Timings) -> Result<()> {
+    pub fn receive(&mut self, stream: &mut Link, plan: &Plan, timings: &mut Timings) -> Result<()> {
         loop {
             self.look(plan, timings)?;
             if let Step::Drop { drop, .. } = &mut self.step
                 && *drop >= DROP_FROM
             {
                 let count = (*drop).min(self.buffer.len());
-                match rustix::net::recv(stream, &mut self.buffer[..count], RecvFlags::TRUNC) {
-                    Ok((_, 0)) => bail!("the broker closed a consumer's connection"),
-                    Ok((_, dropped)) => {
+                match stream.skip(&mut self.buffer[..count]) {
+                    Ok(0) => bail!("the broker closed a consumer's connection"),
+                    Ok(dropped) => {
                         *drop -= dropped;
                         continue;
                     }
-                    Err(Errno::AGAIN | Errno::INTR) => return Ok(()),
+                    Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+                        return Ok(());
+                    }
                     Err(error) => return Err(error.into()),
                 }
             }

@@ -2,11 +2,10 @@
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, IoSlice, Read, Write};
-use std::net::TcpStream;
 
 use anyhow::{Result, bail};
 
-use super::{Plan, Timings};
+use super::{Link, Plan, Timings};
 use crate::now_ns;
 use crate::wire::{self, CORRELATION_AT};
 
@@ -144,7 +143,7 @@ impl Producer {
     }
 
     /// Sends all that may be in flight. Returns true if the socket is full.
-    pub fn pump(&mut self, mut stream: &TcpStream, plan: &Plan, load: &mut Load) -> Result<bool> {
+    pub fn pump(&mut self, stream: &mut Link, plan: &Plan, load: &mut Load) -> Result<bool> {
         loop {
             if self.sending.is_none() {
                 self.sending = self.next_request(plan, load);
@@ -173,7 +172,7 @@ impl Producer {
         }
     }
 
-    pub fn receive(&mut self, mut stream: &TcpStream, plan: &Plan, timings: &mut Timings) -> Result<()> {
+    pub fn receive(&mut self, stream: &mut Link, plan: &Plan, timings: &mut Timings) -> Result<()> {
         match stream.read(&mut self.buffer[self.filled..]) {
             Ok(0) => bail!("the broker closed a producer's connection"),
             Ok(count) => self.filled += count,
