@@ -55,6 +55,7 @@ impl CliError {
 
 /// Runs the command named by `arguments` (without the program's name).
 pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    crate::security::sasl::gssapi::restart_with_java_krb5_conf();
     let arguments: Vec<OsString> = arguments.collect();
     let command = arguments.first().and_then(|first| first.to_str());
     let command = command.unwrap_or_default();

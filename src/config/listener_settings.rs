@@ -45,6 +45,12 @@ impl<'a> ListenerSettings<'a> {
         self.config.original(&self.name_in_force(key)).map(str::trim)
     }
 
+    /// True if a request has set the value in force, and not the node's file.
+    pub fn is_dynamic(&self, key: &str) -> bool {
+        let name = self.name_in_force(key);
+        self.config.dynamic_broker().contains_key(&name) || self.config.dynamic_default().contains_key(&name)
+    }
+
     /// Returns the value that is set, or the default.
     pub fn get<T: FromConfigValue>(&self, key: &str) -> Result<T, ConfigError> {
         let (Some(definition), Some(text)) = (ConfigDefinition::broker().get(key), self.text(key)) else {

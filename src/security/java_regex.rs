@@ -49,6 +49,16 @@ impl JavaRegex {
     }
 }
 
+/// Reads the flag at the end of a rule.
+pub fn case_change(flag: &str) -> Option<fn(&str) -> String> {
+    match flag {
+        "" => Some(str::to_owned),
+        "L" => Some(str::to_lowercase),
+        "U" => Some(str::to_uppercase),
+        _ => None,
+    }
+}
+
 /// Rewrites the escapes that Java reads differently. Its classes hold only ASCII.
 fn from_java(mut pattern: &str) -> String {
     const CLASSES: [(&str, &str); 13] = [

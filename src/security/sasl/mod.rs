@@ -3,8 +3,11 @@
 //! `settings` builds them from the configuration and from `jaas`. The tokens travel through `network/login`
 //! and `client/sasl.rs`.
 
+pub mod gssapi;
 pub mod jaas;
 pub mod mechanism;
+mod module_options;
+pub mod oauthbearer;
 mod password;
 mod plain;
 pub mod scram;

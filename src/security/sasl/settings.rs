@@ -3,11 +3,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::jaas;
 use super::mechanism::{ClientMechanism, LoginModule, ServerMechanism};
 use super::password::PasswordLogin;
 use super::plain::{PlainClient, PlainServer};
 use super::scram::{CredentialStore, ScramClient, ScramMechanism, ScramServer, random_nonce};
+use super::{gssapi, jaas, oauthbearer};
 use crate::config::java_order::sort_as_java_hash_map;
 use crate::config::{ConfigError, ListenerSettings};
 
@@ -109,9 +109,8 @@ impl SaslServer {
             let server: Arc<dyn ServerMechanism> = match kind {
                 MechanismKind::Plain => Arc::new(PlainServer::new(&modules)),
                 MechanismKind::Scram(scram) => Arc::new(ScramServer::new(scram, store.clone(), random_nonce)),
-                MechanismKind::OAuthBearer | MechanismKind::Gssapi => {
-                    return Err(ConfigError::rule(format!("kavka lacks {name}")));
-                }
+                MechanismKind::OAuthBearer => oauthbearer::server(&settings, &modules)?,
+                MechanismKind::Gssapi => gssapi::server(&settings, &modules)?,
             };
             let max_reauth_ms = Some(settings.get::<i64>("connections.max.reauth.ms")?).filter(|ms| *ms > 0);
             mechanisms.push(Arc::new(EnabledMechanism {
@@ -171,9 +170,8 @@ impl SaslClient {
             MechanismKind::Scram(scram) => {
                 Arc::new(ScramClient::new(scram, PasswordLogin::of(modules), random_nonce))
             }
-            MechanismKind::OAuthBearer | MechanismKind::Gssapi => {
-                return Err(ConfigError::rule(format!("kavka lacks {name}")));
-            }
+            MechanismKind::OAuthBearer => oauthbearer::client(settings, modules)?,
+            MechanismKind::Gssapi => gssapi::client(settings, modules)?,
         };
         Ok(Self {
             mechanism_name: name.to_owned(),

@@ -1,6 +1,6 @@
 //! Applies `ssl.principal.mapping.rules` to the subject of a certificate (`SslPrincipalMapper`). Pure.
 
-use crate::security::java_regex::JavaRegex;
+use crate::security::java_regex::{JavaRegex, case_change};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum MappingRuleError {
@@ -73,12 +73,7 @@ fn parse_rule(text: &str) -> Result<(MappingRule, &str), MappingRuleError> {
     let (pattern, rest) = split_at_slash(rule).ok_or_else(invalid)?;
     let (replacement, rest) = split_at_slash(rest).ok_or_else(invalid)?;
     let (flag, rest) = rest.split_once(',').unwrap_or((rest, ""));
-    let change_case: fn(&str) -> String = match flag.trim_end() {
-        "" => str::to_owned,
-        "L" => str::to_lowercase,
-        "U" => str::to_uppercase,
-        _ => return Err(invalid()),
-    };
+    let change_case = case_change(flag.trim_end()).ok_or_else(invalid)?;
     let rule = MappingRule::Replace {
         pattern: JavaRegex::new(pattern).ok_or_else(|| MappingRuleError::Pattern(pattern.to_owned()))?,
         replacement: replacement.to_owned(),

@@ -1,0 +1,82 @@
+//! The client's side of GSSAPI. The other node must prove that it has the key of its service, too.
+
+use std::sync::Arc;
+
+use super::credentials::KerberosLogin;
+use super::library::{CredentialUsage, GssContext, GssCredential, GssError, GssName};
+use super::{NO_SECURITY_LAYER, check_security_layers, invalid};
+use crate::config::{ConfigError, ListenerSettings};
+use crate::security::sasl::mechanism::{ClientExchange, ClientMechanism, LoginModule, SaslError};
+
+const CHOICE: [u8; 4] = [NO_SECURITY_LAYER, 0, 0, 0];
+
+pub fn client(
+    settings: &ListenerSettings,
+    modules: &[LoginModule],
+) -> Result<Arc<dyn ClientMechanism>, ConfigError> {
+    let login = KerberosLogin::new(settings, modules, CredentialUsage::Initiate)?;
+    Ok(Arc::new(Arc::new(login)))
+}
+
+impl ClientMechanism for Arc<KerberosLogin> {
+    fn start(&self, server_host: &str) -> Box<dyn ClientExchange> {
+        Box::new(KerberosClientExchange {
+            login: self.clone(),
+            server_host: server_host.trim_end_matches('.').to_lowercase(),
+            context: self.gss.context(),
+            sent: SentToken::Nothing,
+        })
+    }
+}
+
+enum SentToken {
+    Nothing,
+    Ticket(GssCredential, GssName),
+    Acknowledgement,
+    Choice,
+}
+
+struct KerberosClientExchange {
+    login: Arc<KerberosLogin>,
+    server_host: String,
+    context: GssContext,
+    sent: SentToken,
+}
+
+impl KerberosClientExchange {
+    /// Java asks for the host as it is advertised, so that comes first. The library's own way resolves the
+    /// host and maps it to a realm, which is needed for an IP address, a short name or another realm.
+    fn ticket(&mut self) -> Result<(Vec<u8>, SentToken), SaslError> {
+        let (gss, service, host) = (self.login.gss, &self.login.service_name, &self.server_host);
+        let credential = self.login.for_initiating()?;
+        let mut ask_for = |server: Result<GssName, GssError>| -> Result<_, GssError> {
+            let server = server?;
+            self.context = gss.context();
+            Ok((self.context.initiate(&credential, &server, &[])?.0, server))
+        };
+        let (token, server) = ask_for(gss.principal(&format!("{service}/{host}")))
+            .or_else(|_| ask_for(gss.service(service, host)))?;
+        Ok((token, SentToken::Ticket(credential, server)))
+    }
+}
+
+impl ClientExchange for KerberosClientExchange {
+    fn step(&mut self, challenge: &[u8], _now_ms: i64) -> Result<Option<Vec<u8>>, SaslError> {
+        let (token, sent) = match &self.sent {
+            SentToken::Nothing => self.ticket()?,
+            SentToken::Ticket(credential, server) => {
+                match self.context.initiate(credential, server, challenge)? {
+                    (token, true) => (token, SentToken::Acknowledgement),
+                    (_, false) => return Err(invalid("the other node has not proved its identity")),
+                }
+            }
+            SentToken::Acknowledgement => {
+                check_security_layers(&self.context.unwrap_message(challenge)?)?;
+                (self.context.wrap_message(&CHOICE)?, SentToken::Choice)
+            }
+            SentToken::Choice => return Ok(None),
+        };
+        self.sent = sent;
+        Ok(Some(token))
+    }
+}

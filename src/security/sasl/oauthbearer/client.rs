@@ -1,0 +1,127 @@
+//! The client's side of OAUTHBEARER (`OAuthBearerSaslClient`), and the choice of where its token comes from.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::endpoint::{ProviderEndpoint, ProviderError, read_file};
+use super::jwt::Jwt;
+use super::message::{self, SEPARATOR};
+use super::token_cache::TokenCache;
+use super::token_request::TokenRequest;
+use super::unsecured::UnsecuredLogin;
+use crate::config::{ConfigError, ListenerSettings};
+use crate::security::sasl::mechanism::{ClientExchange, ClientMechanism, LoginModule, SaslError};
+use crate::security::sasl::module_options::non_blank;
+
+const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+
+/// Checks the settings and files. The first login asks for the first token.
+pub fn client(
+    settings: &ListenerSettings,
+    modules: &[LoginModule],
+) -> Result<Arc<dyn ClientMechanism>, ConfigError> {
+    let (classes, options) = super::read_classes(settings, modules)?;
+    let uses_token_endpoint = classes.uses_token_endpoint.unwrap_or_else(|| {
+        non_blank(settings, TOKEN_URL).is_some() && options.with_prefix("unsecuredLogin").next().is_none()
+    });
+    let endpoint = uses_token_endpoint.then(|| ProviderEndpoint::new(settings, TOKEN_URL, &options));
+    let source = match endpoint.transpose()? {
+        None => TokenSource::Unsecured(UnsecuredLogin::new(&options)?),
+        Some(ProviderEndpoint::File(path)) => {
+            read_token(&path).map_err(|error| error.of_key(settings, TOKEN_URL))?;
+            TokenSource::File(path)
+        }
+        Some(ProviderEndpoint::Http(endpoint)) => {
+            let request = TokenRequest::new(endpoint, settings, &options, classes.uses_jwt_bearer_grant)?;
+            TokenSource::Provider(Box::new(request), TokenCache::new(settings)?)
+        }
+    };
+    let prefix = if uses_token_endpoint {
+        "extension_"
+    } else {
+        "unsecuredLoginExtension_"
+    };
+    let mut extensions = Vec::new();
+    for (key, value) in options.with_prefix(prefix) {
+        if !message::is_extension(key, value) {
+            let complaint = "must have a name of letters other than auth, and a value of printable ASCII";
+            return Err(options.error(&format!("{prefix}{key}"), complaint));
+        }
+        extensions.push((key.to_owned(), value.to_owned()));
+    }
+    Ok(Arc::new(Arc::new(OAuthClient { source, extensions })))
+}
+
+enum TokenSource {
+    Unsecured(UnsecuredLogin),
+    /// Another program keeps the file current, so each login reads it.
+    File(PathBuf),
+    Provider(Box<TokenRequest>, TokenCache),
+}
+
+impl TokenSource {
+    fn token(&self, now_ms: i64) -> Result<String, Arc<ProviderError>> {
+        match self {
+            Self::Unsecured(login) => Ok(login.token(now_ms)),
+            Self::File(path) => Ok(read_token(path)?),
+            Self::Provider(request, cache) => cache.token(now_ms, fastrand::f64(), || request.send(now_ms)),
+        }
+    }
+}
+
+fn read_token(path: &Path) -> Result<String, ProviderError> {
+    let token = read_file(path)?;
+    Jwt::parse(&token)?;
+    Ok(token)
+}
+
+struct OAuthClient {
+    source: TokenSource,
+    extensions: Vec<(String, String)>,
+}
+
+impl ClientMechanism for Arc<OAuthClient> {
+    fn start(&self, _server_host: &str) -> Box<dyn ClientExchange> {
+        Box::new(OAuthClientExchange {
+            client: self.clone(),
+            sent: SentMessage::Nothing,
+        })
+    }
+}
+
+enum SentMessage {
+    Nothing,
+    Token,
+    ErrorAcknowledgement,
+}
+
+struct OAuthClientExchange {
+    client: Arc<OAuthClient>,
+    sent: SentMessage,
+}
+
+impl ClientExchange for OAuthClientExchange {
+    fn step(&mut self, challenge: &[u8], now_ms: i64) -> Result<Option<Vec<u8>>, SaslError> {
+        let OAuthClient { source, extensions } = &*self.client;
+        match self.sent {
+            SentMessage::Nothing => {
+                let token = source.token(now_ms).map_err(|error| {
+                    SaslError::Invalid(format!("the node got no token from {TOKEN_URL}: {error}"))
+                })?;
+                self.sent = SentMessage::Token;
+                Ok(Some(message::encode(&token, extensions)))
+            }
+            SentMessage::Token if challenge.is_empty() => Ok(None),
+            SentMessage::Token => {
+                if let TokenSource::Provider(_, cache) = source {
+                    cache.renew_soon(now_ms);
+                }
+                self.sent = SentMessage::ErrorAcknowledgement;
+                Ok(Some(SEPARATOR.into()))
+            }
+            SentMessage::ErrorAcknowledgement => {
+                Err(SaslError::Invalid("the other node refused the token".to_owned()))
+            }
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! The addresses and files of an identity provider. Every read is bounded in size, and every request in time.
+//!
+//! Messages name the key of an address and never the address, which may hold a password.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::Value;
+use ureq::http::{Response, Uri};
+use ureq::{Agent, Body};
+
+use super::https;
+use super::jwt::TokenError;
+use crate::config::jvm_options::system_property;
+use crate::config::{ConfigError, ListenerSettings};
+use crate::security::sasl::module_options::{ModuleOptions, non_blank, path_of_file_url};
+
+const DOCUMENT_BYTES_MAX: u64 = 1024 * 1024;
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
+const ALLOWED_FILES: &str = "org.apache.kafka.sasl.oauthbearer.allowed.files";
+
+#[derive(Debug, thiserror::Error)]
+pub enum ProviderError {
+    #[error("{} cannot be used: {reason}", path.display())]
+    File { path: PathBuf, reason: String },
+    #[error("the request failed: {0}")]
+    Request(#[from] ureq::Error),
+    #[error("the response cannot be read: {0}")]
+    Response(#[from] io::Error),
+    #[error("the response has the status {status} and the error {code:?}")]
+    Status { status: u16, code: String },
+    #[error("the document is not JSON with the field {0}")]
+    MissingField(&'static str),
+    #[error("the token is useless because {0}")]
+    Token(#[from] TokenError),
+}
+
+impl ProviderError {
+    pub fn file(path: &Path, reason: impl ToString) -> Self {
+        Self::File {
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
+
+    pub fn of_key(&self, settings: &ListenerSettings, key: &str) -> ConfigError {
+        ConfigError::rule(format!("Cannot load {}: {self}", settings.name_in_force(key)))
+    }
+}
+
+pub enum ProviderEndpoint {
+    File(PathBuf),
+    Http(HttpEndpoint),
+}
+
+impl ProviderEndpoint {
+    pub fn new(settings: &ListenerSettings, key: &str, options: &ModuleOptions) -> Result<Self, ConfigError> {
+        let url = non_blank(settings, key).ok_or_else(|| missing(settings, key))?;
+        check_allowed(settings, key, url, ALLOWED_URLS)?;
+        if let Some(path) = path_of_file_url(url) {
+            return Ok(Self::File(path));
+        }
+        let uri = url
+            .parse::<Uri>()
+            .ok()
+            .filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+        let uri = uri.ok_or_else(|| {
+            let name = settings.name_in_force(key);
+            ConfigError::rule(format!(
+                "{name} must be a URL that begins with https://, http:// or file:"
+            ))
+        })?;
+        let connect_timeout = timeout(settings, "sasl.login.connect.timeout.ms")?;
+        let read_timeout = timeout(settings, "sasl.login.read.timeout.ms")?;
+        let is_https = uri.scheme_str() == Some("https");
+        let config = Agent::config_builder()
+            .timeout_connect(Some(connect_timeout))
+            .timeout_recv_response(Some(read_timeout))
+            .timeout_global(Some(connect_timeout + read_timeout))
+            .http_status_as_error(false)
+            // A redirect must not lead from https to http.
+            .https_only(is_https)
+            .proxy(https::proxy(&uri, system_property)?)
+            .max_idle_connections(0)
+            .user_agent("kavka")
+            .accept("application/json")
+            .build();
+        let agent = https::agent(config, is_https.then_some(options))?;
+        Ok(Self::Http(HttpEndpoint { agent, uri }))
+    }
+}
+
+pub struct HttpEndpoint {
+    agent: Agent,
+    uri: Uri,
+}
+
+impl HttpEndpoint {
+    pub fn get(&self) -> Result<String, ProviderError> {
+        body_of(
+            self.agent
+                .get(&self.uri)
+                .header("Cache-Control", "no-cache")
+                .call()?,
+        )
+    }
+
+    pub fn post(
+        &self,
+        form: &[(&str, String)],
+        authorization: Option<&str>,
+    ) -> Result<String, ProviderError> {
+        let mut request = self.agent.post(&self.uri).header("Cache-Control", "no-cache");
+        if let Some(authorization) = authorization {
+            request = request.header("Authorization", authorization);
+        }
+        body_of(request.send_form(form.iter().cloned())?)
+    }
+}
+
+fn body_of(mut response: Response<Body>) -> Result<String, ProviderError> {
+    let body = read_bounded(response.body_mut().as_reader())?;
+    if response.status().is_success() {
+        return Ok(body);
+    }
+    // The description beside the code may quote the request with its secrets.
+    let document: Value = serde_json::from_str(&body).unwrap_or_default();
+    let code = format!("{:.40}", document["error"].as_str().unwrap_or_default());
+    Err(ProviderError::Status {
+        status: response.status().as_u16(),
+        code,
+    })
+}
+
+pub fn read_file(path: &Path) -> Result<String, ProviderError> {
+    File::open(path)
+        .and_then(read_bounded)
+        .map_err(|error| ProviderError::file(path, error))
+}
+
+fn read_bounded(source: impl Read) -> io::Result<String> {
+    let text = io::read_to_string(source.take(DOCUMENT_BYTES_MAX + 1))?;
+    if text.len() as u64 > DOCUMENT_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "it is longer than {DOCUMENT_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+}
+
+pub fn file_setting(settings: &ListenerSettings, key: &str) -> Result<Option<PathBuf>, ConfigError> {
+    let Some(text) = non_blank(settings, key) else {
+        return Ok(None);
+    };
+    let path = std::path::absolute(text).unwrap_or_else(|_| text.into());
+    check_allowed(settings, key, &path.to_string_lossy(), ALLOWED_FILES)?;
+    read_file(&path).map_err(|error| error.of_key(settings, key))?;
+    Ok(Some(path))
+}
+
+pub fn missing(settings: &ListenerSettings, key: &str) -> ConfigError {
+    ConfigError::rule(format!(
+        "OAUTHBEARER on listener {} needs {key}",
+        settings.listener_name()
+    ))
+}
+
+/// Kafka 4 demands these lists. Without one, kavka trusts the node's file alone, because a request that
+/// changes configs must not make the node send its secret or a file to somebody else.
+fn check_allowed(
+    settings: &ListenerSettings,
+    key: &str,
+    value: &str,
+    property: &str,
+) -> Result<(), ConfigError> {
+    if system_property(property).map_or(!settings.is_dynamic(key), |list| {
+        list.split(',').any(|allowed| allowed == value)
+    }) {
+        return Ok(());
+    }
+    let name = settings.name_in_force(key);
+    Err(ConfigError::rule(format!(
+        "The value of {name} is not listed in -D{property} of KAFKA_OPTS"
+    )))
+}
+
+fn timeout(settings: &ListenerSettings, key: &str) -> Result<Duration, ConfigError> {
+    let timeout_ms = settings
+        .get::<Option<i32>>(key)?
+        .filter(|timeout_ms| *timeout_ms > 0);
+    Ok(timeout_ms.map_or(DEFAULT_TIMEOUT, |timeout_ms| {
+        Duration::from_millis(timeout_ms as u64)
+    }))
+}
+
+/// The pauses after failed requests, which double up to a limit.
+#[derive(Clone, Copy)]
+pub struct RetryPauses {
+    first_ms: i64,
+    pub max_ms: i64,
+}
+
+impl RetryPauses {
+    pub fn new(settings: &ListenerSettings, prefix: &str) -> Result<Self, ConfigError> {
+        Ok(Self {
+            first_ms: settings.get::<i64>(&format!("{prefix}.retry.backoff.ms"))?.max(1),
+            max_ms: settings
+                .get::<i64>(&format!("{prefix}.retry.backoff.max.ms"))?
+                .max(1),
+        })
+    }
+
+    pub fn pause_ms(&self, earlier_failures: u32) -> i64 {
+        self.first_ms
+            .saturating_mul(2_i64.saturating_pow(earlier_failures))
+            .min(self.max_ms)
+    }
+}

@@ -1,0 +1,71 @@
+//! The client's first message (`OAuthBearerClientInitialResponse`). Pure.
+
+/// A client sends this alone to acknowledge the server's error challenge.
+pub const SEPARATOR: &str = "\x01";
+
+/// Extensions are checked and dropped, because only a Java class of the user's own could read them.
+pub struct FirstMessage<'a> {
+    pub authorization_id: Option<&'a str>,
+    pub token: &'a str,
+}
+
+impl<'a> FirstMessage<'a> {
+    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let (identity, rest) = str::from_utf8(bytes).ok()?.strip_prefix("n,")?.split_once(',')?;
+        let authorization_id = match identity {
+            "" => None,
+            _ => Some(identity.strip_prefix("a=").filter(|name| is_sasl_name(name))?),
+        };
+        let mut auth = None;
+        for pair in rest
+            .strip_prefix(SEPARATOR)?
+            .strip_suffix("\x01\x01")?
+            .split(SEPARATOR)
+        {
+            let (key, value) = pair.split_once('=').filter(|(key, value)| is_pair(key, value))?;
+            if key == "auth" {
+                auth = Some(value);
+            }
+        }
+        let (scheme, token) = auth?.split_once(' ')?;
+        let token = token.trim_start_matches(' ');
+        (scheme.eq_ignore_ascii_case("bearer") && is_token(token)).then_some(Self {
+            authorization_id,
+            token,
+        })
+    }
+}
+
+/// Each extension must have passed [`is_extension`].
+pub fn encode(token: &str, extensions: &[(String, String)]) -> Vec<u8> {
+    let mut fields = vec!["n,,".to_owned(), format!("auth=Bearer {token}")];
+    fields.extend(extensions.iter().map(|(key, value)| format!("{key}={value}")));
+    (fields.join(SEPARATOR) + SEPARATOR + SEPARATOR).into_bytes()
+}
+
+pub fn is_extension(key: &str, value: &str) -> bool {
+    key != "auth" && is_pair(key, value)
+}
+
+fn is_pair(key: &str, value: &str) -> bool {
+    consists_of(key, |byte| byte.is_ascii_alphabetic())
+        && consists_of(value, |byte| {
+            byte.is_ascii_graphic() || b" \t\r\n".contains(&byte)
+        })
+}
+
+fn is_token(token: &str) -> bool {
+    consists_of(token.trim_end_matches('='), |byte| {
+        byte.is_ascii_alphanumeric() || b"-._~+/".contains(&byte)
+    })
+}
+
+fn is_sasl_name(name: &str) -> bool {
+    let mut escapes = name.split('=').skip(1);
+    consists_of(name, |byte| (1..0x80).contains(&byte))
+        && escapes.all(|rest| rest.starts_with("2C") || rest.starts_with("3D"))
+}
+
+fn consists_of(text: &str, is_allowed: impl Fn(u8) -> bool) -> bool {
+    !text.is_empty() && text.bytes().all(is_allowed)
+}

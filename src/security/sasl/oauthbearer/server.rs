@@ -1,0 +1,137 @@
+//! The server's side of OAUTHBEARER (`OAuthBearerSaslServer`), and the choice of its validator.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use serde_json::json;
+use tracing::{info, warn};
+
+use super::claims::ClaimRules;
+use super::jwt::{Bearer, Jwt, TokenError};
+use super::key_source::{JWKS_URL, KeySource};
+use super::message::{FirstMessage, SEPARATOR};
+use super::unsecured::UnsecuredValidator;
+use crate::config::{ConfigError, ListenerSettings};
+use crate::security::Principal;
+use crate::security::sasl::mechanism::{LoginModule, SaslError, ServerExchange, ServerMechanism, ServerStep};
+
+/// Blocks until the JWKS has been loaded for the first time.
+pub fn server(
+    settings: &ListenerSettings,
+    modules: &[LoginModule],
+) -> Result<Arc<dyn ServerMechanism>, ConfigError> {
+    let (classes, options) = super::read_classes(settings, modules)?;
+    let listener_name = settings.listener_name().to_owned();
+    // Without a handler class, Kafka ignores the JWKS and lets anybody in. We fail closed.
+    let validator = if classes
+        .validates_signatures
+        .unwrap_or(settings.text(JWKS_URL).is_some())
+    {
+        TokenValidator::Signed(ClaimRules::new(settings)?, KeySource::open(settings, &options)?)
+    } else {
+        warn!(
+            "Listener {listener_name} accepts unsigned OAUTHBEARER tokens, so anybody can log in as anybody"
+        );
+        TokenValidator::Unsecured(UnsecuredValidator::new(&options)?)
+    };
+    Ok(Arc::new(Arc::new(OAuthServer {
+        listener_name,
+        validator,
+        last_logged_second: AtomicI64::new(0),
+    })))
+}
+
+enum TokenValidator {
+    Signed(ClaimRules, KeySource),
+    Unsecured(UnsecuredValidator),
+}
+
+struct OAuthServer {
+    listener_name: String,
+    validator: TokenValidator,
+    last_logged_second: AtomicI64,
+}
+
+impl OAuthServer {
+    fn validate(&self, token: &str, now_ms: i64) -> Result<Bearer, TokenError> {
+        let token = Jwt::parse(token)?;
+        match &self.validator {
+            TokenValidator::Signed(rules, keys) => {
+                keys.verify(&token).and_then(|()| rules.check(&token, now_ms))
+            }
+            TokenValidator::Unsecured(validator) => validator.check(&token, now_ms),
+        }
+    }
+
+    /// The client is not told the reason. One line a second keeps clients from filling the log.
+    fn log_refusal(&self, error: &TokenError, now_ms: i64) {
+        let second = now_ms / 1000;
+        if self.last_logged_second.swap(second, Ordering::Relaxed) != second {
+            info!(
+                "Listener {} refused an OAUTHBEARER token because {error}",
+                self.listener_name
+            );
+        }
+    }
+}
+
+impl ServerMechanism for Arc<OAuthServer> {
+    fn start(&self) -> Box<dyn ServerExchange> {
+        Box::new(OAuthServerExchange {
+            server: self.clone(),
+            error_challenge: None,
+        })
+    }
+
+    fn may_block(&self) -> bool {
+        matches!(self.validator, TokenValidator::Signed(..))
+    }
+}
+
+struct OAuthServerExchange {
+    server: Arc<OAuthServer>,
+    /// The login fails with this text when the client has acknowledged it.
+    error_challenge: Option<String>,
+}
+
+impl ServerExchange for OAuthServerExchange {
+    fn step(&mut self, token: &[u8], now_ms: i64) -> Result<ServerStep, SaslError> {
+        if let Some(challenge) = self.error_challenge.take()
+            && token == SEPARATOR.as_bytes()
+        {
+            return Err(SaslError::Refused(challenge));
+        }
+        let message = FirstMessage::parse(token)
+            .ok_or_else(|| SaslError::Invalid("the first OAUTHBEARER message is malformed".to_owned()))?;
+        let Bearer { name, expires_ms } = match self.server.validate(message.token, now_ms) {
+            Ok(bearer) => bearer,
+            Err(error) => {
+                self.server.log_refusal(&error, now_ms);
+                let challenge = self.error_challenge.insert(error_challenge(&error));
+                return Ok(ServerStep::Challenge(challenge.as_bytes().to_vec()));
+            }
+        };
+        if let Some(requested) = message.authorization_id.filter(|requested| *requested != name) {
+            // The text must fit into a string of the response.
+            return Err(SaslError::Refused(format!(
+                "Authentication failed: Client requested an authorization id ({requested:.1000}) that is \
+                 different from the token's principal name ({name:.1000})"
+            )));
+        }
+        Ok(ServerStep::Done {
+            token: Vec::new(),
+            principal: Principal::user(name),
+            expires_ms: Some(expires_ms),
+        })
+    }
+}
+
+fn error_challenge(error: &TokenError) -> String {
+    match error {
+        TokenError::Scope { required } => format!(
+            r#"{{"status":"insufficient_scope", "scope":{}}}"#,
+            json!(required)
+        ),
+        _ => r#"{"status":"invalid_token"}"#.to_owned(),
+    }
+}

@@ -1,0 +1,135 @@
+//! Keeps the node's own token, and renews it at the first login after most of its lifetime has passed.
+//!
+//! Only one login at a time asks the provider. The others go on with the old token while that is valid.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use tracing::warn;
+
+use super::endpoint::{ProviderError, RetryPauses};
+use super::jwt::{Jwt, TokenError};
+use crate::config::{ConfigError, ListenerSettings};
+
+pub struct TokenCache {
+    window_factor: f64,
+    window_jitter: f64,
+    min_period_ms: i64,
+    buffer_ms: i64,
+    retries: RetryPauses,
+    current: Mutex<Option<CachedToken>>,
+    /// The login that asks the provider holds this lock.
+    last_failure: Mutex<Option<FailedRenewal>>,
+}
+
+struct CachedToken {
+    text: String,
+    renew_at_ms: i64,
+    expires_ms: i64,
+}
+
+struct FailedRenewal {
+    error: Arc<ProviderError>,
+    earlier_failures: u32,
+    retry_at_ms: i64,
+}
+
+impl TokenCache {
+    pub fn new(settings: &ListenerSettings) -> Result<Self, ConfigError> {
+        let in_ms = |key| {
+            settings
+                .get::<i16>(key)
+                .map(|seconds| 1000 * i64::from(seconds.max(0)))
+        };
+        Ok(Self {
+            window_factor: settings.get("sasl.login.refresh.window.factor")?,
+            window_jitter: settings.get("sasl.login.refresh.window.jitter")?,
+            min_period_ms: in_ms("sasl.login.refresh.min.period.seconds")?,
+            buffer_ms: in_ms("sasl.login.refresh.buffer.seconds")?,
+            retries: RetryPauses::new(settings, "sasl.login")?,
+            current: Mutex::default(),
+            last_failure: Mutex::default(),
+        })
+    }
+
+    /// `random` is between 0 and 1.
+    pub fn token(
+        &self,
+        now_ms: i64,
+        random: f64,
+        request: impl FnOnce() -> Result<String, ProviderError>,
+    ) -> Result<String, Arc<ProviderError>> {
+        let started = Instant::now();
+        let valid = self.cached_if(|token| now_ms < token.expires_ms);
+        let mut last_failure = match (self.last_failure.try_lock(), &valid) {
+            (Some(guard), _) => guard,
+            (None, Some(token)) => return Ok(token.clone()),
+            (None, None) => self.last_failure.lock(),
+        };
+        if let Some(token) = self.cached_if(|token| now_ms < token.renew_at_ms) {
+            return Ok(token);
+        }
+        if let Some(failure) = last_failure
+            .as_ref()
+            .filter(|failure| now_ms < failure.retry_at_ms)
+        {
+            return valid.ok_or_else(|| failure.error.clone());
+        }
+        let earlier_failures = last_failure
+            .take()
+            .map_or(0, |failure| failure.earlier_failures.saturating_add(1));
+        request()
+            .and_then(|text| self.keep(text, now_ms, random))
+            .or_else(|error| {
+                if valid.is_some() {
+                    warn!(
+                        "The node cannot renew its OAUTHBEARER token, and goes on with the old one: {error}"
+                    );
+                }
+                // The pause begins now, so that logins that waited for this request share its failure.
+                let failed_at_ms = now_ms + started.elapsed().as_millis() as i64;
+                let failure = last_failure.insert(FailedRenewal {
+                    error: Arc::new(error),
+                    earlier_failures,
+                    retry_at_ms: failed_at_ms.saturating_add(self.retries.pause_ms(earlier_failures)),
+                });
+                valid.ok_or_else(|| failure.error.clone())
+            })
+    }
+
+    /// Another node has refused the token. Its key may have been withdrawn, and then a new token helps.
+    pub fn renew_soon(&self, now_ms: i64) {
+        if let Some(token) = self.current.lock().as_mut() {
+            token.renew_at_ms = token.renew_at_ms.min(now_ms.saturating_add(self.retries.max_ms));
+        }
+    }
+
+    fn cached_if(&self, holds: impl Fn(&CachedToken) -> bool) -> Option<String> {
+        self.current
+            .lock()
+            .as_ref()
+            .filter(|token| holds(token))
+            .map(|token| token.text.clone())
+    }
+
+    fn keep(&self, text: String, now_ms: i64, random: f64) -> Result<String, ProviderError> {
+        let expires_ms = Jwt::parse(&text)?.expires_ms()?;
+        if expires_ms <= now_ms {
+            return Err(TokenError::Expired.into());
+        }
+        let lifetime_ms = expires_ms - now_ms;
+        let window_ms = (lifetime_ms as f64 * (self.window_factor + self.window_jitter * random)) as i64;
+        // Kafka ignores both margins if the lifetime is too short for them.
+        let used_for_ms = match self.min_period_ms + self.buffer_ms <= lifetime_ms {
+            true => window_ms.clamp(self.min_period_ms, lifetime_ms - self.buffer_ms),
+            false => window_ms.clamp(0, lifetime_ms),
+        };
+        *self.current.lock() = Some(CachedToken {
+            text: text.clone(),
+            renew_at_ms: now_ms + used_for_ms,
+            expires_ms,
+        });
+        Ok(text)
+    }
+}
