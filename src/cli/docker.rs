@@ -17,6 +17,7 @@ use super::{CliError, logging, node_config, start, storage};
 /// The official image uses this id when CLUSTER_ID is not set.
 const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 const MOUNTED_PROPERTIES: &str = "/mnt/shared/config/server.properties";
+const SECRETS_DIR: &str = "/etc/kafka/secrets";
 /// The image declares a volume here.
 const DATA_DIR: &str = "/var/lib/kafka/data";
 
@@ -51,7 +52,7 @@ pub(super) fn run(
         variables.insert(name.to_owned(), value.to_owned());
     }
     logging::init();
-    let config = KafkaConfig::from_properties(node_properties(mounted_properties()?, &variables))?;
+    let config = configuration(node_properties(mounted_properties()?, &variables))?;
     let mut options = arguments.format;
     if options.cluster_id.is_empty() {
         let given = variables.remove("CLUSTER_ID").filter(|id| !id.is_empty());
@@ -78,7 +79,7 @@ pub(super) fn health_address(
     if !node.contains_key("listeners") {
         return Ok(HealthTarget::Broker(("localhost".to_owned(), 9092)));
     }
-    let config = KafkaConfig::from_properties(node)?;
+    let config = configuration(node)?;
     let own_address = |endpoint: &Endpoint| {
         let host = match endpoint.host.as_str() {
             "" | "0.0.0.0" | "::" => "localhost",
@@ -94,6 +95,28 @@ pub(super) fn health_address(
         (None, Some(controller)) => Ok(HealthTarget::Controller(own_address(controller))),
         (None, None) => Err(CliError::new("the node has no listener")),
     }
+}
+
+fn configuration(mut node: BTreeMap<String, String>) -> Result<KafkaConfig, CliError> {
+    resolve_secret_files(&mut node, Path::new(SECRETS_DIR))?;
+    Ok(KafkaConfig::from_properties(node)?)
+}
+
+/// In the official image, KAFKA_SSL_*_FILENAME names a store and KAFKA_SSL_*_CREDENTIALS a file with a password.
+fn resolve_secret_files(node: &mut BTreeMap<String, String>, secrets: &Path) -> Result<(), CliError> {
+    for store in ["keystore", "truststore"] {
+        if let Some(name) = node.remove(&format!("ssl.{store}.filename")) {
+            node.insert(format!("ssl.{store}.location"), secrets.join(name).display().to_string());
+        }
+    }
+    for protected in ["key", "keystore", "truststore"] {
+        if let Some(name) = node.remove(&format!("ssl.{protected}.credentials")) {
+            let path = secrets.join(name);
+            let text = std::fs::read_to_string(&path).map_err(|error| CliError::in_file(&path, error))?;
+            node.insert(format!("ssl.{protected}.password"), text.trim().to_owned());
+        }
+    }
+    Ok(())
 }
 
 fn mounted_properties() -> Result<Option<BTreeMap<String, String>>, CliError> {
@@ -232,6 +255,18 @@ mod docker_test {
         ] {
             assert_eq!(key_of_variable(name).as_deref(), key, "{name}");
         }
+    }
+
+    #[test]
+    fn stores_and_passwords_come_from_the_folder_of_secrets() {
+        let secrets = tempfile::tempdir().unwrap();
+        let given = variables(&[("KAFKA_SSL_KEYSTORE_FILENAME", "node.jks"), ("KAFKA_SSL_KEY_CREDENTIALS", "key")]);
+        let mut node = node_properties(None, &given);
+        assert!(resolve_secret_files(&mut node.clone(), secrets.path()).is_err());
+        std::fs::write(secrets.path().join("key"), "changeit\r\n").unwrap();
+        resolve_secret_files(&mut node, secrets.path()).unwrap();
+        assert_eq!(node["ssl.key.password"], "changeit");
+        assert_eq!(Path::new(&node["ssl.keystore.location"]), secrets.path().join("node.jks"));
     }
 
     #[test]

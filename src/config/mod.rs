@@ -20,6 +20,7 @@ mod kafka_config_checks;
 mod listener_settings;
 pub mod listeners;
 pub mod properties;
+pub mod providers;
 pub mod support;
 pub mod topic_config;
 pub mod value;

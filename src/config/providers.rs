@@ -1,0 +1,146 @@
+//! Replaces `${provider:[path:]key}` in values, so that secrets can stay out of the file (`config.providers`).
+//!
+//! The three providers that come with Kafka are built in. As in Kafka, a variable that has no value stays as
+//! it is written.
+
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
+
+use regex::Regex;
+
+use super::{ConfigError, properties, value};
+
+pub(super) const KEY: &str = "config.providers";
+const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+
+enum Provider {
+    /// The path names a properties file.
+    File(AllowedPaths),
+    /// The path names a directory, and the key a file in it.
+    Directory(AllowedPaths),
+    /// The key names a variable of the environment, which must match the pattern if there is one.
+    Environment(Option<Regex>),
+}
+
+impl Provider {
+    fn new(name: &str, settings: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        let key = |suffix: &str| format!("{KEY}.{name}.{suffix}");
+        let setting = |suffix: &str| settings.get(&key(suffix)).map(|text| text.trim());
+        let class = setting("class").ok_or(ConfigError::Missing { key: key("class") })?;
+        let paths = AllowedPaths(setting("param.allowed.paths").map_or_else(Vec::new, value::split_list));
+        match class.strip_prefix(PACKAGE) {
+            Some("FileConfigProvider") => Ok(Self::File(paths)),
+            Some("DirectoryConfigProvider") => Ok(Self::Directory(paths)),
+            Some("EnvVarConfigProvider") => {
+                let pattern = setting("param.allowlist.pattern").map(|text| {
+                    Regex::new(&format!("^(?:{text})$"))
+                        .map_err(|error| ConfigError::invalid(&key("param.allowlist.pattern"), text, error))
+                });
+                Ok(Self::Environment(pattern.transpose()?))
+            }
+            _ => Err(ConfigError::invalid(
+                &key("class"),
+                class,
+                format!(
+                    "kavka cannot load a Java class; use {PACKAGE}FileConfigProvider, DirectoryConfigProvider or \
+                     EnvVarConfigProvider"
+                ),
+            )),
+        }
+    }
+
+    fn look_up(&self, path: &str, key: &str) -> Result<Option<String>, ConfigError> {
+        match self {
+            Self::File(allowed) if allowed.contain(path) => Ok(properties::read(Path::new(path))?.remove(key)),
+            Self::Directory(allowed) if allowed.contain(path) && !key.contains('/') => {
+                let path = Path::new(path).join(key);
+                let text = path.is_file().then(|| std::fs::read_to_string(&path));
+                text.transpose().map_err(|error| ConfigError::File {
+                    path,
+                    reason: error.to_string(),
+                })
+            }
+            Self::Environment(allowed) if path.is_empty() && allowed.iter().all(|names| names.is_match(key)) => {
+                Ok(std::env::var(key).ok())
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+/// An empty list allows every path.
+struct AllowedPaths(Vec<String>);
+
+impl AllowedPaths {
+    fn contain(&self, path: &str) -> bool {
+        let mut normalized = PathBuf::new();
+        for component in Path::new(path).components() {
+            match component {
+                Component::ParentDir => _ = normalized.pop(),
+                other => normalized.push(other),
+            }
+        }
+        !path.is_empty() && (self.0.is_empty() || self.0.iter().any(|allowed| normalized.starts_with(allowed)))
+    }
+}
+
+pub struct ConfigProviders(BTreeMap<String, Provider>);
+
+impl ConfigProviders {
+    pub fn declared_in(settings: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        let providers = names(settings).map(|name| Provider::new(&name, settings).map(|found| (name, found)));
+        providers.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Returns the settings with the variables replaced in the values of the chosen keys.
+    pub fn resolve(
+        &self,
+        settings: &BTreeMap<String, String>,
+        is_chosen: impl Fn(&str) -> bool,
+    ) -> Result<BTreeMap<String, String>, ConfigError> {
+        let mut resolved = settings.clone();
+        for (_, text) in resolved.iter_mut().filter(|(key, _)| is_chosen(key)) {
+            *text = self.replace_variables(text)?;
+        }
+        Ok(resolved)
+    }
+
+    fn replace_variables(&self, text: &str) -> Result<String, ConfigError> {
+        let mut replaced = String::new();
+        for piece in text.split_inclusive('}') {
+            if let Some((before, variable)) = piece.strip_suffix('}').and_then(|piece| piece.split_once("${"))
+                && let Some((name, rest)) = variable.split_once(':')
+                && let Some(provider) = self.0.get(name)
+                && let (path, key) = rest.split_once(':').unwrap_or(("", rest))
+                && let Some(value) = provider.look_up(path, key)?
+            {
+                replaced.extend([before, &value]);
+            } else {
+                replaced.push_str(piece);
+            }
+        }
+        Ok(replaced)
+    }
+}
+
+/// Warns of the values that still have a variable after they were resolved.
+pub(super) fn warnings(settings: &BTreeMap<String, String>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for name in names(settings) {
+        let start = format!("${{{name}:");
+        for (key, _) in settings.iter().filter(|(_, text)| text.contains(&start)) {
+            warnings.push(format!(
+                "The config provider {name} has no value for a variable in {key}, so it is taken literally."
+            ));
+        }
+    }
+    warnings
+}
+
+fn names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+    settings.get(KEY).into_iter().flat_map(|text| value::split_list(text))
+}
+
+#[cfg(test)]
+#[path = "providers_test.rs"]
+mod providers_test;
