@@ -6,7 +6,6 @@ import re
 import shutil
 import subprocess
 
-import jvm
 import servers
 from cluster import BROKER, CONTROLLER, METADATA_TOPIC, Cluster, Node, wait_for
 from results import finish
@@ -95,7 +94,7 @@ def metadata_shell(cluster: Cluster, _: Shell) -> Lines:
         "cat /image/topics/byName/browsed/0 /image/configs/*/* /image/features/*",
     ):
         arguments = ("org.apache.kafka.shell.MetadataShell", "--snapshot", snapshot, *command.split())
-        java = servers.java_command(*arguments, libs=libs, log_level="off", jvm_flags=jvm.QUICK_START)
+        java = servers.java_command(*arguments, libs=libs, log_level="off")
         yield f"$ metadata-shell {command}"
         yield subprocess.run(java, stdout=subprocess.PIPE, text=True, check=True, timeout=120).stdout
 

@@ -43,7 +43,7 @@
         <artifactId>maven-surefire-plugin</artifactId>
         <version>3.5.2</version>
         <configuration>
-          <argLine>-Xmx512m -Dorg.slf4j.simpleLogger.defaultLogLevel=error</argLine>
+          <argLine>-Xmx512m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dorg.slf4j.simpleLogger.defaultLogLevel=error</argLine>
           <systemPropertyVariables><kafka.clients.version>${kafka.clients.version}</kafka.clients.version></systemPropertyVariables>
           <trimStackTrace>false</trimStackTrace>
           <forkedProcessTimeoutInSeconds>600</forkedProcessTimeoutInSeconds>

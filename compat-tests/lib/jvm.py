@@ -8,9 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import servers
-
-# These suit a JVM that lives for seconds. Benchmarks must not use them.
-QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xlog:disable")
+from servers import QUICK_START
 
 
 def libs(version: str = servers.APACHE_VERSION) -> Path:

@@ -17,6 +17,8 @@ import time
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 CACHE = pathlib.Path(os.environ.get("KAVKA_COMPAT_CACHE", ROOT / "compat-tests" / ".cache"))
+# These suit a JVM that lives for seconds. Benchmarks must not use them.
+QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xlog:disable")
 APACHE_VERSION = "4.4.0"
 CLUSTER_ID = "a2F2a2EtY29tcGF0LXRlc"
 
@@ -79,11 +81,15 @@ def maven_libs(name, folder, version=APACHE_VERSION):
         if shutil.which("mvn") is None:
             return None
         libs.mkdir(parents=True, exist_ok=True)
-        subprocess.run(
-            ["mvn", "-q", "-B", "-Dstyle.color=never", "dependency:copy-dependencies", f"-DoutputDirectory={libs}",
-             f"-Dkafka.version={version}"],
-            cwd=ROOT / "compat-tests" / folder, check=True, stdout=sys.stderr)
-        stamp.touch()
+        with open(CACHE / "maven.lock", "a") as lock:
+            # Another family may be downloading the same jars.
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not stamp.exists():
+                subprocess.run(
+                    ["mvn", "-q", "-B", "-Dstyle.color=never", "dependency:copy-dependencies",
+                     f"-DoutputDirectory={libs}", f"-Dkafka.version={version}"],
+                    cwd=ROOT / "compat-tests" / folder, check=True, stdout=sys.stderr)
+                stamp.touch()
     return libs
 
 
@@ -92,7 +98,7 @@ def apache_libs():
     return maven_libs(f"apache-{APACHE_VERSION}", "apache")
 
 
-def java_command(main_class, *arguments, heap="512m", libs=None, log_level="error", jvm_flags=()):
+def java_command(main_class, *arguments, heap="512m", libs=None, log_level="error", jvm_flags=QUICK_START):
     """The command that runs a class of Apache Kafka."""
     libs = libs or apache_libs()
     return ["java", f"-Xmx{heap}", "-Djava.awt.headless=true",

@@ -39,8 +39,7 @@ class Node:
 
     def tool(self, main_class, *arguments, data=None, code=0):
         done = subprocess.run(
-            servers.java_command(main_class, "--bootstrap-server", self.server.bootstrap, *arguments, libs=os.environ["APACHE_LIBS"], heap="256m",
-                                 jvm_flags=["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto"]),
+            servers.java_command(main_class, "--bootstrap-server", self.server.bootstrap, *arguments, libs=os.environ["APACHE_LIBS"], heap="256m"),
             input=data, capture_output=True, text=True, timeout=90)
         printed = done.stdout + done.stderr
         if code is not None and done.returncode != code:

@@ -214,10 +214,9 @@ def refused() -> None:
 
 
 def main() -> None:
-    scenarios: dict[str, Callable[[], None]] = {"refused": refused}
+    scenarios: dict[str, Callable[[], None]] = {"refused": refused, "brokers": brokers}
     if selection := os.environ.get("TAKEOVER", ""):
         scenarios |= {
-            "brokers": brokers,
             "six nodes": six_nodes,
             "from 3.9": from_3_9,
             "given up": given_up,
