@@ -6,6 +6,9 @@ use super::definition::{self, ConfigDefinition, ConfigKey};
 use super::value::{self, ConfigValue, FromConfigValue};
 use super::{ConfigError, KafkaConfig};
 
+/// Apache Kafka 3.9 accepts segments from this size on, and later releases only from 1 MiB on.
+const OLD_SEGMENT_BYTES_MIN: i32 = 14;
+
 macro_rules! log_config {
     ($($(#[$doc:meta])* $field:ident: $type:ty = $key:literal,)*) => {
         /// The settings of one log. Each comes from the topic, else from the node, else from the default.
@@ -75,6 +78,14 @@ impl LogConfig {
         Self::from_values(|name| value_in_force(config, overrides, topic_key(name)?))
     }
 
+    /// Says what is wrong with each of a topic's stored values that would be refused today.
+    pub fn invalid_overrides(overrides: &BTreeMap<String, String>) -> Vec<ConfigError> {
+        overrides
+            .iter()
+            .filter_map(|(name, text)| value::parse(ConfigDefinition::topic().get(name)?, text).err())
+            .collect()
+    }
+
     /// The settings on a node that configures nothing.
     pub fn kafka_defaults() -> Result<Self, ConfigError> {
         Self::from_values(|name| value::default_of(topic_key(name)?))
@@ -121,8 +132,23 @@ pub(super) fn value_in_force(
     key: &ConfigKey,
 ) -> Result<ConfigValue, ConfigError> {
     match overrides.get(key.name) {
-        Some(text) => value::parse(key, text),
+        Some(text) => value::parse(key, text).or_else(|_| in_place_of_invalid(config, key, text)),
         None => default_on(config, key),
+    }
+}
+
+/// An older release may have stored a value that is refused today. That must not cost the topic its other
+/// configs, and the node's default must not delete records that the topic was meant to keep.
+fn in_place_of_invalid(
+    config: &KafkaConfig,
+    key: &ConfigKey,
+    text: &str,
+) -> Result<ConfigValue, ConfigError> {
+    match (key.name, text.trim().parse::<i32>()) {
+        ("segment.bytes", Ok(bytes)) if bytes >= OLD_SEGMENT_BYTES_MIN => Ok(ConfigValue::Int(bytes)),
+        ("retention.ms" | "retention.bytes", _) => Ok(ConfigValue::Long(-1)),
+        ("cleanup.policy", _) => Ok(ConfigValue::List(Vec::new())),
+        _ => default_on(config, key),
     }
 }
 

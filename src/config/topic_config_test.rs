@@ -1,11 +1,15 @@
 use super::*;
 
-fn validate(overrides: &[(&str, &str)]) -> Result<(), String> {
-    let config = KafkaConfig::development_defaults().unwrap();
-    let overrides = overrides
+fn settings(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    pairs
         .iter()
         .map(|(name, text)| ((*name).to_owned(), (*text).to_owned()))
-        .collect();
+        .collect()
+}
+
+fn validate(overrides: &[(&str, &str)]) -> Result<(), String> {
+    let config = KafkaConfig::development_defaults().unwrap();
+    let overrides = settings(overrides);
     validate_topic_config(&config, &BTreeMap::new(), &overrides).map_err(|error| error.to_string())
 }
 
@@ -73,4 +77,38 @@ fn topic_configs_refused_with_kafkas_messages() {
     ] {
         assert_eq!(validate(&overrides), Err(message.to_owned()));
     }
+}
+
+#[test]
+fn values_of_an_older_release_leave_the_other_configs_in_force() {
+    let config = KafkaConfig::development_defaults().unwrap();
+    let stored = settings(&[
+        ("segment.bytes", "1000000"),
+        ("leader.replication.throttled.replicas", "0:1,,1:2"),
+        ("cleanup.policy", "compact"),
+        ("retention.ms", "-1"),
+        ("min.insync.replicas", "2"),
+    ]);
+    let expected = LogConfig {
+        segment_bytes: 1_000_000,
+        cleanup_policy: vec!["compact".to_owned()],
+        retention_ms: -1,
+        min_insync_replicas: 2,
+        ..LogConfig::default()
+    };
+    assert_eq!(LogConfig::from_overrides(&config, &stored), Ok(expected));
+    assert_eq!(LogConfig::invalid_overrides(&stored).len(), 2);
+}
+
+#[test]
+fn invalid_retention_or_policy_deletes_nothing() {
+    let config = KafkaConfig::development_with(&[("log.retention.bytes", "5")]).unwrap();
+    let stored = settings(&[
+        ("retention.ms", "-2"),
+        ("retention.bytes", "1G"),
+        ("cleanup.policy", "Compact"),
+    ]);
+    let log_config = LogConfig::from_overrides(&config, &stored).unwrap();
+    assert_eq!((log_config.retention_ms, log_config.retention_bytes), (-1, -1));
+    assert!(!log_config.is_deleting() && !log_config.is_compacted());
 }

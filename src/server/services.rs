@@ -115,6 +115,9 @@ fn build_replica_manager(
         storage.logs.clone(),
         cache,
         Arc::new(move |overrides| {
+            for error in LogConfig::invalid_overrides(overrides) {
+                tracing::warn!(%error, "a topic has an invalid config; its other configs are in force");
+            }
             LogConfig::from_overrides(&current.load(), overrides).unwrap_or_else(|error| {
                 tracing::error!(%error, "the configs of a topic are invalid, so the defaults are used");
                 current.load().log_config.clone()
