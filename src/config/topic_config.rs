@@ -78,7 +78,7 @@ impl LogConfig {
         Self::from_values(|name| value_in_force(config, overrides, topic_key(name)?))
     }
 
-    /// Says what is wrong with each of a topic's stored values that would be refused today.
+    /// Says what is wrong with each of a topic's values that would be refused today.
     pub fn invalid_overrides(overrides: &BTreeMap<String, String>) -> Vec<ConfigError> {
         overrides
             .iter()
@@ -197,11 +197,14 @@ pub fn validate_topic_config(
     existing: &BTreeMap<String, String>,
     overrides: &BTreeMap<String, String>,
 ) -> Result<(), ConfigError> {
-    for name in overrides.keys() {
-        topic_key(name)?;
-    }
     for (name, text) in overrides {
-        value::parse(topic_key(name)?, text)?;
+        // An old topic may still have a key that Kafka 4 has removed, such as `message.format.version`.
+        if existing.get(name) != Some(text) {
+            topic_key(name)?;
+        }
+    }
+    if let Some(error) = LogConfig::invalid_overrides(overrides).into_iter().next() {
+        return Err(error);
     }
     let in_force = |name: &str| value_in_force(config, overrides, topic_key(name)?);
     let lags = (

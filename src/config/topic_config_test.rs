@@ -112,3 +112,15 @@ fn invalid_retention_or_policy_deletes_nothing() {
     assert_eq!((log_config.retention_ms, log_config.retention_bytes), (-1, -1));
     assert!(!log_config.is_deleting() && !log_config.is_compacted());
 }
+
+#[test]
+fn removed_key_that_a_topic_still_has_does_not_block_other_changes() {
+    let config = KafkaConfig::development_defaults().unwrap();
+    let existing = settings(&[("message.format.version", "2.8")]);
+    let change = |format| {
+        let all = settings(&[("message.format.version", format), ("retention.ms", "5")]);
+        validate_topic_config(&config, &existing, &all)
+    };
+    assert_eq!(change("2.8"), Ok(()));
+    assert!(change("3.0").is_err());
+}
