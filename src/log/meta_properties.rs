@@ -20,7 +20,7 @@ pub const META_PROPERTIES_NAME: &str = "meta.properties";
 /// The folder of the metadata log.
 pub const CLUSTER_METADATA_DIR_NAME: &str = "__cluster_metadata-0";
 
-/// The content of version 1 of the file.
+/// The content of the file. Versions 0 and 1 are read, and version 1 is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetaProperties {
     pub cluster_id: String,
@@ -90,17 +90,25 @@ impl MetaProperties {
     pub fn parse(text: &str) -> Result<Self, String> {
         let values = properties::parse(text).map_err(|(line, message)| format!("line {line}: {message}"))?;
         let get = |key: &str| values.get(key).map(String::as_str);
-        match get("version").unwrap_or("0") {
-            "1" => {}
+        let id_key = match get("version").unwrap_or("0") {
+            "1" => "node.id",
+            // A broker that was migrated from ZooKeeper keeps version 0. Apache Kafka has given it all
+            // three ids; a file without them comes from a broker that has not been migrated.
+            "0" if ["broker.id", "cluster.id", "directory.id"]
+                .into_iter()
+                .all(|key| get(key).is_some()) =>
+            {
+                "broker.id"
+            }
             other => return Err(format!("Expected version 1, but found {other}.")),
-        }
+        };
         let cluster_id = get("cluster.id")
             .ok_or("cluster.id was not specified in the v1 file.")?
             .to_owned();
-        let node_id = get("node.id").ok_or("node.id was not specified in the v1 file.")?;
+        let node_id = get(id_key).ok_or("node.id was not specified in the v1 file.")?;
         let node_id = node_id
             .parse()
-            .map_err(|_| format!("Expected node.id to be a number, but found {node_id}."))?;
+            .map_err(|_| format!("Expected {id_key} to be a number, but found {node_id}."))?;
         let directory_id = match get("directory.id") {
             Some(text) => {
                 Some(parse_directory_id(text).ok_or_else(|| format!("Unable to read directory.id {text}."))?)

@@ -212,3 +212,34 @@ fn golden_directories_open_unchanged() {
         assert_eq!(Some(opened.metadata_directory_id), stored.directory_id, "{set}");
     }
 }
+
+#[test]
+fn directory_of_a_broker_that_was_migrated_from_zookeeper_opens_unchanged() {
+    let disk = SimDisk::new();
+    formatted(&disk, "/a", "c", None);
+    formatted(&disk, "/b", "c", None);
+    let path = Path::new("/a/meta.properties");
+    let old = "broker.id=1\ndirectory.id=R_4kD0nNTvmfbxxnGOP9EQ\nversion=0\ncluster.id=c\n";
+    disk.write_atomically(path, old.as_bytes()).unwrap();
+    let identities = open_node(&disk).unwrap();
+    assert_eq!(
+        directory_id_text(identities.metadata_directory_id),
+        "R_4kD0nNTvmfbxxnGOP9EQ"
+    );
+    assert_eq!(String::from_utf8_lossy(&disk.read(path).unwrap()), old);
+}
+
+#[test]
+fn directory_of_a_broker_that_was_never_migrated_is_refused() {
+    let disk = SimDisk::new();
+    formatted(&disk, "/a", "c", None);
+    formatted(&disk, "/b", "c", None);
+    let old = b"broker.id=1\nversion=0\ncluster.id=c\n";
+    disk.write_atomically(Path::new("/a/meta.properties"), old)
+        .unwrap();
+    assert!(
+        open_node(&disk)
+            .unwrap_err()
+            .contains("Expected version 1, but found 0.")
+    );
+}
