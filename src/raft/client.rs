@@ -208,6 +208,11 @@ impl RaftClient {
         next_offset.unwrap_or_else(|| self.shared.log.end_offset().offset)
     }
 
+    /// The snapshot that this node is downloading, and how many of its bytes have arrived.
+    pub fn snapshot_download(&self) -> Option<(OffsetAndEpoch, i64)> {
+        self.shared.status.lock().download
+    }
+
     pub fn write_metrics(&self, page: &mut Page) {
         let status = self.shared.status.lock().clone();
         let timings = self

@@ -18,6 +18,7 @@ pub(super) struct QuorumStatus {
     pub(super) quorum: Arc<QuorumHistory>,
     /// On the leader: the voters that an upgrade of kraft.version would write.
     pub(super) reported_voters: Option<Arc<VoterSet>>,
+    pub(super) download: Option<(OffsetAndEpoch, i64)>,
     state: &'static str,
     voted_id: Option<i32>,
     /// Only the leader knows it.
@@ -37,6 +38,10 @@ impl QuorumStatus {
             high_watermark: node.high_watermark,
             quorum: Arc::clone(&node.quorum),
             reported_voters: leading.map(|state| Arc::clone(&state.reported_voters)),
+            download: match &node.role {
+                QuorumRole::Follower(state) => state.download,
+                _ => None,
+            },
             state: match (&node.role, node.voted) {
                 (QuorumRole::Follower(_), _) if !node.is_voter() => "observer",
                 (QuorumRole::Unattached, Some(_)) => "unattached-voted",

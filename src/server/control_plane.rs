@@ -86,13 +86,14 @@ impl ControlPlane {
     pub(super) async fn wait_for_first_image(&self, config: &KafkaConfig) -> Result<(), ServerError> {
         let timeout = millis(config.initial_broker_registration_timeout_ms);
         let mut published = self.loader.published_offset();
-        let mut log_end_offset = self.raft.log_end_offset();
+        let progress = || (self.raft.log_end_offset(), self.raft.snapshot_download());
+        let mut copied = progress();
         while tokio::time::timeout(timeout, published.wait_for(|offset| *offset >= 0))
             .await
             .is_err()
         {
-            // A broker that is still copying a long metadata log has found the quorum.
-            if std::mem::replace(&mut log_end_offset, self.raft.log_end_offset()) == log_end_offset {
+            // A broker that is still copying a long metadata log or a large snapshot has found the quorum.
+            if std::mem::replace(&mut copied, progress()) == copied {
                 return Err(ServerError::Fatal(cluster_checks::no_quorum(config)));
             }
         }

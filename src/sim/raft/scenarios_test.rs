@@ -187,8 +187,16 @@ fn voter_with_a_new_disk_downloads_a_snapshot_and_joins_again() {
         SimReplica::formatted(config, &BootstrapCheckpoint::default(), DriftingClock::new(100));
     quorum.scheduler.after(1000, QuorumEvent::Start(id));
     let key = quorum.replica(id).key();
-    assert!(quorum.reaches(3000, |quorum| client(quorum, 4).voters().is_voter(&key)));
+    let has_first_bytes = |quorum: &SimQuorum| {
+        let download = quorum
+            .process(id)
+            .and_then(|process| process.client.snapshot_download());
+        download.is_some_and(|(_, bytes)| bytes > 0)
+    };
+    assert!(quorum.reaches(3000, has_first_bytes));
+    assert!(quorum.reaches(2000, |quorum| client(quorum, 4).voters().is_voter(&key)));
     assert!(quorum.process(id).unwrap().log.log_start_offset() > 0);
+    assert_eq!(client(&quorum, id).snapshot_download(), None);
 }
 
 #[test]
