@@ -25,6 +25,9 @@ class History:
         self._output = cluster.directory / "history.log"
         command = [str(history_binary()), "run", "--bootstrap", cluster.plaintext_bootstrap]
         command += ["--until-stdin-closes", "--slowdown", "10"]
+        # With more requests in flight, librdkafka itself doubles records when leaders move, even between two
+        # Apache Kafka brokers (librdkafka issue 4953). The Java producers keep five in flight.
+        command += ["--in-flight", "1"]
         with self._output.open("w") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.PIPE, stdout=log, stderr=log, text=True

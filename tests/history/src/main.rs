@@ -9,6 +9,7 @@
 //!     --bootstrap SERVERS      brokers that run already, instead of --node (or HISTORY_BOOTSTRAP)
 //!     --until-stdin-closes     with --bootstrap, instead of --seconds; each line of stdin begins a named step
 //!     --seconds 60  --kill-every 15  --seed N
+//!     --in-flight 5            how many requests an idempotent producer sends to a broker at a time
 //!     --slowdown 1             clients rest this many times longer, which saves processor time
 //!     --directory D            holds the nodes' files and history.jsonl; a single node can use it again
 //!     --keep                   keeps the temporary directory even if the run passes

@@ -33,6 +33,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<(Options, Settings)> {
         kill_every: Duration::from_secs(15),
         seed: fastrand::u64(..1 << 32),
         slowdown: 1,
+        in_flight: 5,
         sabotage: false,
     };
     while let Some(argument) = parser.next()? {
@@ -46,6 +47,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<(Options, Settings)> {
             Arg::Long("seconds") => settings.duration = Duration::from_secs(parser.value()?.parse()?),
             Arg::Long("kill-every") => settings.kill_every = Duration::from_secs(parser.value()?.parse()?),
             Arg::Long("seed") => settings.seed = parser.value()?.parse()?,
+            Arg::Long("in-flight") => settings.in_flight = parser.value()?.parse()?,
             Arg::Long("slowdown") => settings.slowdown = parser.value()?.parse()?,
             Arg::Long("sabotage") => settings.sabotage = true,
             other => return Err(other.unexpected().into()),

@@ -55,6 +55,8 @@ pub struct Settings {
     pub seed: u64,
     /// Workers rest this many times longer between their operations.
     pub slowdown: u64,
+    /// `max.in.flight` of the idempotent producers.
+    pub in_flight: u8,
     /// Readers of committed records read uncommitted ones: the judge must notice.
     pub sabotage: bool,
 }
@@ -80,6 +82,7 @@ pub struct Workload {
     prefix: String,
     sabotage: bool,
     slowdown: u64,
+    in_flight: u8,
     unclosed_consumers: AtomicUsize,
 }
 
@@ -155,6 +158,7 @@ pub fn run(target: &mut dyn Target, settings: &Settings) -> Result<Run> {
         recorder: Recorder::new(),
         bootstrap: target.bootstrap(),
         slowdown: settings.slowdown,
+        in_flight: settings.in_flight,
         prefix: format!("history-{:x}", settings.seed),
         sabotage: settings.sabotage,
         unclosed_consumers: AtomicUsize::new(0),

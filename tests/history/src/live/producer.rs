@@ -107,6 +107,7 @@ impl Writer {
     pub fn idempotent(workload: &Arc<Workload>) -> Result<Writer> {
         let mut config = config(workload);
         config.set("message.timeout.ms", "30000");
+        config.set("max.in.flight", workload.in_flight.to_string());
         Writer::create(workload, &config)
     }
 

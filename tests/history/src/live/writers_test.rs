@@ -21,6 +21,7 @@ fn commit(answers: &[RDKafkaRespErr]) -> (Outcome, CallResult) {
         prefix: "history".to_owned(),
         sabotage: false,
         slowdown: 1,
+        in_flight: 5,
         unclosed_consumers: AtomicUsize::new(0),
     });
     let writer = Writer::transactional(&workload, "id").unwrap();
