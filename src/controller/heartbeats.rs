@@ -66,6 +66,9 @@ pub struct Heartbeats {
     brokers: BTreeMap<i32, BrokerHeartbeatState>,
     /// The epoch is part of the key, so that an old process cannot keep a newer one's session alive.
     sessions: BTreeMap<BrokerIdAndEpoch, BrokerSession>,
+    /// A new controller that can reach nobody must not fence everybody. It gives up early on only one broker
+    /// that it has not seen, which covers the death of a node with both roles.
+    has_ended_unseen_session: bool,
 }
 
 impl Heartbeats {
@@ -74,6 +77,7 @@ impl Heartbeats {
             session_timeout_ms,
             brokers: BTreeMap::new(),
             sessions: BTreeMap::new(),
+            has_ended_unseen_session: false,
         }
     }
 
@@ -151,11 +155,15 @@ impl Heartbeats {
         }
     }
 
-    /// The brokers that have a session but no open connection (see `liveness.rs`).
+    /// The brokers without an open connection, which may be fenced early (see `liveness.rs`).
     pub fn disconnected(&self) -> impl Iterator<Item = BrokerIdAndEpoch> {
         self.sessions
             .iter()
-            .filter(|(_, session)| session.connection != SessionConnection::Open)
+            .filter(|(_, session)| match session.connection {
+                SessionConnection::Open => false,
+                SessionConnection::Closed => true,
+                SessionConnection::NotSeen => !self.has_ended_unseen_session,
+            })
             .map(|(broker, _)| *broker)
     }
 
@@ -181,7 +189,8 @@ impl Heartbeats {
     }
 
     pub fn end_session(&mut self, broker: BrokerIdAndEpoch) {
-        self.sessions.remove(&broker);
+        let ended = self.sessions.remove(&broker);
+        self.has_ended_unseen_session |= ended.is_some_and(|session| session.connection == SessionConnection::NotSeen);
     }
 
     /// The lowest offset that any active broker has read up to.

@@ -105,3 +105,15 @@ fn fencing_ends_controlled_shutdown() {
     heartbeats.maybe_set_controlled_shutdown_offset(1, 6);
     assert!(!heartbeats.is_shutting_down(1), "a fenced broker cannot enter it");
 }
+
+#[test]
+fn new_controller_fences_only_one_unseen_broker_early() {
+    let mut heartbeats = Heartbeats::new(9000);
+    (1..=3).for_each(|id| heartbeats.inherit_session((id, 7), 0));
+    assert_eq!(heartbeats.disconnected().count(), 3);
+    heartbeats.end_session((1, 7));
+    assert_eq!(heartbeats.disconnected().count(), 0);
+    heartbeats.update_contact_time(2, 7, 100);
+    heartbeats.note_closed_connection((2, 7), 100);
+    assert_eq!(heartbeats.disconnected().collect::<Vec<_>>(), [(2, 7)]);
+}
