@@ -39,6 +39,7 @@ impl Storage {
         let on_failure = Arc::<OnceLock<LogDirFailureListener>>::default();
         let listener = on_failure.clone();
         let settings = LogManagerConfig {
+            offline_dirs: identities.failed.iter().map(|(dir, _)| dir.clone()).collect(),
             max_open_files: node.descriptors.log_files,
             recovery_threads_per_data_dir: usize::try_from(config.num_recovery_threads_per_data_dir)
                 .unwrap_or(1),

@@ -102,3 +102,18 @@ fn log_dirs_tell_what_lies_in_them_and_how_much_room_is_left() {
     let values: Vec<String> = read_all(node.address(), "t", 0).iter().map(value_of).collect();
     assert_eq!(values, ["value"]);
 }
+
+#[test]
+fn directory_whose_identity_cannot_be_read_is_offline() {
+    let directory = tempfile::tempdir().unwrap();
+    let dirs = ["one", "two"].map(|name| directory.path().join(name).display().to_string());
+    let mut node = Node::start(&[("log.dirs", &dirs.join(","))]);
+    node.terminate();
+    let identity = directory.path().join("two/meta.properties");
+    std::fs::remove_file(&identity).unwrap();
+    std::fs::create_dir(&identity).unwrap();
+    node.start_again();
+    let response = Client::connect(node.address()).call(5, &DescribeLogDirsRequest::default());
+    let is_online = response.results.iter().map(|result| result.error_code == 0);
+    assert_eq!(is_online.collect::<Vec<_>>(), [true, false]);
+}

@@ -43,6 +43,8 @@ const LOCK_FILE: &str = ".lock";
 #[derive(Clone)]
 pub struct LogManagerConfig {
     pub log_dirs: Vec<PathBuf>,
+    /// These of `log_dirs` are not opened, because their identity could not be read.
+    pub offline_dirs: Vec<PathBuf>,
     /// `num.recovery.threads.per.data.dir`
     pub recovery_threads_per_data_dir: usize,
     /// `transaction.max.timeout.ms`
@@ -58,6 +60,7 @@ impl LogManagerConfig {
     pub fn new(log_dirs: Vec<PathBuf>) -> Self {
         Self {
             log_dirs,
+            offline_dirs: Vec::new(),
             recovery_threads_per_data_dir: 2,
             max_transaction_timeout_ms: 900_000,
             producer_id_expiration_ms: 86_400_000,
@@ -183,7 +186,7 @@ impl LogManager {
     ) -> Result<Self, LogError> {
         let mut dirs = Vec::new();
         let mut first_error = None;
-        for path in &config.log_dirs {
+        for path in config.log_dirs.iter().filter(|path| !config.offline_dirs.contains(path)) {
             match ManagedDir::open(path, &config, &disk) {
                 Ok(dir) => dirs.push(Arc::new(dir)),
                 Err(error @ LogError::LockHeld { .. }) => return Err(error),
