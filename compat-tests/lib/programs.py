@@ -1,7 +1,6 @@
 """Installs and builds client programs. The families share these installations."""
 
 import os
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -28,9 +27,9 @@ def build_go(module: Path, name: str) -> Path:
 
 def kafkajs_command(script: Path) -> list[object]:
     directory = CACHE / "kafkajs"
-    if not (directory / "node_modules" / "kafkajs").exists():
-        directory.mkdir(exist_ok=True)
-        shutil.copy(COMPAT / "kafkajs" / "package.json", directory)
-        install = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--no-package-lock"]
-        subprocess.run(install, cwd=directory, check=True)
+    directory.mkdir(exist_ok=True)
+    # Another family may be installing into the same folder.
+    install = 'cp "$0" . && npm install --silent --no-audit --no-fund --no-package-lock'
+    command = ["flock", ".", "sh", "-c", install, str(COMPAT / "kafkajs" / "package.json")]
+    subprocess.run(command, cwd=directory, check=True)
     return ["env", f"NODE_PATH={directory / 'node_modules'}", "node", script]

@@ -180,17 +180,17 @@ class OldDisks:
         )
 
 
-def store_unserved_records(cluster: Cluster) -> list[str]:
+def store_quota_user_and_subscription(cluster: Cluster) -> list[str]:
     """Returns what `kavka check` must say about them."""
     quota = {
         "entity": [{"entityType": "client-id", "entityName": "greedy"}],
         "ops": [{"key": "producer_byte_rate", "value": 1e6}],
     }
     ask_any(cluster.brokers, "AlterClientQuotas", 1, entries=[quota])
-    user = {"name": "app", "mechanism": 1, "iterations": 4096, "salt": b"salt", "saltedPassword": bytes(32)}
+    user = {"name": "accounting", "mechanism": 1, "iterations": 4096, "salt": b"salt", "saltedPassword": bytes(32)}
     ask_any(cluster.brokers, "AlterUserScramCredentials", 0, upsertions=[user])
     set_configs(cluster[1], CLIENT_METRICS_RESOURCE, "latencies", {"interval.ms": 60_000})
-    return ["them: client-id=greedy", "alter them: app", "them: latencies"]
+    return ["quotas of client-id=greedy", "accounting", "them: latencies"]
 
 
 def create_unserved_groups(cluster: Cluster) -> list[str]:

@@ -47,12 +47,12 @@ class Takeover:
         clients.wait_for_progress()
         # The check must say these before the takeover, and again after the way back.
         self.findings = [
-            *fixtures.store_unserved_records(cluster),
+            *fixtures.store_quota_user_and_subscription(cluster),
             *(old_disks.FINDINGS if old_disks else ()),
         ]
         cluster.wait_for_metadata()
-        expect_findings(self.shells[1], 1, [*self.findings, "OBSTACLE  quotas", "OBSTACLE  telemetry"])
-        self.accept("quotas,telemetry")
+        expect_findings(self.shells[1], 1, [*self.findings, "OBSTACLE  telemetry"])
+        self.accept("telemetry")
 
     def accept(self, subjects: str) -> None:
         for shell in self.shells.values():
@@ -206,10 +206,10 @@ def refused() -> None:
     with Cluster([node]) as cluster:
         acl = {"resourceType": 2, "resourceName": "orders", "principal": "User:app", "host": "*"}
         fixtures.ask_any([node], "CreateAcls", 3, creations=[acl | {"operation": 3, "permissionType": 3}])
-        fixtures.set_configs(node, fixtures.BROKER_RESOURCE, "", {"max.connection.creation.rate": 1000})
+        fixtures.set_configs(node, fixtures.BROKER_RESOURCE, "1", {"cordoned.log.dirs": "*"})
         cluster.wait_for_metadata()
         node.config_path.write_text(node.config_path.read_text().replace(authorizer, ""))
-        findings = ["enforces 1 ACL", "creation.rate is set dynamically", "file has: authorizer.class.name="]
+        findings = ["enforces 1 ACL", "log.dirs is set dynamically", "file has: authorizer.class.name="]
         expect_findings(manual.Shell(cluster, node), 1, findings)
 
 

@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use crate::config::kafka_config::development_properties;
-use crate::config::{Endpoint, KafkaConfig, properties};
+use crate::config::{KafkaConfig, properties};
 
 use super::first_start::{Launch, bootstraps_from_itself, is_loopback};
 use super::formatter::InitialControllers;
@@ -64,37 +64,11 @@ pub(super) fn run(
     start::run_node(config, Launch::Image(options))
 }
 
-/// The listener that a health check asks.
-pub(super) enum HealthTarget {
-    Broker((String, u16)),
-    Controller((String, u16)),
-}
-
-/// Finds the node that the variables or the mounted file describe. If they name no listener, the default port
-/// is used, because a variable such as KAFKA_HOME does not describe a node.
-pub(super) fn health_address(
-    variables: impl Iterator<Item = (String, String)>,
-) -> Result<HealthTarget, CliError> {
+/// Returns the node that the variables or the mounted file describe. They describe none unless they name a
+/// listener, because a variable such as KAFKA_HOME may be set anywhere.
+pub(super) fn described_node(variables: impl Iterator<Item = (String, String)>) -> Result<Option<KafkaConfig>, CliError> {
     let node = node_properties(mounted_properties()?, &variables.collect());
-    if !node.contains_key("listeners") {
-        return Ok(HealthTarget::Broker(("localhost".to_owned(), 9092)));
-    }
-    let config = configuration(node)?;
-    let own_address = |endpoint: &Endpoint| {
-        let host = match endpoint.host.as_str() {
-            "" | "0.0.0.0" | "::" => "localhost",
-            host => host,
-        };
-        (host.to_owned(), endpoint.port)
-    };
-    match (
-        config.broker_listeners().next(),
-        config.controller_listeners().next(),
-    ) {
-        (Some(broker), _) => Ok(HealthTarget::Broker(own_address(broker))),
-        (None, Some(controller)) => Ok(HealthTarget::Controller(own_address(controller))),
-        (None, None) => Err(CliError::new("the node has no listener")),
-    }
+    node.contains_key("listeners").then(|| configuration(node)).transpose()
 }
 
 fn configuration(mut node: BTreeMap<String, String>) -> Result<KafkaConfig, CliError> {
@@ -342,12 +316,13 @@ mod docker_test {
 
     #[test]
     fn health_check_asks_where_the_variables_say() {
-        let address = |pairs: &[(&str, &str)]| match health_address(variables(pairs).into_iter()).unwrap() {
-            HealthTarget::Broker((host, port)) => format!("broker {host}:{port}"),
-            HealthTarget::Controller((host, port)) => format!("controller {host}:{port}"),
+        let described = |pairs: &[(&str, &str)]| described_node(variables(pairs).into_iter()).unwrap();
+        let address = |pairs: &[(&str, &str)]| {
+            let (role, _, address) = crate::cli::health::own_listener(&described(pairs).unwrap()).unwrap();
+            format!("{role:?} {address}").to_lowercase()
         };
         assert_eq!(address(&[("PATH", "/bin")]), "broker localhost:9092");
-        assert_eq!(address(&[("KAFKA_HOME", "/opt/kafka")]), "broker localhost:9092");
+        assert!(described(&[("KAFKA_HOME", "/opt/kafka")]).is_none());
         let node = [
             ("KAFKA_NODE_ID", "1"),
             ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),

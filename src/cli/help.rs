@@ -66,16 +66,18 @@ kavka check FILE [FLAG]...
 Says whether kavka can take over the node of this server.properties, and exits with 0 if nothing is in the way.
 It only reads, so Apache Kafka may be running.
   --bootstrap-server HOST:PORT,...  also checks features, groups, ACLs, quotas, dynamic configs and replicas
+  --command-config FILE             the TLS and SASL settings of a client, as for kafka-topics.sh
   --override KEY=VALUE              overrides the file
   --request-metrics FILE            checks the request versions that clients have sent; give one for each broker.
                                     FILE is a Prometheus page, or the output of kafka-jmx.sh --one-time true
                                     --report-format properties --object-name 'kafka.network:name=RequestsPerSec,*'
-  --accept SUBJECT,...              accepts obstacles about groups, quotas, telemetry, requests or replication
+  --accept SUBJECT,...              accepts obstacles about groups, telemetry, requests or replication
   --wait-in-sync SECONDS            checks nothing else, but waits until the restarted node has caught up
 
-kavka health [--bootstrap-server HOST:PORT,... | --bootstrap-controller HOST:PORT,...]
+kavka health [--bootstrap-server HOST:PORT,... | --bootstrap-controller HOST:PORT,...] [--command-config FILE]
 Exits with 0 if one of these brokers serves clients, or one of these controllers knows the active controller.
 Without an address it checks the node that the KAFKA_* variables describe, or else localhost:9092.
+FILE has the TLS and SASL settings of a client. The node of the variables is asked with its own credentials.
 
 kavka docker-run [NAME=VALUE]... [FLAG]...
 Runs a node configured like the apache/kafka image: by KAFKA_* variables and /mnt/shared/config/server.properties.

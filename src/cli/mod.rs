@@ -10,6 +10,7 @@ macro_rules! refuse {
 }
 
 mod check;
+mod command_config;
 mod docker;
 mod dump_log;
 mod dump_log_decoders;

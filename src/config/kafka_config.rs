@@ -299,6 +299,13 @@ impl KafkaConfig {
         })
     }
 
+    /// Holds a client's properties for [`super::ListenerSettings`]. The fields of a node stay empty.
+    pub fn of_client(properties: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        let mut config = Self::default();
+        config.sources.file = ConfigProviders::declared_in(properties)?.resolve(properties, |_| true)?;
+        Ok(config)
+    }
+
     fn from_file_properties(properties: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
         for (name, text) in properties {
             if let Some(key) = ConfigDefinition::broker().get(name) {

@@ -41,7 +41,7 @@ fn one_run_lists_all_obstacles_in_the_files_and_creates_nothing() {
         absent.display()
     );
     let expected = [
-        "would be allowed",
+        "only for StandardAuthorizer",
         "remote storage",
         "Java class",
         "is mounted",

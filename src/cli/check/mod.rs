@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use self::report::{Report, Subject};
 use self::survey::Survey;
-use super::{CliError, flag_value, node_config, print};
-use crate::client::Address;
+use super::{CliError, command_config, flag_value, node_config, print};
+use crate::client::{Address, Connector};
 use crate::config::listeners::parse_host_port;
 use crate::config::{KafkaConfig, properties};
 
@@ -29,6 +29,7 @@ struct CheckArguments {
     file: Option<PathBuf>,
     overrides: Vec<(String, String)>,
     bootstrap: Vec<Address>,
+    command_config: Option<PathBuf>,
     request_metrics: Vec<PathBuf>,
     accepted: Vec<Subject>,
     wait_in_sync: Option<Duration>,
@@ -44,9 +45,11 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    let connector = Connector::new("kavka-check", survey::TIMEOUT);
+    let connector = command_config::apply(arguments.command_config.as_deref(), connector)?;
     if let Some(patience) = arguments.wait_in_sync {
         let config = KafkaConfig::from_properties(properties)?;
-        return runtime.block_on(wait_in_sync(&config, &arguments.bootstrap, patience));
+        return runtime.block_on(wait_in_sync(&config, &connector, &arguments.bootstrap, patience));
     }
 
     let mut report = Report::accepting(&arguments.accepted);
@@ -55,9 +58,10 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         requests::check_counted(&path.to_string_lossy(), &text, &mut report);
     }
     if let Some(config) = settings::check_file(properties, &mut report) {
+        settings::check_security(&config, &mut report);
         let cluster_id = directories::check(&config, &mut report);
-        if let Err(error) = runtime.block_on(check_cluster(&config, cluster_id, &arguments, &mut report)) {
-            let advice = "Run the check again when the nodes answer. It needs a PLAINTEXT listener.";
+        if let Err(error) = runtime.block_on(check_cluster(&config, &connector, cluster_id, &arguments, &mut report)) {
+            let advice = "Run the check again when the nodes answer. With TLS, SASL or ACLs it needs --command-config.";
             report.obstacle(
                 Subject::Cluster,
                 format!("The check is incomplete: {}.", error.0),
@@ -75,6 +79,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 
 async fn check_cluster(
     config: &KafkaConfig,
+    connector: &Connector,
     cluster_id: Option<String>,
     arguments: &CheckArguments,
     report: &mut Report,
@@ -86,7 +91,7 @@ async fn check_cluster(
         );
         return Ok(());
     }
-    let mut survey = Survey::begin(&arguments.bootstrap, config.node_id).await?;
+    let mut survey = Survey::begin(connector, &arguments.bootstrap, config.node_id).await?;
     if let Some(stored) = cluster_id.filter(|stored| *stored != survey.cluster_id) {
         let fact = format!(
             "The node belongs to cluster {stored}, but {} answered.",
@@ -123,12 +128,13 @@ async fn check_cluster(
 
 async fn wait_in_sync(
     config: &KafkaConfig,
+    connector: &Connector,
     bootstrap: &[Address],
     patience: Duration,
 ) -> Result<(), CliError> {
     let (id, started) = (config.node_id, Instant::now());
     loop {
-        match check_in_sync(config, bootstrap).await {
+        match check_in_sync(config, connector, bootstrap).await {
             Ok(()) => return print(&format!("Node {id} is in sync.\n")),
             Err(error) if started.elapsed() >= patience => refuse!("Node {id} is not in sync: {}.", error.0),
             Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
@@ -136,8 +142,8 @@ async fn wait_in_sync(
     }
 }
 
-async fn check_in_sync(config: &KafkaConfig, bootstrap: &[Address]) -> Result<(), CliError> {
-    let mut survey = Survey::begin(bootstrap, config.node_id).await?;
+async fn check_in_sync(config: &KafkaConfig, connector: &Connector, bootstrap: &[Address]) -> Result<(), CliError> {
+    let mut survey = Survey::begin(connector, bootstrap, config.node_id).await?;
     if config.is_broker() && !survey.lists_node() {
         refuse!("it is not among the cluster's running brokers");
     }
@@ -156,6 +162,7 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<CheckArguments, CliError>
     while let Some(argument) = parser.next()? {
         match argument {
             Long("override") => parsed.overrides.push(node_config::parse_override(&mut parser)?),
+            Long("command-config") => parsed.command_config = Some(parser.value()?.into()),
             Long("request-metrics") => parsed.request_metrics.push(parser.value()?.into()),
             Long("wait-in-sync") => parsed.wait_in_sync = Some(Duration::from_secs(parser.value()?.parse()?)),
             Long("accept") => {

@@ -22,9 +22,8 @@ pub(super) enum Subject {
 
 impl Subject {
     /// An operator may accept these obstacles, because they endanger neither data nor access control.
-    const ACCEPTABLE: [Self; 5] = [
+    const ACCEPTABLE: [Self; 4] = [
         Self::Groups,
-        Self::Quotas,
         Self::Telemetry,
         Self::Requests,
         Self::Replication,

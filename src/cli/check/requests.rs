@@ -70,8 +70,7 @@ pub(super) fn check_counted(file: &str, text: &str, report: &mut Report) {
     let absent = counted.iter().filter(|(key, _)| table::row(*key).is_none());
     if let Some(names) = some_of(absent.map(|(key, _)| key.name())) {
         let fact = format!(
-            "{file} shows calls of APIs that kavka lacks: {names}. This check itself describes ACLs, quotas \
-             and SCRAM users."
+            "{file} shows calls of APIs that kavka lacks: {names}."
         );
         report.note(Subject::Requests, fact);
     }

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::report::{Report, Subject, some_of};
+use crate::config::authorizer_config::STANDARD_AUTHORIZER;
 use crate::config::describe::ConfigSource;
 use crate::config::{ConfigDefinition, KafkaConfig, support, value};
 use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use crate::replica::RACK_AWARE_SELECTOR;
+use crate::server::security;
 
 /// Returns the configuration without the keys that kavka refuses, so that one run finds all obstacles.
 pub(super) fn check_file(
@@ -36,6 +38,13 @@ pub(super) fn check_file(
     }
 }
 
+pub(super) fn check_security(config: &KafkaConfig, report: &mut Report) {
+    if let Err(error) = security::check(config) {
+        let advice = "Run the check as the node's user, and with the node's KAFKA_OPTS.";
+        report.obstacle(Subject::Security, format!("kavka would not start: {error}"), advice);
+    }
+}
+
 /// Says why kavka would refuse a setting, or would start with it but serve clients differently.
 fn objection(key: &str, text: &str) -> Option<String> {
     if let Err(error) = support::refuse_unsupported_in(&[(key.to_owned(), text.to_owned())].into()) {
@@ -45,6 +54,9 @@ fn objection(key: &str, text: &str) -> Option<String> {
     let reason = match key {
         "replica.selector.class" if !["", RACK_AWARE_SELECTOR].contains(&text.trim()) => {
             "kavka cannot load this Java class"
+        }
+        "authorizer.class.name" if !["", STANDARD_AUTHORIZER].contains(&text.trim()) => {
+            "kavka can stand in only for StandardAuthorizer"
         }
         "group.consumer.assignors" if text.contains('.') => {
             "kavka knows only the names range and uniform, and no Java classes"

@@ -23,7 +23,7 @@ use crate::protocol::messages::{
 };
 use crate::protocol::{ErrorCode, Request, StrBytes};
 
-const TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 /// A voter that is alive fetches about twice a second.
 const VOTER_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -50,10 +50,10 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) async fn begin(bootstrap: &[Address], node_id: i32) -> Result<Self, CliError> {
+    pub(super) async fn begin(connector: &Connector, bootstrap: &[Address], node_id: i32) -> Result<Self, CliError> {
         let mut failures = Vec::new();
         for address in bootstrap {
-            match Self::begin_at(address, node_id).await {
+            match Self::begin_at(connector, address, node_id).await {
                 Ok(survey) => return Ok(survey),
                 Err(error) => failures.push(error.0),
             }
@@ -62,8 +62,7 @@ impl Survey {
         Err(CliError(failures.join("; ")))
     }
 
-    async fn begin_at(address: &Address, node_id: i32) -> Result<Self, CliError> {
-        let connector = Connector::new("kavka-check", TIMEOUT);
+    async fn begin_at(connector: &Connector, address: &Address, node_id: i32) -> Result<Self, CliError> {
         let mut source = connector.peer(address.clone());
         let cluster = ask(
             &mut source,

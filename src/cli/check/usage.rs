@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::report::{Report, Subject, some_of};
-use crate::config::KafkaConfig;
+use crate::config::{KafkaConfig, authorizer_config};
 use crate::protocol::messages::list_groups_response::ListedGroup;
 use crate::server::cluster_checks::unserved_features;
 
@@ -43,40 +43,36 @@ pub(super) fn check(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
             "Keep Apache Kafka while topics use tiered storage.",
         );
     }
-    if let Some(count) = usage.enforced_acls {
-        let fact = format!("An authorizer enforces {count} ACL(s), but kavka would allow every request.");
-        report.obstacle(
+    check_access(config, usage, report);
+    match usage.subscriptions.as_ref().map(some_of) {
+        None => report.unseen(Subject::Telemetry, "No running broker lists client metrics subscriptions."),
+        Some(None) => report.ok(Subject::Telemetry, "There are no client metrics subscriptions."),
+        Some(Some(names)) => report.obstacle(
+            Subject::Telemetry,
+            format!("kavka would keep these client metrics subscriptions, but not act on them: {names}."),
+            "Delete them with `kafka-configs.sh --alter --delete-config`.",
+        ),
+    }
+}
+
+fn check_access(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
+    match usage.enforced_acls {
+        None => report.ok(Subject::Security, "No broker enforces ACLs."),
+        Some(count) if authorizer_config::is_enabled(config) => {
+            report.ok(Subject::Security, format!("kavka will enforce all {count} ACL(s)."));
+            report.unseen(Subject::Topics, "Unless a super user asks, ACLs may hide topics from this check.");
+        }
+        Some(count) => report.obstacle(
             Subject::Security,
-            fact,
-            "Keep Apache Kafka while the cluster needs an authorizer.",
-        );
-    } else {
-        report.ok(Subject::Security, "No broker enforces ACLs.");
+            format!("An authorizer enforces {count} ACL(s), but with this file kavka would allow every request."),
+            "Set authorizer.class.name and super.users as on the running brokers.",
+        ),
     }
     if let Some(users) = some_of(usage.scram_users.iter().flatten()) {
-        let fact = format!("kavka keeps these SCRAM users, but cannot authenticate or alter them: {users}.");
-        report.note(Subject::Security, fact);
+        report.ok(Subject::Security, format!("kavka will know the SCRAM users {users}."));
     }
-    for (subject, found, what) in [
-        (Subject::Quotas, &usage.quotas, "client quotas"),
-        (
-            Subject::Telemetry,
-            &usage.subscriptions,
-            "client metrics subscriptions",
-        ),
-    ] {
-        match found.as_ref().map(some_of) {
-            None => report.unseen(subject, format!("No running broker reports or acts on {what}.")),
-            Some(None) => report.ok(subject, format!("There are no {what}.")),
-            Some(Some(names)) => {
-                let fact = format!("kavka would keep these {what}, but not act on them: {names}.");
-                report.obstacle(
-                    subject,
-                    fact,
-                    "Delete them with `kafka-configs.sh --alter --delete-config`.",
-                );
-            }
-        }
+    if let Some(entities) = some_of(usage.quotas.iter().flatten()) {
+        report.ok(Subject::Quotas, format!("kavka will enforce the quotas of {entities}."));
     }
 }
 
