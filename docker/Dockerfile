@@ -4,7 +4,7 @@
 #     docker build -f docker/Dockerfile -t kavka .
 #     docker run -p 9092:9092 kavka
 #
-# The final image holds the binary and the libraries it is linked with; no shell, no package manager.
+# The final image holds the binary, its libraries and the public root certificates; no shell, no package manager.
 
 FROM rust:1-slim-bookworm AS build
 WORKDIR /build
@@ -22,16 +22,19 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     cargo build --release --locked --bin kavka && \
     mkdir -p /image/usr/local/bin && cp target/release/kavka /image/usr/local/bin/kavka
 # Shared libraries and the loader, under the paths that the binary names; and the folders that a node writes.
+# Kerberos is loaded only for GSSAPI, and the root certificates serve an identity provider's https address.
 RUN set -eu; \
-    for library in $(ldd /image/usr/local/bin/kavka | grep -o '/[^ ]*'); do \
+    kerberos=$(ls /usr/lib/*/libgssapi_krb5.so.2); \
+    linked=$(ldd /image/usr/local/bin/kavka "$kerberos" | grep -o '/[^ ]* '); \
+    for library in $kerberos $linked /etc/ssl/certs/ca-certificates.crt; do \
         mkdir -p "/image$(dirname "$library")"; cp -L "$library" "/image$library"; \
     done; \
-    mkdir -p /image/etc /image/mnt/shared/config /image/var/lib/kafka/data /image/tmp; \
+    mkdir -p /image/etc /image/mnt/shared/config /image/var/lib/kafka/data /image/tmp /image/var/tmp; \
     echo 'appuser:x:1000:1000::/:/sbin/nologin' > /image/etc/passwd; \
     echo 'appuser:x:1000:' > /image/etc/group; \
     echo 'hosts: files dns' > /image/etc/nsswitch.conf; \
     chown -R 1000:1000 /image/mnt/shared /image/var/lib/kafka; \
-    chmod 1777 /image/tmp
+    chmod 1777 /image/tmp /image/var/tmp
 
 FROM scratch
 COPY --from=build /image /
