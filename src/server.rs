@@ -13,7 +13,7 @@ mod node;
 mod quota_publisher;
 mod registration;
 mod sasl;
-mod security;
+pub(crate) mod security;
 mod services;
 mod signals;
 mod storage;

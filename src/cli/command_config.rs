@@ -22,12 +22,18 @@ fn secure(properties: &BTreeMap<String, String>, mut connector: Connector) -> Re
     let settings = ListenerSettings::new(&config, "client");
     let name = settings.text("security.protocol").unwrap_or("PLAINTEXT");
     let protocol = SecurityProtocol::from_name(name).ok_or_else(|| {
-        ConfigError::invalid("security.protocol", name, "expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")
+        ConfigError::invalid(
+            "security.protocol",
+            name,
+            "expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
+        )
     })?;
     if protocol.uses_tls() {
         connector = connector.with_tls(Arc::new(TlsClient::new(&settings)?));
     }
     let mechanism = settings.text("sasl.mechanism").unwrap_or("GSSAPI");
-    let login = protocol.uses_sasl().then(|| SaslClient::new(&settings, mechanism));
+    let login = protocol
+        .uses_sasl()
+        .then(|| SaslClient::new(&settings, mechanism));
     Ok(connector.with_sasl(login.transpose()?))
 }

@@ -66,9 +66,13 @@ pub(super) fn run(
 
 /// Returns the node that the variables or the mounted file describe. They describe none unless they name a
 /// listener, because a variable such as KAFKA_HOME may be set anywhere.
-pub(super) fn described_node(variables: impl Iterator<Item = (String, String)>) -> Result<Option<KafkaConfig>, CliError> {
+pub(super) fn described_node(
+    variables: impl Iterator<Item = (String, String)>,
+) -> Result<Option<KafkaConfig>, CliError> {
     let node = node_properties(mounted_properties()?, &variables.collect());
-    node.contains_key("listeners").then(|| configuration(node)).transpose()
+    node.contains_key("listeners")
+        .then(|| configuration(node))
+        .transpose()
 }
 
 fn configuration(mut node: BTreeMap<String, String>) -> Result<KafkaConfig, CliError> {
@@ -76,11 +80,14 @@ fn configuration(mut node: BTreeMap<String, String>) -> Result<KafkaConfig, CliE
     Ok(KafkaConfig::from_properties(node)?)
 }
 
-/// In the official image, KAFKA_SSL_*_FILENAME names a store and KAFKA_SSL_*_CREDENTIALS a file with a password.
+/// In the official image, KAFKA_SSL_*_FILENAME names a store and KAFKA_SSL_*_CREDENTIALS a password file.
 fn resolve_secret_files(node: &mut BTreeMap<String, String>, secrets: &Path) -> Result<(), CliError> {
     for store in ["keystore", "truststore"] {
         if let Some(name) = node.remove(&format!("ssl.{store}.filename")) {
-            node.insert(format!("ssl.{store}.location"), secrets.join(name).display().to_string());
+            node.insert(
+                format!("ssl.{store}.location"),
+                secrets.join(name).display().to_string(),
+            );
         }
     }
     for protected in ["key", "keystore", "truststore"] {
@@ -234,13 +241,19 @@ mod docker_test {
     #[test]
     fn stores_and_passwords_come_from_the_folder_of_secrets() {
         let secrets = tempfile::tempdir().unwrap();
-        let given = variables(&[("KAFKA_SSL_KEYSTORE_FILENAME", "node.jks"), ("KAFKA_SSL_KEY_CREDENTIALS", "key")]);
+        let given = variables(&[
+            ("KAFKA_SSL_KEYSTORE_FILENAME", "node.jks"),
+            ("KAFKA_SSL_KEY_CREDENTIALS", "key"),
+        ]);
         let mut node = node_properties(None, &given);
         assert!(resolve_secret_files(&mut node.clone(), secrets.path()).is_err());
         std::fs::write(secrets.path().join("key"), "changeit\r\n").unwrap();
         resolve_secret_files(&mut node, secrets.path()).unwrap();
         assert_eq!(node["ssl.key.password"], "changeit");
-        assert_eq!(Path::new(&node["ssl.keystore.location"]), secrets.path().join("node.jks"));
+        assert_eq!(
+            Path::new(&node["ssl.keystore.location"]),
+            secrets.path().join("node.jks")
+        );
     }
 
     #[test]

@@ -49,7 +49,9 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
             }
         });
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let mut failures = Vec::new();
     for (role, address) in nodes {
         let mut peer = connector.peer(address);
@@ -66,16 +68,28 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 /// Chooses a listener without security, or else the one for which the node itself has credentials.
 pub(super) fn own_listener(config: &KafkaConfig) -> Result<(ProcessRole, &str, Address), CliError> {
     let (role, name, advertised) = match config.is_broker() {
-        true => (ProcessRole::Broker, &*config.inter_broker_listener_name, &config.advertised_broker_listeners),
-        false => (ProcessRole::Controller, config.controller_listener_name(), &config.advertised_controller_listeners),
+        true => (
+            ProcessRole::Broker,
+            &*config.inter_broker_listener_name,
+            &config.advertised_broker_listeners,
+        ),
+        false => (
+            ProcessRole::Controller,
+            config.controller_listener_name(),
+            &config.advertised_controller_listeners,
+        ),
     };
-    let plain = config.broker_listeners().find(|each| each.security_protocol == SecurityProtocol::Plaintext);
+    let plain = config
+        .broker_listeners()
+        .find(|each| each.security_protocol == SecurityProtocol::Plaintext);
     let Some(listener) = plain.or(config.listeners.iter().find(|each| each.listener_name == name)) else {
         refuse!("the node has no listener {name}");
     };
     // Certificates and Kerberos principals are made out to the advertised name.
     let is_secured = listener.security_protocol != SecurityProtocol::Plaintext;
-    let advertised = advertised.iter().find(|each| is_secured && each.listener_name == name);
+    let advertised = advertised
+        .iter()
+        .find(|each| is_secured && each.listener_name == name);
     let host = match advertised.unwrap_or(listener).host.as_str() {
         "" | "0.0.0.0" | "::" => "localhost",
         host => host,
@@ -100,13 +114,19 @@ async fn check_controller(peer: &mut Peer) -> Result<(), CliError> {
     let (Some(cluster), Some(versions)) = (call(peer, request).await?, peer.api_versions()) else {
         refuse!("the node does not serve DescribeCluster");
     };
-    if !versions.api_keys.iter().any(|api| api.api_key == ApiKey::Vote.code()) {
+    if !versions
+        .api_keys
+        .iter()
+        .any(|api| api.api_key == ApiKey::Vote.code())
+    {
         refuse!("this is a broker's port; give a controller's port, or use --bootstrap-server");
     }
     let has_quorum = match ErrorCode::from_code(cluster.error_code) {
         // Controllers describe the cluster only from metadata.version 3.7 on, and only to a client that may
         // alter it. Otherwise finalized features show that a quorum has formed.
-        ErrorCode::UnsupportedVersion | ErrorCode::ClusterAuthorizationFailed => versions.finalized_features_epoch > 0,
+        ErrorCode::UnsupportedVersion | ErrorCode::ClusterAuthorizationFailed => {
+            versions.finalized_features_epoch > 0
+        }
         _ => cluster.controller_id.0 >= 0,
     };
     if !has_quorum {
@@ -172,7 +192,10 @@ mod health_test {
 
     fn versions(keys: &[ApiKey]) -> Vec<u8> {
         let offer = |key: &ApiKey| ApiVersion::default().with_api_key(key.code()).with_max_version(1);
-        encoded(&ApiVersionsResponse::default().with_api_keys(keys.iter().map(offer).collect()), 4)
+        encoded(
+            &ApiVersionsResponse::default().with_api_keys(keys.iter().map(offer).collect()),
+            4,
+        )
     }
 
     fn health(flag: &str, address: &str) -> Result<(), CliError> {
@@ -183,7 +206,11 @@ mod health_test {
     fn node_with_a_broker_is_healthy() {
         let broker = MetadataResponseBroker::default().with_node_id(BrokerId(1));
         let metadata = MetadataResponse::default().with_brokers(vec![broker]);
-        health("server", &server(vec![versions(&[ApiKey::Metadata]), encoded(&metadata, 1)])).unwrap();
+        health(
+            "server",
+            &server(vec![versions(&[ApiKey::Metadata]), encoded(&metadata, 1)]),
+        )
+        .unwrap();
     }
 
     #[test]
@@ -201,7 +228,10 @@ mod health_test {
     fn node_without_brokers_or_with_nonsense_is_not() {
         let message = |bodies| health("server", &server(bodies)).unwrap_err().0;
         let metadata = encoded(&MetadataResponse::default(), 1);
-        assert!(message(vec![versions(&[ApiKey::Metadata]), metadata]).ends_with("no broker is registered and unfenced"));
+        assert!(
+            message(vec![versions(&[ApiKey::Metadata]), metadata])
+                .ends_with("no broker is registered and unfenced")
+        );
         assert!(message(vec![versions(&[ApiKey::Vote])]).contains("a controller's port"));
         assert!(message(vec![vec![1]]).contains("the response is invalid"));
         assert!(health("server", "127.0.0.1").is_err());

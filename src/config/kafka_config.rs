@@ -327,7 +327,8 @@ impl KafkaConfig {
         dynamic_broker: &BTreeMap<String, String>,
     ) -> Result<Self, ConfigError> {
         // Only passwords are resolved. Otherwise a client could read the node's files with DescribeConfigs.
-        let is_password = |name: &str| support::base_key(name).is_some_and(|key| key.config_type == ConfigType::Password);
+        let is_password =
+            |name: &str| support::base_key(name).is_some_and(|key| key.config_type == ConfigType::Password);
         let providers = ConfigProviders::declared_in(&self.sources.file)?;
         let changed = Self::from_sources(Sources {
             file: self.sources.file.clone(),

@@ -1,4 +1,4 @@
-//! Replaces `${provider:[path:]key}` in values, so that secrets can stay out of the file (`config.providers`).
+//! Replaces `${provider:[path:]key}` in values, so that secrets stay out of the file (`config.providers`).
 //!
 //! The three providers that come with Kafka are built in. As in Kafka, a variable that has no value stays as
 //! it is written.
@@ -51,7 +51,9 @@ impl Provider {
 
     fn look_up(&self, path: &str, key: &str) -> Result<Option<String>, ConfigError> {
         match self {
-            Self::File(allowed) if allowed.contain(path) => Ok(properties::read(Path::new(path))?.remove(key)),
+            Self::File(allowed) if allowed.contain(path) => {
+                Ok(properties::read(Path::new(path))?.remove(key))
+            }
             Self::Directory(allowed) if allowed.contain(path) && !key.contains('/') => {
                 let path = Path::new(path).join(key);
                 let text = path.is_file().then(|| std::fs::read_to_string(&path));
@@ -60,7 +62,9 @@ impl Provider {
                     reason: error.to_string(),
                 })
             }
-            Self::Environment(allowed) if path.is_empty() && allowed.iter().all(|names| names.is_match(key)) => {
+            Self::Environment(allowed)
+                if path.is_empty() && allowed.iter().all(|names| names.is_match(key)) =>
+            {
                 Ok(std::env::var(key).ok())
             }
             _ => Ok(None),
@@ -80,7 +84,8 @@ impl AllowedPaths {
                 other => normalized.push(other),
             }
         }
-        !path.is_empty() && (self.0.is_empty() || self.0.iter().any(|allowed| normalized.starts_with(allowed)))
+        !path.is_empty()
+            && (self.0.is_empty() || self.0.iter().any(|allowed| normalized.starts_with(allowed)))
     }
 }
 
@@ -138,7 +143,10 @@ pub(super) fn warnings(settings: &BTreeMap<String, String>) -> Vec<String> {
 }
 
 fn names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
-    settings.get(KEY).into_iter().flat_map(|text| value::split_list(text))
+    settings
+        .get(KEY)
+        .into_iter()
+        .flat_map(|text| value::split_list(text))
 }
 
 #[cfg(test)]

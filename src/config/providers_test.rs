@@ -13,15 +13,26 @@ fn values_come_from_a_file_a_directory_or_the_environment() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().display();
     fs::write(directory.path().join("secrets"), "count=7").unwrap();
-    let config = load("File", &[("num.partitions", &format!("${{p:{path}/secrets:count}}"))]).unwrap();
+    let config = load(
+        "File",
+        &[("num.partitions", &format!("${{p:{path}/secrets:count}}"))],
+    )
+    .unwrap();
     assert_eq!(config.num_partitions, 7);
     assert!(config.warnings().is_empty(), "{:?}", config.warnings());
 
-    let config = load("Directory", &[("broker.rack", &format!("}}${{p:{path}:secrets}}${{q:x}}"))]).unwrap();
+    let config = load(
+        "Directory",
+        &[("broker.rack", &format!("}}${{p:{path}:secrets}}${{q:x}}"))],
+    )
+    .unwrap();
     assert_eq!(config.original("broker.rack"), Some("}count=7${q:x}"));
 
     let config = load("EnvVar", &[("broker.rack", "${p:PATH}")]).unwrap();
-    assert_eq!(config.original("broker.rack").unwrap(), std::env::var("PATH").unwrap());
+    assert_eq!(
+        config.original("broker.rack").unwrap(),
+        std::env::var("PATH").unwrap()
+    );
 }
 
 #[test]
@@ -48,9 +59,15 @@ fn variable_outside_of_what_is_allowed_stays_and_is_warned_of() {
 
 #[test]
 fn dynamic_config_is_resolved_only_if_it_is_never_described() {
-    let keys = ["listener.name.plaintext.ssl.key.password", "listener.name.plaintext.ssl.keystore.location"];
+    let keys = [
+        "listener.name.plaintext.ssl.key.password",
+        "listener.name.plaintext.ssl.keystore.location",
+    ];
     let dynamic = keys.map(|key| (key.to_owned(), "${p:PATH}".to_owned())).into();
-    let config = load("EnvVar", &[]).unwrap().with_dynamic(&BTreeMap::new(), &dynamic).unwrap();
+    let config = load("EnvVar", &[])
+        .unwrap()
+        .with_dynamic(&BTreeMap::new(), &dynamic)
+        .unwrap();
     assert_eq!(config.original(keys[0]).unwrap(), std::env::var("PATH").unwrap());
     assert_eq!(config.original(keys[1]), Some("${p:PATH}"));
 }
@@ -59,6 +76,8 @@ fn dynamic_config_is_resolved_only_if_it_is_never_described() {
 fn other_class_or_missing_file_is_named() {
     let message = load("Vault", &[]).unwrap_err().to_string();
     assert!(message.contains("VaultConfigProvider for configuration config.providers.p.class"));
-    let message = load("File", &[("broker.rack", "${p:/no/such/file:a}")]).unwrap_err().to_string();
+    let message = load("File", &[("broker.rack", "${p:/no/such/file:a}")])
+        .unwrap_err()
+        .to_string();
     assert!(message.starts_with("Cannot read /no/such/file"));
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::definition::{ConfigDefinition, ConfigKey, topic_synonym};
 use super::listeners::LISTENER_LIMITS;
-use super::{ConfigError, KafkaConfig, authorizer_config, properties, value};
+use super::{ConfigError, KafkaConfig, authorizer_config, properties, providers, value};
 
 /// Keys whose values change what kavka does.
 pub const ACTED_ON: &[&str] = &[
@@ -15,6 +15,7 @@ pub const ACTED_ON: &[&str] = &[
     "advertised.listeners",
     "broker.id",
     "broker.rack",
+    "config.providers",
     "controller.listener.names",
     "controller.quorum.auto.join.enable",
     "controller.quorum.bootstrap.servers",
@@ -293,18 +294,18 @@ pub const REFUSED: &[RefusedKey] = &[
     refused(
         "principal.builder.class",
         &[],
-        "principals, and so permissions, would be others",
+        "principals would differ from those of this Java class; use ssl.principal.mapping.rules or \
+         sasl.kerberos.principal.to.local.rules instead",
     ),
-    refused("ssl.engine.factory.class", &[], "TLS would be made otherwise"),
+    refused(
+        "ssl.engine.factory.class",
+        &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"],
+        "this Java class would not set up TLS; use the ssl.keystore and ssl.truststore keys instead",
+    ),
     refused(
         "security.providers",
         &[],
-        "cryptography would come from elsewhere",
-    ),
-    refused(
-        "config.providers",
-        &[],
-        "values that stand elsewhere, secrets among them, would be taken literally",
+        "these Java classes would not be loaded; kavka has its cryptography built in",
     ),
     refused(
         "create.topic.policy.class.name",
@@ -418,6 +419,7 @@ pub fn neglected(properties: &BTreeMap<String, String>) -> Vec<&str> {
 /// Warns of unknown keys, of keys without effect, and of the values that Kafka warns of.
 pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
     let mut warnings = authorizer_config::warnings(config);
+    warnings.extend(providers::warnings(config.file_properties()));
     let mut neglected = Vec::new();
     for (name, text) in config.file_properties() {
         if let Some(hint) = properties::syntax_hint(name, text).filter(|_| ACTED_ON.contains(&name.as_str()))
@@ -429,7 +431,7 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
                 "Configuration {name} is ignored: it is a topic's key, and the node's is {}.",
                 topic_synonym(name).unwrap_or_default()
             )),
-            None if authorizer_config::KEYS.contains(&name.as_str()) => {}
+            None if authorizer_config::KEYS.contains(&name.as_str()) || name.starts_with(providers::KEY) => {}
             None if name.starts_with("kavka.") => {
                 warnings.push(format!("Unknown configuration {name} is ignored."))
             }

@@ -23,7 +23,7 @@ fn every_named_key_is_in_the_table_and_in_one_list() {
 fn key_that_weakens_when_neglected_refuses_to_start() {
     for (key, text) in [
         ("authorizer.class.name", "com.example.Authorizer"),
-        ("config.providers", "file"),
+        ("principal.builder.class", "a.B"),
         ("remote.log.storage.system.enable", "true"),
         ("client.quota.callback.class", "a.B"),
         ("metric.reporters", "a.B"),

@@ -190,7 +190,8 @@ impl Heartbeats {
 
     pub fn end_session(&mut self, broker: BrokerIdAndEpoch) {
         let ended = self.sessions.remove(&broker);
-        self.has_ended_unseen_session |= ended.is_some_and(|session| session.connection == SessionConnection::NotSeen);
+        self.has_ended_unseen_session |=
+            ended.is_some_and(|session| session.connection == SessionConnection::NotSeen);
     }
 
     /// The lowest offset that any active broker has read up to.

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::sasl::{self, NodeSasl};
 use super::{ServerError, millis};
 use crate::client::Connector;
-use crate::config::{CurrentConfig, KafkaConfig};
-use crate::io::clock::Clock;
+use crate::config::{ConfigError, CurrentConfig, KafkaConfig, ListenerSettings};
+use crate::io::clock::{Clock, SystemClock};
 use crate::log::meta_properties::CLUSTER_METADATA_DIR_NAME;
 use crate::metadata::{ConfigResource, MetadataDelta, MetadataImage, MetadataPublisher};
 use crate::raft::QUORUM_STATE_FILE_NAME;
-use crate::security::tls::NodeTls;
+use crate::security::tls::{NodeTls, TlsClient};
 
 pub(super) struct NodeSecurity {
     pub tls: Arc<NodeTls>,
@@ -45,6 +45,33 @@ impl NodeSecurity {
             is_start: AtomicBool::new(true),
         })
     }
+}
+
+/// Reads the stores and the JAAS settings as a start would, for `kavka check`.
+pub(crate) fn check(config: &KafkaConfig) -> Result<(), ConfigError> {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    NodeTls::new(config, false)?;
+    NodeSasl::new(config, &clock)?;
+    sasl::client_to_brokers(config)?;
+    sasl::client_to_controllers(config).map(drop)
+}
+
+/// Gives a command the credentials with which the node itself connects to this listener.
+pub(crate) fn own_connector(
+    config: &KafkaConfig,
+    listener_name: &str,
+    mut connector: Connector,
+) -> Result<Connector, ConfigError> {
+    let protocol = config.listener_security_protocol_map.get(listener_name);
+    if protocol.is_some_and(|protocol| protocol.uses_tls()) {
+        let settings = ListenerSettings::new(config, listener_name);
+        connector = connector.with_tls(Arc::new(TlsClient::new(&settings)?));
+    }
+    Ok(connector.with_sasl(match listener_name {
+        name if name == config.controller_listener_name() => sasl::client_to_controllers(config)?,
+        name if name == config.inter_broker_listener_name => sasl::client_to_brokers(config)?,
+        _ => None,
+    }))
 }
 
 /// A node connects to a listener of another node with its own settings for that listener.

@@ -18,7 +18,7 @@ struct ImageNode {
 }
 
 impl ImageNode {
-    /// `quorum` is the variable that names the controllers, as `NAME=VALUE`.
+    /// `quorum` has the variable that names the controllers and any others, as lines of `NAME=VALUE`.
     fn start(id: usize, roles: &str, controller_port: &Port, quorum: &str, flags: &[&str]) -> Self {
         let (broker_port, data) = (Port::free(), tempfile::tempdir().unwrap());
         let listeners = roles
@@ -117,5 +117,66 @@ fn initial_controllers_form_a_dynamic_quorum() {
     forms_one_cluster(
         "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=127.0.0.1:PORT0,127.0.0.1:PORT1",
         "-I 0@127.0.0.1:PORT0:JEXY6aqzQY-32P5TStzaFg,1@127.0.0.1:PORT1:MvDxzVmcRsaTz33bUuRU6A",
+    );
+}
+
+#[test]
+fn health_and_check_reach_a_node_whose_listeners_are_all_secured() {
+    let (secrets, port) = (tempfile::tempdir().unwrap(), Port::free());
+    let write = |name: &str, text: &str| {
+        std::fs::write(secrets.path().join(name), text).unwrap();
+        secrets.path().join(name).display().to_string()
+    };
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let trusted = write("trusted.pem", &identity.cert.pem());
+    let own = write(
+        "own.pem",
+        &(identity.signing_key.serialize_pem() + &identity.cert.pem()),
+    );
+    let login =
+        "org.apache.kafka.common.security.plain.PlainLoginModule required username=admin password=right";
+    let variables = format!(
+        "KAFKA_CONTROLLER_QUORUM_VOTERS=0@127.0.0.1:{port}\nKAFKA_INTER_BROKER_LISTENER_NAME=PLAINTEXT\n\
+         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SASL_SSL,C:SSL\n\
+         KAFKA_SSL_KEYSTORE_TYPE=PEM\nKAFKA_SSL_KEYSTORE_LOCATION={own}\n\
+         KAFKA_SSL_TRUSTSTORE_TYPE=PEM\nKAFKA_SSL_TRUSTSTORE_LOCATION={trusted}\n\
+         KAFKA_SASL_ENABLED_MECHANISMS=PLAIN\nKAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN\n\
+         KAFKA_LISTENER_NAME_PLAINTEXT_PLAIN_SASL_JAAS_CONFIG={login} user_admin=right;"
+    );
+    let node = ImageNode::start(0, "broker,controller", &port, &variables, &[]);
+    wait_until("the node is healthy", || node.is_healthy());
+
+    let assert_prints = |arguments: &[&str], client: &str, expected: &str| {
+        let mut command = kavka_command(&[]);
+        command
+            .args(arguments)
+            .arg(format!("--bootstrap-server=127.0.0.1:{}", node.broker_port));
+        let output = command
+            .args(["--command-config", &write("client", client)])
+            .output()
+            .unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains(expected), "{text}");
+    };
+    let client = format!(
+        "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={trusted}\n\
+         sasl.mechanism=PLAIN\nsasl.jaas.config={login};"
+    );
+    assert_prints(&["health"], "", "needs --command-config");
+    assert_prints(
+        &["health"],
+        &client.replace("=right", "=wrong"),
+        "Invalid username or password",
+    );
+    let lines = node.variables.iter().filter_map(|(name, value)| {
+        let key = name.strip_prefix("KAFKA_")?.to_lowercase().replace('_', ".");
+        Some(format!("{key}={value}\n"))
+    });
+    let file = write("server.properties", &lines.collect::<String>());
+    assert_prints(&["check", &file], &client, "Nothing is in the way");
+    assert_prints(
+        &["check", &file, "--override=ssl.keystore.location=/absent"],
+        &client,
+        "OBSTACLE  security",
     );
 }

@@ -60,7 +60,13 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     if let Some(config) = settings::check_file(properties, &mut report) {
         settings::check_security(&config, &mut report);
         let cluster_id = directories::check(&config, &mut report);
-        if let Err(error) = runtime.block_on(check_cluster(&config, &connector, cluster_id, &arguments, &mut report)) {
+        if let Err(error) = runtime.block_on(check_cluster(
+            &config,
+            &connector,
+            cluster_id,
+            &arguments,
+            &mut report,
+        )) {
             let advice = "Run the check again when the nodes answer. With TLS, SASL or ACLs it needs --command-config.";
             report.obstacle(
                 Subject::Cluster,
@@ -142,7 +148,11 @@ async fn wait_in_sync(
     }
 }
 
-async fn check_in_sync(config: &KafkaConfig, connector: &Connector, bootstrap: &[Address]) -> Result<(), CliError> {
+async fn check_in_sync(
+    config: &KafkaConfig,
+    connector: &Connector,
+    bootstrap: &[Address],
+) -> Result<(), CliError> {
     let mut survey = Survey::begin(connector, bootstrap, config.node_id).await?;
     if config.is_broker() && !survey.lists_node() {
         refuse!("it is not among the cluster's running brokers");

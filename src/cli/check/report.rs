@@ -22,12 +22,7 @@ pub(super) enum Subject {
 
 impl Subject {
     /// An operator may accept these obstacles, because they endanger neither data nor access control.
-    const ACCEPTABLE: [Self; 4] = [
-        Self::Groups,
-        Self::Telemetry,
-        Self::Requests,
-        Self::Replication,
-    ];
+    const ACCEPTABLE: [Self; 4] = [Self::Groups, Self::Telemetry, Self::Requests, Self::Replication];
 
     pub(super) fn acceptable(name: &str) -> Result<Self, String> {
         let found = Self::ACCEPTABLE

@@ -69,9 +69,7 @@ pub(super) fn check_counted(file: &str, text: &str, report: &mut Report) {
     }
     let absent = counted.iter().filter(|(key, _)| table::row(*key).is_none());
     if let Some(names) = some_of(absent.map(|(key, _)| key.name())) {
-        let fact = format!(
-            "{file} shows calls of APIs that kavka lacks: {names}."
-        );
+        let fact = format!("{file} shows calls of APIs that kavka lacks: {names}.");
         report.note(Subject::Requests, fact);
     }
 }

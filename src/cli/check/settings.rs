@@ -41,7 +41,11 @@ pub(super) fn check_file(
 pub(super) fn check_security(config: &KafkaConfig, report: &mut Report) {
     if let Err(error) = security::check(config) {
         let advice = "Run the check as the node's user, and with the node's KAFKA_OPTS.";
-        report.obstacle(Subject::Security, format!("kavka would not start: {error}"), advice);
+        report.obstacle(
+            Subject::Security,
+            format!("kavka would not start: {error}"),
+            advice,
+        );
     }
 }
 

@@ -50,7 +50,11 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) async fn begin(connector: &Connector, bootstrap: &[Address], node_id: i32) -> Result<Self, CliError> {
+    pub(super) async fn begin(
+        connector: &Connector,
+        bootstrap: &[Address],
+        node_id: i32,
+    ) -> Result<Self, CliError> {
         let mut failures = Vec::new();
         for address in bootstrap {
             match Self::begin_at(connector, address, node_id).await {

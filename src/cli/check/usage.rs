@@ -45,7 +45,10 @@ pub(super) fn check(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
     }
     check_access(config, usage, report);
     match usage.subscriptions.as_ref().map(some_of) {
-        None => report.unseen(Subject::Telemetry, "No running broker lists client metrics subscriptions."),
+        None => report.unseen(
+            Subject::Telemetry,
+            "No running broker lists client metrics subscriptions.",
+        ),
         Some(None) => report.ok(Subject::Telemetry, "There are no client metrics subscriptions."),
         Some(Some(names)) => report.obstacle(
             Subject::Telemetry,
@@ -59,20 +62,34 @@ fn check_access(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
     match usage.enforced_acls {
         None => report.ok(Subject::Security, "No broker enforces ACLs."),
         Some(count) if authorizer_config::is_enabled(config) => {
-            report.ok(Subject::Security, format!("kavka will enforce all {count} ACL(s)."));
-            report.unseen(Subject::Topics, "Unless a super user asks, ACLs may hide topics from this check.");
+            report.ok(
+                Subject::Security,
+                format!("kavka will enforce all {count} ACL(s)."),
+            );
+            report.unseen(
+                Subject::Topics,
+                "Unless a super user asks, ACLs may hide topics from this check.",
+            );
         }
         Some(count) => report.obstacle(
             Subject::Security,
-            format!("An authorizer enforces {count} ACL(s), but with this file kavka would allow every request."),
+            format!(
+                "An authorizer enforces {count} ACL(s), but with this file kavka would allow every request."
+            ),
             "Set authorizer.class.name and super.users as on the running brokers.",
         ),
     }
     if let Some(users) = some_of(usage.scram_users.iter().flatten()) {
-        report.ok(Subject::Security, format!("kavka will know the SCRAM users {users}."));
+        report.ok(
+            Subject::Security,
+            format!("kavka will know the SCRAM users {users}."),
+        );
     }
     if let Some(entities) = some_of(usage.quotas.iter().flatten()) {
-        report.ok(Subject::Quotas, format!("kavka will enforce the quotas of {entities}."));
+        report.ok(
+            Subject::Quotas,
+            format!("kavka will enforce the quotas of {entities}."),
+        );
     }
 }
 

@@ -186,7 +186,11 @@ impl LogManager {
     ) -> Result<Self, LogError> {
         let mut dirs = Vec::new();
         let mut first_error = None;
-        for path in config.log_dirs.iter().filter(|path| !config.offline_dirs.contains(path)) {
+        for path in config
+            .log_dirs
+            .iter()
+            .filter(|path| !config.offline_dirs.contains(path))
+        {
             match ManagedDir::open(path, &config, &disk) {
                 Ok(dir) => dirs.push(Arc::new(dir)),
                 Err(error @ LogError::LockHeld { .. }) => return Err(error),
