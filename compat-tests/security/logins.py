@@ -1,4 +1,4 @@
-"""SASL logins, SCRAM users and delegation tokens on the raw wire, compared with the answers of Apache Kafka."""
+"""SASL logins, SCRAM users and delegation tokens on the raw wire, compared with Apache Kafka."""
 
 import base64
 import functools

@@ -15,6 +15,7 @@ use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsR
 use crate::protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use crate::security::sasl;
 use crate::telemetry;
 
 #[derive(Debug)]
@@ -319,7 +320,12 @@ fn check_node_change(
         proposed.insert(name, changed.map_err(|error| invalid_config(error.to_string()))?);
     }
     dynamic_config::validate_change(&broker.current_config.load(), &proposed, for_one_broker)
-        .and_then(|changed| broker.tls.validate(&changed))
+        .and_then(|changed| {
+            broker
+                .tls
+                .validate(&changed)
+                .and_then(|()| sasl::validate_change(&changed))
+        })
         .map_err(|error| invalid_request(dynamic_config::message_of(&error)))
 }
 

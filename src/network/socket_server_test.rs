@@ -754,3 +754,33 @@ impl DiskFile for TestFile {
         self.is_real.then_some(&self.file)
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn client_that_never_logs_in_is_closed_long_before_the_idle_timeout() {
+    let clock = Arc::new(SystemClock::new());
+    let sasl = crate::security::sasl::SaslServer {
+        mechanisms: Vec::new(),
+        max_receive_size: 100,
+    };
+    let mut bound = BoundListener::bind(&endpoint("127.0.0.1", 0), ListenerScope::Broker, &config()).unwrap();
+    bound.sasl = Some(Arc::new(ListenerLogin::new(
+        "USERS",
+        sasl,
+        Duration::ZERO,
+        clock.clone(),
+    )));
+    let mut client = std::net::TcpStream::connect(bound.local_address()).unwrap();
+    client.set_nonblocking(true).unwrap();
+    let mut server = SocketServer::new(config(), Arc::new(Puppet::default()), clock).unwrap();
+    server
+        .start(vec![bound], &tokio::runtime::Handle::current())
+        .unwrap();
+    let began = tokio::time::Instant::now();
+    while client
+        .read(&mut [0])
+        .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert!((30..500).contains(&began.elapsed().as_secs()));
+}

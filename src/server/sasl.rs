@@ -10,9 +10,8 @@ use crate::io::clock::Clock;
 use crate::metadata::credentials::ClusterCredentials;
 use crate::network::login::ListenerLogin;
 use crate::security::sasl::scram::{CredentialStore, ScramMechanism};
-use crate::security::sasl::{SaslClient, SaslServer};
+use crate::security::sasl::{INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism};
 
-const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 
 pub(super) struct NodeSasl {
@@ -103,16 +102,7 @@ pub(super) fn client_to_brokers(config: &KafkaConfig) -> Result<Option<SaslClien
     else {
         return Ok(None);
     };
-    let mechanism: String = config.get(INTER_BROKER_MECHANISM)?;
-    if !settings
-        .get::<Vec<String>>("sasl.enabled.mechanisms")?
-        .contains(&mechanism)
-    {
-        return Err(ConfigError::rule(format!(
-            "{INTER_BROKER_MECHANISM} must be included in sasl.enabled.mechanisms when SASL is used for \
-             inter-broker communication"
-        )));
-    }
+    let mechanism = inter_broker_mechanism(config)?;
     SaslClient::of_node(&settings, INTER_BROKER_MECHANISM, &mechanism).map(Some)
 }
 

@@ -305,20 +305,18 @@ fn stored_jaas_line_wins_over_the_listeners_entry_which_wins_over_kafka_server()
     let mut node = Node::start_through(vec!["env".to_owned(), options], &PLAIN_LISTENER);
     assert!(log_in(node.address(), "PLAIN", "general").is_none());
     let mut client = log_in(node.address(), "PLAIN", "listener").unwrap();
-    let line = AlterableConfig::default()
-        .with_name(PLAIN_JAAS_KEY.into())
-        .with_value(Some(users_line("stored").into()));
-    let broker = AlterConfigsResource::default()
-        .with_resource_type(4)
-        .with_resource_name("1".into())
-        .with_configs(vec![line]);
-    assert_eq!(
-        client
-            .call(2, &AlterConfigsRequest::default().with_resources(vec![broker]))
-            .responses[0]
-            .error_code,
-        0
-    );
+    let mut is_stored = |password| {
+        let line = AlterableConfig::default()
+            .with_name(PLAIN_JAAS_KEY.into())
+            .with_value(Some(users_line(password).into()));
+        let broker = AlterConfigsResource::default()
+            .with_resource_type(4)
+            .with_resource_name("1".into())
+            .with_configs(vec![line]);
+        let request = AlterConfigsRequest::default().with_resources(vec![broker]);
+        client.call(2, &request).responses[0].error_code == 0
+    };
+    assert!(is_stored("stored") && !is_stored("lacks quotes"));
     node.kill();
     node.start_again();
     assert!(log_in(node.address(), "PLAIN", "listener").is_none());

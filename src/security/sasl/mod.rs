@@ -14,5 +14,7 @@ pub mod scram;
 mod settings;
 mod token_secret;
 
-pub use settings::{EnabledMechanism, SaslClient, SaslServer};
+pub use settings::{
+    EnabledMechanism, INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism, validate_change,
+};
 pub use token_secret::TokenSecret;

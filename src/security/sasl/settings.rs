@@ -9,8 +9,9 @@ use super::plain::{PlainClient, PlainServer};
 use super::scram::{CredentialStore, ScramClient, ScramMechanism, ScramServer, random_nonce};
 use super::{gssapi, jaas, oauthbearer};
 use crate::config::java_order::sort_as_java_hash_map;
-use crate::config::{ConfigError, ListenerSettings};
+use crate::config::{ConfigError, KafkaConfig, ListenerSettings};
 
+pub const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 const ENABLED_MECHANISMS: &str = "sasl.enabled.mechanisms";
 
 #[derive(Clone, Copy)]
@@ -99,7 +100,7 @@ impl SaslServer {
     ) -> Result<Self, ConfigError> {
         let key = settings.name_in_force(ENABLED_MECHANISMS);
         let mut mechanisms: Vec<Arc<EnabledMechanism>> = Vec::new();
-        for name in settings.get::<Vec<String>>(ENABLED_MECHANISMS)? {
+        for name in enabled_mechanisms(settings)? {
             if mechanisms.iter().any(|mechanism| mechanism.name == name) {
                 continue;
             }
@@ -118,9 +119,6 @@ impl SaslServer {
                 server,
                 max_reauth_ms,
             }));
-        }
-        if mechanisms.is_empty() {
-            return Err(ConfigError::invalid(&key, "[]", "No SASL mechanisms are enabled"));
         }
         sort_as_java_hash_map(&mut mechanisms, |mechanism| &mechanism.name);
         let max_receive_size: i32 = settings.get("sasl.server.max.receive.size")?;
@@ -184,6 +182,52 @@ impl fmt::Debug for SaslClient {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.mechanism_name)
     }
+}
+
+pub fn inter_broker_mechanism(config: &KafkaConfig) -> Result<String, ConfigError> {
+    let mechanism: String = config.get(INTER_BROKER_MECHANISM)?;
+    if !enabled_mechanisms(&ListenerSettings::new(config, &config.inter_broker_listener_name))?
+        .contains(&mechanism)
+    {
+        return Err(ConfigError::rule(format!(
+            "{INTER_BROKER_MECHANISM} must be included in {ENABLED_MECHANISMS} when SASL is used for \
+             inter-broker communication"
+        )));
+    }
+    Ok(mechanism)
+}
+
+/// Refuses mechanisms, JAAS lines and classes that would stop the next start. Once they were stored, the
+/// broker could not run to take them back.
+pub fn validate_change(changed: &KafkaConfig) -> Result<(), ConfigError> {
+    if !changed.dynamic_broker().keys().any(|key| key.contains("sasl.")) {
+        return Ok(());
+    }
+    for endpoint in changed
+        .broker_listeners()
+        .filter(|endpoint| endpoint.security_protocol.uses_sasl())
+    {
+        let settings = ListenerSettings::new(changed, &endpoint.listener_name);
+        let key = settings.name_in_force(ENABLED_MECHANISMS);
+        for name in enabled_mechanisms(&settings)? {
+            let settings = settings.for_mechanism(&name);
+            MechanismKind::parse(&key, &name)?.refuse_foreign_classes(&settings)?;
+            modules_of_node(&settings, &key, &name)?;
+        }
+        if endpoint.listener_name == changed.inter_broker_listener_name {
+            inter_broker_mechanism(changed)?;
+        }
+    }
+    Ok(())
+}
+
+fn enabled_mechanisms(settings: &ListenerSettings<'_>) -> Result<Vec<String>, ConfigError> {
+    let names: Vec<String> = settings.get(ENABLED_MECHANISMS)?;
+    if names.is_empty() {
+        let key = settings.name_in_force(ENABLED_MECHANISMS);
+        return Err(ConfigError::invalid(&key, "[]", "No SASL mechanisms are enabled"));
+    }
+    Ok(names)
 }
 
 /// An error names the key that asks for the mechanism, because its default of GSSAPI surprises people.
