@@ -207,7 +207,7 @@ def scram_users(ports: Ports) -> Answers:
     )
     wait_until("the user is known", lambda: Client(port).scram("writer", "secret")["errorCode"] == 0)
     for names in (None, [], ["writer", "nobody", "a=b,c", "a=b,c"]):
-        users = names and [{"name": name} for name in names]
+        users = None if names is None else [{"name": name} for name in names]
         yield f"describe {names}", admin.ask("DescribeUserScramCredentials", 0, users=users)
         # Apache Kafka never answers a forbidden request for all users that has a null list.
         yield f"forbidden describe {names}", reader.ask("DescribeUserScramCredentials", 0, users=users or [])
