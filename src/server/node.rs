@@ -257,7 +257,8 @@ impl Node {
         let connections = self.sockets.connection_limits();
         let mut registry = Registry::default();
         let logins = self.environment.security.sasl.listeners.clone();
-        registry.add(move |page| login::collect_metrics(&logins, page));
+        let tls = self.broker.tls.clone();
+        registry.add(move |page| login::collect_metrics(&logins, &tls, page));
         registry.add(move |page| {
             requests.collect_metrics(page);
             connections.collect_metrics(page, broker.clock.monotonic_ms());

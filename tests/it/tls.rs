@@ -1,7 +1,7 @@
 //! Listeners with TLS, new certificates for a running node, and a cluster whose nodes speak only TLS.
 
 use std::fs;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::{AlertDescription, ClientConfig, RootCertStore};
 
 use crate::configs::{BROKER, SET, alter};
+use crate::metrics;
 use crate::support::client::Client;
 use crate::support::cluster::Cluster;
 use crate::support::node::{Node, kavka_command, wait_until};
@@ -157,7 +158,11 @@ fn records_come_back_as_they_were_produced() {
 #[test]
 fn refused_client_gets_an_alert_and_the_log_says_why() {
     let authority = Authority::new("root");
-    let mut node = authority.node(&authority.issue("node"), &[]);
+    let port = Port::free();
+    let mut node = authority.node(
+        &authority.issue("node"),
+        &[("kavka.metrics.listener", &format!("127.0.0.1:{port}"))],
+    );
     node.start_again();
     let stranger = Authority::new("foreign").issue("reader");
     for (identity, alert, line) in [
@@ -186,6 +191,38 @@ fn refused_client_gets_an_alert_and_the_log_says_why() {
     client.stream().read_to_end(&mut answer).unwrap();
     assert_eq!(answer, [21, 3, 3, 0, 2, 2, 80]);
     wait_for_line(&node, "does not speak TLS");
+    // This is one ClientHello that never ends, in records of one byte.
+    let hello = [1, 0, 0xff, 0].into_iter().chain([0; 20_000]);
+    let records: Vec<u8> = hello.flat_map(|byte| [22, 3, 3, 0, 1, byte]).collect();
+    let mut client = Client::connect(node.address());
+    let _ = client.stream().write_all(&records);
+    wait_for_line(&node, "handshake is too large");
+    authority
+        .client(&node, Some(&authority.issue("reader")))
+        .call(12, &MetadataRequest::default());
+    let page = metrics::page(port.number());
+    let total = |outcome| {
+        metrics::value(
+            &page,
+            &format!("kafka_server_socket_server_metrics_{outcome}_authentication_total"),
+        )
+    };
+    assert_eq!([total("successful"), total("failed")], [Some(1.0), Some(4.0)]);
+}
+
+#[test]
+fn node_that_is_to_check_revocations_does_not_start() {
+    let authority = Authority::new("root");
+    let node = authority.node(&authority.issue("node"), &[]);
+    let mut command = kavka_command(&[&node.properties_path()]);
+    let output = command
+        .env("KAFKA_OPTS", "-Dcom.sun.net.ssl.checkRevocation=true")
+        .output()
+        .unwrap();
+    assert!(
+        !output.status.success() && format!("{output:?}").contains("revoked"),
+        "{output:?}"
+    );
 }
 
 #[test]

@@ -1,10 +1,12 @@
-//! Counts the logins of each listener under the names of Kafka's `socket-server-metrics`.
+//! Counts the logins and TLS handshakes of each listener under the names of Kafka's `socket-server-metrics`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::ListenerLogin;
 use crate::metrics::Page;
+use crate::security::tls::NodeTls;
 
 #[derive(Clone, Copy)]
 pub(super) enum LoginEvent {
@@ -40,25 +42,34 @@ impl LoginCounters {
     }
 }
 
-pub fn collect_metrics(listeners: &[Arc<ListenerLogin>], page: &mut Page) {
-    let labels: Vec<_> = listeners
-        .iter()
-        .map(|login| {
-            [
-                ("listener", login.listener_name.as_str()),
-                ("networkProcessor", "0"),
-            ]
-        })
-        .collect();
+pub fn collect_metrics(listeners: &[Arc<ListenerLogin>], tls: &NodeTls, page: &mut Page) {
     let counts = |event: LoginEvent| {
         listeners
             .iter()
             .map(move |login| login.counters.0[event as usize].load(Ordering::Relaxed) as f64)
     };
     for (event, name) in NAMES {
+        let of_logins = listeners
+            .iter()
+            .map(|login| &*login.listener_name)
+            .zip(counts(event));
+        let of_handshakes = tls.bound_listeners().filter_map(|listener| {
+            let counter = match event {
+                LoginEvent::Authenticated => &listener.authenticated,
+                LoginEvent::AuthenticationFailed => &listener.refused,
+                _ => return None,
+            };
+            Some((&*listener.name, counter.load(Ordering::Relaxed) as f64))
+        });
+        let mut totals = BTreeMap::new();
+        for (listener, count) in of_logins.chain(of_handshakes) {
+            *totals
+                .entry([("listener", listener), ("networkProcessor", "0")])
+                .or_insert(0.0) += count;
+        }
         page.gauge(
             ("kafka.server", "socket-server-metrics", name),
-            labels.iter().map(|labels| &labels[..]).zip(counts(event)),
+            totals.iter().map(|(labels, count)| (&labels[..], *count)),
         );
     }
     let expired = counts(LoginEvent::SessionExpired).reduce(|sum, count| sum + count);

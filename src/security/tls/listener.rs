@@ -4,6 +4,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -70,9 +71,12 @@ struct ListenerState {
 }
 
 pub struct ListenerTls {
-    pub(super) name: String,
+    pub name: String,
+    /// Counts the clients that a handshake has let in. With SASL, the login counts them instead.
+    pub authenticated: AtomicU64,
+    pub refused: AtomicU64,
     has_sasl: bool,
-    is_bound: bool,
+    pub(super) is_bound: bool,
     is_inter_broker: bool,
     /// This node connects to the listener of this name on other nodes.
     is_outbound: bool,
@@ -104,6 +108,8 @@ impl ListenerTls {
         let delay_ms: i32 = settings.get("connection.failed.authentication.delay.ms")?;
         let listener = Self {
             name: name.to_owned(),
+            authenticated: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
             has_sasl,
             is_bound: config
                 .listeners
@@ -146,6 +152,17 @@ impl ListenerTls {
 
     /// Makes the handshake, and returns who the client is. With SASL, only the login says that.
     pub async fn accept(&self, socket: &mut Socket) -> Result<Principal, HandshakeError> {
+        let result = self.identify(socket).await;
+        let counter = match &result {
+            Ok(_) if !self.has_sasl => &self.authenticated,
+            Ok(_) | Err(HandshakeError::Io(_)) => return result,
+            Err(_) => &self.refused,
+        };
+        counter.fetch_add(1, Ordering::Relaxed);
+        result
+    }
+
+    async fn identify(&self, socket: &mut Socket) -> Result<Principal, HandshakeError> {
         let (session, certificate) = handshake::accept(socket.tcp(), self.server.load_full()).await?;
         socket.start_session(session);
         let Some(certificate) = certificate.filter(|_| !self.has_sasl) else {

@@ -55,6 +55,10 @@ impl NodeTls {
             .cloned()
     }
 
+    pub fn bound_listeners(&self) -> impl Iterator<Item = &Arc<ListenerTls>> {
+        self.listeners.iter().filter(|listener| listener.is_bound)
+    }
+
     pub fn check_started(&self) -> Result<(), ConfigError> {
         self.listeners
             .iter()

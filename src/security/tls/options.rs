@@ -11,12 +11,14 @@ use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocol
 
 use super::store::Stores;
 use super::verifier::{KeyChooser, PeerVerifier};
+use crate::config::jvm_options::system_property;
 use crate::config::{ConfigError, ListenerSettings};
 
 const PROTOCOLS: &str = "ssl.enabled.protocols";
 const CIPHER_SUITES: &str = "ssl.cipher.suites";
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
+const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
 /// Java knows these names, but has switched the protocols off.
 const OLD_PROTOCOLS: [&str; 4] = ["TLSv1.1", "TLSv1", "SSLv3", "SSLv2Hello"];
 
@@ -48,6 +50,11 @@ pub(super) struct TlsOptions {
 
 impl TlsOptions {
     pub(super) fn new(settings: &ListenerSettings<'_>, has_sasl: bool) -> Result<Self, ConfigError> {
+        if system_property(CHECK_REVOCATION).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+            return Err(ConfigError::rule(format!(
+                "KAFKA_OPTS has -D{CHECK_REVOCATION}=true, but kavka would accept revoked certificates"
+            )));
+        }
         let mut warnings = Vec::new();
         let mut client_auth = match &*settings.get::<String>(CLIENT_AUTH)?.to_lowercase() {
             "none" => ClientAuth::None,
