@@ -9,6 +9,7 @@ The ids `expired` and `foreign` get tokens that a node must refuse.
 """
 
 import base64
+import contextlib
 import functools
 import http.server
 import json
@@ -190,13 +191,21 @@ class IdentityProvider:
         openssl("req", "-x509", "-key", key, *names, "-out", self.certificate)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self.certificate, key)
-        self._server.socket = context.wrap_socket(self._server.socket, server_side=True)
+        # A handshake during the accept would let one silent client stop the server.
+        self._server.socket = context.wrap_socket(
+            self._server.socket, server_side=True, do_handshake_on_connect=False
+        )
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):
     def __init__(self, provider: IdentityProvider, *arguments: Any) -> None:
         self._provider = provider
         super().__init__(*arguments)
+
+    def handle(self) -> None:
+        # A node that distrusts the certificate breaks the handshake off.
+        with contextlib.suppress(OSError):
+            super().handle()
 
     def do_GET(self) -> None:
         self._respond(200, {"keys": self._provider.jwks})

@@ -333,7 +333,8 @@ def main() -> None:
         ]
         jwks_file = provider.directory / "jwks.json"
         jwks_file.write_text(json.dumps({"keys": provider.jwks}))
-        with judging_node(provider, jwks_file) as cluster:
+        cluster = judging_node(provider, jwks_file)
+        with cluster:
             compare(cluster, "oauth-tokens", token_table(cluster, provider))
             compare(cluster, "oauth-messages", message_table(cluster, provider))
             check("security", "a JWKS changes its keys", lambda: change_keys(cluster, provider, jwks_file))
