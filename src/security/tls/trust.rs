@@ -124,12 +124,12 @@ impl TrustAnchors {
         now_seconds: i64,
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), TrustError> {
-        // The subject must be the very same, because the principal is made of it.
-        let is_leaf = |anchor: &X509Certificate<'_>| {
-            anchor.public_key().raw == leaf.public_key().raw
-                && rfc2253(anchor.subject()) == rfc2253(leaf.subject())
-        };
-        if self.named(&canonical(leaf.subject())).iter().any(is_leaf) {
+        // The holder of a trusted key could write any host into another certificate for that key.
+        if self
+            .anchors
+            .iter()
+            .any(|(_, encoded)| encoded.as_slice() == leaf.as_raw())
+        {
             return Ok(());
         }
         if intermediates.len() >= CHAIN_LENGTH_MAX {
@@ -335,14 +335,16 @@ fn check_intermediate(
     if !may_issue(issuer) {
         return Err(CertificateFault::NoAuthority);
     }
+    // An authority that certifies its own next key adds no level (RFC 5280).
+    let mut counted = below[1..].to_vec();
+    counted.retain(|authority| canonical(authority.subject()) != canonical(authority.issuer()));
+    let authorities_below = counted.len();
+    counted.push(below[0]);
     let is_met = |extension: &X509Extension<'_>| match extension.parsed_extension() {
-        ParsedExtension::BasicConstraints(constraints) => {
-            let authorities_below = below.len() - 1;
-            constraints
-                .path_len_constraint
-                .is_none_or(|max| authorities_below <= max as usize)
-        }
-        ParsedExtension::NameConstraints(constraints) => below
+        ParsedExtension::BasicConstraints(constraints) => constraints
+            .path_len_constraint
+            .is_none_or(|max| authorities_below <= max as usize),
+        ParsedExtension::NameConstraints(constraints) => counted
             .iter()
             .all(|certificate| name_constraints::allow(constraints, certificate)),
         _ => true,

@@ -54,6 +54,28 @@ fn certificate_of_a_client_cannot_issue_others() {
 }
 
 #[test]
+fn trusted_leaf_does_not_vouch_for_another_certificate_of_its_key() {
+    let trusted = issue("reader", None, |_| {});
+    let mut params = CertificateParams::new(["controller.test".to_owned()]).unwrap();
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, "reader");
+    let mut rewritten = issue("reader", None, |_| {});
+    rewritten.certificate = params.self_signed(&trusted.key).unwrap();
+    assert_eq!(fault(&trusted, &[&rewritten]), Some(NoAuthority));
+}
+
+#[test]
+fn next_key_of_an_intermediate_does_not_lengthen_the_path() {
+    let root = issue("root", None, as_authority);
+    let old = issue("middle", Some(&root), |params| {
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    });
+    let new = issue("middle", Some(&old), as_authority);
+    let leaf = issue("leaf", Some(&new), |_| {});
+    assert_eq!(fault(&root, &[&leaf, &new, &old]), None);
+}
+
+#[test]
 fn restrictions_of_a_leaf_hold() {
     let root = issue("root", None, as_authority);
     let with = |change: fn(&mut CertificateParams)| {
