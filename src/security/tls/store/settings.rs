@@ -13,6 +13,7 @@ use crate::security::tls::distinguished_name::rfc2253;
 use crate::security::tls::trust::{SUPPORTED_KEYS, TrustAnchors, has_supported_key};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
+const CHECK_REVOCATION: &str = "com.sun.net.ssl.checkRevocation";
 
 /// The device, inode, size and change time of each store's file. Symbolic links are followed.
 pub(in crate::security::tls) type FileStamps = [Option<(u64, u64, u64, i64, i64)>; 2];
@@ -127,6 +128,11 @@ impl StoreSource {
         let (is_pem, wants_keys) = (store_type.eq_ignore_ascii_case("PEM"), store == "ssl.keystore");
         let (given, missing): (Vec<&str>, Vec<&str>) =
             inline_keys.iter().partition(|key| filled(key).is_some());
+        let present = inline_keys
+            .iter()
+            .copied()
+            .chain(["location"])
+            .find(|key| text(key).is_some());
         let (suffix, place) = match (given.first(), missing.first(), filled("location")) {
             (Some(given), Some(missing), _) => return conflict(given, "is set without", missing),
             (Some(given), _, Some(_)) => return conflict(given, "cannot be set together with", "location"),
@@ -142,7 +148,16 @@ impl StoreSource {
             (None, _, None) if filled("password").is_some() => {
                 return conflict("password", "is set without", "location");
             }
-            (None, _, None) => return Ok(None),
+            (None, _, None) => match present {
+                // A variable that was never set must not make the node trust all public authorities.
+                Some(empty) if !wants_keys => {
+                    return Err(ConfigError::rule(format!(
+                        "{} is empty; remove it only if the system's authorities are to be trusted",
+                        name(empty)
+                    )));
+                }
+                _ => return Ok(None),
+            },
         };
         if !["PEM", "PKCS12", "JKS"].contains(&&*store_type.to_uppercase()) {
             return Err(ConfigError::invalid(
@@ -242,6 +257,7 @@ fn read_file(path: &str) -> io::Result<Vec<u8>> {
 pub(in crate::security::tls) struct StoreSettings {
     key_store: Option<StoreSource>,
     trust_store: Option<StoreSource>,
+    pub(super) wants_revocation_checks: bool,
 }
 
 impl StoreSettings {
@@ -250,11 +266,18 @@ impl StoreSettings {
             key_store: StoreSource::new(settings, "ssl.keystore", &["key", "certificate.chain"])?,
             trust_store: StoreSource::new(settings, "ssl.truststore", &["certificates"])?
                 .or_else(StoreSource::of_system_property),
+            wants_revocation_checks: system_property(CHECK_REVOCATION)
+                .is_some_and(|value| value.eq_ignore_ascii_case("true")),
         })
     }
 
     /// An empty trust store is an error only for a listener that `verifies_peers`.
     pub fn load(&self, verifies_peers: bool) -> Result<Stores, ConfigError> {
+        if verifies_peers && self.wants_revocation_checks {
+            return Err(ConfigError::rule(format!(
+                "KAFKA_OPTS has -D{CHECK_REVOCATION}=true, but kavka would accept revoked certificates"
+            )));
+        }
         let mut stores = Stores::default();
         if let Some(source) = &self.key_store {
             stores.load_keys(source).map_err(|error| source.failed(error))?;

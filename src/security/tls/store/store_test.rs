@@ -1,6 +1,7 @@
 //! The files that keytool and openssl write are tested in `compat-tests/security/stores.py`.
 
 use super::*;
+use crate::config::{KafkaConfig, ListenerSettings};
 use crate::security::tls::certificates_test::issue;
 
 fn access(is_pem: bool) -> StoreAccess {
@@ -55,4 +56,23 @@ fn damaged_jks_causes_no_panic_and_a_short_one_is_refused() {
         changed[position] = random.u8(..);
         let _ = parse(&changed, &access(false));
     }
+}
+
+#[test]
+fn empty_trust_store_setting_does_not_stand_for_the_authorities_of_the_system() {
+    for key in ["ssl.truststore.location", "ssl.truststore.certificates"] {
+        let config = KafkaConfig::development_with(&[(key, "")]).unwrap();
+        let error = StoreSettings::new(&ListenerSettings::new(&config, "SSL")).err();
+        assert!(error.unwrap().to_string().contains(&format!("{key} is empty")));
+    }
+}
+
+#[test]
+fn revocation_checks_are_refused_where_peers_are_verified() {
+    let config = KafkaConfig::development_with(&[]).unwrap();
+    let mut settings = StoreSettings::new(&ListenerSettings::new(&config, "SSL")).unwrap();
+    assert!(settings.load(true).is_ok());
+    settings.wants_revocation_checks = true;
+    assert!(settings.load(true).is_err());
+    assert!(settings.load(false).is_ok());
 }
