@@ -5,8 +5,11 @@
 
 use p12_keystore::error::Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::ParsedExtension;
 
 use super::{StoreAccess, StoreEntry, StoreError, der};
+use crate::security::tls::distinguished_name::canonical;
 
 pub(super) fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry>, StoreError> {
     let archive = match &access.store_password {
@@ -25,10 +28,11 @@ pub(super) fn parse(bytes: &[u8], access: &StoreAccess) -> Result<Vec<StoreEntry
     if access.key_password.is_some() && access.key_password != access.store_password {
         return Err(StoreError::WrongKeyPassword);
     }
+    let certificates: Vec<&[u8]> = archive.certs.iter().map(|bag| bag.cert.as_der()).collect();
     let keys = archive.keys.iter().filter_map(|bag| {
         Some(StoreEntry {
             alias: bag.friendly_name.clone().unwrap_or_else(|| "1".to_owned()),
-            chain: chain_of(leaf_of(bag, &archive)?, &archive),
+            chain: chain_of(leaf_of(bag, &archive)?.cert.as_der(), &certificates),
             key: access.wants_keys.then(|| bag.key.as_der().to_vec()),
         })
     });
@@ -53,21 +57,40 @@ fn leaf_of<'a>(key: &PrivateKeyBag, archive: &'a Pkcs12Archive) -> Option<&'a Ce
         .or_else(|| bags().next().filter(|_| id.is_none() && archive.keys.len() == 1))
 }
 
-fn chain_of(leaf: &CertificateBag, archive: &Pkcs12Archive) -> Vec<Vec<u8>> {
-    let mut last = &leaf.cert;
-    let mut chain = vec![last];
-    while last.issuer() != last.subject() {
-        let mut certificates = archive.certs.iter().map(|bag| &bag.cert);
-        let Some(issuer) =
-            certificates.find(|other| other.subject() == last.issuer() && !chain.contains(other))
-        else {
-            break;
-        };
+pub(super) fn chain_of<'a>(leaf: &'a [u8], certificates: &[&'a [u8]]) -> Vec<Vec<u8>> {
+    let (mut chain, mut last) = (vec![leaf], leaf);
+    while let Some(certificate) = der::certificate(last)
+        && !is_issued_by(&certificate, &certificate)
+    {
+        let issuer = certificates.iter().copied().find(|other| {
+            !chain.contains(other)
+                && der::certificate(other).is_some_and(|other| is_issued_by(&certificate, &other))
+        });
+        let Some(issuer) = issuer else { break };
         chain.push(issuer);
         last = issuer;
     }
-    chain
+    chain.into_iter().map(<[u8]>::to_vec).collect()
+}
+
+/// After an authority has changed its key, a file may hold two certificates with its name.
+fn is_issued_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
+    let wanted = certificate
+        .extensions()
         .iter()
-        .map(|certificate| certificate.as_der().to_vec())
-        .collect()
+        .find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(authority) => authority.key_identifier.as_ref(),
+            _ => None,
+        });
+    let found = issuer
+        .extensions()
+        .iter()
+        .find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id),
+            _ => None,
+        });
+    wanted
+        .zip(found)
+        .is_none_or(|(wanted, found)| wanted.0 == found.0)
+        && canonical(certificate.issuer()) == canonical(issuer.subject())
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::config::{KafkaConfig, ListenerSettings};
-use crate::security::tls::certificates_test::issue;
+use crate::security::tls::certificates_test::{as_authority, issue};
 
 fn access(is_pem: bool) -> StoreAccess {
     StoreAccess {
@@ -75,4 +75,16 @@ fn revocation_checks_are_refused_where_peers_are_verified() {
     settings.wants_revocation_checks = true;
     assert!(settings.load(true).is_err());
     assert!(settings.load(false).is_ok());
+}
+
+#[test]
+fn pkcs12_chain_takes_the_issuer_with_the_right_key() {
+    let root = issue("root", None, as_authority);
+    let [old, new] = ["middle"; 2].map(|name| issue(name, Some(&root), as_authority));
+    let leaf = issue("node", Some(&new), |params| {
+        params.use_authority_key_identifier_extension = true;
+    });
+    let [root, old, new, leaf] = [root, old, new, leaf].map(|identity| identity.certificate.der().to_vec());
+    let chain = super::pkcs12::chain_of(&leaf, &[&leaf[..], &old[..], &new[..], &root[..]]);
+    assert_eq!(chain, [leaf, new, root]);
 }
