@@ -40,6 +40,10 @@ impl Socket {
 
     /// The read that follows may still find nothing. Cancel-safe.
     pub async fn readable(&self) -> io::Result<()> {
+        // A peer can send records faster than they are decrypted, and a readable socket never yields.
+        if self.is_tls() {
+            tokio::task::coop::consume_budget().await;
+        }
         match &self.session {
             Some(session) if session.has_unread() => Ok(()),
             _ => self.tcp.readable().await,

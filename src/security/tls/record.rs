@@ -250,7 +250,8 @@ impl RecordReader {
             // Java sends user_canceled before its close_notify.
             (APPLICATION_DATA, []) | (ALERT, [_, USER_CANCELED]) => {}
             (APPLICATION_DATA, _) => {
-                self.records_without_data = 0;
+                // Otherwise each byte of a login could come with that many key updates.
+                self.records_without_data = self.records_without_data.saturating_sub(length as u32);
                 return Ok(length);
             }
             (ALERT, [_, CLOSE_NOTIFY]) => self.end = Some(Ok(())),

@@ -85,3 +85,14 @@ fn nothing_is_read_after_the_end() {
         Err(RecordError::TooLarge)
     );
 }
+
+#[test]
+fn one_byte_of_data_excuses_only_one_record_without_data() {
+    let end_with = |empty_records: usize| {
+        let mut records = vec![(APPLICATION_DATA, &b""[..]); empty_records];
+        records.push((APPLICATION_DATA, &b"a"[..]));
+        opened(true, sealed(true, &records.repeat(100))).1.end
+    };
+    assert_eq!(end_with(1), None);
+    assert_eq!(end_with(2), Some(Err(RecordError::Unexpected)));
+}

@@ -217,3 +217,15 @@ async fn node_that_breaks_a_handshake_off_is_not_taken_for_gone() {
         assert!(!error.is_peer_gone() && error.is_retriable(), "{error}");
     }
 }
+
+#[tokio::test]
+async fn socket_that_stays_readable_lets_other_tasks_run() {
+    let (mut socket, peer) = connected("", |mut peer| peer.write_all(b"ab").unwrap()).await;
+    read_byte(&mut socket).await;
+    let other = tokio::spawn(async {});
+    for _ in 0..10_000 {
+        socket.readable().await.unwrap();
+    }
+    assert!(other.is_finished());
+    peer.await.unwrap();
+}
