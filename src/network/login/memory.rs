@@ -10,21 +10,28 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// Memory is counted in units, so that ordinary logins are equals however far they have come.
+/// Memory is counted in units. A login that has received nothing takes one.
 const UNIT_BYTES: usize = 4096;
 /// SCRAM keeps and repeats the client's nonce, so a received byte is in memory up to this many times.
 const COPIES: usize = 4;
 const BYTES_MAX: usize = 64 << 20;
+/// Logins up to this size are equals. Otherwise silent clients would outlast everyone with a JWT or a ticket.
+const ORDINARY_BYTES_MAX: usize = 16 * 1024;
 
-/// The units and the id of a login. The lowest rank is evicted first.
-type Rank = (Reverse<usize>, u64);
+/// The lowest rank is evicted first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct LoginRank {
+    excess_bytes: Reverse<usize>,
+    id: u64,
+    units: usize,
+}
 
 #[derive(Default)]
 pub(super) struct LoginMemory(Mutex<UnfinishedLogins>);
 
 #[derive(Default)]
 struct UnfinishedLogins {
-    by_rank: BTreeMap<Rank, Arc<Notify>>,
+    by_rank: BTreeMap<LoginRank, Arc<Notify>>,
     units: usize,
     next_id: u64,
 }
@@ -53,27 +60,31 @@ impl LoginMemory {
 }
 
 impl UnfinishedLogins {
-    fn insert(&mut self, rank: Rank, evicted: Arc<Notify>) {
-        self.units += rank.0.0;
+    fn insert(&mut self, rank: LoginRank, evicted: Arc<Notify>) {
+        self.units += rank.units;
         self.by_rank.insert(rank, evicted);
         while self.units > BYTES_MAX / UNIT_BYTES
-            && let Some(((Reverse(units), _), evicted)) = self.by_rank.pop_first()
+            && let Some((LoginRank { units, .. }, evicted)) = self.by_rank.pop_first()
         {
             self.units -= units;
             evicted.notify_one();
         }
     }
 
-    fn remove(&mut self, rank: Rank) -> Option<Arc<Notify>> {
+    fn remove(&mut self, rank: LoginRank) -> Option<Arc<Notify>> {
         let evicted = self.by_rank.remove(&rank)?;
-        self.units -= rank.0.0;
+        self.units -= rank.units;
         Some(evicted)
     }
 }
 
 impl LoginShare<'_> {
-    fn rank(&self) -> Rank {
-        (Reverse(1 + self.received_bytes / (UNIT_BYTES / COPIES)), self.id)
+    fn rank(&self) -> LoginRank {
+        LoginRank {
+            excess_bytes: Reverse(self.received_bytes.saturating_sub(ORDINARY_BYTES_MAX)),
+            id: self.id,
+            units: 1 + self.received_bytes / (UNIT_BYTES / COPIES),
+        }
     }
 
     /// Counts a frame before it is read. Returns false if this login is evicted.
@@ -96,6 +107,15 @@ impl Drop for LoginShare<'_> {
 #[cfg(test)]
 mod memory_test {
     use super::*;
+
+    #[test]
+    fn silent_clients_do_not_lock_out_a_login_with_a_long_token() {
+        let memory = LoginMemory::default();
+        let mut silent: Vec<_> = (0..BYTES_MAX / UNIT_BYTES).map(|_| memory.admit()).collect();
+        let mut login = memory.admit();
+        assert!(login.add_frame(8000));
+        assert!(!silent[1].add_frame(0));
+    }
 
     #[test]
     fn largest_login_is_evicted_first_and_then_the_oldest() {
