@@ -185,6 +185,9 @@ impl ServedConnection {
             Box::pin(self.handshake(&tls)).await?;
         }
         self.log_in(None).await?;
+        if let Some(usage) = &self.usage {
+            usage.finish_login();
+        }
         // One future serves all requests, so that a request does not touch the shared channel.
         let mut shutdown = self.shutdown.clone();
         let mut stopped = pin!(super::wait_for_signal(&mut shutdown));

@@ -8,6 +8,7 @@
 //! | request memory | The oldest partial request is evicted, or else the largest complete one. |
 //!
 //! The inter-broker listener is protected if there are other listeners. Kafka lacks the last two limits.
+//! If many connections have not logged in, they give up their descriptors first, even protected ones.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -20,6 +21,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::NetworkError;
+
+/// Unfinished logins may keep an eighth of the descriptors, so that on a full node they can still finish.
+const LOGINS_SHARE: usize = 8;
 
 #[derive(Debug)]
 pub struct ConnectionQuota {
@@ -78,19 +82,28 @@ pub struct Usage {
     request_bytes: AtomicUsize,
     request_began: AtomicU64,
     request_is_whole: AtomicBool,
+    is_protected: bool,
+    /// The TLS handshake or the first SASL login is not complete.
+    is_logging_in: AtomicBool,
     evicted: Notify,
 }
 
 impl Usage {
-    fn new() -> Arc<Self> {
+    fn new(is_protected: bool) -> Arc<Self> {
         Arc::new(Self {
             opened: Instant::now(),
             last_used: AtomicU64::new(0),
             request_bytes: AtomicUsize::new(0),
             request_began: AtomicU64::new(0),
             request_is_whole: AtomicBool::new(false),
+            is_protected,
+            is_logging_in: AtomicBool::new(false),
             evicted: Notify::new(),
         })
+    }
+
+    pub fn finish_login(&self) {
+        self.is_logging_in.store(false, Ordering::Relaxed);
     }
 
     pub fn touch(&self, now: Instant) {
@@ -120,7 +133,7 @@ impl Usage {
         } else {
             0
         };
-        (bytes > 0).then(|| (size, self.opened + began))
+        (bytes > 0 && !self.is_protected).then(|| (size, self.opened + began))
     }
 }
 
@@ -203,7 +216,15 @@ pub struct ConnectionSlot {
 }
 
 impl ConnectionSlot {
-    /// A protected connection has none, because it is never evicted.
+    /// Until [`Usage::finish_login`], the connection may lose its descriptor even if it is protected.
+    pub fn begin_login(&mut self) {
+        let (_, usage) = self
+            .evictable
+            .get_or_insert_with(|| self.quota.state.lock().track(true));
+        usage.is_logging_in.store(true, Ordering::Relaxed);
+    }
+
+    /// A protected connection that needs no login has none, because it is never evicted.
     pub fn usage(&self) -> Option<Arc<Usage>> {
         self.evictable.as_ref().map(|(_, usage)| usage.clone())
     }
@@ -282,19 +303,13 @@ impl ConnectionQuota {
             return Some(Err(limit));
         }
         if state.total >= self.open_max {
-            state.make_room(self.open_max - 1);
+            state.free_descriptor(self.open_max);
             // The descriptor is free only when the evicted connection has ended.
             return None;
         }
         *state.per_ip.entry(address).or_default() += 1;
         state.total += 1;
-        let evictable = (!is_protected).then(|| {
-            let id = state.next_id;
-            state.next_id += 1;
-            let usage = Usage::new();
-            state.evictable.insert(id, usage.clone());
-            (id, usage)
-        });
+        let evictable = (!is_protected).then(|| state.track(false));
         if let Some(max) = state.limits.total_max {
             state.make_room(max);
         }
@@ -307,10 +322,35 @@ impl ConnectionQuota {
 }
 
 impl OpenConnections {
+    fn track(&mut self, is_protected: bool) -> (u64, Arc<Usage>) {
+        let (id, usage) = (self.next_id, Usage::new(is_protected));
+        self.next_id += 1;
+        self.evictable.insert(id, usage.clone());
+        (id, usage)
+    }
+
+    /// Clients without credentials must not be able to push out those that have logged in.
+    fn free_descriptor(&mut self, open_max: usize) {
+        if self.total - self.leaving.len() < open_max {
+            return;
+        }
+        let logins = self
+            .evictable
+            .iter()
+            .filter(|(_, usage)| usage.is_logging_in.load(Ordering::Relaxed));
+        let are_many = logins.clone().count() > open_max / LOGINS_SHARE;
+        let oldest = logins.map(|(id, _)| *id).min();
+        match oldest {
+            Some(id) if are_many => self.evict(id),
+            _ => self.make_room(open_max - 1),
+        }
+    }
+
     /// Evicts the least recently used connections until at most `max` remain.
     fn make_room(&mut self, max: usize) {
         while self.total - self.leaving.len() > max {
-            let oldest = self.evictable.iter().min_by_key(|(_, usage)| usage.last_used());
+            let unprotected = self.evictable.iter().filter(|(_, usage)| !usage.is_protected);
+            let oldest = unprotected.min_by_key(|(_, usage)| usage.last_used());
             let Some(id) = oldest.map(|(id, _)| *id) else {
                 return;
             };

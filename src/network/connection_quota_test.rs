@@ -138,6 +138,31 @@ async fn connection_over_what_may_be_open_takes_the_place_of_the_least_recently_
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn many_unfinished_logins_lose_their_descriptors_before_clients_that_have_logged_in() {
+    for (logged_in, is_protected, evicted) in [
+        (4, false, Some(4)),
+        (4, true, Some(4)),
+        (7, false, Some(0)),
+        (8, true, None),
+    ] {
+        let quota = ConnectionQuota::new(i32::MAX, i32::MAX, "", 8, usize::MAX).unwrap();
+        let mut slots = Vec::new();
+        for number in 0..8 {
+            let mut slot = quota.admit(ip("127.0.0.1"), is_protected).await.unwrap();
+            slot.begin_login();
+            if number < logged_in {
+                slot.usage().unwrap().finish_login();
+            }
+            slots.push(slot);
+            tokio::time::advance(std::time::Duration::from_millis(1)).await;
+        }
+        assert!(quota.try_admit(ip("127.0.0.1"), false).is_none());
+        let leaving: Vec<u64> = quota.state.lock().leaving.keys().copied().collect();
+        assert_eq!(leaving, Vec::<u64>::from_iter(evicted));
+    }
+}
+
 /// Requests that come make room before those that are handled, whose answers may take long; smaller ones of
 /// these never do.
 #[tokio::test(start_paused = true)]

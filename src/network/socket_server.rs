@@ -432,11 +432,14 @@ impl Acceptor {
         &self,
         stream: TcpStream,
         peer: SocketAddr,
-        slot: ConnectionSlot,
+        mut slot: ConnectionSlot,
         connections: &mut JoinSet<()>,
     ) {
         let shared = self.shared.clone();
         let Ok(local) = self.prepare(&stream) else { return };
+        if self.tls.is_some() || self.sasl.is_some() {
+            slot.begin_login();
+        }
         let reader = FrameReader::new(
             shared.config.socket_request_max_bytes.max(0) as usize,
             shared.limits(self.scope).memory.clone(),
