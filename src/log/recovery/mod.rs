@@ -104,8 +104,10 @@ impl LogLoader {
             false => log_end_offset.min(self.checkpointed.recovery_point),
         };
         if !has_epoch_file && recovery_point > self.segments[0].base_offset() {
-            self.rebuild_epochs()?;
+            self.epochs = self.epochs_of_batches(i64::MAX)?;
+            self.epoch_file.is_stale = true;
         }
+        self.restore_first_epochs()?;
         self.finish(is_clean, recovery_point, log_end_offset)
     }
 
@@ -211,19 +213,49 @@ impl LogLoader {
         Ok(!self.epoch_file.is_stale)
     }
 
-    fn rebuild_epochs(&mut self) -> Result<(), LogError> {
-        self.epochs.clear();
-        self.epoch_file.is_stale = true;
-        for segment in &self.segments {
+    /// Reads the epochs of the batches below `end_offset`.
+    fn epochs_of_batches(&self, end_offset: i64) -> Result<LeaderEpochCache, LogError> {
+        let mut epochs = LeaderEpochCache::default();
+        for segment in self
+            .segments
+            .iter()
+            .take_while(|segment| segment.base_offset() < end_offset)
+        {
             let failed = self.files.failed("reading", segment);
             let mut scanner = segment.check_from(0, i64::MAX).map_err(&failed)?;
-            while let Some((PlacedBatch { header, .. }, _)) = scanner.next_sound().map_err(&failed)? {
-                if Some(header.partition_leader_epoch) > self.epochs.latest_epoch() {
-                    self.epochs
-                        .assign(header.partition_leader_epoch, header.base_offset);
+            while let Some((PlacedBatch { header, .. }, _)) = scanner.next_sound().map_err(&failed)?
+                && header.base_offset < end_offset
+            {
+                if Some(header.partition_leader_epoch) > epochs.latest_epoch() {
+                    epochs.assign(header.partition_leader_epoch, header.base_offset);
                 }
             }
         }
+        Ok(epochs)
+    }
+
+    /// A crash can take the log start offset back after the epoch file has forgotten the deleted records.
+    /// Without their epochs, a leader could not see that a follower's log diverges among them.
+    fn restore_first_epochs(&mut self) -> Result<(), LogError> {
+        let segment = &self.segments[0];
+        let log_start_offset = self.checkpointed.log_start_offset.max(segment.base_offset());
+        let first_known = self.epochs.entries().first().map(|entry| entry.start_offset);
+        let Some(first_known) = first_known.filter(|offset| *offset > log_start_offset) else {
+            return Ok(());
+        };
+        let first_batch = segment
+            .check_from(0, i64::MAX)
+            .and_then(|mut scanner| Ok(scanner.next_sound()?.map(|(batch, _)| batch.header)));
+        // Old message formats never had epochs, and must not be read again at every start.
+        if first_batch
+            .map_err(self.files.failed("reading", segment))?
+            .is_some_and(|header| header.partition_leader_epoch < 0)
+        {
+            return Ok(());
+        }
+        let restored = self.epochs_of_batches(first_known)?;
+        self.epoch_file.is_stale |= !restored.is_empty();
+        self.epochs = LeaderEpochCache::from_entries([restored.entries(), self.epochs.entries()].concat());
         Ok(())
     }
 

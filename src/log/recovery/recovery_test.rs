@@ -785,3 +785,25 @@ fn all_batches_in_flight_are_duplicates_after_a_start_from_a_snapshot() {
     }
     assert!(append(&log, 7, 0).is_err(), "this batch was never written");
 }
+
+#[test]
+fn records_whose_deletion_a_crash_undid_get_their_epochs_back() {
+    let disk = Arc::new(SimDisk::new());
+    let manager = open(&disk);
+    manager.load_logs(&|_| LogConfig::default(), &|_| false).unwrap();
+    let log = manager.get_or_create(&tp(), None, small_index_config()).unwrap();
+    for epoch in [0, 4, 8, 8] {
+        log.append_as_leader(&batch(2, 50, NOW), epoch, AppendOrigin::Client, NOW)
+            .unwrap();
+    }
+    log.update_high_watermark(8);
+    log.maybe_increment_log_start_offset(6).unwrap();
+    log.flush().unwrap();
+    manager.checkpoint_recovery_points().unwrap();
+    drop((log, manager));
+
+    let (_manager, log) = load(&disk).unwrap();
+    assert_eq!(log.log_start_offset(), 0);
+    assert_eq!(log.end_offset_for_epoch(0), Some((0, 2)));
+    assert_eq!(log.end_offset_for_epoch(5), Some((4, 4)));
+}
