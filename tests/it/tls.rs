@@ -314,11 +314,13 @@ fn dynamic_key_store_is_validated_and_outlives_a_restart() {
     });
     admin.call(12, &MetadataRequest::default());
     node.terminate();
-    fs::remove_file(&first.path).unwrap();
+    let aside = authority.new_path();
+    fs::rename(&first.path, &aside).unwrap();
     node.start_again();
     assert!(authority.is_presented(&node, &second));
     node.terminate();
     fs::remove_file(&second.path).unwrap();
+    fs::rename(aside, &first.path).unwrap();
     assert!(
         !kavka_command(&[&node.properties_path()])
             .output()

@@ -207,7 +207,12 @@ impl ListenerTls {
             return Ok(());
         }
         state.settings = settings;
-        self.reload(&mut state, is_start)
+        let reloaded = self.reload(&mut state, is_start);
+        if is_start {
+            // The stores of the file may trust an authority that the stored ones were meant to drop.
+            state.start_failure = reloaded.clone().err();
+        }
+        reloaded
     }
 
     /// Reads files that have changed and then stayed the same for two looks, so that their writer is done.
