@@ -16,7 +16,7 @@ use crate::protocol::messages::broker_registration_request::{Feature, Listener};
 use crate::protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,
 };
-use crate::protocol::{ApiError, StrBytes};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 /// The numbers are those of Kafka's `BrokerState` metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -205,6 +205,11 @@ impl BrokerLifecycle {
 
     pub fn on_heartbeat_answer(&mut self, now_ms: i64, answer: Result<BrokerHeartbeatResponse, ApiError>) {
         self.in_flight = false;
+        // Until the first heartbeat, a late registration of the previous process can replace this one's.
+        let is_replaced = matches!(&answer, Err(error) if error.code == ErrorCode::StaleBrokerEpoch);
+        if is_replaced && self.state == BrokerState::Starting {
+            self.is_registered = false;
+        }
         let Ok(answer) = answer else {
             return self.schedule_after_failure(now_ms);
         };

@@ -184,3 +184,13 @@ fn offline_directory_is_said_at_once_and_from_then_on() {
     let request = heartbeat(lifecycle.next_action(2051, 9));
     assert_eq!(request.offline_log_dirs, vec![Uuid::from_u128(300)]);
 }
+
+#[test]
+fn only_a_starting_broker_registers_again_when_its_epoch_is_stale() {
+    for (mut lifecycle, registers) in [(registered(), true), (running(), false)] {
+        heartbeat(lifecycle.next_action(5000, 7));
+        lifecycle.on_heartbeat_answer(5001, Err(ErrorCode::StaleBrokerEpoch.into()));
+        let action = lifecycle.next_action(9000, 7);
+        assert_eq!(matches!(action, Action::Register(_)), registers);
+    }
+}
