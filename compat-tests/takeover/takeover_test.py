@@ -182,17 +182,14 @@ def from_3_9() -> None:
 
 
 def secured() -> None:
-    """This leaves out the slow moves, whose 100 MB take minutes through TLS in JVMs that start quickly."""
-    nodes = [Node(node_id, APACHE) for node_id in (1, 2, 3)]
+    # Only the JVM's second compiler uses the processor's AES instructions.
+    flags = [flag for flag in jvm.quick_flags() if "TieredStopAtLevel" not in flag]
+    nodes = [Node(node_id, APACHE, jvm_flags=flags) for node_id in (1, 2, 3)]
     features = ["--feature", "share.version=0", "--feature", "streams.version=0"]
-    cluster = SecuredCluster(nodes, properties=PROPERTIES, format_arguments=features)
-    with under_load("secured", cluster) as takeover:
-        transaction = fixtures.OpenTransaction(cluster, "open")
-        for node in nodes:
-            takeover.move(node, KAVKA, is_killed=False)
-        transaction.finish()
-        takeover.move(nodes[0], APACHE, is_killed=False)
-        expect_findings(takeover.shells[1], 0, takeover.findings)
+    with under_load(
+        "secured", SecuredCluster(nodes, properties=PROPERTIES, format_arguments=features)
+    ) as takeover:
+        takeover.there_and_back([1, 2, 3])
 
 
 def given_up() -> None:
