@@ -384,7 +384,9 @@ def by_connections(round: Round, system: System) -> None:
 
 def tool(main_class: str, *arguments: object) -> str:
     done = subprocess.run(
-        servers.java_command(main_class, *arguments, heap="512m", jvm_flags=()), capture_output=True, text=True
+        servers.java_command(main_class, *arguments, heap="512m", jvm_flags=()),
+        capture_output=True,
+        text=True,
     )
     if done.returncode != 0:
         raise RuntimeError(f"{main_class}: {done.stdout[-600:]}{done.stderr[-600:]}")

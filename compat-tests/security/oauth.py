@@ -253,7 +253,7 @@ def distrust_provider(provider: IdentityProvider) -> None:
             with cluster:
                 raise AssertionError(f"the node has taken the keys of {url}")
         except RuntimeError as error:
-            assert "invalid peer certificate" in str(error), error
+            assert "not in the trust store" in str(error), error
 
 
 def oauth_cluster(provider: IdentityProvider, nodes: list[Node]) -> Cluster:

@@ -187,7 +187,13 @@ def store_quota_user_and_subscription(cluster: Cluster) -> list[str]:
         "ops": [{"key": "producer_byte_rate", "value": 1e6}],
     }
     ask_any(cluster.brokers, "AlterClientQuotas", 1, entries=[quota])
-    user = {"name": "accounting", "mechanism": 1, "iterations": 4096, "salt": b"salt", "saltedPassword": bytes(32)}
+    user = {
+        "name": "accounting",
+        "mechanism": 1,
+        "iterations": 4096,
+        "salt": b"salt",
+        "saltedPassword": bytes(32),
+    }
     ask_any(cluster.brokers, "AlterUserScramCredentials", 0, upsertions=[user])
     set_configs(cluster[1], CLIENT_METRICS_RESOURCE, "latencies", {"interval.ms": 60_000})
     return ["quotas of client-id=greedy", "accounting", "them: latencies"]

@@ -10,7 +10,7 @@ use super::definition::{ConfigDefinition, ConfigKey, ConfigType, UpdateMode};
 use super::java_order::sort_as_java_hash_map;
 use super::listeners::LISTENER_LIMITS;
 use super::value::{self, ConfigValue};
-use super::{ConfigError, KafkaConfig, ListenerSettings, support};
+use super::{ConfigError, KafkaConfig, ListenerSettings, providers, support};
 
 /// Security configs that make sense for a listener only (`SslConfigs.RECONFIGURABLE_CONFIGS`).
 const DYNAMIC_SECURITY_CONFIGS: &[&str] = &[
@@ -86,6 +86,7 @@ pub fn validate_change(
         )?;
     }
     support::refuse_unsupported_in(proposed)?;
+    providers::refuse_declaration_in(proposed)?;
     check_connection_overrides(proposed)?;
     if proposed.get("log.cleaner.threads").map(String::as_str) == Some("0") {
         // Kafka divides the cleaner's buffer by this number, and answers with the exception's text.

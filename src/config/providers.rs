@@ -10,7 +10,7 @@ use regex::Regex;
 
 use super::{ConfigError, properties, value};
 
-pub(super) const KEY: &str = "config.providers";
+pub const KEY: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
 enum Provider {
@@ -126,6 +126,18 @@ impl ConfigProviders {
         }
         Ok(replaced)
     }
+}
+
+/// A client that could declare a provider could escape the paths that the file allows.
+pub(super) fn refuse_declaration_in(dynamic: &BTreeMap<String, String>) -> Result<(), ConfigError> {
+    names(dynamic).next().map_or(Ok(()), |name| {
+        Err(ConfigError::Unsupported {
+            key: KEY.to_owned(),
+            value: name,
+            reason: "config providers are read at start",
+            expected: "declare the provider in the file",
+        })
+    })
 }
 
 /// Warns of the values that still have a variable after they were resolved.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::report::{Report, Subject, some_of};
 use crate::config::authorizer_config::STANDARD_AUTHORIZER;
 use crate::config::describe::ConfigSource;
-use crate::config::{ConfigDefinition, KafkaConfig, support, value};
+use crate::config::{ConfigDefinition, KafkaConfig, providers, support, value};
 use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use crate::replica::RACK_AWARE_SELECTOR;
 use crate::server::security;
@@ -98,8 +98,10 @@ pub(super) fn check_running(
                 format!("{key} is set dynamically, but {reason}."),
                 advice,
             ),
-            None if key == "listeners" && config.original(&key) != Some(text.as_str()) => {
-                let fact = format!("The listeners were changed dynamically to {text}.");
+            None if ["listeners", providers::KEY].contains(&key.as_str())
+                && config.original(&key) != Some(text.as_str()) =>
+            {
+                let fact = format!("{key} was changed dynamically to {text}.");
                 report.obstacle(Subject::Settings, fact, "Put the same value into the file.");
             }
             None => drop(harmless.insert(key, text)),

@@ -35,6 +35,7 @@ mod verifier;
 mod writer;
 
 pub use handshake::HandshakeError;
+pub(super) use handshake::explain;
 pub use listener::{ListenerTls, TlsClient};
 pub use node::NodeTls;
 pub use options::crypto_provider;

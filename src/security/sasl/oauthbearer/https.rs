@@ -120,7 +120,14 @@ impl Transport for HttpsTransport {
 
     fn transmit_output(&mut self, length: usize, timeout: NextTimeout) -> Result<(), Error> {
         self.stream.sock.set_timeout(timeout);
-        self.stream.write_all(&self.buffers.output()[..length])?;
+        self.stream
+            .write_all(&self.buffers.output()[..length])
+            .map_err(
+                |error| match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                    Some(cause) => std::io::Error::other(crate::security::tls::explain(cause)),
+                    None => error,
+                },
+            )?;
         Ok(self.stream.flush()?)
     }
 
