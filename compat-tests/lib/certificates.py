@@ -5,7 +5,7 @@ import ssl
 import subprocess
 from pathlib import Path
 
-import jvm
+import servers
 
 STORE_PASSWORD = "store-secret"
 _NEW_KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes")
@@ -33,7 +33,7 @@ def _run(directory: Path, *command: object) -> None:
 
 
 def _keytool(directory: Path, *arguments: object) -> None:
-    _run(directory, "keytool", *(f"-J{flag}" for flag in jvm.QUICK_START), *arguments, "-noprompt")
+    _run(directory, "keytool", *(f"-J{flag}" for flag in servers.QUICK_START), *arguments, "-noprompt")
 
 
 @dataclasses.dataclass(frozen=True)

@@ -5,7 +5,7 @@ import ssl
 import subprocess
 from pathlib import Path
 
-import jvm
+import servers
 import wire
 from cluster import APACHE
 from secured import Properties, SecuredNode
@@ -29,7 +29,7 @@ class Files:
         assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
 
     def keytool(self, arguments: str) -> None:
-        self.run(f"keytool -J{' -J'.join(jvm.QUICK_START)} {arguments} -noprompt -storepass {PASSWORD}")
+        self.run(f"keytool -J{' -J'.join(servers.QUICK_START)} {arguments} -noprompt -storepass {PASSWORD}")
 
     def join(self, target: str, *sources: str) -> None:
         (self.directory / target).write_text("".join((self.directory / each).read_text() for each in sources))
