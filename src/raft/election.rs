@@ -119,16 +119,17 @@ impl RaftNode {
         self.role_deadline_ms = self.early_election_ms().min(self.role_deadline_ms);
     }
 
-    /// Besides the voters, one of two voters stands while its own removal may be uncommitted. The other voter
-    /// may lack that record, and then it needs this node's vote but cannot get it with its shorter log.
+    /// Besides the voters, a node stands while its removal from an even number of voters may be uncommitted.
+    /// That removal lowers the majority. Voters that lack the record may still need this node's vote, and
+    /// cannot get it with their shorter logs.
     fn may_stand(&self) -> bool {
-        let is_leaving_pair = self.config.is_controller
+        let is_leaving = self.config.is_controller
             && !self.are_voters_committed()
             && self
                 .quorum
                 .previous_voters()
-                .is_some_and(|voters| voters.len() == 2 && voters.is_voter(&self.local));
-        self.is_voter() || is_leaving_pair
+                .is_some_and(|voters| voters.len().is_multiple_of(2) && voters.is_voter(&self.local));
+        self.is_voter() || is_leaving
     }
 
     pub(super) fn role_timer_ms(&self) -> i64 {

@@ -235,6 +235,23 @@ fn start_of_sole_voter_on_empty_log_leads_at_once_with_one_persist_and_writes_vo
 }
 
 #[test]
+fn voter_stands_while_a_removal_that_lowers_the_majority_is_uncommitted() {
+    for (count, asked) in [(2, 1), (3, 0), (4, 3), (6, 5)] {
+        let voters = (1..=count).map(|id: i32| voter(id, Some(DIRECTORY), 9092 + id as u16));
+        let mut quorum = QuorumHistory::new(VoterSet::default());
+        quorum.add_kraft_version(1, 1);
+        quorum.add_voters(2, VoterSet::new(voters.clone()));
+        quorum.add_voters(9, VoterSet::new(voters.skip(1)));
+        let (mut node, log) = (RaftNode::new(config(), quorum), TestLog::of(&[(2, 0)], 10));
+        node.step(at(0), Input::Start(elected(3, None, None)), &log);
+        node.step(at(5000), Input::Tick, &log);
+        let mut requests = sent(&mut node, 5000, &log);
+        requests.retain(|outgoing| matches!(outgoing.request, RaftRequest::Vote(_)));
+        assert_eq!(requests.len(), asked, "{count} voters");
+    }
+}
+
+#[test]
 fn start_of_former_sole_leader_leads_the_next_epoch_and_writes_voters_only_if_they_changed() {
     let mut quorum = QuorumHistory::new(VoterSet::default());
     quorum.add_kraft_version(1, 1);
