@@ -4,7 +4,8 @@
 //! it is written.
 
 use std::collections::BTreeMap;
-use std::path::{Component, Path, PathBuf};
+use std::fs::canonicalize;
+use std::path::Path;
 
 use regex::Regex;
 
@@ -52,6 +53,13 @@ impl Provider {
     fn look_up(&self, path: &str, key: &str) -> Result<Option<String>, ConfigError> {
         match self {
             Self::File(allowed) if allowed.contain(path) => {
+                // A dynamic config may name a device or a pipe, which need never end.
+                if std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+                    return Err(ConfigError::File {
+                        path: path.into(),
+                        reason: "it is not a regular file".to_owned(),
+                    });
+                }
                 Ok(properties::read(Path::new(path))?.remove(key))
             }
             Self::Directory(allowed) if allowed.contain(path) && !key.contains('/') => {
@@ -72,20 +80,17 @@ impl Provider {
     }
 }
 
-/// An empty list allows every path.
+/// An empty list allows every path. As in Kafka, a symbolic link counts as its target.
 struct AllowedPaths(Vec<String>);
 
 impl AllowedPaths {
     fn contain(&self, path: &str) -> bool {
-        let mut normalized = PathBuf::new();
-        for component in Path::new(path).components() {
-            match component {
-                Component::ParentDir => _ = normalized.pop(),
-                other => normalized.push(other),
-            }
-        }
-        !path.is_empty()
-            && (self.0.is_empty() || self.0.iter().any(|allowed| normalized.starts_with(allowed)))
+        let is_within = |allowed: &String| match (canonicalize(path), canonicalize(allowed)) {
+            (Ok(real_path), Ok(allowed)) => real_path.starts_with(allowed),
+            // The attempt to read a missing file reports it.
+            _ => Path::new(path).starts_with(allowed),
+        };
+        !path.is_empty() && (self.0.is_empty() || self.0.iter().any(is_within))
     }
 }
 

@@ -41,7 +41,9 @@ fn variable_outside_of_what_is_allowed_stays_and_is_warned_of() {
     let allowed = format!("{}/allowed", directory.path().display());
     fs::create_dir(&allowed).unwrap();
     fs::write(directory.path().join("other"), "a=1").unwrap();
+    std::os::unix::fs::symlink(directory.path(), format!("{allowed}/link")).unwrap();
     for (class, variable) in [
+        ("File", format!("${{p:{allowed}/link/other:a}}")),
         ("File", format!("${{p:{allowed}/../other:a}}")),
         ("Directory", format!("${{p:{allowed}:../other}}")),
         ("EnvVar", "${p:PATH}".to_owned()),
@@ -80,4 +82,10 @@ fn other_class_or_missing_file_is_named() {
         .unwrap_err()
         .to_string();
     assert!(message.starts_with("Cannot read /no/such/file"));
+}
+
+#[test]
+fn device_is_not_read() {
+    let error = load("File", &[("broker.rack", "${p:/dev/null:a}")]).unwrap_err();
+    assert!(error.to_string().contains("it is not a regular file"));
 }
