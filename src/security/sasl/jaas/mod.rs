@@ -17,6 +17,7 @@ pub(super) const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.Sc
 pub(super) const OAUTHBEARER_MODULE: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 pub(super) const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
+const KNOWN_MODULES: [&str; 4] = [PLAIN_MODULE, SCRAM_MODULE, OAUTHBEARER_MODULE, KERBEROS_MODULE];
 
 /// Returns the modules with which a node both accepts logins on a listener and logs in to it on other nodes.
 pub(super) fn of_node(
@@ -29,6 +30,12 @@ pub(super) fn of_node(
     let line = settings
         .text(JAAS_KEY)
         .filter(|_| settings.name_in_force(JAAS_KEY) == key);
+    // The usual message quotes the module's name, where a config provider may have put a secret of the node.
+    if settings.is_dynamic(JAAS_KEY)
+        && line.is_some_and(|line| parse_line(line).is_ok_and(|module| is_foreign(&module)))
+    {
+        return Err(foreign_module(&key, "[hidden]"));
+    }
     load(&key, line, &[&format!("{listener}.KafkaServer"), "KafkaServer"])
 }
 
@@ -72,17 +79,24 @@ fn load(key: &str, line: Option<&str>, entry_names: &[&str]) -> Result<Vec<Login
 }
 
 fn refuse_foreign_modules(source: &str, modules: Vec<LoginModule>) -> Result<Vec<LoginModule>, ConfigError> {
-    let known = [PLAIN_MODULE, SCRAM_MODULE, OAUTHBEARER_MODULE, KERBEROS_MODULE];
-    match modules
-        .iter()
-        .find(|module| !known.contains(&module.class.as_str()))
-    {
-        None => Ok(modules),
-        Some(module) => Err(ConfigError::rule(format!(
-            "{source} names the login module {}, but kavka cannot run Java classes. Use one of {}",
-            // A misplaced quote can pull the options into the name.
-            module.class.split([' ', '=']).next().unwrap_or_default(),
-            known.join(", ")
-        ))),
-    }
+    let Some(module) = modules.iter().find(|module| is_foreign(module)) else {
+        return Ok(modules);
+    };
+    // A misplaced quote can pull the options into the name.
+    let name = module.class.split([' ', '=']).next().unwrap_or_default();
+    Err(foreign_module(source, name))
 }
+
+fn is_foreign(module: &LoginModule) -> bool {
+    !KNOWN_MODULES.contains(&module.class.as_str())
+}
+
+fn foreign_module(source: &str, name: &str) -> ConfigError {
+    ConfigError::rule(format!(
+        "{source} names the login module {name}, but kavka cannot run Java classes. Use one of {}",
+        KNOWN_MODULES.join(", ")
+    ))
+}
+
+#[cfg(test)]
+mod jaas_test;
