@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness.systems import note, stat_cpu_seconds
 
-STEPS_MAX = 20
+STEPS_MAX = 40
 # Three brokers on two cores are still compiling after 90 seconds.
 SECONDS_MAX = 360
 # A step must be this much cheaper than all before it to count as a fall.
