@@ -271,11 +271,11 @@ impl ListenerTls {
         }
         if self.is_inter_broker {
             self.rehearse(options, &new, &new)?;
-            // Other brokers still have the old stores. But an expired certificate must be replaceable.
-            if !is_start && self.rehearse(options, old, old).is_ok() {
-                self.rehearse(options, old, &new)?;
-                self.rehearse(options, &new, old)?;
-            }
+        }
+        // Other nodes still have the old stores. But an expired certificate must be replaceable.
+        if self.is_outbound && !is_start && self.rehearse(options, old, old).is_ok() {
+            self.rehearse(options, old, &new)?;
+            self.rehearse(options, &new, old)?;
         }
         Ok(new)
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ListenerTls;
-use crate::config::{ConfigError, KafkaConfig, SecurityProtocol};
+use crate::config::{ConfigError, KafkaConfig};
 
 const FILE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -27,7 +27,7 @@ impl NodeTls {
         let mut listeners = Vec::new();
         for name in names {
             let protocol = config.listener_security_protocol_map.get(name);
-            if !matches!(protocol, Some(SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)) {
+            if !protocol.is_some_and(|protocol| protocol.uses_tls()) {
                 continue;
             }
             let listener = ListenerTls::new(config, name)?;
