@@ -48,7 +48,8 @@ fn components(text: &str) -> Result<BTreeMap<String, String>, CliError> {
     text.split(',')
         .map(|component| {
             let (key, value) = component.split_once('=').ok_or_else(|| {
-                CliError::new(format!("No equals sign found in SCRAM component: {component}"))
+                let shown = if text.contains("password=") { "[hidden]; a password cannot have a comma" } else { component };
+                CliError::new(format!("No equals sign found in SCRAM component: {shown}"))
             })?;
             let quoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
             Ok((key.to_owned(), quoted.unwrap_or(value).to_owned()))
@@ -126,19 +127,13 @@ fn random_salt(mut random: impl FnMut() -> u128) -> Vec<u8> {
     salt
 }
 
-/// The text of Java's `toString` for this record.
+/// The text of Java's `toString` for this record, without the keys: the output often ends up in a log.
 pub(super) fn describe(record: &UserScramCredentialRecord) -> String {
-    let bytes = |bytes: &[u8]| {
-        let numbers: Vec<String> = bytes.iter().map(|byte| (*byte as i8).to_string()).collect();
-        format!("[{}]", numbers.join(", "))
-    };
     format!(
-        "UserScramCredentialRecord(name='{}', mechanism={}, salt={}, storedKey={}, serverKey={}, iterations={})",
+        "UserScramCredentialRecord(name='{}', mechanism={}, salt=[hidden], storedKey=[hidden], \
+         serverKey=[hidden], iterations={})",
         record.name.as_str(),
         record.mechanism,
-        bytes(&record.salt),
-        bytes(&record.stored_key),
-        bytes(&record.server_key),
         record.iterations
     )
 }
@@ -202,6 +197,7 @@ mod scram_test {
                 "SCRAM-SHA-256=[name]",
                 "No equals sign found in SCRAM component: name",
             ),
+            ("SCRAM-SHA-256=[name=a,password=b,c]", "No equals sign found in SCRAM component: [hidden]; a password cannot have a comma"),
             (
                 "SCRAM-SHA-256=[password=a]",
                 "You must supply 'name' to add-scram",

@@ -6,6 +6,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::config::error::hide_password;
 use crate::config::KafkaConfig;
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
@@ -72,7 +73,7 @@ pub(super) fn parse_arguments(command: &str, arguments: Vec<OsString>) -> Result
                 let voters = DynamicVoter::parse_list(&flag_value(parser)?)?;
                 set_initial(options, InitialControllers::Voters(voters))?;
             }
-            other => refuse!("kavka {command}: {}", other.unexpected()),
+            other => refuse!("kavka {command}: {}", hide_password(&other.unexpected().to_string())),
         }
     }
     options.features = parsed.features.iter().cloned().collect();

@@ -47,7 +47,7 @@ impl ConfigError {
     pub(crate) fn invalid(key: &str, value: impl ToString, expected: impl ToString) -> Self {
         Self::InvalidValue {
             key: key.to_owned(),
-            value: value.to_string(),
+            value: hide_password(&value.to_string()),
             expected: expected.to_string(),
         }
     }
@@ -65,5 +65,14 @@ impl ConfigError {
         Self::Rule {
             message: message.into(),
         }
+    }
+}
+
+/// Cuts a text where it begins to set a password. A stray backslash or quote can put one into any value.
+pub fn hide_password(text: &str) -> String {
+    let ends = ["password=", "jaas.config=", "secret=", ".key="].map(|mark| Some(text.find(mark)? + mark.len()));
+    match ends.into_iter().flatten().min() {
+        Some(end) => format!("{}[hidden]", &text[..end]),
+        None => text.to_owned(),
     }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::listeners::{self, Endpoint, QuorumVoter, SecurityProtocol, SecurityProtocolMap};
 use super::providers::ConfigProviders;
 use super::value::{self, ConfigValue, FromConfigValue};
-use super::{ConfigDefinition, ConfigError, ConfigType, LogConfig, properties, support};
+use super::{ConfigDefinition, ConfigError, LogConfig, properties, support};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProcessRole {
@@ -327,13 +327,11 @@ impl KafkaConfig {
         dynamic_broker: &BTreeMap<String, String>,
     ) -> Result<Self, ConfigError> {
         // Only passwords are resolved. Otherwise a client could read the node's files with DescribeConfigs.
-        let is_password =
-            |name: &str| support::base_key(name).is_some_and(|key| key.config_type == ConfigType::Password);
         let providers = ConfigProviders::declared_in(&self.sources.file)?;
         let changed = Self::from_sources(Sources {
             file: self.sources.file.clone(),
             dynamic_default: dynamic_default.clone(),
-            dynamic_broker: providers.resolve(dynamic_broker, is_password)?,
+            dynamic_broker: providers.resolve(dynamic_broker, support::is_password)?,
         })?;
         // The configuration must not claim a protocol that the listener does not speak.
         let bound = self.listeners.iter().map(|endpoint| &*endpoint.listener_name);

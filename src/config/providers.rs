@@ -1,7 +1,7 @@
 //! Replaces `${provider:[path:]key}` in values, so that secrets stay out of the file (`config.providers`).
 //!
 //! The three providers that come with Kafka are built in. As in Kafka, a variable that has no value stays as
-//! it is written.
+//! it is written, but in a password that is an error.
 
 use std::collections::BTreeMap;
 use std::fs::canonicalize;
@@ -9,7 +9,7 @@ use std::path::Path;
 
 use regex::Regex;
 
-use super::{ConfigError, properties, value};
+use super::{ConfigError, properties, support, value};
 
 pub const KEY: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
@@ -109,8 +109,12 @@ impl ConfigProviders {
         is_chosen: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<String, String>, ConfigError> {
         let mut resolved = settings.clone();
-        for (_, text) in resolved.iter_mut().filter(|(key, _)| is_chosen(key)) {
+        for (key, text) in resolved.iter_mut().filter(|(key, _)| is_chosen(key)) {
             *text = self.replace_variables(text)?;
+            // Anyone could guess such a password.
+            if support::is_password(key) && self.0.keys().any(|name| text.contains(&format!("${{{name}:"))) {
+                return Err(ConfigError::rule(format!("The config provider has no value for a variable in {key}.")));
+            }
         }
         Ok(resolved)
     }
@@ -147,16 +151,10 @@ pub(super) fn refuse_declaration_in(dynamic: &BTreeMap<String, String>) -> Resul
 
 /// Warns of the values that still have a variable after they were resolved.
 pub(super) fn warnings(settings: &BTreeMap<String, String>) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for name in names(settings) {
-        let start = format!("${{{name}:");
-        for (key, _) in settings.iter().filter(|(_, text)| text.contains(&start)) {
-            warnings.push(format!(
-                "The config provider {name} has no value for a variable in {key}, so it is taken literally."
-            ));
-        }
-    }
-    warnings
+    let unresolved = settings.iter().filter(|(_, text)| text.split_once("${").is_some_and(|(_, rest)| rest.contains(':')));
+    unresolved
+        .map(|(key, _)| format!("No provider in {KEY} has a value for a variable in {key}, so it is taken literally."))
+        .collect()
 }
 
 fn names(settings: &BTreeMap<String, String>) -> impl Iterator<Item = String> {

@@ -89,3 +89,12 @@ fn device_is_not_read() {
     let error = load("File", &[("broker.rack", "${p:/dev/null:a}")]).unwrap_err();
     assert!(error.to_string().contains("it is not a regular file"));
 }
+
+#[test]
+fn variable_without_a_value_never_becomes_a_password() {
+    let setting = [("ssl.key.password", "${p:KAVKA_NOT_SET}")];
+    let error = load("EnvVar", &setting).unwrap_err();
+    assert!(error.to_string().contains("a variable in ssl.key.password"));
+    let undeclared = KafkaConfig::development_with(&setting).unwrap();
+    assert!(undeclared.warnings()[0].contains("No provider in config.providers"));
+}

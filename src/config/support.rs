@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::definition::{ConfigDefinition, ConfigKey, topic_synonym};
+use super::definition::{ConfigDefinition, ConfigKey, ConfigType, topic_synonym};
 use super::listeners::LISTENER_LIMITS;
 use super::{ConfigError, KafkaConfig, authorizer_config, properties, providers, value};
 
@@ -353,6 +353,10 @@ pub(super) fn base_key(name: &str) -> Option<&'static ConfigKey> {
         .or_else(|| without_listener_prefix(name).and_then(|base| ConfigDefinition::broker().get(base)))
 }
 
+pub(super) fn is_password(name: &str) -> bool {
+    base_key(name).is_some_and(|key| key.config_type == ConfigType::Password)
+}
+
 /// Turns `listener.name.internal.ssl.protocol` into `ssl.protocol`. It also drops a SASL mechanism.
 pub(super) fn without_listener_prefix(name: &str) -> Option<&str> {
     let (_listener, base) = name.strip_prefix(LISTENER_PREFIX)?.split_once('.')?;
@@ -432,6 +436,10 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
                 topic_synonym(name).unwrap_or_default()
             )),
             None if authorizer_config::KEYS.contains(&name.as_str()) || name.starts_with(providers::KEY) => {}
+            None if text.is_empty() && config.file_properties().keys().any(|key| is_password(key)) => {
+                warnings.push("A line with an unknown key and no value is ignored. It may be a password that has slipped \
+                     into the next line, so it is not shown.".to_owned())
+            }
             None if name.starts_with("kavka.") => {
                 warnings.push(format!("Unknown configuration {name} is ignored."))
             }
