@@ -32,8 +32,9 @@ fn secure(properties: &BTreeMap<String, String>, mut connector: Connector) -> Re
         connector = connector.with_tls(Arc::new(TlsClient::new(&settings)?));
     }
     let mechanism = settings.text("sasl.mechanism").unwrap_or("GSSAPI");
-    let login = protocol
-        .uses_sasl()
-        .then(|| SaslClient::new(&settings, mechanism));
+    let login = protocol.uses_sasl().then(|| {
+        SaslClient::new(&settings, mechanism)
+            .map_err(|error| ConfigError::rule(format!("with sasl.mechanism={mechanism}: {error}")))
+    });
     Ok(connector.with_sasl(login.transpose()?))
 }

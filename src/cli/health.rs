@@ -143,7 +143,9 @@ async fn call<R: Request>(peer: &mut Peer, request: R) -> Result<Option<R::Respo
         Err(ClientError::Connect { source, .. }) => Err(source.into()),
         Err(ClientError::TimedOut) => refuse!("no answer within {TIMEOUT:?}"),
         Err(ClientError::Disconnected { source, .. }) => {
-            refuse!("the connection ended ({source}); a listener with TLS or SASL needs --command-config")
+            refuse!(
+                "the connection ended ({source}); a secured listener needs --command-config with its security.protocol"
+            )
         }
         Err(error) => Err(error.into()),
     }

@@ -48,7 +48,11 @@ fn components(text: &str) -> Result<BTreeMap<String, String>, CliError> {
     text.split(',')
         .map(|component| {
             let (key, value) = component.split_once('=').ok_or_else(|| {
-                let shown = if text.contains("password=") { "[hidden]; a password cannot have a comma" } else { component };
+                let shown = if text.contains("password=") {
+                    "[hidden]; a password cannot have a comma"
+                } else {
+                    component
+                };
                 CliError::new(format!("No equals sign found in SCRAM component: {shown}"))
             })?;
             let quoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
@@ -197,7 +201,10 @@ mod scram_test {
                 "SCRAM-SHA-256=[name]",
                 "No equals sign found in SCRAM component: name",
             ),
-            ("SCRAM-SHA-256=[name=a,password=b,c]", "No equals sign found in SCRAM component: [hidden]; a password cannot have a comma"),
+            (
+                "SCRAM-SHA-256=[name=a,password=b,c]",
+                "No equals sign found in SCRAM component: [hidden]; a password cannot have a comma",
+            ),
             (
                 "SCRAM-SHA-256=[password=a]",
                 "You must supply 'name' to add-scram",

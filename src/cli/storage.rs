@@ -6,8 +6,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::config::error::hide_password;
 use crate::config::KafkaConfig;
+use crate::config::error::hide_password;
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
 use crate::log::meta_properties::{self, META_PROPERTIES_NAME, MetaProperties};
@@ -73,7 +73,10 @@ pub(super) fn parse_arguments(command: &str, arguments: Vec<OsString>) -> Result
                 let voters = DynamicVoter::parse_list(&flag_value(parser)?)?;
                 set_initial(options, InitialControllers::Voters(voters))?;
             }
-            other => refuse!("kavka {command}: {}", hide_password(&other.unexpected().to_string())),
+            other => refuse!(
+                "kavka {command}: {}",
+                hide_password(&other.unexpected().to_string())
+            ),
         }
     }
     options.features = parsed.features.iter().cloned().collect();

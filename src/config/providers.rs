@@ -113,7 +113,9 @@ impl ConfigProviders {
             *text = self.replace_variables(text)?;
             // Anyone could guess such a password.
             if support::is_password(key) && self.0.keys().any(|name| text.contains(&format!("${{{name}:"))) {
-                return Err(ConfigError::rule(format!("The config provider has no value for a variable in {key}.")));
+                return Err(ConfigError::rule(format!(
+                    "The config provider has no value for a variable in {key}."
+                )));
             }
         }
         Ok(resolved)
@@ -151,9 +153,13 @@ pub(super) fn refuse_declaration_in(dynamic: &BTreeMap<String, String>) -> Resul
 
 /// Warns of the values that still have a variable after they were resolved.
 pub(super) fn warnings(settings: &BTreeMap<String, String>) -> Vec<String> {
-    let unresolved = settings.iter().filter(|(_, text)| text.split_once("${").is_some_and(|(_, rest)| rest.contains(':')));
+    let unresolved = settings
+        .iter()
+        .filter(|(_, text)| text.split_once("${").is_some_and(|(_, rest)| rest.contains(':')));
     unresolved
-        .map(|(key, _)| format!("No provider in {KEY} has a value for a variable in {key}, so it is taken literally."))
+        .map(|(key, _)| {
+            format!("No provider in {KEY} has a value for a variable in {key}, so it is taken literally.")
+        })
         .collect()
 }
 

@@ -178,6 +178,8 @@ fn heartbeat_interval_must_be_below_the_session_timeout() {
 fn password_that_has_slipped_out_of_its_line_is_not_shown() {
     let joined = load(&[("num.partitions", "1 ssl.key.password=confidential")]).unwrap_err();
     assert!(joined.contains("1 ssl.key.password=[hidden] for"), "{joined}");
-    let warnings = load(&[("ssl.key.password", ""), ("confidential", "")]).unwrap().warnings();
+    let warnings = load(&[("ssl.key.password", ""), ("confidential", "")])
+        .unwrap()
+        .warnings();
     assert!(warnings.len() == 1 && !warnings[0].contains("confidential"));
 }

@@ -394,7 +394,10 @@ fn cluster_replicates_and_fails_over_with_tls_between_its_nodes() {
 fn controller_listener_refuses_a_new_certificate_that_other_nodes_would_not_trust() {
     let authority = Authority::new("root");
     let own = authority.issue("node");
-    let map = ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL");
+    let map = (
+        "listener.security.protocol.map",
+        "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
+    );
     let mut node = authority.node(&own, &[map]);
     node.start_again();
     let foreign = Authority::new("foreign");

@@ -18,7 +18,9 @@ pub enum JaasError {
     ControlFlag,
     #[error("option {0} is not of the form name=\"value\"; it or the value before it may lack its quotes")]
     InvalidOption(usize),
-    #[error("JAAS config entry not terminated by semi-colon")]
+    #[error(
+        "JAAS config entry not terminated by semi-colon; in a properties file, a line goes on only if its last character is a backslash"
+    )]
     NoSemicolon,
     #[error("text follows the semi-colon, but the JAAS config property should be 1 module")]
     SeveralModules,
