@@ -448,6 +448,10 @@ class Cluster:
 
     def _prepare(self) -> None:
         self.format()
+        if 1 < len(self.controllers) < len(self.nodes):
+            # An Apache Kafka broker that starts during the first elections sometimes never registers.
+            self.start(*(node.id for node in self.controllers))
+            self.quorum()
         self.start()
 
     def _chosen(self, ids: Sequence[int]) -> list[Node]:
