@@ -448,7 +448,8 @@ class Cluster:
 
     def _prepare(self) -> None:
         self.format()
-        if 1 < len(self.controllers) < len(self.nodes):
+        has_stock_broker = any(node.roles == BROKER and node.kind != KAVKA for node in self.nodes.values())
+        if has_stock_broker and len(self.controllers) > 1:
             # An Apache Kafka broker that starts during the first elections sometimes never registers.
             self.start(*(node.id for node in self.controllers))
             self.quorum()

@@ -75,7 +75,8 @@ def compare(cluster: Cluster, name: str, lines: Iterable[str]) -> None:
         differences = list(difflib.unified_diff(expected, text.splitlines(), "Apache Kafka", "here", n=1))
         if differences:
             print(*differences, sep="\n")
-            raise AssertionError(f"the output differs from {path.name}")
+            changed = [line for line in differences[2:] if line[0] in "+-"]
+            raise AssertionError(f"the output differs from {path.name}: {changed[:4]}")
 
     check(FAMILY.name.replace("-", " "), name, test)
 

@@ -241,7 +241,10 @@ def judging_node(provider: IdentityProvider, jwks_file: Path) -> SecuredNode:
 def distrust_provider(provider: IdentityProvider) -> None:
     """The node must not take keys from a server whose certificate is unknown or for another host."""
     other_host = provider.jwks_url.replace("127.0.0.1", "localhost")
-    for line, url in ((jaas(LOGIN_MODULE), provider.jwks_url), (trusting(provider), other_host)):
+    for line, url, cause in (
+        (jaas(LOGIN_MODULE), provider.jwks_url, "not in the trust store"),
+        (trusting(provider), other_host, "not for the host"),
+    ):
         cluster = SecuredNode(KAVKA, provider.listener_properties("JWKS"))
         cluster.properties["sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms"] = 1
         settings = {
@@ -253,7 +256,7 @@ def distrust_provider(provider: IdentityProvider) -> None:
             with cluster:
                 raise AssertionError(f"the node has taken the keys of {url}")
         except RuntimeError as error:
-            assert "not in the trust store" in str(error), error
+            assert cause in str(error), error
 
 
 def oauth_cluster(provider: IdentityProvider, nodes: list[Node]) -> Cluster:

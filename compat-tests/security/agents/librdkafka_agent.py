@@ -68,6 +68,9 @@ for line in sys.stdin:
         outcome = {"value": produce_and_fetch(json.loads(line))}
     except KafkaException as failure:
         outcome = {"error": failure.args[0].name(), "message": failure.args[0].str()}
+        # librdkafka calls its own refusal _TRANSPORT if the certificate arrives before it first has to wait.
+        if outcome["error"] == "_TRANSPORT" and "certificate verify failed" in outcome["message"]:
+            outcome["error"] = "_SSL"
     except subprocess.SubprocessError as failure:
         outcome = {"error": "kcat failed", "message": str(failure)}
     print(json.dumps(outcome), flush=True)
