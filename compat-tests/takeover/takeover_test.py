@@ -196,9 +196,13 @@ def given_up() -> None:
     nodes = [Node(node_id, APACHE) for node_id in (1, 2, 3)]
     cluster = Cluster(nodes, properties=PROPERTIES, static_quorum=True, format_arguments=["-r", "3.9-IV0"])
     with under_load("given up", cluster) as takeover:
-        cluster.create_topic("wide", replicas=[[1, 2]] * 2000, configs={"min.insync.replicas": 1})
+        # On a busy machine, Apache Kafka creates 2,000 logs more slowly than a single wait allows.
+        topics = [f"wide-{number}" for number in range(8)]
+        for topic in topics:
+            cluster.create_topic(topic, replicas=[[1, 2]] * 250, configs={"min.insync.replicas": 1})
         takeover.there_and_back([2, 3])
-        cluster.wait_for_full_isr("wide")
+        for topic in topics:
+            cluster.wait_for_full_isr(topic)
 
 
 def refused() -> None:
