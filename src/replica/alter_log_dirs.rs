@@ -1,7 +1,7 @@
 //! Moves replicas between this broker's log directories while they are in use (KIP-113, KIP-858).
 //!
 //! ```text
-//! copy until nothing is left --> tell the controller --> lock the partition, copy the rest, swap the logs
+//! catch up --> let appends write to both logs --> tell the controller --> lock the partition, swap the logs
 //! ```
 //!
 //! A partition has at most one move. If it is cancelled after the controller was told, the controller is told
@@ -21,13 +21,11 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
-use crate::log::{LogError, LogManager, TopicPartition};
+use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
 
 use crate::replica::replica_manager::HostedPartition;
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
-/// The default of `replica.fetch.max.bytes`.
-const CHUNK_BYTES: usize = 1024 * 1024;
 /// The default of `replica.fetch.backoff.ms`.
 const RETRY: Duration = Duration::from_secs(1);
 /// How often a move checks whether it can swap.
@@ -70,6 +68,7 @@ struct Move {
     assignment: AtomicU8,
     /// The target directory, from the moment at which the controller may know of it.
     announced_target: OnceLock<Uuid>,
+    has_caught_up: AtomicBool,
     is_cancelled: AtomicBool,
     has_failed: AtomicBool,
 }
@@ -122,7 +121,10 @@ impl Moves {
 }
 
 enum MoveStep {
+    /// After this pause the other moves have their turn.
     Again(Duration),
+    /// After this pause the same move goes on, so that appends depend on two disks only briefly.
+    Finishing(Duration),
     Done,
 }
 
@@ -158,8 +160,10 @@ impl ReplicaManager {
                 });
             }
         };
-        if let Some(future) = logs.future(topic_partition)
-            && *future.parent_dir() != **wanted
+        // A move that has just lost its copy may still be listed.
+        if logs
+            .future(topic_partition)
+            .is_none_or(|future| *future.parent_dir() != **wanted)
         {
             self.cancel_move(topic_partition, Some(&partition));
             logs.delete_future(topic_partition)?;
@@ -179,10 +183,12 @@ impl ReplicaManager {
             let topic_partition = future.topic_partition();
             match self.get_partition(topic_partition) {
                 Ok(partition) => {
-                    match self
-                        .log_manager()
-                        .reset_future_if_compacted(&partition.log(), &future)
-                    {
+                    let logs = self.log_manager();
+                    let prepared = match self.directories.is_assigned(&self.metadata.load(), &future) {
+                        true => partition.start_mirror(logs, &future),
+                        false => logs.reset_future_if_compacted(&partition.log(), &future),
+                    };
+                    match prepared {
                         Ok(()) => {
                             tracing::info!(partition = %topic_partition, to = %future.parent_dir().display(), "the move to another log directory continues");
                             self.start_move(&partition);
@@ -217,6 +223,7 @@ impl ReplicaManager {
             from: partition.log().parent_dir().to_path_buf(),
             assignment: AtomicU8::new(NOT_ASSIGNED),
             announced_target: OnceLock::new(),
+            has_caught_up: AtomicBool::new(false),
             is_cancelled: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
         });
@@ -282,10 +289,13 @@ impl ReplicaManager {
         if moving.is_cancelled.load(Ordering::Acquire) {
             return MoveStep::Done;
         }
-        let (Ok(partition), Some(future)) =
-            (self.get_partition(topic_partition), logs.future(topic_partition))
-        else {
+        let Ok(partition) = self.get_partition(topic_partition) else {
             self.report_failed_source(moving);
+            return MoveStep::Done;
+        };
+        let Some(future) = logs.future(topic_partition) else {
+            self.finish_move(moving);
+            self.announce_directory(&partition);
             return MoveStep::Done;
         };
         if !logs.is_log_dir_online(&future.parent_dir()) {
@@ -294,10 +304,9 @@ impl ReplicaManager {
             let _ = logs.delete_future(topic_partition);
             return MoveStep::Done;
         }
-        let outcome = match partition.copy_to_future(&future, CHUNK_BYTES) {
-            Ok(0) => self.swap_when_assigned(moving, &partition, &future.parent_dir()),
-            Ok(copied) => Ok(MoveStep::Again(self.pause_after(copied))),
-            Err(error) => Err(error),
+        let outcome = match partition.is_mirrored_to(&future) {
+            true => self.swap_when_assigned(moving, &partition, &future),
+            false => self.catch_up(moving, &partition, &future),
         };
         outcome.unwrap_or_else(|error| {
             if !moving.has_failed.swap(true, Ordering::AcqRel) {
@@ -305,6 +314,27 @@ impl ReplicaManager {
             }
             MoveStep::Again(RETRY)
         })
+    }
+
+    /// Under load no turn finds the copy complete, so it is enough to reach the end that the turn began with.
+    fn catch_up(
+        &self,
+        moving: &Move,
+        partition: &Partition,
+        future: &Arc<UnifiedLog>,
+    ) -> Result<MoveStep, LogError> {
+        if moving.has_caught_up.swap(false, Ordering::AcqRel) {
+            partition.start_mirror(self.log_manager(), future)?;
+            return Ok(MoveStep::Finishing(Duration::ZERO));
+        }
+        let end_offset = partition.log().log_end_offset();
+        let pause = match partition.copy_to_future(future)? {
+            0 => Duration::ZERO,
+            copied if future.log_end_offset() >= end_offset => self.pause_after(copied),
+            copied => return Ok(MoveStep::Again(self.pause_after(copied))),
+        };
+        moving.has_caught_up.store(true, Ordering::Release);
+        Ok(MoveStep::Finishing(pause))
     }
 
     /// If the old directory fails before the swap, the controller believes the replica to be safe in the new
@@ -329,8 +359,9 @@ impl ReplicaManager {
         &self,
         moving: &Arc<Move>,
         partition: &Partition,
-        target: &Path,
+        future: &UnifiedLog,
     ) -> Result<MoveStep, LogError> {
+        let target = future.parent_dir();
         let supported = self
             .metadata
             .load()
@@ -339,10 +370,16 @@ impl ReplicaManager {
             .is_directory_assignment_supported();
         match moving.assignment.load(Ordering::Acquire) {
             NOT_ASSIGNED | REPLACED => {
+                // After a power loss too, the copy must have what the current log has.
+                future.flush()?;
                 moving.assignment.store(ASSIGNING, Ordering::Release);
-                match (partition.topic_id(), self.directories.id_of(target)) {
+                match (partition.topic_id(), self.directories.id_of(&target)) {
                     (Some(topic_id), Some(directory)) if supported => {
+                        tracing::info!(partition = %moving.topic_partition, "the copy is complete, and the move waits for the controller");
                         let _moves = self.moves.state.lock();
+                        if moving.is_cancelled.load(Ordering::Acquire) {
+                            return Ok(MoveStep::Done);
+                        }
                         moving.announced_target.get_or_init(|| directory);
                         let pending = PendingAssignment(Arc::clone(moving));
                         let on_accepted = move || pending.accept();
@@ -356,11 +393,11 @@ impl ReplicaManager {
                     // This metadata version does not record directories.
                     _ => moving.assignment.store(ASSIGNED, Ordering::Release),
                 }
-                Ok(MoveStep::Again(Duration::ZERO))
+                Ok(MoveStep::Finishing(Duration::ZERO))
             }
-            ASSIGNING => Ok(MoveStep::Again(POLL_INTERVAL)),
+            ASSIGNING => Ok(MoveStep::Finishing(POLL_INTERVAL)),
             _ => {
-                let is_swapped = partition.replace_with_future(self.log_manager(), CHUNK_BYTES, || {
+                let is_swapped = partition.replace_with_future(self.log_manager(), || {
                     !moving.is_cancelled.load(Ordering::Acquire)
                 })?;
                 if !is_swapped {
@@ -416,6 +453,10 @@ fn run(manager: &Weak<ReplicaManager>) {
             MoveStep::Again(pause) => {
                 wait(&manager, &moving, pause);
                 manager.moves.state.lock().queue.push_back(moving);
+            }
+            MoveStep::Finishing(pause) => {
+                wait(&manager, &moving, pause);
+                manager.moves.state.lock().queue.push_front(moving);
             }
         }
     }

@@ -39,11 +39,15 @@ fn topic_in(name: &str, topic_id: Uuid, directory: Uuid) -> Vec<MetadataRecord> 
 }
 
 fn slow() -> MetadataRecord {
+    rate("1")
+}
+
+fn rate(bytes_per_second: &str) -> MetadataRecord {
     ConfigRecord {
         resource_type: 4,
         resource_name: text("1"),
         name: text(RATE_CONFIG),
-        value: Some(text("1")),
+        value: Some(text(bytes_per_second)),
         ..Default::default()
     }
     .into()
@@ -468,4 +472,75 @@ fn replica_that_returns_just_before_the_swap_names_the_target_directory() {
     directories.assign(id(0), 0, directory_id::LOST, None);
     manager.announce_directory(&manager.get_partition(&topic_partition("t")).unwrap());
     assert_eq!(directories.pending_directory(id(0), 0), Some(directory_id(1)));
+}
+
+fn end_of_copy(fixture: &Fixture) -> Option<i64> {
+    let future = fixture.manager.log_manager().future(&topic_partition("t"))?;
+    Some(future.log_end_offset())
+}
+
+/// A start of Apache Kafka puts such a copy in the place of the log without comparing the two.
+#[test]
+fn copy_that_the_controller_may_know_has_every_acknowledged_record() {
+    let fixture = waiting_move();
+    fixture.manager.moves.stop();
+    fixture.fill("t", b"value");
+    assert_eq!(end_of_copy(&fixture), Some(1));
+}
+
+#[test]
+fn copy_that_the_controller_may_know_is_given_up_when_it_misses_a_record() {
+    let fixture = waiting_move();
+    let logs = fixture.manager.log_manager();
+    logs.future(&topic_partition("t")).unwrap().mark_closed();
+    fixture.fill("t", b"value");
+    assert_eq!(end_of_copy(&fixture), None);
+    until_controller_is_told(&fixture, directory_id(0));
+}
+
+#[test]
+fn start_completes_the_copy_that_the_metadata_names() {
+    let in_directory = |index| {
+        let mut records = topic_in("t", id(0), directory_id(index));
+        records.extend([slow(), topic_config("t", "cleanup.policy", "compact")]);
+        records
+    };
+    let fixture = fixture();
+    fixture.publish(&in_directory(0));
+    for key in ["a", "b", "c"] {
+        fixture.append("t", 1, keyed(key, Some(&[b'v'; 700_000])));
+    }
+    alter(&fixture, "t", "/b").unwrap();
+    until(|| end_of_copy(&fixture) > Some(0));
+    let fixture = restarted(fixture);
+    fixture.manager.moves.stop();
+    fixture.publish(&in_directory(1));
+    assert_eq!(end_of_copy(&fixture), Some(3));
+}
+
+#[test]
+fn throttled_move_ends_although_each_of_its_turns_finds_new_records() {
+    let fixture = fixture();
+    let mut records = topic_in("t", id(0), directory_id(0));
+    records.push(rate("1000"));
+    fixture.publish(&records);
+    fixture.fill("t", b"first");
+    alter(&fixture, "t", "/b").unwrap();
+    until(|| {
+        fixture.fill("t", b"next");
+        is_moved(&fixture)
+    });
+}
+
+#[test]
+fn move_that_has_lost_its_copy_is_taken_back_before_the_next_one_begins() {
+    let fixture = waiting_move();
+    fixture.manager.moves.stop();
+    fixture
+        .manager
+        .log_manager()
+        .delete_future(&topic_partition("t"))
+        .unwrap();
+    alter(&fixture, "t", "/c").unwrap();
+    until_controller_is_told(&fixture, directory_id(0));
 }

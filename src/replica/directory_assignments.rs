@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use crate::client::{Backoff, ControllerChannel};
+use crate::log::UnifiedLog;
 use crate::metadata::{MetadataCache, MetadataImage};
 use crate::protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerId};
@@ -80,6 +81,16 @@ impl DirectoryAssignments {
             .iter()
             .find(|(_, known)| **known == id)
             .map(|(dir, _)| dir)
+    }
+
+    /// True if the metadata assigns the replica to the directory in which this log lies.
+    pub(super) fn is_assigned(&self, image: &MetadataImage, log: &UnifiedLog) -> bool {
+        let partition = log.topic_partition().partition;
+        let registration = log
+            .topic_id()
+            .and_then(|id| image.topics.partition(id, partition));
+        let directory = registration.and_then(|registration| registration.directory_of(self.node_id));
+        directory.is_some() && directory == self.id_of(&log.parent_dir())
     }
 
     /// Queues an assignment. It replaces one that waits for the same partition.

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  files                             what a start after a crash does
-//!  1  from/t-0, to/t-0.<id>-future   goes on copying; the copy of a compacted log starts again
+//!  1  from/t-0, to/t-0.<id>-future   goes on copying; an unassigned copy of a compacted log starts again
 //!  2  from/t-0, to/t-0               keeps the log that has all records, and renames the other to -stray
 //!  3  from/t-0.<id>-delete, to/t-0   removes what is left
 //! ```

@@ -35,6 +35,7 @@ impl Partition {
                 None => self.change_log(&log, update)?,
             }
         }
+        self.update_mirror()?;
         Ok(self.position(&log))
     }
 

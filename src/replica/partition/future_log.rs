@@ -1,12 +1,24 @@
 //! Fills the *future log*, the copy in another log directory, and puts it in the place of the current log.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::Partition;
 use super::follower::{append_replicated, follow_offsets};
 use crate::log::{FetchIsolation, LogError, LogManager, UnifiedLog};
 use crate::replica::DivergingEpoch;
+
+/// The default of `replica.fetch.max.bytes`.
+const CHUNK_BYTES: usize = 1024 * 1024;
+
+/// A future log that gets each record before the record is acknowledged.
+///
+/// Once the metadata names a future log's directory, a start of Apache Kafka deletes the current log in its
+/// favour without comparing the two. Kavka adopts it too, if the old directory has failed.
+pub(super) struct Mirror {
+    future: Weak<UnifiedLog>,
+    logs: Weak<LogManager>,
+}
 
 impl Partition {
     /// The log directory. If the logs are being swapped, this waits for the result.
@@ -15,25 +27,83 @@ impl Partition {
         self.log.load().parent_dir()
     }
 
-    /// Copies about `max_bytes` more, and returns the number of bytes copied.
-    pub(crate) fn copy_to_future(&self, future: &UnifiedLog, max_bytes: usize) -> Result<usize, LogError> {
+    /// Copies one more chunk, and returns the number of bytes copied.
+    pub(crate) fn copy_to_future(&self, future: &UnifiedLog) -> Result<usize, LogError> {
         let current = self.log();
         truncate_like(future, &current)?;
-        let records = current.read_bytes(future.log_end_offset(), max_bytes, FetchIsolation::LogEnd, true)?;
-        // The fetcher may have truncated and refilled the current log since the check.
-        if truncate_like(future, &current)? {
-            return Ok(0);
-        }
+        let records = loop {
+            let records =
+                current.read_bytes(future.log_end_offset(), CHUNK_BYTES, FetchIsolation::LogEnd, true)?;
+            // The fetcher may have truncated and refilled the current log since the check.
+            if !truncate_like(future, &current)? {
+                break records;
+            }
+        };
         let copied = append_replicated(future, &records, i32::MAX)?;
         follow_offsets(future, current.high_watermark(), current.log_start_offset())?;
         Ok(copied)
+    }
+
+    fn copy_rest(&self, future: &UnifiedLog) -> Result<(), LogError> {
+        while self.copy_to_future(future)? > 0 {}
+        Ok(())
+    }
+
+    /// Copies the rest while appends wait. From then on they keep the future log complete.
+    pub(crate) fn start_mirror(
+        &self,
+        logs: &Arc<LogManager>,
+        future: &Arc<UnifiedLog>,
+    ) -> Result<(), LogError> {
+        let mut mirror = self.mirror.lock();
+        self.copy_rest(future)?;
+        *mirror = Some(Mirror {
+            future: Arc::downgrade(future),
+            logs: Arc::downgrade(logs),
+        });
+        Ok(())
+    }
+
+    pub(crate) fn is_mirrored_to(&self, future: &UnifiedLog) -> bool {
+        self.mirror
+            .lock()
+            .as_ref()
+            .is_some_and(|mirror| std::ptr::eq(mirror.future.as_ptr(), future))
+    }
+
+    /// Copies each change of the current log. A future log that cannot follow is deleted, and its move ends.
+    pub(super) fn update_mirror(&self) -> Result<(), LogError> {
+        let mut mirror = self.mirror.lock();
+        let Some((future, logs)) = mirror
+            .as_ref()
+            .and_then(|mirror| mirror.future.upgrade().zip(mirror.logs.upgrade()))
+        else {
+            return Ok(());
+        };
+        let name = self.topic_partition();
+        let is_wanted = || {
+            logs.future(name)
+                .is_some_and(|wanted| Arc::ptr_eq(&wanted, &future))
+        };
+        match self.copy_rest(&future) {
+            Ok(()) => return Ok(()),
+            // The future log may be all that is left of this replica.
+            Err(error) if !logs.is_log_dir_online(&self.log().parent_dir()) => return Err(error),
+            Err(error) if is_wanted() => {
+                tracing::warn!(partition = %name, %error, "the move is cancelled because its copy cannot be written");
+                // A failure takes the target directory offline, which the controller learns.
+                let _ = logs.delete_future(name);
+            }
+            Err(_) => {}
+        }
+        *mirror = None;
+        Ok(())
     }
 
     /// Copies the rest and swaps the logs, while appends and reads wait. Returns whether it swapped.
     pub(crate) fn replace_with_future(
         &self,
         logs: &LogManager,
-        max_bytes: usize,
         may_swap: impl FnOnce() -> bool,
     ) -> Result<bool, LogError> {
         let Some(future) = logs.future(self.topic_partition()) else {
@@ -46,7 +116,7 @@ impl Partition {
             return Ok(false);
         }
         let current = self.log();
-        while self.copy_to_future(&future, max_bytes)? > 0 {}
+        self.copy_rest(&future)?;
         if future.log_end_offset() != current.log_end_offset() {
             return Ok(false);
         }
@@ -58,6 +128,7 @@ impl Partition {
         }
         self.log
             .store(logs.replace_current_with_future(self.topic_partition())?);
+        *self.mirror.lock() = None;
         self.state().forget_file_positions();
         self.waiters.on_state_change();
         Ok(true)

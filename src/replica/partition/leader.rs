@@ -52,6 +52,7 @@ impl Partition {
                     remember_refusal();
                 }
             })?;
+        self.update_mirror()?;
         info.last_leader_epoch = leader_epoch;
         for traffic in [&*self.topic_traffic, &self.context.counters.all_topics] {
             traffic.count_append(&info);

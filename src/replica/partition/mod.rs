@@ -17,7 +17,8 @@
 //!    append continues under an old epoch. A stalled disk can hold it for long.
 //! 2. `updating` is held while a fetcher checks and applies a response. A partition that has changed its
 //!    fetcher can get responses from both for a moment.
-//! 3. The other locks are never held during file work, so any thread may take them.
+//! 3. `mirror` is held while records are copied to a future log that has to stay complete.
+//! 4. The other locks are never held during file work, so any thread may take them.
 
 mod follower;
 mod future_log;
@@ -33,6 +34,7 @@ use arc_swap::ArcSwap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use uuid::Uuid;
 
+use future_log::Mirror;
 pub use offsets::LeaderOffsets;
 pub(crate) use read::{PartitionRead, ReadLimits};
 use refused_batches::RefusedBatches;
@@ -78,6 +80,7 @@ pub struct Partition {
     log: ArcSwap<UnifiedLog>,
     role: RwLock<()>,
     updating: Mutex<()>,
+    mirror: Mutex<Option<Mirror>>,
     state: Mutex<PartitionState>,
     handover: Mutex<Handover>,
     refused_batches: Mutex<RefusedBatches>,
@@ -101,6 +104,7 @@ impl Partition {
             log: ArcSwap::from(log),
             role: RwLock::default(),
             updating: Mutex::default(),
+            mirror: Mutex::default(),
             state: Mutex::new(PartitionState::new(context.lag_time_max_ms)),
             handover: Mutex::default(),
             refused_batches: Mutex::default(),
