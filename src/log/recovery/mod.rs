@@ -264,7 +264,9 @@ impl LogLoader {
         self.epoch_file.is_stale |= self.epochs.truncate_from_end(log_end_offset.saturating_add(1));
         // A leader that wrote nothing left its epoch at the log end. Every start drops it, so the file can
         // stay.
+        let latest_epoch = self.epochs.latest_epoch();
         if self.epochs.truncate_from_end(log_end_offset) {
+            self.epoch_file.dropped_epoch = latest_epoch;
             self.epoch_file.differs_from = Some(log_end_offset);
         }
         self.epoch_file.is_stale |= self

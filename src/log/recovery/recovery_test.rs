@@ -807,3 +807,26 @@ fn records_whose_deletion_a_crash_undid_get_their_epochs_back() {
     assert_eq!(log.end_offset_for_epoch(0), Some((0, 2)));
     assert_eq!(log.end_offset_for_epoch(5), Some((4, 4)));
 }
+
+/// After a crash, Apache Kafka would believe the file and take these records for those of epoch 5.
+#[test]
+fn epoch_without_records_leaves_the_file_before_an_older_epoch_goes_on() {
+    let disk = disk_with(&[]);
+    let (manager, log) = load(&disk).unwrap();
+    log.append_as_leader(&batch(2, 50, NOW), 4, AppendOrigin::Client, NOW)
+        .unwrap();
+    let first = log.read_bytes(0, 1 << 20, FetchIsolation::LogEnd, true).unwrap();
+    log.maybe_assign_epoch_start_offset(5, 2).unwrap();
+    log.flush().unwrap();
+    manager.shutdown(1).unwrap();
+    drop((log, manager));
+    let file = || {
+        disk.read(&Path::new(FOLDER).join("leader-epoch-checkpoint"))
+            .unwrap()
+    };
+    assert_eq!(file(), b"0\n2\n4 0\n5 2\n");
+
+    let (_manager, log) = load(&disk).unwrap();
+    log.append_as_follower(&at_offset(&first, 2), 6).unwrap();
+    assert_eq!(file(), b"0\n1\n4 0\n");
+}

@@ -167,9 +167,13 @@ impl UnifiedLog {
             });
         }
         // An epoch without records is left by a leader that appended nothing. If it stayed, the older
-        // epoch of these batches would seem to start here.
-        if self.latest_epoch() > Some(first.partition_leader_epoch) {
-            self.change_epochs(&mut writer, |epochs| epochs.truncate_from_end(expected))?;
+        // epoch of these batches would seem to start here. Apache Kafka's recovery would find it in the file.
+        let first_epoch = Some(first.partition_leader_epoch);
+        let is_in_file = writer.epoch_file.dropped_epoch > first_epoch;
+        if is_in_file || self.latest_epoch() > first_epoch {
+            self.change_epochs(&mut writer, |epochs| {
+                epochs.truncate_from_end(expected) || is_in_file
+            })?;
         }
         let parts = [&records[..info.valid_bytes]];
         let now_ms = self.files.context.clock.now_ms();

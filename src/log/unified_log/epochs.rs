@@ -14,6 +14,8 @@ use crate::log::{LogError, UnifiedLog};
 pub(crate) struct EpochFile {
     /// The two differ in epochs that start at or above this offset, which is harmless until the next flush.
     pub differs_from: Option<i64>,
+    /// The file still ends with this epoch, which had no records when the log was loaded.
+    pub dropped_epoch: Option<i32>,
     /// A full disk refused a change that must be written before the next append.
     pub is_stale: bool,
     pub is_unsynced: bool,
