@@ -4,7 +4,9 @@
 //! controller left open is aborted.
 
 use super::state::{ControllerResult, ControllerState};
-use crate::metadata::metadata_version::{ELIGIBLE_LEADER_REPLICAS_VERSION, MetadataVersion};
+use crate::metadata::metadata_version::{
+    ELIGIBLE_LEADER_REPLICAS_VERSION, MetadataVersion, MetadataVersionTooOld,
+};
 use crate::metadata::{ConfigResourceType, image_records};
 use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::{
@@ -18,6 +20,8 @@ pub enum ActivationError {
         "a metadata transaction is open since offset {offset}, but metadata.version {level} does not support transactions"
     )]
     TransactionNotSupported { offset: i64, level: i16 },
+    #[error(transparent)]
+    TooOld(#[from] MetadataVersionTooOld),
 }
 
 impl ControllerState {
@@ -27,13 +31,20 @@ impl ControllerState {
         &self,
         bootstrap: &[VersionedRecord],
     ) -> Result<ControllerResult<()>, ActivationError> {
-        match self.image_before_transaction().features.metadata_version {
-            None => self.records_for_empty_log(bootstrap),
-            Some(version) => Ok(ControllerResult::atomic(
-                self.abort_open_transaction(version)?,
-                (),
-            )),
-        }
+        let image = self.image_before_transaction();
+        let version = match image.features.metadata_version {
+            Some(version) => version,
+            None if image.cluster.brokers.is_empty() && image.topics.is_empty() => {
+                return self.records_for_empty_log(bootstrap);
+            }
+            // Releases before 3.3 wrote no level.
+            None => return Err(MetadataVersionTooOld.into()),
+        };
+        version.check_minimum()?;
+        Ok(ControllerResult::atomic(
+            self.abort_open_transaction(version)?,
+            (),
+        ))
     }
 
     fn abort_open_transaction(

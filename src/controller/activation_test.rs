@@ -1,6 +1,6 @@
 use super::{ActivationError, ControllerResult};
 use crate::controller::test_support::*;
-use crate::protocol::records::metadata::{BeginTransactionRecord, MetadataRecord};
+use crate::protocol::records::metadata::{BeginTransactionRecord, MetadataRecord, TopicRecord};
 
 fn activation(fixture: &Fixture, bootstrap: &[crate::raft::VersionedRecord]) -> ControllerResult<()> {
     fixture.state.activation_records(bootstrap).unwrap()
@@ -116,4 +116,17 @@ fn open_transaction_below_the_level_of_transactions_cannot_be_led() {
         fixture.state.activation_records(&[]),
         Err(ActivationError::TransactionNotSupported { offset, level: 12 })
     );
+}
+
+/// Apache Kafka 3.9 still runs on such logs, and could not return to one whose level was raised.
+#[test]
+fn log_with_too_old_a_level_or_with_none_is_left_as_it_is() {
+    let topic = TopicRecord {
+        name: text("orders"),
+        ..Default::default()
+    };
+    for record in [feature_level("metadata.version", 4), (topic.into(), 0)] {
+        let fixture = Fixture::with_features(&[], vec![record]);
+        assert!(fixture.state.activation_records(&[]).is_err());
+    }
 }

@@ -6,6 +6,14 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MetadataVersion(pub i16);
 
+/// Apache Kafka 3.9 still runs a cluster that was formatted before 3.3 and never raised its level.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "The cluster's metadata.version is below 3.3-IV3. While all nodes run Apache Kafka 3.9, raise it with \
+     `kafka-features.sh --bootstrap-server BROKER upgrade --metadata 3.9`."
+)]
+pub struct MetadataVersionTooOld;
+
 impl MetadataVersion {
     pub const FEATURE_NAME: &'static str = "metadata.version";
     /// 3.3-IV3, the lowest that Kafka 4.x serves.
@@ -15,6 +23,10 @@ impl MetadataVersion {
 
     pub const fn level(self) -> i16 {
         self.0
+    }
+
+    pub fn check_minimum(self) -> Result<(), MetadataVersionTooOld> {
+        (self >= Self::MINIMUM).then_some(()).ok_or(MetadataVersionTooOld)
     }
 
     /// True if a level in `low + 1..=high` added records or fields, which rules out a downgrade.

@@ -101,7 +101,12 @@ impl ControlPlane {
     }
 
     pub(super) fn check_features(&self, config: &KafkaConfig) -> Result<(), ServerError> {
-        let unserved = cluster_checks::unserved_features(&self.loader.cache().load().features.finalized);
+        let features = &self.loader.cache().load().features;
+        let version = features.metadata_version_or_minimum();
+        version
+            .check_minimum()
+            .map_err(|error| ServerError::Unsupported(error.to_string()))?;
+        let unserved = cluster_checks::unserved_features(&features.finalized);
         match unserved.filter(|_| !config.kavka_unserved_features_allowed) {
             // The only controller must start, or nobody could switch the features off.
             Some(advice) if config.is_controller() && self.raft.voters().ids().eq([config.node_id]) => {
