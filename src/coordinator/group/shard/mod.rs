@@ -23,6 +23,7 @@ use super::consumer::leave::member_deadlines;
 use super::consumer::metadata_hash::TopicHashes;
 use super::offsets::OffsetStore;
 use super::records::GroupRecord;
+use super::unserved_group::unserved_group_of;
 use crate::coordinator::runtime::{
     CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges,
 };
@@ -101,10 +102,13 @@ impl CoordinatorShard for GroupShard {
         if matches!(key, GroupRecordKey::Unknown(_)) {
             return Ok(None);
         }
-        let value = value
-            .map(|value| GroupRecordValue::decode(key.record_type(), value))
-            .transpose()?;
-        Ok(Some(GroupRecord { key, value }))
+        let value = value.map(|value| GroupRecordValue::decode(key.record_type(), value));
+        match value.transpose() {
+            Ok(value) => Ok(Some(GroupRecord { key, value })),
+            // The early access releases of these groups wrote other fields under the same version.
+            Err(_) if unserved_group_of(&key).is_some() => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     fn replay_raw(&mut self, offset: i64, producer_id: i64, key: &[u8], value: Option<&[u8]>) -> bool {

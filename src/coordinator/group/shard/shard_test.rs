@@ -401,3 +401,12 @@ fn timers_of_a_group_that_could_not_be_made_do_not_touch_the_next_of_its_name() 
     }
     assert_eq!(fixture.fetch("group", "t", 0), 5);
 }
+
+#[test]
+fn share_group_of_the_early_access_in_4_0_does_not_stop_the_load() {
+    let key = Bytes::from_static(b"\0\x0b\0\x05queue");
+    // This value has version 0 too, but ends after the epoch.
+    let value = Bytes::from_static(b"\0\0\0\0\0\x01\0");
+    assert!(GroupShard::decode(key.clone(), Some(value)).unwrap().is_none());
+    assert!(GroupShard::decode(key, None).unwrap().is_some());
+}
