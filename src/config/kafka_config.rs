@@ -512,6 +512,8 @@ impl KafkaConfig {
             && let Some(voter) = voters.find(|voter| voter.id == self.node_id)
         {
             (endpoint.host, endpoint.port) = (voter.host.clone(), voter.port);
+        } else if endpoint.host == "0.0.0.0" {
+            endpoint.host.clear();
         }
         Some(endpoint)
     }

@@ -269,6 +269,19 @@ fn controller_listener_without_advertised_one_takes_the_static_voters_address() 
 }
 
 #[test]
+fn controller_listener_on_every_interface_is_advertised_with_the_name_of_the_machine() {
+    let config = load(&[
+        ("listeners", Some("PLAINTEXT://:9092,CONTROLLER://0.0.0.0:9093")),
+        ("controller.quorum.voters", None),
+        ("controller.quorum.bootstrap.servers", Some("foo:1")),
+    ]);
+    assert_eq!(
+        texts(&config.unwrap().advertised_controller_listeners),
+        ["CONTROLLER://:9093"]
+    );
+}
+
+#[test]
 fn names_of_listeners_are_upper_cased() {
     let config = load(&[
         ("listeners", Some("plaintext://:9092,controller://:9093")),
