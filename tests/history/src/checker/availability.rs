@@ -9,7 +9,6 @@ use crate::history::{Body, History, Key, Send, Time};
 
 const NANOSECONDS_PER_MS: u64 = 1_000_000;
 
-/// A wait counts in full for the period in which it began.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Period {
     /// The event with which the period began.
@@ -17,7 +16,8 @@ pub struct Period {
     pub duration_ms: u64,
     /// The number of acknowledged records.
     pub records: usize,
-    /// The longest time in which no partition acknowledged anything.
+    /// The longest time in which no partition acknowledged anything. A silence begins shortly before the event
+    /// that causes it, so it counts in full for the period that holds its middle.
     pub longest_silence_ms: u64,
     /// The longest time from a send outside of transactions to the next acknowledgement by its partition.
     pub longest_partition_wait_ms: u64,
@@ -46,6 +46,7 @@ pub fn periods(history: &History) -> Vec<Period> {
     let mut all: Vec<Time> = by_partition.values().flatten().copied().collect();
     all.sort_unstable();
 
+    let begin = events.first().map_or(0, |(time, _)| *time);
     let end = events.last().map_or(0, |(time, _)| *time);
     let wait_ms = |acknowledgements: &[Time], from: Time| {
         let next = acknowledgements.get(acknowledgements.partition_point(|time| *time <= from));
@@ -54,10 +55,12 @@ pub fn periods(history: &History) -> Vec<Period> {
     let period = |name: &str, range: Range<Time>| {
         let index = |bound: Time| all.partition_point(|time| *time < bound);
         let acknowledged = &all[index(range.start)..index(range.end)];
-        let silences = acknowledged
+        let silences = all[index(range.start).saturating_sub(1)..index(range.end)]
             .iter()
-            .chain([&range.start])
-            .map(|time| wait_ms(&all, *time));
+            .chain([&begin])
+            .map(|time| (time, wait_ms(&all, *time)))
+            .filter(|(time, ms)| range.contains(&(*time + ms * NANOSECONDS_PER_MS / 2)))
+            .map(|(_, ms)| ms);
         let sent = plain_sends.iter().filter(|send| range.contains(&send.invoked));
         let waits = sent.map(|send| wait_ms(&by_partition[&send.key], send.invoked));
         Period {
