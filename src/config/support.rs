@@ -347,7 +347,7 @@ pub const REFUSED: &[RefusedKey] = &[
 const LISTENER_PREFIX: &str = "listener.name.";
 
 /// Finds the definition of a key, with or without a listener's prefix.
-pub(super) fn base_key(name: &str) -> Option<&'static ConfigKey> {
+pub fn base_key(name: &str) -> Option<&'static ConfigKey> {
     ConfigDefinition::broker()
         .get(name)
         .or_else(|| without_listener_prefix(name).and_then(|base| ConfigDefinition::broker().get(base)))

@@ -354,7 +354,14 @@ impl Disk for SystemDisk {
             let entry = entry?;
             let mut kind = entry.file_type()?;
             if kind.is_symlink() {
-                kind = fs::metadata(entry.path())?.file_type();
+                // The link may lead to records on a disk that is not mounted, so it must not be skipped.
+                let target = fs::metadata(entry.path()).map_err(|error| {
+                    io::Error::other(format!(
+                        "the link {} cannot be followed: {error}",
+                        entry.file_name().display()
+                    ))
+                })?;
+                kind = target.file_type();
             }
             names.push((PathBuf::from(entry.file_name()), kind.is_dir()));
         }

@@ -48,12 +48,13 @@ impl NodeSecurity {
 }
 
 /// Reads the stores and the JAAS settings as a start would, for `kavka check`.
-pub(crate) fn check(config: &KafkaConfig) -> Result<(), ConfigError> {
+pub(crate) fn check(config: &KafkaConfig, may_have_stored_configs: bool) -> Result<NodeTls, ConfigError> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    NodeTls::new(config, false)?;
+    let tls = NodeTls::new(config, may_have_stored_configs)?;
     NodeSasl::new(config, &clock)?;
     sasl::client_to_brokers(config)?;
-    sasl::client_to_controllers(config).map(drop)
+    sasl::client_to_controllers(config)?;
+    Ok(tls)
 }
 
 /// Gives a command the credentials with which the node itself connects to this listener.

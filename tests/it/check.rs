@@ -1,13 +1,19 @@
 //! `kavka check` on files and on running nodes. `compat-tests/takeover` runs it on Apache Kafka.
 
 use std::fs;
+use std::os::unix::fs::symlink;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 
+use crate::support::client::Client;
 use crate::support::cluster::Cluster;
-use crate::support::node::{Node, kavka_command};
+use crate::support::node::{Node, kavka_command, wait_until};
+use crate::support::ports::Port;
+use crate::support::topic;
 
 #[track_caller]
-fn assert_check(node: &Node, flags: &str, exit_code: i32, expected: &[&str]) {
+pub fn assert_check(node: &Node, flags: &str, exit_code: i32, expected: &[&str]) {
     let mut command = kavka_command(&[Path::new("check"), &node.properties_path()]);
     let output = command.args(flags.split_whitespace()).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
@@ -130,4 +136,125 @@ fn node_may_stop_only_when_the_previous_one_is_in_sync_again() {
     );
     cluster.wait_for_isr("orders", 0, &[1, 2, 3]);
     assert_check(cluster.node(1), &flags, 0, &[]);
+}
+
+#[test]
+fn owner_of_the_files_passes_although_snapshots_are_read_only() {
+    let mut node = Node::start(&[]);
+    node.terminate();
+    let metadata = fs::read_dir(node.data().join("__cluster_metadata-0")).unwrap();
+    assert!(
+        metadata
+            .flatten()
+            .any(|file| file.metadata().unwrap().permissions().readonly())
+    );
+    let mut command = kavka_command(&[]);
+    // Root may write to any file. Another user may be unable to reach the binary where it was built.
+    if rustix::process::geteuid().is_root() {
+        let binary = node.data().with_file_name("kavka");
+        let mut copy = Command::new("cp");
+        assert!(
+            copy.arg(command.get_program())
+                .arg(&binary)
+                .status()
+                .unwrap()
+                .success()
+        );
+        let mut chown = Command::new("chown");
+        assert!(
+            chown
+                .args(["-R", "65534"])
+                .arg(binary.parent().unwrap())
+                .status()
+                .unwrap()
+                .success()
+        );
+        command = Command::new(binary);
+        command.uid(65534);
+    }
+    let output = command.arg("check").arg(node.properties_path()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn setting_that_only_the_running_broker_has_is_an_obstacle() {
+    let node = Node::start(&[("log.retention.ms", "-1"), ("replica.selector.class", "a.C")]);
+    let file = fs::read_to_string(node.properties_path()).unwrap();
+    // The check itself asks for the removal of this class.
+    let file = file.replace("replica.selector.class=a.C", "");
+    fs::write(node.properties_path(), file.replace("log.retention.ms=-1", "")).unwrap();
+    let flags = bootstrap(&node);
+    assert_check(&node, &flags, 1, &["OBSTACLE  overrides", "log.retention.ms=-1"]);
+    assert_check(&node, &format!("{flags} --override log.retention.ms=-1"), 0, &[]);
+    assert_check(&node, &format!("{flags} --accept overrides"), 0, &[]);
+}
+
+#[test]
+fn directory_that_a_start_takes_offline_is_named_before_and_after() {
+    let mut node = Node::new(Vec::new(), &[]);
+    let second = node.data().with_file_name("second");
+    node.configure(&[(
+        "log.dirs",
+        &format!("{},{}", node.data().display(), second.display()),
+    )]);
+    node.start_again();
+    topic::create(&mut Client::connect(node.address()), "orders", 4, &[]);
+    let segment = node.data().join("__cluster_metadata-0/00000000000000000000.log");
+    wait_until("the controller knows the directories", || {
+        let mut dump = kavka_command(&["dump-log", "--cluster-metadata-decoder", "--files"].map(Path::new));
+        let printed = String::from_utf8(dump.arg(&segment).output().unwrap().stdout).unwrap();
+        printed.matches("PARTITION_CHANGE_RECORD").count() >= 4
+    });
+    symlink("unmounted", second.join("moved-0")).unwrap();
+    assert_check(&node, "", 1, &["the link moved-0"]);
+
+    node.terminate();
+    node.start_again();
+    let flags = format!("{} --wait-in-sync", bootstrap(&node));
+    assert_check(&node, &format!("{flags} 60 --accept offline"), 0, &[]);
+    assert_check(&node, &format!("{flags} 0"), 1, &["are offline: orders-"]);
+}
+
+#[test]
+fn controllers_that_this_file_does_not_reach_are_an_obstacle() {
+    let (node, port) = (Node::start(&[]), Port::free());
+    let flags = format!(
+        "{} --override controller.quorum.bootstrap.servers=127.0.0.1:{port}",
+        bootstrap(&node)
+    );
+    assert_check(&node, &flags, 1, &["OBSTACLE  peers"]);
+}
+
+#[test]
+fn controller_without_a_vote_is_in_sync_only_while_it_runs() {
+    let voter = Node::start(&[]);
+    let mut node = Node::new(Vec::new(), &[("process.roles", "controller"), ("node.id", "7")]);
+    let listener = format!("CONTROLLER://{}", node.controller_address());
+    node.configure(&[
+        ("listeners", &listener),
+        ("advertised.listeners", &listener),
+        (
+            "controller.quorum.bootstrap.servers",
+            &voter.controller_address().to_string(),
+        ),
+    ]);
+    let identity = fs::read_to_string(voter.data().join("meta.properties")).unwrap();
+    let cluster_id = identity
+        .lines()
+        .find_map(|line| line.strip_prefix("cluster.id="))
+        .unwrap();
+    let mut format =
+        kavka_command(&["format", "--no-initial-controllers", "-t", cluster_id, "-c"].map(Path::new));
+    assert!(
+        format
+            .arg(node.properties_path())
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    let flags = format!("{} --wait-in-sync", bootstrap(&voter));
+    assert_check(&node, &format!("{flags} 0"), 1, &["the controller quorum"]);
+    node.start_again();
+    assert_check(&node, &format!("{flags} 60"), 0, &[]);
 }

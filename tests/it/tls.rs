@@ -12,6 +12,7 @@ use rcgen::{BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, D
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{AlertDescription, ClientConfig, RootCertStore};
 
+use crate::check::assert_check;
 use crate::configs::{BROKER, SET, alter};
 use crate::metrics;
 use crate::support::client::Client;
@@ -404,4 +405,56 @@ fn controller_listener_refuses_a_new_certificate_that_other_nodes_would_not_trus
     fs::copy(foreign.issue("node").path, &own.path).unwrap();
     wait_for_line(&node, "CN=foreign");
     assert!(!node.output().contains("use the new key store"));
+}
+
+#[test]
+fn check_examines_the_stores_in_force_and_connects_as_the_node_would() {
+    let authority = Authority::new("root");
+    let (first, second) = (authority.issue("node"), authority.issue("node"));
+    let mut node = authority.node(&first, &[]);
+    node.start_again();
+    let change = [(KEY_STORE_OF_LISTENER, SET, &*second.path)];
+    alter(&mut authority.client(&node, Some(&first)), BROKER, "1", &change);
+    wait_until("the new certificate is in force", || {
+        authority.is_presented(&node, &second)
+    });
+    let client = authority.new_path();
+    let settings = format!(
+        "security.protocol=SSL\nssl.keystore.type=PEM\nssl.keystore.location={}\n\
+         ssl.truststore.type=PEM\nssl.truststore.certificates={}",
+        authority.issue("admin").path,
+        authority.issuer.pem().replace('\n', " ")
+    );
+    fs::write(&client, settings).unwrap();
+    let flags = format!(
+        "--bootstrap-server {} --command-config {}",
+        node.address(),
+        client.display()
+    );
+    let aside = authority.new_path();
+    fs::rename(&first.path, &aside).unwrap();
+    assert_check(&node, &flags, 0, &[]);
+
+    let suites = "ssl.cipher.suites=TLS_AES_256_GCM_SHA384,TLS_RSA_WITH_AES_128_CBC_SHA";
+    assert_check(
+        &node,
+        &format!("{flags} --override {suites}"),
+        1,
+        &["OBSTACLE  tls", "128_CBC"],
+    );
+    // The certificate is made out to 127.0.0.1 only.
+    let renamed = format!(
+        "advertised.listeners=PLAINTEXT://localhost:{}",
+        node.address().port()
+    );
+    assert_check(
+        &node,
+        &format!("{flags} --override {renamed}"),
+        1,
+        &["OBSTACLE  peers"],
+    );
+
+    fs::rename(aside, &first.path).unwrap();
+    fs::remove_file(&second.path).unwrap();
+    assert_check(&node, &flags, 1, &["would not start", KEY_STORE_OF_LISTENER]);
 }

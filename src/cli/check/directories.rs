@@ -10,7 +10,7 @@ use rustix::fs::Access;
 
 use super::report::{Report, Subject, some_of};
 use crate::config::KafkaConfig;
-use crate::io::disk::SystemDisk;
+use crate::io::disk::{Disk, SystemDisk};
 use crate::log::meta_properties::{META_PROPERTIES_NAME, MetaPropertiesEnsemble};
 use crate::log::{Folder, FolderKind};
 
@@ -141,15 +141,25 @@ fn check_logs(dir: &Path, report: &mut Report) -> io::Result<()> {
 }
 
 fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    match dir.read_dir() {
+    match SystemDisk::new().list(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        listing => listing?.map(|entry| entry.map(|entry| entry.path())).collect(),
+        listing => Ok(listing?.into_iter().map(|(name, _)| dir.join(name)).collect()),
     }
 }
 
 fn is_forbidden(path: &Path) -> bool {
     use rustix::io::Errno;
-    let result = rustix::fs::access(path, Access::READ_OK | Access::WRITE_OK);
+    // Both programs make the snapshots of the metadata log read-only.
+    let name = path.to_string_lossy();
+    let is_snapshot = [".checkpoint", ".checkpoint.part", ".checkpoint.deleted"]
+        .iter()
+        .any(|suffix| name.ends_with(suffix));
+    let needed = if is_snapshot {
+        Access::READ_OK
+    } else {
+        Access::READ_OK | Access::WRITE_OK
+    };
+    let result = rustix::fs::access(path, needed);
     matches!(result, Err(Errno::ACCESS | Errno::PERM | Errno::ROFS))
 }
 

@@ -1,14 +1,16 @@
 //! `kavka check` says whether kavka can take over a node of Apache Kafka. It changes nothing.
 //!
-//! `settings` and `directories` look at the node's files. `survey` asks the running cluster, and `usage`,
-//! `requests` and `replication` judge its answers. All of them write to one `report`.
+//! `settings`, `security` and `directories` look at the node. `survey` asks the running cluster, and `usage`,
+//! `topics`, `requests` and `replication` judge its answers. All of them write to one `report`.
 
 mod directories;
 mod replication;
 mod report;
 mod requests;
+mod security;
 mod settings;
 mod survey;
+mod topics;
 mod usage;
 
 use std::ffi::OsString;
@@ -16,6 +18,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use self::report::{Report, Subject};
+use self::settings::SettingsInForce;
 use self::survey::Survey;
 use super::{CliError, command_config, flag_value, node_config, print};
 use crate::client::{Address, Connector};
@@ -23,6 +26,7 @@ use crate::config::listeners::parse_host_port;
 use crate::config::{KafkaConfig, properties};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 struct CheckArguments {
@@ -49,7 +53,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let connector = command_config::apply(arguments.command_config.as_deref(), connector)?;
     if let Some(patience) = arguments.wait_in_sync {
         let config = KafkaConfig::from_properties(properties)?;
-        return runtime.block_on(wait_in_sync(&config, &connector, &arguments.bootstrap, patience));
+        return runtime.block_on(wait_in_sync(&config, &connector, &arguments, patience));
     }
 
     let mut report = Report::accepting(&arguments.accepted);
@@ -58,10 +62,14 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         requests::check_counted(&path.to_string_lossy(), &text, &mut report);
     }
     if let Some(config) = settings::check_file(properties, &mut report) {
-        settings::check_security(&config, &mut report);
+        let mut in_force = SettingsInForce {
+            config: config.clone(),
+            hidden: Vec::new(),
+        };
         let cluster_id = directories::check(&config, &mut report);
         if let Err(error) = runtime.block_on(check_cluster(
             &config,
+            &mut in_force,
             &connector,
             cluster_id,
             &arguments,
@@ -74,6 +82,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
                 advice,
             );
         }
+        security::check_stores_and_logins(&config, &in_force, &mut report);
     }
     print(report.text())?;
     match report.obstacles() {
@@ -83,8 +92,10 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     }
 }
 
+/// Adds the dynamic configs of a running broker to `in_force`.
 async fn check_cluster(
     config: &KafkaConfig,
+    in_force: &mut SettingsInForce,
     connector: &Connector,
     cluster_id: Option<String>,
     arguments: &CheckArguments,
@@ -111,13 +122,15 @@ async fn check_cluster(
         return Ok(());
     }
     if survey.lists_node() {
-        settings::check_running(config, &survey.broker_configs().await?, report);
+        *in_force = settings::check_running(config, &survey.broker_configs().await?, report);
     } else {
         let fact = "The node is not a running broker, so its settings were read from the file alone.";
         report.unseen(Subject::Settings, fact);
     }
+    security::check_peers(&in_force.config, survey.lists_node(), report).await;
     let topic_configs = survey.topic_configs().await?;
-    usage::check(config, &survey.usage(&topic_configs).await?, report);
+    topics::check(&topic_configs, report);
+    usage::check(config, &survey.usage().await?, report);
     if config.is_broker() {
         requests::check_offered(
             &survey.offered_apis(),
@@ -135,14 +148,19 @@ async fn check_cluster(
 async fn wait_in_sync(
     config: &KafkaConfig,
     connector: &Connector,
-    bootstrap: &[Address],
+    arguments: &CheckArguments,
     patience: Duration,
 ) -> Result<(), CliError> {
     let (id, started) = (config.node_id, Instant::now());
+    let mut last_printed = started;
     loop {
-        match check_in_sync(config, connector, bootstrap).await {
+        match check_in_sync(config, connector, arguments).await {
             Ok(()) => return print(&format!("Node {id} is in sync.\n")),
             Err(error) if started.elapsed() >= patience => refuse!("Node {id} is not in sync: {}.", error.0),
+            Err(error) if last_printed.elapsed() >= PROGRESS_INTERVAL => {
+                last_printed = Instant::now();
+                print(&format!("Node {id} is not in sync yet: {}.\n", error.0))?;
+            }
             Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
@@ -151,16 +169,21 @@ async fn wait_in_sync(
 async fn check_in_sync(
     config: &KafkaConfig,
     connector: &Connector,
-    bootstrap: &[Address],
+    arguments: &CheckArguments,
 ) -> Result<(), CliError> {
-    let mut survey = Survey::begin(connector, bootstrap, config.node_id).await?;
+    let mut survey = Survey::begin(connector, &arguments.bootstrap, config.node_id).await?;
     if config.is_broker() && !survey.lists_node() {
         refuse!("it is not among the cluster's running brokers");
     }
-    let lag = survey
-        .replication(config, &Default::default())
-        .await?
-        .lag_of(config.node_id);
+    let replicas = survey.replication(config, &Default::default()).await?;
+    if let Some(names) = replicas.offline_on(config.node_id)
+        && !arguments.accepted.contains(&Subject::Offline)
+    {
+        refuse!(
+            "these replicas are offline: {names}. The node's log says why; --accept offline goes on regardless"
+        );
+    }
+    let lag = replicas.lag_of(config.node_id);
     lag.map_or(Ok(()), |lag| Err(CliError(lag)))
 }
 

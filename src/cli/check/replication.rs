@@ -31,14 +31,18 @@ impl ReplicaSets {
                 "Wait until the other replicas have caught up, or repair them.",
             ),
         }
+        if let Some(names) = self.offline_on(node) {
+            let fact = format!("These replicas of this node are offline: {names}.");
+            report.obstacle(
+                Subject::Offline,
+                fact,
+                "Start the node, or repair their log directory.",
+            );
+        }
         for (names, fact) in [
             (
                 self.names(|set| needs_node(set) && !has_spare(set)),
                 "These have no replica to spare, so they pause during any restart of this node",
-            ),
-            (
-                self.names(|set| set.offline.contains(&node)),
-                "These replicas of this node are offline",
             ),
             (
                 self.names(|set| set.is_reassigning),
@@ -57,6 +61,10 @@ impl ReplicaSets {
             set.members.contains(&node) && !set.in_sync.contains(&node) && !set.offline.contains(&node)
         })?;
         Some(format!("it has not caught up with {names}"))
+    }
+
+    pub(super) fn offline_on(&self, node: i32) -> Option<String> {
+        self.names(|set| set.offline.contains(&node))
     }
 
     fn names(&self, matches: impl Fn(&ReplicaSet) -> bool) -> Option<String> {

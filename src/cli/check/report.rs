@@ -18,11 +18,24 @@ pub(super) enum Subject {
     Topics,
     Requests,
     Replication,
+    Offline,
+    Overrides,
+    Peers,
+    Tls,
 }
 
 impl Subject {
-    /// An operator may accept these obstacles, because they endanger neither data nor access control.
-    const ACCEPTABLE: [Self; 4] = [Self::Groups, Self::Telemetry, Self::Requests, Self::Replication];
+    /// An operator may accept these obstacles, because only the operator can know whether they matter.
+    const ACCEPTABLE: [Self; 8] = [
+        Self::Groups,
+        Self::Telemetry,
+        Self::Requests,
+        Self::Replication,
+        Self::Offline,
+        Self::Overrides,
+        Self::Peers,
+        Self::Tls,
+    ];
 
     pub(super) fn acceptable(name: &str) -> Result<Self, String> {
         let found = Self::ACCEPTABLE

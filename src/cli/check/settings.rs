@@ -1,14 +1,16 @@
 //! Checks the node's configuration file, and compares it with the settings that the running broker reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::report::{Report, Subject, some_of};
 use crate::config::authorizer_config::STANDARD_AUTHORIZER;
 use crate::config::describe::ConfigSource;
-use crate::config::{ConfigDefinition, KafkaConfig, providers, support, value};
+use crate::config::{KafkaConfig, dynamic_config, providers, support, value};
 use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use crate::replica::RACK_AWARE_SELECTOR;
-use crate::server::security;
+
+const DELETE_DYNAMIC: &str =
+    "Delete it with `kafka-configs.sh --alter --entity-type brokers --delete-config`.";
 
 /// Returns the configuration without the keys that kavka refuses, so that one run finds all obstacles.
 pub(super) fn check_file(
@@ -38,17 +40,6 @@ pub(super) fn check_file(
     }
 }
 
-pub(super) fn check_security(config: &KafkaConfig, report: &mut Report) {
-    if let Err(error) = security::check(config) {
-        let advice = "Run the check as the node's user, and with the node's KAFKA_OPTS.";
-        report.obstacle(
-            Subject::Security,
-            format!("kavka would not start: {error}"),
-            advice,
-        );
-    }
-}
-
 /// Says why kavka would refuse a setting, or would start with it but serve clients differently.
 fn objection(key: &str, text: &str) -> Option<String> {
     if let Err(error) = support::refuse_unsupported_in(&[(key.to_owned(), text.to_owned())].into()) {
@@ -74,35 +65,71 @@ fn objection(key: &str, text: &str) -> Option<String> {
     Some(reason.to_owned())
 }
 
+/// The file together with the dynamic configs, as far as the check can know them.
+pub(super) struct SettingsInForce {
+    pub config: KafkaConfig,
+    /// A broker tells nobody the values of these dynamic configs, because they may be passwords.
+    pub hidden: Vec<String>,
+}
+
 pub(super) fn check_running(
-    config: &KafkaConfig,
+    file: &KafkaConfig,
     running: &[DescribeConfigsResourceResult],
     report: &mut Report,
-) {
-    let values_from = |sources: &[ConfigSource]| -> BTreeSet<(String, String)> {
+) -> SettingsInForce {
+    let from = |source: ConfigSource| {
         let synonyms = running.iter().flat_map(|entry| &entry.synonyms);
-        synonyms
-            .filter(|synonym| sources.iter().any(|source| *source as i8 == synonym.source))
+        synonyms.filter(move |synonym| synonym.source == source as i8)
+    };
+    let values_from = |source| -> BTreeMap<String, String> {
+        from(source)
             .filter_map(|synonym| Some((synonym.name.to_string(), synonym.value.as_ref()?.to_string())))
             .collect()
     };
+    let mut started_with = values_from(ConfigSource::StaticBrokerConfig);
+    for replaced in from(ConfigSource::DynamicBrokerConfig) {
+        started_with.remove(replaced.name.as_str());
+    }
+    check_started_with(file, started_with, report);
+    check_defaults(file, values_from(ConfigSource::DefaultConfig), report);
+
+    let of_cluster = check_dynamic(
+        file,
+        values_from(ConfigSource::DynamicDefaultBrokerConfig),
+        report,
+    );
+    let own = check_dynamic(file, values_from(ConfigSource::DynamicBrokerConfig), report);
+    let effective = dynamic_config::effective(file, &of_cluster, &own);
+    for left_out in effective.left_out {
+        let fact = format!("kavka would ignore the dynamic config {left_out}");
+        report.obstacle(Subject::Settings, fact, DELETE_DYNAMIC);
+    }
+    let hidden = from(ConfigSource::DynamicBrokerConfig).filter(|synonym| synonym.value.is_none());
+    SettingsInForce {
+        config: effective.config,
+        hidden: hidden.map(|synonym| synonym.name.to_string()).collect(),
+    }
+}
+
+/// Returns the configs against which there is no objection.
+fn check_dynamic(
+    file: &KafkaConfig,
+    configs: BTreeMap<String, String>,
+    report: &mut Report,
+) -> BTreeMap<String, String> {
     let mut harmless = BTreeMap::new();
-    for (key, text) in values_from(&[
-        ConfigSource::DynamicBrokerConfig,
-        ConfigSource::DynamicDefaultBrokerConfig,
-    ]) {
-        let advice = "Delete it with `kafka-configs.sh --alter --entity-type brokers --delete-config`.";
+    for (key, text) in configs {
         match objection(&key, &text) {
             Some(reason) => report.obstacle(
                 Subject::Settings,
                 format!("{key} is set dynamically, but {reason}."),
-                advice,
+                DELETE_DYNAMIC,
             ),
-            None if ["listeners", providers::KEY].contains(&key.as_str())
-                && config.original(&key) != Some(text.as_str()) =>
-            {
-                let fact = format!("{key} was changed dynamically to {text}.");
-                report.obstacle(Subject::Settings, fact, "Put the same value into the file.");
+            None if ["listeners", providers::KEY].contains(&key.as_str()) => {
+                if file.original(&key) != Some(text.as_str()) {
+                    let fact = format!("{key} was changed dynamically to {text}.");
+                    report.obstacle(Subject::Settings, fact, "Put the same value into the file.");
+                }
             }
             None => drop(harmless.insert(key, text)),
         }
@@ -113,39 +140,57 @@ pub(super) fn check_running(
             format!("kavka does not act on these dynamic configs: {keys}."),
         );
     }
+    harmless
+}
 
-    let mut started_with = values_from(&[ConfigSource::StaticBrokerConfig]);
-    // Kafka fills in each of the two ids from the other.
-    started_with.retain(|(key, text)| key != "broker.id" && key != "node.id" && differs(key, text, config));
-    if let Some(settings) = as_settings(started_with) {
-        let fact = format!(
-            "The broker was started with other values than the file has: {settings}. If they came from \
-             --override, give kavka and this check the same flags."
-        );
-        report.note(Subject::Settings, fact);
+/// A forgotten `--override log.retention.ms=-1` would delete records.
+fn check_started_with(file: &KafkaConfig, mut values: BTreeMap<String, String>, report: &mut Report) {
+    for (key, text) in &values {
+        if file.original(key).is_none()
+            && let Some(reason) = objection(key, text)
+        {
+            report.note(
+                Subject::Settings,
+                format!("The running broker uses {key}, but {reason}."),
+            );
+        }
     }
+    // Kafka fills in each of the two ids from the other.
+    values.retain(|key, text| key != "broker.id" && key != "node.id" && differs(key, text, file));
+    if let Some(settings) = as_settings(&values) {
+        report.obstacle(
+            Subject::Overrides,
+            format!("The broker was started with other values than the file has: {settings}."),
+            "If they came from --override, put them into the file, or give kavka and this check the same flags.",
+        );
+    }
+}
 
-    let mut defaults = values_from(&[ConfigSource::DefaultConfig]);
-    defaults.retain(|(key, text)| {
-        support::ACTED_ON.contains(&key.as_str())
-            && config.original(key).is_none()
-            && differs(key, text, config)
-    });
-    if let Some(settings) = as_settings(defaults) {
+fn check_defaults(file: &KafkaConfig, mut defaults: BTreeMap<String, String>, report: &mut Report) {
+    defaults.retain(|key, text| file.original(key).is_none() && differs(key, text, file));
+    if let Some(settings) = as_settings(&defaults) {
         let fact =
             format!("kavka has the defaults of Apache Kafka 4.4. To keep this broker's, set {settings}.");
         report.note(Subject::Settings, fact);
     }
 }
 
-/// True if kavka knows the key and would use another value than `text`.
+/// True if kavka could act on this setting, but would use another value.
 fn differs(name: &str, text: &str, config: &KafkaConfig) -> bool {
-    ConfigDefinition::broker().get(name).is_some_and(|key| {
-        let own = config.original(name).or(key.default).unwrap_or_default();
-        value::parse(key, own).ok() != value::parse(key, text).ok()
+    support::base_key(name).is_some_and(|key| {
+        let own = config
+            .original(name)
+            .or(config.original(key.name))
+            .or(key.default)
+            .unwrap_or_default();
+        support::ACTED_ON.contains(&key.name)
+            && objection(name, text).is_none()
+            && value::parse(key, own).ok() != value::parse(key, text).ok()
     })
 }
 
-fn as_settings(values: BTreeSet<(String, String)>) -> Option<String> {
-    some_of(values.iter().map(|(key, text)| format!("{key}={text}")))
+/// The operator has to copy all of these, so none is left out.
+fn as_settings(values: &BTreeMap<String, String>) -> Option<String> {
+    let settings: Vec<String> = values.iter().map(|(key, text)| format!("{key}={text}")).collect();
+    (!settings.is_empty()).then(|| settings.join(", "))
 }

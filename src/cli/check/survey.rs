@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 
 use super::POLL_INTERVAL;
 use super::replication::{ReplicaSet, ReplicaSets};
+use super::topics::{SettingsByTopic, TopicSettings};
 use super::usage::Usage;
 use crate::cli::CliError;
 use crate::client::{Address, ClientError, Connector, Peer};
 use crate::config::KafkaConfig;
+use crate::config::describe::ConfigSource;
 use crate::metadata::ConfigResourceType;
 use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
 use crate::protocol::messages::api_versions_response::ApiVersion;
@@ -31,14 +33,8 @@ const VOTER_PATIENCE: Duration = Duration::from_secs(3);
 const ANY: i8 = 1;
 
 const MIN_ISR: &str = "min.insync.replicas";
-const REMOTE_STORAGE: &str = "remote.storage.enable";
-
-pub(super) struct TopicSettings {
-    min_isr: usize,
-    is_tiered: bool,
-}
-
-type SettingsByTopic = BTreeMap<String, TopicSettings>;
+/// This keeps a DescribeConfigs response at about a megabyte.
+const TOPICS_PER_REQUEST: usize = 500;
 
 pub(super) struct Survey {
     pub cluster_id: String,
@@ -108,7 +104,7 @@ impl Survey {
     }
 
     pub(super) async fn broker_configs(&mut self) -> Result<Vec<DescribeConfigsResourceResult>, CliError> {
-        let resource = config_resource(ConfigResourceType::Broker, &self.node_id.to_string(), None);
+        let resource = config_resource(ConfigResourceType::Broker, &self.node_id.to_string());
         let request = DescribeConfigsRequest::default()
             .with_resources(vec![resource])
             .with_include_synonyms(true);
@@ -121,32 +117,24 @@ impl Survey {
     }
 
     pub(super) async fn topic_configs(&mut self) -> Result<SettingsByTopic, CliError> {
-        let keys: Vec<StrBytes> = vec![MIN_ISR.into(), REMOTE_STORAGE.into()];
-        let resources = self
-            .topics
-            .keys()
-            .map(|name| config_resource(ConfigResourceType::Topic, name, Some(keys.clone())));
-        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let names: Vec<&String> = self.topics.keys().collect();
         let mut topics = BTreeMap::new();
-        for result in ask(&mut self.source, request).await?.results {
-            if result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
-                continue;
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let resources = names
+                .iter()
+                .map(|name| config_resource(ConfigResourceType::Topic, name));
+            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+            for result in ask(&mut self.source, request).await?.results {
+                if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
+                    succeeded("DescribeConfigs", result.error_code)?;
+                    topics.insert(result.resource_name.to_string(), topic_settings(&result.configs)?);
+                }
             }
-            succeeded("DescribeConfigs", result.error_code)?;
-            let value = |key: &str| {
-                let entry = result.configs.iter().find(|entry| entry.name.as_str() == key);
-                entry.and_then(|entry| entry.value.as_deref()).unwrap_or_default()
-            };
-            let settings = TopicSettings {
-                min_isr: value(MIN_ISR).parse()?,
-                is_tiered: value(REMOTE_STORAGE) == "true",
-            };
-            topics.insert(result.resource_name.to_string(), settings);
         }
         Ok(topics)
     }
 
-    pub(super) async fn usage(&mut self, topics: &SettingsByTopic) -> Result<Usage, CliError> {
+    pub(super) async fn usage(&mut self) -> Result<Usage, CliError> {
         let mut groups = Vec::new();
         for broker in self.brokers.values_mut() {
             let started = Instant::now();
@@ -167,11 +155,9 @@ impl Survey {
         let features = finalized
             .map(|feature| (feature.name.to_string(), feature.max_version_level))
             .collect();
-        let tiered = topics.iter().filter(|(_, topic)| topic.is_tiered);
         Ok(Usage {
             features,
             groups,
-            tiered_topics: tiered.map(|(name, _)| name.clone()).collect(),
             enforced_acls: self.enforced_acls().await?,
             scram_users: self.scram_users().await?,
             quotas: self.quotas().await?,
@@ -321,15 +307,26 @@ impl Survey {
             .max();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let mut voters = self.quorum().await?.current_voters;
-            let members: Vec<i32> = voters.iter().map(|voter| voter.replica_id.0).collect();
+            let quorum = self.quorum().await?;
+            let ids: Vec<i32> = quorum
+                .current_voters
+                .iter()
+                .map(|voter| voter.replica_id.0)
+                .collect();
+            let (mut voters, required, members) = match ids.contains(&self.node_id) {
+                true => (quorum.current_voters, ids.len() / 2 + 1, ids),
+                // The quorum does not need a controller without a vote, but that one has to catch up too.
+                false => (quorum.observers, 0, vec![self.node_id]),
+            };
             voters.retain(|voter| {
-                Some(voter.last_fetch_timestamp) > began_ms && voter.log_end_offset >= first.high_watermark
+                members.contains(&voter.replica_id.0)
+                    && Some(voter.last_fetch_timestamp) > began_ms
+                    && voter.log_end_offset >= first.high_watermark
             });
             if voters.len() == members.len() || started.elapsed() >= VOTER_PATIENCE {
                 return Ok(ReplicaSet {
                     name: "the controller quorum".to_owned(),
-                    required: members.len() / 2 + 1,
+                    required,
                     members,
                     in_sync: voters.iter().map(|voter| voter.replica_id.0).collect(),
                     offline: Vec::new(),
@@ -380,13 +377,21 @@ fn succeeded(api: &str, error_code: i16) -> Result<(), CliError> {
     }
 }
 
-fn config_resource(
-    resource_type: ConfigResourceType,
-    name: &str,
-    keys: Option<Vec<StrBytes>>,
-) -> DescribeConfigsResource {
+fn topic_settings(configs: &[DescribeConfigsResourceResult]) -> Result<TopicSettings, CliError> {
+    let text = |entry: &DescribeConfigsResourceResult| entry.value.as_deref().unwrap_or_default().to_owned();
+    let min_isr = configs.iter().find(|entry| entry.name.as_str() == MIN_ISR);
+    let own = configs
+        .iter()
+        .filter(|entry| entry.config_source == ConfigSource::TopicConfig as i8);
+    Ok(TopicSettings {
+        min_isr: min_isr.map(text).unwrap_or_default().parse()?,
+        overrides: own.map(|entry| (entry.name.to_string(), text(entry))).collect(),
+    })
+}
+
+fn config_resource(resource_type: ConfigResourceType, name: &str) -> DescribeConfigsResource {
     DescribeConfigsResource::default()
         .with_resource_type(resource_type.id())
         .with_resource_name(StrBytes::from_string(name.to_owned()))
-        .with_configuration_keys(keys)
+        .with_configuration_keys(None)
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::report::{Report, Subject, some_of};
 use crate::config::{KafkaConfig, authorizer_config};
+use crate::metadata::metadata_version::{GROUP_VERSION, MetadataVersion};
 use crate::protocol::messages::list_groups_response::ListedGroup;
 use crate::server::cluster_checks::unserved_features;
 
@@ -11,7 +12,6 @@ use crate::server::cluster_checks::unserved_features;
 pub(super) struct Usage {
     pub features: BTreeMap<String, i16>,
     pub groups: Vec<ListedGroup>,
-    pub tiered_topics: Vec<String>,
     /// An authorizer without ACLs denies requests too, so the ACLs are counted whenever there is one.
     pub enforced_acls: Option<usize>,
     pub scram_users: Option<Vec<String>>,
@@ -20,29 +20,30 @@ pub(super) struct Usage {
 }
 
 pub(super) fn check(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
-    match unserved_features(&usage.features) {
-        None => report.ok(Subject::Features, "kavka serves every finalized feature level."),
-        Some(_) if config.kavka_unserved_features_allowed => {
+    let level = |name: &str| usage.features.get(name).copied().unwrap_or(0);
+    let too_old = MetadataVersion(level(MetadataVersion::FEATURE_NAME))
+        .check_minimum()
+        .err();
+    match (too_old, unserved_features(&usage.features)) {
+        (Some(advice), _) => report.obstacle(
+            Subject::Features,
+            "kavka would not start in this cluster.",
+            &advice.to_string(),
+        ),
+        (None, None) => report.ok(Subject::Features, "kavka serves every finalized feature level."),
+        (None, Some(_)) if config.kavka_unserved_features_allowed => {
             report.note(
                 Subject::Features,
                 "The file allows finalized features that kavka does not serve.",
             );
         }
-        Some(advice) => report.obstacle(
+        (None, Some(advice)) => report.obstacle(
             Subject::Features,
             "Clients rely on every node to serve the finalized features.",
             &advice,
         ),
     }
-    check_groups(&usage.groups, report);
-    if let Some(topics) = some_of(&usage.tiered_topics) {
-        let fact = format!("kavka cannot read the remote storage of {topics}.");
-        report.obstacle(
-            Subject::Topics,
-            fact,
-            "Keep Apache Kafka while topics use tiered storage.",
-        );
-    }
+    check_groups(&usage.groups, level(GROUP_VERSION), report);
     check_access(config, usage, report);
     match usage.subscriptions.as_ref().map(some_of) {
         None => report.unseen(
@@ -93,12 +94,13 @@ fn check_access(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
     }
 }
 
-fn check_groups(groups: &[ListedGroup], report: &mut Report) {
-    // Brokers before 3.8 report no type, and have only classic groups.
-    let is_served = |group: &ListedGroup| {
-        ["", "classic", "consumer"]
-            .iter()
-            .any(|served| group.group_type.eq_ignore_ascii_case(served))
+fn check_groups(groups: &[ListedGroup], group_version: i16, report: &mut Report) {
+    let is_served = |group: &ListedGroup| match &*group.group_type.to_lowercase() {
+        // Brokers before 3.8 report no type, and have only classic groups.
+        "" | "classic" => true,
+        // The preview in Apache Kafka 3.9 serves these without the feature.
+        "consumer" => group_version >= 1,
+        _ => false,
     };
     let unserved = groups.iter().filter(|group| !is_served(group));
     let names = unserved.map(|group| {
@@ -115,7 +117,7 @@ fn check_groups(groups: &[ListedGroup], report: &mut Report) {
         Some(names) => report.obstacle(
             Subject::Groups,
             format!("kavka would keep these groups, but their members could not work: {names}."),
-            "Move their applications to classic or consumer groups, and delete the groups.",
+            "Move their applications to classic groups, and delete the groups.",
         ),
     }
 }

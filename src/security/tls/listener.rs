@@ -145,6 +145,18 @@ impl ListenerTls {
         self.state.lock().start_failure.clone().map_or(Ok(()), Err)
     }
 
+    /// Describes the suites, keys and authorities that Java would use and kavka leaves out.
+    pub fn omissions(&self) -> Vec<String> {
+        let state = self.state.lock();
+        state
+            .options
+            .lacking_suites
+            .iter()
+            .chain(&state.stores.warnings)
+            .cloned()
+            .collect()
+    }
+
     /// The client follows each change of this listener's stores.
     pub fn client(&self) -> Arc<TlsClient> {
         self.client.clone()
@@ -233,7 +245,13 @@ impl ListenerTls {
         state.looks_since_refusal = Some(0);
         let stores = self.load_checked(state, &state.settings, is_start)?;
         self.publish(&state.options, &stores)?;
-        for warning in state.options.warnings.iter().chain(&stores.warnings) {
+        for warning in state
+            .options
+            .warnings
+            .iter()
+            .chain(&state.options.lacking_suites)
+            .chain(&stores.warnings)
+        {
             tracing::warn!(listener = self.name, "{warning}");
         }
         if self.is_bound && stores.keys.is_empty() {

@@ -46,6 +46,8 @@ pub(super) struct TlsOptions {
     pub client_auth: ClientAuth,
     pub checks_host: bool,
     pub warnings: Vec<String>,
+    /// Names the configured suites that kavka lacks.
+    pub lacking_suites: Option<String>,
 }
 
 impl TlsOptions {
@@ -80,8 +82,10 @@ impl TlsOptions {
                 true
             }
         };
+        let mut lacking_suites = None;
         Ok(Self {
-            suites: cipher_suites(settings, &mut warnings)?,
+            suites: cipher_suites(settings, &mut lacking_suites)?,
+            lacking_suites,
             client_auth,
             checks_host,
             warnings,
@@ -173,7 +177,7 @@ fn java_name(suite: &SupportedCipherSuite) -> String {
 
 fn cipher_suites(
     settings: &ListenerSettings<'_>,
-    warnings: &mut Vec<String>,
+    warning: &mut Option<String>,
 ) -> Result<Vec<SupportedCipherSuite>, ConfigError> {
     let versions = protocols(settings)?;
     let is_enabled = |suite: &SupportedCipherSuite| versions.contains(&suite.version());
@@ -197,7 +201,7 @@ fn cipher_suites(
     }
     if !lacking.is_empty() {
         let key = settings.name_in_force(CIPHER_SUITES);
-        warnings.push(format!(
+        *warning = Some(format!(
             "kavka does not offer these suites of {key}: {}",
             lacking.join(", ")
         ));

@@ -1,0 +1,119 @@
+//! Checks that kavka can use the node's key stores and logins, and that other nodes accept them.
+
+use std::io::ErrorKind;
+
+use super::report::{Report, Subject, some_of};
+use super::settings::SettingsInForce;
+use super::survey::TIMEOUT;
+use crate::client::{Address, ClientError, Connector};
+use crate::config::KafkaConfig;
+use crate::network::host_name::canonical_host_name;
+use crate::protocol::messages::ApiVersionsRequest;
+use crate::server::security;
+
+pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInForce, report: &mut Report) {
+    match (
+        security::check(&in_force.config, false),
+        some_of(&in_force.hidden),
+    ) {
+        (Ok(tls), _) => {
+            for listener in tls.bound_listeners() {
+                for omission in listener.omissions() {
+                    let fact = format!("On the listener {}, {omission}.", listener.name);
+                    report.obstacle(Subject::Tls, fact, "Make sure that no client depends on this.");
+                }
+            }
+        }
+        (Err(error), Some(hidden)) if security::check(file, true).is_ok() => {
+            let fact = format!(
+                "The broker hides the dynamic {hidden}, and without that kavka would not start: {error}"
+            );
+            report.obstacle(
+                Subject::Tls,
+                fact,
+                "Give the check the hidden values with --override.",
+            );
+        }
+        (Err(error), _) => {
+            let advice =
+                "Run the check as the node's user, with the node's KAFKA_OPTS and with --bootstrap-server.";
+            report.obstacle(
+                Subject::Security,
+                format!("kavka would not start: {error}"),
+                advice,
+            );
+        }
+    }
+}
+
+/// Connects with the node's own certificate and login. A running broker stands in for the other brokers, and
+/// so shows whether kavka accepts its certificate for the advertised host.
+pub(super) async fn check_peers(config: &KafkaConfig, is_running_broker: bool, report: &mut Report) {
+    let voters = config
+        .controller_quorum_voters
+        .iter()
+        .map(|voter| Address::new(&*voter.host, voter.port));
+    let servers = config
+        .controller_quorum_bootstrap_servers
+        .iter()
+        .map(|(host, port)| Address::new(&**host, *port));
+    check_listener(
+        config,
+        config.controller_listener_name(),
+        voters.chain(servers).collect(),
+        report,
+    )
+    .await;
+
+    let name = &config.inter_broker_listener_name;
+    let own = config
+        .advertised_broker_listeners
+        .iter()
+        .find(|each| each.listener_name == *name);
+    if let Some(own) = own.filter(|own| is_running_broker && own.port != 0) {
+        let host = match own.host.is_empty() {
+            true => canonical_host_name(),
+            false => own.host.clone(),
+        };
+        check_listener(config, name, vec![Address::new(host, own.port)], report).await;
+    }
+}
+
+async fn check_listener(config: &KafkaConfig, name: &str, addresses: Vec<Address>, report: &mut Report) {
+    let Ok(connector) = security::own_connector(config, name, Connector::new("kavka-check", TIMEOUT)) else {
+        return report.unseen(
+            Subject::Peers,
+            format!("The check has no credentials for the listener {name}."),
+        );
+    };
+    let mut failures = Vec::new();
+    for address in &addresses {
+        let mut peer = connector.peer(address.clone());
+        failures.extend(
+            peer.send_up_to(0, TIMEOUT, |_| ApiVersionsRequest::default())
+                .await
+                .err(),
+        );
+    }
+    // Whether the quorum can do without a stopped controller is a matter of `replication`.
+    if failures.len() < addresses.len() {
+        failures.retain(|failure| !is_down(failure));
+    }
+    match some_of(failures) {
+        None => report.ok(
+            Subject::Peers,
+            format!("kavka can connect to the listener {name} as this node."),
+        ),
+        Some(failures) => report.obstacle(
+            Subject::Peers,
+            format!("kavka cannot connect to the listener {name} as this node: {failures}."),
+            "Correct the address, the certificate or the login.",
+        ),
+    }
+}
+
+fn is_down(failure: &ClientError) -> bool {
+    let is_unreachable = |kind| matches!(kind, ErrorKind::TimedOut | ErrorKind::HostUnreachable);
+    failure.is_peer_gone()
+        || matches!(failure, ClientError::Connect { source, .. } if is_unreachable(source.kind()))
+}
