@@ -5,6 +5,7 @@ import re
 import shlex
 import subprocess
 import tempfile
+from collections.abc import Iterable
 
 import jvm
 import servers
@@ -52,6 +53,12 @@ class Shell:
 
     def follow(self, heading: str, exit_code: int = 0) -> str:
         return "".join(self.run(command, exit_code) for command in COMMANDS[heading])
+
+    def expect_findings(self, exit_code: int, findings: Iterable[str]) -> None:
+        printed = self.follow("Check every node", exit_code)
+        print(printed)
+        for finding in findings:
+            assert finding in printed, f"kavka check does not say {finding!r}"
 
     def run(self, command: str, exit_code: int = 0) -> str:
         """Returns what the command printed. A command in the background becomes the node's process."""

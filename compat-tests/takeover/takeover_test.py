@@ -4,13 +4,16 @@ TAKEOVER=all runs the long form; any other value is a regular expression that se
 """
 
 import contextlib
+import functools
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import fixtures
+import interrupted_swap
 import jvm
 import manual
+import refusals
 import replicas
 import servers
 from clients import Clients
@@ -30,11 +33,9 @@ PROPERTIES = {
 }
 
 
-def expect_findings(shell: manual.Shell, exit_code: int, findings: Iterable[str]) -> None:
-    printed = shell.follow("Check every node", exit_code)
-    print(printed)
-    for finding in findings:
-        assert finding in printed, f"kavka check does not say {finding!r}"
+def is_enabled(cluster: Cluster, feature: str) -> bool:
+    answer = cluster[1].ask("ApiVersions", 3, clientSoftwareName="test", clientSoftwareVersion="1")
+    return any(each["name"] == feature for each in answer["finalizedFeatures"])
 
 
 class Takeover:
@@ -51,8 +52,8 @@ class Takeover:
             *(old_disks.FINDINGS if old_disks else ()),
         ]
         cluster.wait_for_metadata()
-        expect_findings(self.shells[1], 1, [*self.findings, "OBSTACLE  telemetry"])
-        self.accept("telemetry")
+        self.shells[1].expect_findings(1, [*self.findings, "OBSTACLE  telemetry"])
+        self.accept("telemetry,offline" if old_disks else "telemetry")
 
     def accept(self, subjects: str) -> None:
         for shell in self.shells.values():
@@ -62,13 +63,13 @@ class Takeover:
     def without_share_and_streams_groups(self) -> Iterator[None]:
         groups = fixtures.create_unserved_groups(self.cluster)
         findings = [*groups, "OBSTACLE  features", "share.version=2 and streams.version=1"]
-        expect_findings(self.shells[1], 1, [*findings, "OBSTACLE  groups"])
+        self.shells[1].expect_findings(1, [*findings, "OBSTACLE  groups"])
         self.accept("groups")
         self.shells[1].follow("Turn off share and streams groups")
         yield
         self.shells[1].follow("Turn share and streams groups on again")
         self.cluster.wait_for_metadata()
-        expect_findings(self.shells[1], 1, findings)
+        self.shells[1].expect_findings(1, findings)
 
     def there_and_back(self, ids: Sequence[int], killed: Sequence[int] = ()) -> None:
         """Each program has to finish the transaction and the moves that the other has begun."""
@@ -83,7 +84,7 @@ class Takeover:
             moves.finish()
             if self.old_disks:
                 self.old_disks.verify()
-        expect_findings(self.shells[1], 0, self.findings)
+        self.shells[1].expect_findings(0, self.findings)
 
     def move(self, node: Node, kind: Kind, is_killed: bool) -> None:
         """With `is_killed`, the old program is killed instead of stopped, and kavka again as it starts."""
@@ -120,11 +121,10 @@ def under_load(title: str, cluster: Cluster, has_old_disks: bool = False) -> Ite
     for node in cluster.brokers:
         log_dirs = ",".join(str(node.directory / name) for name in fixtures.LOG_DIRS)
         node.properties |= {"log.dirs": log_dirs, "broker.rack": f"rack-{node.id}"}
-    is_current = cluster[1].kind == APACHE and not cluster.format_arguments
-    protocols = ["classic", "consumer"] if is_current else ["classic"]
     with cluster:
         try:
             old_disks = fixtures.OldDisks(cluster) if has_old_disks else None
+            protocols = ["classic", "consumer"] if is_enabled(cluster, "group.version") else ["classic"]
             with contextlib.closing(Clients(cluster, protocols)) as clients:
                 yield Takeover(cluster, clients, old_disks)
                 report = clients.judge()
@@ -173,12 +173,20 @@ def from_3_9() -> None:
         nodes.append(Node(node_id, apache(version), jvm_flags=[*jvm.quick_flags(version), *flags]))
     cluster = Cluster(nodes, properties=PROPERTIES, static_quorum=True)
     with under_load("from 3.9", cluster, has_old_disks=True) as takeover:
-        expect_findings(takeover.shells[1], 1, ["OBSTACLE  requests", "log.message.timestamp.after.max.ms="])
+        takeover.shells[1].expect_findings(1, ["OBSTACLE  requests", "log.message.timestamp.after.max.ms="])
         for node_id, shell in takeover.shells.items():
             shell.variables["JMX_PORT"] = str(jmx_ports[node_id])
             shell.follow("Look for old clients")
             shell.flags += ["--request-metrics", "requests.txt"]
         takeover.there_and_back([1, 2, 3])
+
+
+def from_release(title: str, version: str) -> None:
+    cluster = Cluster([Node(node_id, apache(version)) for node_id in (1, 2, 3)], properties=PROPERTIES)
+    with under_load(title, cluster) as takeover:
+        if is_enabled(cluster, "share.version"):
+            takeover.shells[1].follow("Turn off share and streams groups")
+        takeover.there_and_back([1, 2, 3], killed=[3])
 
 
 def secured() -> None:
@@ -205,29 +213,24 @@ def given_up() -> None:
             cluster.wait_for_full_isr(topic)
 
 
-def refused() -> None:
-    """The file hides the authorizer, as it does when Apache Kafka was started with --override."""
-    authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-    node = Node(1, APACHE, properties={"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"})
-    with Cluster([node]) as cluster:
-        acl = {"resourceType": 2, "resourceName": "orders", "principal": "User:app", "host": "*"}
-        fixtures.ask_any([node], "CreateAcls", 3, creations=[acl | {"operation": 3, "permissionType": 3}])
-        fixtures.set_configs(node, fixtures.BROKER_RESOURCE, "1", {"cordoned.log.dirs": "*"})
-        cluster.wait_for_metadata()
-        node.config_path.write_text(node.config_path.read_text().replace(authorizer, ""))
-        findings = ["enforces 1 ACL", "log.dirs is set dynamically", "file has: authorizer.class.name="]
-        expect_findings(manual.Shell(cluster, node), 1, findings)
-
-
 def main() -> None:
-    scenarios: dict[str, Callable[[], None]] = {"refused": refused, "brokers": brokers}
+    scenarios: dict[str, Callable[[], None]] = {
+        "refused": refusals.hidden_authorizer,
+        "brokers": brokers,
+        "killed before a swap": interrupted_swap.give_back,
+    }
     if selection := os.environ.get("TAKEOVER", ""):
         scenarios |= {
+            "refused on 3.9": refusals.features_of_3_9,
+            "refused metadata.version": refusals.old_metadata_version,
             "six nodes": six_nodes,
             "from 3.9": from_3_9,
             "given up": given_up,
             "secured": secured,
         }
+        for version in ("4.0.0", "4.1.2", "4.2.2", "4.3.2"):
+            title = f"from {version[:3]}"
+            scenarios[title] = functools.partial(from_release, title, version)
     for name, scenario in scenarios.items():
         if selection == "all" or re.search(selection, name):
             check("takeover", name, scenario)
