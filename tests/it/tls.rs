@@ -433,7 +433,12 @@ fn check_examines_the_stores_in_force_and_connects_as_the_node_would() {
     );
     let aside = authority.new_path();
     fs::rename(&first.path, &aside).unwrap();
-    assert_check(&node, &flags, 0, &[]);
+    assert_check(
+        &node,
+        &flags,
+        0,
+        &["need it on the way back", "hides ssl.truststore.certificates"],
+    );
 
     let suites = "ssl.cipher.suites=TLS_AES_256_GCM_SHA384,TLS_RSA_WITH_AES_128_CBC_SHA";
     assert_check(

@@ -1,6 +1,7 @@
 //! Checks that kavka can use the node's key stores and logins, and that other nodes accept them.
 
 use std::io::ErrorKind;
+use std::path::Path;
 
 use super::report::{Report, Subject, some_of};
 use super::settings::SettingsInForce;
@@ -17,6 +18,7 @@ pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInF
         some_of(&in_force.hidden),
     ) {
         (Ok(tls), _) => {
+            check_replaced_stores(file, &in_force.config, report);
             for listener in tls.bound_listeners() {
                 for omission in listener.omissions() {
                     let fact = format!("On the listener {}, {omission}.", listener.name);
@@ -26,13 +28,10 @@ pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInF
         }
         (Err(error), Some(hidden)) if security::check(file, true).is_ok() => {
             let fact = format!(
-                "The broker hides the dynamic {hidden}, and without that kavka would not start: {error}"
+                "kavka will know the dynamic {hidden}, but the broker hides that from this check: {error}"
             );
-            report.obstacle(
-                Subject::Tls,
-                fact,
-                "Give the check the hidden values with --override.",
-            );
+            let advice = "Run the check on a copy of the file that has the right values of these keys, and then accept this.";
+            report.obstacle(Subject::Tls, fact, advice);
         }
         (Err(error), _) => {
             let advice =
@@ -43,6 +42,23 @@ pub(super) fn check_stores_and_logins(file: &KafkaConfig, in_force: &SettingsInF
                 advice,
             );
         }
+    }
+}
+
+/// Apache Kafka opens the stores of the file before it knows the dynamic configs.
+fn check_replaced_stores(file: &KafkaConfig, in_force: &KafkaConfig, report: &mut Report) {
+    let is_store = |key: &String| key.ends_with("store.location");
+    let paths = file
+        .file_properties()
+        .iter()
+        .filter(|(key, _)| is_store(key))
+        .map(|(_, path)| path.trim());
+    if in_force.dynamic_broker().keys().any(is_store)
+        && let Some(paths) = some_of(paths.filter(|path| !Path::new(path).exists()))
+    {
+        let fact =
+            format!("The file names {paths}, which is gone. Apache Kafka may need it on the way back.");
+        report.note(Subject::Security, fact);
     }
 }
 
@@ -80,7 +96,9 @@ pub(super) async fn check_peers(config: &KafkaConfig, is_running_broker: bool, r
 }
 
 async fn check_listener(config: &KafkaConfig, name: &str, addresses: Vec<Address>, report: &mut Report) {
-    let Ok(connector) = security::own_connector(config, name, Connector::new("kavka-check", TIMEOUT)) else {
+    // The connection times out before the request does, so that the error names the address.
+    let Ok(connector) = security::own_connector(config, name, Connector::new("kavka-check", TIMEOUT / 2))
+    else {
         return report.unseen(
             Subject::Peers,
             format!("The check has no credentials for the listener {name}."),

@@ -91,6 +91,16 @@ pub(super) fn check_running(
         started_with.remove(replaced.name.as_str());
     }
     check_started_with(file, started_with, report);
+    let hidden_from = |source| {
+        from(source)
+            .filter(|synonym| synonym.value.is_none())
+            .map(|synonym| synonym.name.to_string())
+    };
+    if let Some(keys) = some_of(hidden_from(ConfigSource::StaticBrokerConfig)) {
+        let fact =
+            format!("The broker hides {keys}. If its start command overrides these, put them into the file.");
+        report.unseen(Subject::Overrides, fact);
+    }
     check_defaults(file, values_from(ConfigSource::DefaultConfig), report);
 
     let of_cluster = check_dynamic(
@@ -104,10 +114,9 @@ pub(super) fn check_running(
         let fact = format!("kavka would ignore the dynamic config {left_out}");
         report.obstacle(Subject::Settings, fact, DELETE_DYNAMIC);
     }
-    let hidden = from(ConfigSource::DynamicBrokerConfig).filter(|synonym| synonym.value.is_none());
     SettingsInForce {
         config: effective.config,
-        hidden: hidden.map(|synonym| synonym.name.to_string()).collect(),
+        hidden: hidden_from(ConfigSource::DynamicBrokerConfig).collect(),
     }
 }
 
@@ -161,7 +170,7 @@ fn check_started_with(file: &KafkaConfig, mut values: BTreeMap<String, String>, 
         report.obstacle(
             Subject::Overrides,
             format!("The broker was started with other values than the file has: {settings}."),
-            "If they came from --override, put them into the file, or give kavka and this check the same flags.",
+            "If they came from --override, put them into the file.",
         );
     }
 }
