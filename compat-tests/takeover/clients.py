@@ -1,5 +1,6 @@
 """The load during a takeover: the history checker's librdkafka clients and the Java clients of Load.java."""
 
+import contextlib
 import subprocess
 import time
 from collections.abc import Sequence
@@ -17,7 +18,11 @@ class Clients:
         self._kills: dict[str, int] = {}
         self._history = History(cluster)
         java = jvm.command(JAVA_LOAD, cluster.bootstrap, 3, *group_protocols, flags=cluster.client_jvm_flags)
-        self._java = subprocess.Popen(java, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self._java_log = cluster.directory / "java-clients.log"
+        with self._java_log.open("w") as log:
+            self._java = subprocess.Popen(
+                java, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True
+            )
 
     def wait_for_progress(self) -> None:
         self._history.wait_for_load()
@@ -50,5 +55,7 @@ class Clients:
 
     def _tell_java(self, command: str) -> None:
         assert self._java.stdout
-        print(command, file=self._java.stdin, flush=True)
-        assert self._java.stdout.readline() == "ok\n", f"the Java clients failed at `{command}`"
+        with contextlib.suppress(BrokenPipeError):
+            print(command, file=self._java.stdin, flush=True)
+        is_ok = self._java.stdout.readline() == "ok\n"
+        assert is_ok, f"the Java clients failed at `{command}`: {self._java_log.read_text()}"
