@@ -5,6 +5,7 @@
 //! | `service` | the async entry: finds an id's partition and runs an operation on its shard |
 //! | `shard` | the transactional ids of one partition |
 //! | `transaction_state` | one transactional id: its states and transitions |
+//! | `succession` | lets the former coordinator resign before transactions begin here |
 //! | `marker_sender` | retries the markers of a decided transaction until all are written |
 //! | `marker_writer` | writes a marker here, or sends it to another broker |
 //! | `verifier` | on a partition leader: asks the coordinator whether a producer may write |
@@ -20,6 +21,7 @@ pub mod records;
 mod request_queue;
 pub mod service;
 pub mod shard;
+mod succession;
 pub mod transaction_state;
 pub mod verifier;
 

@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::marker_sender::{EndingTransactions, MarkerSender, MarkerWriter, ShardMarkerSink};
 use super::shard::{Attempt, TransactionOutcome, TransactionShard, TransactionShardConfig};
+use super::succession::Succession;
 use super::transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionVersion};
 use super::{TRANSACTION_STATE_TOPIC, TransactionConfig};
 use crate::coordinator::runtime::driver::AppendConfig;
@@ -39,6 +41,7 @@ pub struct TransactionCoordinatorService {
     producer_ids: Arc<ProducerIdManager>,
     runtime: Arc<CoordinatorRuntime<TransactionShard>>,
     ending: Arc<EndingTransactions>,
+    succession: Mutex<Succession>,
 }
 
 /// Identifies the transaction that a request is about.
@@ -127,6 +130,7 @@ impl TransactionCoordinatorService {
             producer_ids: parts.producer_ids,
             runtime,
             ending,
+            succession: Mutex::default(),
         });
         let interval = Duration::from_millis(service.config.abort_timed_out_interval_ms);
         let weak = Arc::downgrade(&service);
@@ -198,6 +202,14 @@ impl TransactionCoordinatorService {
         client_version: TransactionVersion,
     ) -> Result<(), ErrorCode> {
         let partition = self.checked_partition(&transaction.transactional_id)?;
+        if client_version == TransactionVersion::V2
+            && self
+                .succession
+                .lock()
+                .is_pending(partition, self.clock.monotonic_ms())
+        {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
         let version = self.transaction_version();
         let added = self.runtime.write(partition, move |shard, context| {
             let (id, producer) = (&transaction.transactional_id, transaction.producer);
@@ -315,7 +327,13 @@ impl MetadataPublisher for TransactionCoordinatorService {
         "TransactionCoordinator"
     }
 
-    fn on_metadata_update(&self, delta: &MetadataDelta, _image: &Arc<MetadataImage>) {
+    fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        self.succession.lock().on_metadata_update(
+            self.node_id,
+            delta.previous(),
+            image,
+            self.clock.monotonic_ms(),
+        );
         let changes = delta.topics_delta().local_changes(self.node_id);
         self.runtime.on_local_changes(&changes);
     }

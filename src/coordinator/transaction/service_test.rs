@@ -20,6 +20,7 @@ use crate::log::TransactionCheck;
 use crate::metadata::MetadataProvenance;
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord};
 use crate::replica::disk_gate::POOLED_A_DIR_MAX;
+use crate::replica::test_support::{broker, change};
 use crate::replica::{
     DiskGate, LeaderOffsets, PartitionListener, Pass, ProducerIdAllocator, ProducerIdBlock, ReplicaError,
 };
@@ -35,7 +36,7 @@ impl Clock for TestClock {
         1_000_000 + self.0.load(Ordering::SeqCst)
     }
     fn monotonic_ms(&self) -> i64 {
-        0
+        self.0.load(Ordering::SeqCst)
     }
 }
 
@@ -631,4 +632,30 @@ async fn slow_leader_does_not_delay_the_retries_at_another() {
     );
     release.send(()).unwrap();
     fixture.until(TransactionState::CompleteCommit).await;
+}
+
+#[tokio::test]
+async fn broker_adds_no_partition_while_the_former_coordinator_may_still_answer() {
+    let loading = Err(ErrorCode::CoordinatorLoadInProgress);
+    for (version, running_broker, expected) in [(2, 2, loading), (2, 3, Ok(())), (1, 2, Ok(()))] {
+        let fixture = Fixture::new(version).await;
+        fixture.init().await.unwrap();
+        let mut image = fixture.service.metadata.image();
+        for leader in [2, 1] {
+            let mut delta = MetadataDelta::new(image);
+            delta.replay(&broker(running_broker, 1)).unwrap();
+            delta
+                .replay(&change(Uuid::from_u128(1), Some(leader), None))
+                .unwrap();
+            image = Arc::new(delta.apply(MetadataProvenance::EMPTY));
+            fixture
+                .service
+                .succession
+                .lock()
+                .on_metadata_update(1, delta.previous(), &image, 0);
+        }
+        assert_eq!(fixture.add(producer(0)).await, expected);
+        fixture.clock.0.store(1000, Ordering::SeqCst);
+        assert_eq!(fixture.add(producer(0)).await, Ok(()));
+    }
 }
