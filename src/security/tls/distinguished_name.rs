@@ -2,6 +2,7 @@
 //!
 //! A second decoder would let a name mean one thing to a check and another to an ACL.
 
+use unicode_normalization::UnicodeNormalization;
 use x509_parser::x509::X509Name;
 
 use super::der::{self, DerElement};
@@ -79,7 +80,8 @@ impl NameAttribute<'_> {
     }
 
     fn may_equal(&self, other: &Self) -> bool {
-        let may_fold_alike = |one: &str, other: &str| may_normalize_alike(&fold(one), &fold(other));
+        // NFKD can bring out capitals and blanks, which Java would keep. A second folding is stricter.
+        let may_fold_alike = |one: &str, other: &str| fold(&fold(one)) == fold(&fold(other));
         let [own_bytes, other_bytes] = [self, other].map(|one| String::from_utf8_lossy(one.value.content));
         let mut texts = self.text().zip(other.text()).into_iter();
         self.oid == other.oid
@@ -164,25 +166,11 @@ pub(super) fn may_be_within(name: &X509Name<'_>, base: &X509Name<'_>) -> bool {
         })
 }
 
+/// Folds blanks, case and forms of Unicode, in the order of Java's canonical names.
 fn fold(text: &str) -> String {
     let words = text.trim_matches(|letter: char| letter <= ' ').split(' ');
     let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
-    words.join(" ").to_uppercase().to_lowercase()
-}
-
-/// Java also applies Unicode's NFKD, whose tables kavka lacks. But two texts stay different under it if the
-/// first or the last difference between them is one of letters that NFKD never changes.
-fn may_normalize_alike(one: &str, other: &str) -> bool {
-    let is_fixed = |letter: char| matches!(letter, '\0'..='\x7f' | 'α'..='ω' | 'а'..='и' | 'к'..='я' | '\u{4e00}'..='\u{9fff}');
-    let is_lasting = |difference: Option<(char, char)>| match difference {
-        Some((one, other)) => is_fixed(one) && is_fixed(other),
-        // One text is a part of the other, and NFKD removes nothing.
-        None => true,
-    };
-    let differs = |(one, other): &(char, char)| one != other;
-    let first = one.chars().zip(other.chars()).find(differs);
-    let last = one.chars().rev().zip(other.chars().rev()).find(differs);
-    one == other || !(is_lasting(first) || is_lasting(last))
+    words.join(" ").to_uppercase().to_lowercase().nfkd().collect()
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {

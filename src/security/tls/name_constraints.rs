@@ -7,7 +7,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::{GeneralName, GeneralSubtree, NameConstraints};
 
 use super::distinguished_name::{canonical, common_name, email_addresses, may_be_within};
-use super::host_name::{alternative_names, common_name_for_host};
+use super::host_name::{alternative_names, common_name_for_host, is_for_host};
 
 /// `host` is the host that the certificate is about to be accepted for.
 pub(super) fn allow(
@@ -39,6 +39,11 @@ pub(super) fn allow(
     }
     if (is_dns_name && !has_dns_name) || names_host {
         names.push(GeneralName::DNSName(&common_name));
+    }
+    // A wildcard may lie outside of all excluded names, and still match an excluded host.
+    let is_named = |host: &&str| host.parse::<IpAddr>().is_err() && is_for_host(certificate, host);
+    if let Some(host) = host.filter(is_named) {
+        names.push(GeneralName::DNSName(host.trim_end_matches('.')));
     }
     if alternatives.is_empty() {
         names.extend(emails.iter().map(|email| GeneralName::RFC822Name(email)));

@@ -107,3 +107,30 @@ fn alternative_name_texts(certificate: &X509Certificate<'_>) -> Vec<String> {
         .map(|(name_type, text)| format!("[{name_type}, {text}]"))
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{DnType, DnValue};
+
+    use super::*;
+    use crate::security::tls::certificates_test::issue;
+
+    #[test]
+    fn renewal_may_change_the_type_of_string_but_not_the_name() {
+        let rules = ReplacementRules {
+            allows_dn_changes: false,
+            allows_san_changes: false,
+        };
+        let old = issue("node", None, |_| {});
+        let is_accepted = |name: &str| {
+            let value = DnValue::TeletexString(name.try_into().unwrap());
+            let new = issue("", None, |params| {
+                params.distinguished_name.push(DnType::CommonName, value)
+            });
+            let [old, new] =
+                [&old, &new].map(|one| ("key", der::certificate(one.certificate.der()).unwrap()));
+            rules.check_entries(&[old], &[new]).is_ok()
+        };
+        assert!(is_accepted("Node") && !is_accepted("other"));
+    }
+}

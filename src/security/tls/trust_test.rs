@@ -161,6 +161,43 @@ fn excluded_name_cannot_be_written_in_another_way() {
 }
 
 #[test]
+fn excluded_name_of_any_script_excludes_only_itself() {
+    let root = issue("root", None, as_authority);
+    for (excluded, decomposed, other) in [
+        ("가", "\u{1100}\u{1161}", "나"),
+        ("ガ", "\u{ff76}\u{ff9e}", "サ"),
+        ("لا", "\u{fefb}", "من"),
+    ] {
+        let mut base = rcgen::DistinguishedName::new();
+        base.push(DnType::CommonName, excluded);
+        let middle = constrained(&root, vec![], vec![GeneralSubtree::DirectoryName(base)]);
+        let verdict = |name: &str| fault(&root, &[&named(name.into(), &middle), &middle]);
+        assert_eq!(verdict(decomposed), Some(Constrained), "{excluded}");
+        assert_eq!(verdict(other), None, "{excluded}");
+    }
+}
+
+#[test]
+fn wildcard_does_not_stand_for_an_excluded_host() {
+    let root = issue("root", None, as_authority);
+    let middle = constrained(
+        &root,
+        vec![],
+        vec![GeneralSubtree::DnsName("secret.a.test".into())],
+    );
+    let by_common_name = issue("*.a.test", Some(&middle), |_| {});
+    let by_alternative = issue("two words", Some(&middle), |params| {
+        params.subject_alt_names = vec![rcgen::SanType::DnsName("*.a.test".try_into().unwrap())];
+    });
+    for leaf in [&by_common_name, &by_alternative] {
+        let verdict = |host| fault_with(&root, &[leaf, &middle], Some(host), &[]);
+        assert_eq!(verdict("x.a.test"), None);
+        assert_eq!(verdict("secret.a.test"), Some(Constrained));
+        assert_eq!(verdict("Secret.a.test."), Some(Constrained));
+    }
+}
+
+#[test]
 fn names_are_the_same_if_java_folds_them_alike() {
     let root = issue("root", None, as_authority);
     let folded = |value| canonical(parse(named(value, &root).certificate.der()).unwrap().subject());
@@ -170,6 +207,7 @@ fn names_are_the_same_if_java_folds_them_alike() {
         .collect();
     assert_eq!(alike, [true, true, false, false, false, false]);
     assert_ne!(folded("a\tb".into()), folded("a b".into()));
+    assert_eq!(folded("\u{ff34}Ä".into()), folded("ta\u{308}".into()));
 }
 
 #[test]
