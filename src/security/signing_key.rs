@@ -6,7 +6,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::SigningKey;
 
 /// Some generators make an RSA key of 2047 bits when asked for 2048. aws-lc-rs refuses to sign with such a
-/// key, so ring does that, and nothing else.
+/// key, so ring gets the keys that aws-lc-rs refuses.
 pub(crate) fn load(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
     #[allow(deprecated)]
     let by_ring = || rustls::crypto::ring::sign::any_supported_type(key).ok();

@@ -8,8 +8,7 @@ use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{
     self as aws, RsaParameters, RsaPssSaltLength, RsaSignaturePadding, VerificationAlgorithm,
 };
-use rsa::traits::PublicKeyParts;
-use rsa::{BoxedUint, Pss};
+use rsa::{BoxedUint, Pkcs1v15Sign, Pss};
 use x509_parser::certificate::X509Certificate;
 
 use super::der::{self, DerElement};
@@ -328,23 +327,10 @@ fn verify_short_pss(key: &[u8], pss: PssParameters, message: &[u8], signature: &
     verified.ok()
 }
 
-/// Compares the signed block with the only right one (RFC 8017, 8.2.2), so nothing in it is parsed.
 fn verify_short_sha384(key: &[u8], message: &[u8], signature: &[u8]) -> Option<()> {
-    const DIGEST_INFO: &[u8] =
-        b"\0\x30\x41\x30\x0d\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02\x02\x05\0\x04\x30";
-    let key = short_key(key).filter(|key| key.size() == signature.len())?;
-    let modulus = key.n().as_ref();
-    let number = |bytes: &[u8]| BoxedUint::from_be_slice(bytes, modulus.bits_precision()).ok();
     let hash = digest::digest(&digest::SHA384, message);
-    let padding = vec![
-        0xff;
-        signature
-            .len()
-            .checked_sub(2 + DIGEST_INFO.len() + hash.as_ref().len())?
-    ];
-    let expected = number(&[&[0, 1], &padding[..], DIGEST_INFO, hash.as_ref()].concat())?;
-    let signature = number(signature).filter(|signature| signature < modulus)?;
-    (signature.pow_mod(key.e(), key.n_params().modulus()) == expected).then_some(())
+    let padding = Pkcs1v15Sign::new::<sha2::Sha384>();
+    short_key(key)?.verify(padding, hash.as_ref(), signature).ok()
 }
 
 #[cfg(test)]
