@@ -153,6 +153,9 @@ fn records_come_back_as_they_were_produced() {
             assert!(records[16..] == batch[16..], "{size}");
         }
         assert!(!node.output().contains("does not act on") && !node.output().contains("handshake"));
+        if protocol == "TLSv1.2" {
+            wait_for_line(&node, "so it is User:ANONYMOUS");
+        }
     }
 }
 

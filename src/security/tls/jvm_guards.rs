@@ -11,6 +11,7 @@ use rustls::pki_types::UnixTime;
 use super::disabled_algorithms::{AlgorithmUsage, AlgorithmUse, DisabledAlgorithms, java_list};
 use super::key_exchange::{self, ExchangeGroup};
 use super::scheme::{SCHEMES, Scheme};
+use super::session::TLS13_KEY_BYTES_MAX;
 use super::signature::{HashFunction, SignatureMethod};
 use super::trust::PeerRole;
 use crate::config::ConfigError;
@@ -20,6 +21,8 @@ use crate::config::jvm_options::{system_property, variable_of};
 /// The defaults of `jdk.tls.maxCertificateChainLength` and `jdk.tls.maxHandshakeMessageSize`.
 const CHAIN_LENGTH_MAX: usize = 10;
 const HANDSHAKE_MESSAGE_BYTES_MAX: usize = 32 * 1024;
+const KEY_LIMITS: &str = "jdk.tls.keyLimits";
+const DISTRUST_POLICIES: &str = "jdk.security.caDistrustPolicies";
 
 /// Like Java, kavka reads the properties once.
 static OF_PROCESS: LazyLock<Result<Arc<JvmGuards>, ConfigError>> = LazyLock::new(|| {
@@ -220,6 +223,8 @@ pub(super) struct JvmGuards {
     pub https_protocols: Option<SystemProperty>,
     pub https_suites: Option<SystemProperty>,
     pub requires_extended_master_secret: bool,
+    /// Names the guard that neither holds nor stops the start.
+    pub warning: Option<String>,
 }
 
 impl JvmGuards {
@@ -246,8 +251,17 @@ impl JvmGuards {
         {
             return Err(size.refused("kavka would accept larger messages"));
         }
+        check_key_limits(&security(KEY_LIMITS)?.unwrap_or_default())?;
         let disabled = DisabledAlgorithms::new(security)?;
+        // Every copy of the JDK's own file has this line, and it never concerns a client of this node.
+        let distrusted = security(DISTRUST_POLICIES)?.filter(|text| java_list(text).next().is_some());
         Ok(Self {
+            warning: distrusted.map(|_| {
+                format!(
+                    "{DISTRUST_POLICIES} has no effect; to distrust a public authority, remove it from the \
+                     trust store or from the system's authorities"
+                )
+            }),
             groups: groups(property("jdk.tls.namedGroups"), &disabled, now_seconds)?,
             server: SideGuards::new("server", system, &disabled)?,
             client: SideGuards::new("client", system, &disabled)?,
@@ -265,6 +279,24 @@ impl JvmGuards {
             PeerRole::Client => &self.server,
             PeerRole::Server => &self.client,
         }
+    }
+}
+
+/// An entry such as `AES/GCM/NoPadding KeyUpdate 2^37` limits the bytes that one key of TLS 1.3 protects.
+fn check_key_limits(text: &str) -> Result<(), ConfigError> {
+    let bytes = |entry: &str| {
+        let size = entry.split_whitespace().nth(2)?;
+        match size.strip_prefix("2^") {
+            Some(exponent) => Some(2_u64.saturating_pow(exponent.parse().ok()?)),
+            None => size.parse().ok(),
+        }
+    };
+    match java_list(text).find(|entry| bytes(entry).is_none_or(|bytes| bytes < TLS13_KEY_BYTES_MAX)) {
+        None => Ok(()),
+        Some(entry) => Err(ConfigError::rule(format!(
+            "kavka cannot honour the entry {entry:?} of {KEY_LIMITS}: it replaces a key after 2^{} bytes",
+            TLS13_KEY_BYTES_MAX.ilog2()
+        ))),
     }
 }
 

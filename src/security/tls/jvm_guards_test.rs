@@ -60,7 +60,13 @@ fn lines_of_the_jdk_forbid_nothing_that_kavka_uses() {
              3DES_EDE_CBC, anon, NULL, ECDH, TLS_RSA_*, rsa_pkcs1_sha1 usage HandshakeSignature",
         ),
         ("jdk.disabled.namedCurves", "secp112r1, X9.62 c2tnb191v1"),
+        (
+            KEY_LIMITS,
+            "AES/GCM/NoPadding KeyUpdate 2^37, ChaCha20-Poly1305 KeyUpdate 2^37",
+        ),
+        (DISTRUST_POLICIES, "SYMANTEC_TLS,ENTRUST_TLS"),
     ];
+    assert!(options(&[], &properties).unwrap().warnings[0].contains(DISTRUST_POLICIES));
     assert_eq!(suite_counts(&options(&[], &properties).unwrap()), [9, 9]);
     let guards = guards(&properties).unwrap();
     assert_eq!(guards.groups.len(), key_exchange::groups().len());
@@ -194,12 +200,15 @@ fn guard_that_cannot_hold_stops_the_start_with_its_name() {
         (TLS, "include other.property"),
         (CERT_PATH, "RSA keySize<3072"),
         (CERT_PATH, "SHA1 denyAfter 2019-13-01"),
+        (KEY_LIMITS, "AES/GCM/NoPadding KeyUpdate 2^30"),
+        (KEY_LIMITS, "AES/GCM/NoPadding KeyUpdate 1000000"),
+        (KEY_LIMITS, "AES/GCM/NoPadding 2^40"),
     ] {
         let message = options(&[], &[(name, value)]).unwrap_err().to_string();
         assert!(message.contains(name) && message.contains(value), "{message}");
         assert_eq!(
             message.contains("EXTRA_ARGS"),
-            ![TLS, CERT_PATH].contains(&name),
+            ![TLS, CERT_PATH, KEY_LIMITS].contains(&name),
             "{message}"
         );
     }

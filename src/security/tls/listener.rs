@@ -2,7 +2,9 @@
 //!
 //! New stores apply to new connections. Stores that fail a check never replace those in force.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,6 +25,8 @@ use crate::security::{Principal, Socket};
 
 /// Files that were refused are tried again after this many looks, because a certificate may become valid.
 const LOOKS_BETWEEN_RETRIES: u64 = 60;
+/// The log names at most this many hosts whose clients may be anonymous against their will.
+const ANONYMOUS_HOSTS_MAX: usize = 1_000;
 
 /// Makes TLS connections to other nodes.
 pub struct TlsClient {
@@ -84,8 +88,10 @@ pub struct ListenerTls {
     pub authenticated: AtomicU64,
     pub refused: AtomicU64,
     has_sasl: bool,
-    /// Certificates are optional, and the log has not yet said which ones TLS 1.2 cannot ask for.
-    owes_tls12_warning: AtomicBool,
+    /// A client without a certificate gets in, and no login follows.
+    requests_certificates: AtomicBool,
+    /// The log has said of these hosts that a client showed no certificate in TLS 1.2.
+    anonymous_hosts: Mutex<BTreeSet<IpAddr>>,
     pub(super) is_bound: bool,
     is_inter_broker: bool,
     /// This node connects to the listener of this name on other nodes.
@@ -121,7 +127,8 @@ impl ListenerTls {
             authenticated: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             has_sasl,
-            owes_tls12_warning: AtomicBool::new(false),
+            requests_certificates: AtomicBool::new(false),
+            anonymous_hosts: Mutex::default(),
             is_bound: config
                 .listeners
                 .iter()
@@ -189,15 +196,9 @@ impl ListenerTls {
         let (session, certificate) = handshake::accept(socket.tcp(), self.server.load_full()).await?;
         if certificate.is_none()
             && !session.is_tls13()
-            && self.owes_tls12_warning.swap(false, Ordering::Relaxed)
+            && let Ok(peer) = socket.tcp().peer_addr()
         {
-            tracing::warn!(
-                listener = self.name,
-                peer = socket.tcp().peer_addr().ok().map(tracing::field::display),
-                "a client with TLSv1.2 showed no certificate, so it is User:ANONYMOUS. In that protocol kavka \
-                 cannot ask for a key of RSASSA-PSS or DSA; a client that has one needs TLSv1.3 or another \
-                 key. Further such clients are not logged"
-            );
+            self.warn_of_anonymous(peer.ip());
         }
         socket.start_session(session);
         let Some(certificate) = certificate.filter(|_| !self.has_sasl) else {
@@ -208,6 +209,24 @@ impl ListenerTls {
             .map(&subject)
             .map(Principal::user)
             .ok_or(HandshakeError::NoPrincipal(subject))
+    }
+
+    /// A client keeps a certificate to itself if the server has not asked for its kind of key. Only in
+    /// TLS 1.2 does Java ask for kinds that kavka cannot.
+    fn warn_of_anonymous(&self, host: IpAddr) {
+        let is_new = || {
+            let mut hosts = self.anonymous_hosts.lock();
+            hosts.len() < ANONYMOUS_HOSTS_MAX && hosts.insert(host)
+        };
+        if self.requests_certificates.load(Ordering::Relaxed) && is_new() {
+            tracing::warn!(
+                listener = self.name,
+                %host,
+                "a client with TLSv1.2 showed no certificate, so it is User:ANONYMOUS. In that protocol kavka \
+                 cannot ask for a key of RSASSA-PSS or DSA; a client that has one needs TLSv1.3 or another \
+                 key. Further such clients of this host are not logged"
+            );
+        }
     }
 
     /// Checks that the stores that `config` names could replace those in force.
@@ -297,7 +316,7 @@ impl ListenerTls {
         self.server.store(options.server_config(stores)?);
         self.client.config.store(options.client_config(stores)?);
         let is_optional = options.client_auth == ClientAuth::Requested && !self.has_sasl;
-        self.owes_tls12_warning.store(is_optional, Ordering::Relaxed);
+        self.requests_certificates.store(is_optional, Ordering::Relaxed);
         Ok(())
     }
 

@@ -72,7 +72,7 @@ impl TlsOptions {
         has_sasl: bool,
         guards: Arc<JvmGuards>,
     ) -> Result<Self, ConfigError> {
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(guards.warning.clone());
         let mut client_auth = match &*settings.get::<String>(CLIENT_AUTH)?.to_lowercase() {
             "none" => ClientAuth::None,
             "requested" => ClientAuth::Requested,
