@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::definition::{ConfigDefinition, ConfigKey, ConfigType, UpdateMode};
 use super::java_order::sort_as_java_hash_map;
+use super::listener_changes::{LISTENERS, PROTOCOL_MAP};
 use super::listeners::LISTENER_LIMITS;
 use super::value::{self, ConfigValue};
 use super::{ConfigError, KafkaConfig, ListenerSettings, listener_changes, providers, support};
@@ -88,7 +89,14 @@ pub fn validate_change(
             "Cannot update these configs at default cluster level, broker id must be specified",
         )?;
     }
-    support::refuse_unsupported_in(proposed, current.file_properties())?;
+    // What Apache Kafka has stored before a takeover must not stand in the way of other changes.
+    let stored = match for_one_broker {
+        true => current.dynamic_broker(),
+        false => current.dynamic_default(),
+    };
+    let mut new = proposed.clone();
+    new.retain(|name, text| stored.get(name) != Some(text));
+    support::refuse_unsupported_in(&new, current.file_properties())?;
     providers::refuse_declaration_in(proposed)?;
     check_connection_overrides(proposed)?;
     if proposed.get("log.cleaner.threads").map(String::as_str) == Some("0") {
@@ -308,6 +316,9 @@ fn key_by_key(
     own: BTreeMap<String, String>,
     left_out: &mut Vec<LeftOut>,
 ) -> KafkaConfig {
+    let protocol_map = own
+        .get_key_value(PROTOCOL_MAP)
+        .map(|(key, text)| (key.clone(), text.clone()));
     let of_cluster = default.into_iter().map(|(name, text)| (false, name, text));
     let of_broker = own.into_iter().map(|(name, text)| (true, name, text));
     let mut remaining: Vec<(bool, String, String)> = of_cluster.chain(of_broker).collect();
@@ -323,7 +334,13 @@ fn key_by_key(
                 false => &mut default,
             };
             level.insert(name.clone(), text.clone());
-            match file.with_dynamic(&default, &own) {
+            let mut tried = file.with_dynamic(&default, &own);
+            // The list of listeners and the map of their protocols may each need the other.
+            if tried.is_err() && name == LISTENERS {
+                own.extend(protocol_map.clone());
+                tried = file.with_dynamic(&default, &own).or(tried);
+            }
+            match tried {
                 Ok(fitting) => config = fitting,
                 Err(error) => {
                     refused.push(LeftOut::refused(name, *for_one_broker, &error));
@@ -346,7 +363,7 @@ pub fn waiting_for_restart(file: &KafkaConfig, now: &KafkaConfig) -> Vec<&'stati
         .iter()
         .filter(|endpoint| listener_changes::is_fixed(file, &endpoint.listener_name));
     if fixed.any(|endpoint| !now.listeners.contains(endpoint)) {
-        vec![listener_changes::LISTENERS]
+        vec![LISTENERS]
     } else if now.advertised_broker_listeners.len() > file.advertised_broker_listeners.len() {
         // Without that key, it follows `listeners`.
         vec!["advertised.listeners"]

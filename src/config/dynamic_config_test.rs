@@ -342,3 +342,19 @@ fn cordon_names_log_directories_as_they_are_written_or_all_of_them() {
         );
     }
 }
+
+#[test]
+fn stored_metric_reporter_does_not_block_other_changes() {
+    let pair = |key: &str, text: &str| (key.to_owned(), text.to_owned());
+    let (file, reporter) = (
+        KafkaConfig::development_with(&[]).unwrap(),
+        pair("metric.reporters", "a.B"),
+    );
+    let current = file
+        .with_dynamic(&BTreeMap::new(), &[reporter.clone()].into())
+        .unwrap();
+    let proposed = [reporter, pair("log.retention.ms", "1000")].into();
+    assert!(validate_change(&current, &proposed, true).is_ok());
+    assert!(validate_change(&current, &proposed, false).is_err());
+    assert!(validate_change(&file, &proposed, true).is_err());
+}

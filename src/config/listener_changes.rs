@@ -9,7 +9,7 @@ use super::dynamic_config::{CLUSTER_LEVEL_LISTENER_CONFIGS, DYNAMIC_SECURITY_CON
 use super::{ConfigError, Endpoint, KafkaConfig, listeners, support, value};
 
 pub(super) const LISTENERS: &str = "listeners";
-const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
 pub(crate) fn is_fixed(file: &KafkaConfig, name: &str) -> bool {
     file.controller_listener_names.iter().any(|known| known == name)
@@ -139,7 +139,8 @@ pub(crate) fn check_protection(
             return not_in_force(LISTENERS);
         }
     }
-    if is_of_file {
+    // With a stored list, a name of the file may have been removed and added again with stored guards.
+    if is_of_file && !stored.contains_key(LISTENERS) {
         return Ok(());
     }
     let prefix = prefix_of(name);

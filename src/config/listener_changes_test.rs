@@ -121,3 +121,32 @@ fn listener_stays_closed_while_a_stored_guard_of_it_is_not_in_force() {
         assert_eq!(check("NEW", &entries), expected, "{guard:?}");
     }
 }
+
+#[test]
+fn listener_of_the_file_that_was_added_again_needs_its_stored_guards() {
+    let (file, all) = (file(), format!("{FIXED},OLD://h:3"));
+    let is_opened = |entries: &[(&str, &str)]| {
+        let stored = settings(entries);
+        let now = effective(&file, &BTreeMap::new(), &stored).config;
+        check_protection(&file, &now, &stored, find(&now.listeners, "OLD").unwrap()).is_ok()
+    };
+    let guard = ("listener.name.old.principal.builder.class", "a.B");
+    assert!(is_opened(&[guard]) && is_opened(&[(LISTENERS, &all)]));
+    assert!(!is_opened(&[(LISTENERS, &all), guard]));
+}
+
+#[test]
+fn unrelated_bad_key_does_not_drop_listeners_and_their_protocols() {
+    let stored = settings(&[
+        (LISTENERS, &format!("{FIXED},X://h:4")),
+        (
+            PROTOCOL_MAP,
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,X:PLAINTEXT",
+        ),
+        ("max.connections.per.ip", "0"),
+    ]);
+    let now = effective(&file(), &BTreeMap::new(), &stored);
+    let left_out: Vec<_> = now.left_out.iter().map(|left_out| &*left_out.key).collect();
+    assert_eq!(left_out, ["max.connections.per.ip"]);
+    assert!(find(&now.config.listeners, "X").is_some());
+}

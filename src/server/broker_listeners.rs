@@ -94,7 +94,7 @@ impl BrokerListeners {
                     )
                     .is_ok());
             if !is_wanted {
-                tracing::info!("the stored configs replace the file's listener {endpoint}");
+                tracing::warn!("the stored configs replace the file's listener {endpoint}");
                 self.forget(name);
             }
             is_wanted
@@ -135,7 +135,14 @@ impl BrokerListeners {
                 .and_then(|()| self.open(&served, config, endpoint, is_start));
             match opened {
                 Ok(()) => {
-                    tracing::info!("the listener {endpoint} is open");
+                    // Older versions ignored a stored list, so the operator may have forgotten it.
+                    match is_start {
+                        true => tracing::warn!(
+                            "the listener {endpoint} is open, because a stored `listeners` overrides the \
+                             file's; delete it with kafka-configs.sh if you do not want that"
+                        ),
+                        false => tracing::info!("the listener {endpoint} is open"),
+                    }
                     open.push(endpoint.clone());
                 }
                 Err(error) => {

@@ -69,6 +69,10 @@ fn added_listener_opens_and_removed_one_closes_also_after_a_restart() {
     assert!(is_closed(&old) && is_served(&mut Client::connect(address(&new))));
     restart(&mut node);
     assert!(is_closed(&old) && is_served(&mut Client::connect(address(&new))));
+    assert!(
+        node.output()
+            .contains("a stored `listeners` overrides the file's")
+    );
     assert_check(&node, &format!("--bootstrap-server {}", node.address()), 0, &[]);
     // One change can hand a port to another listener.
     store(
