@@ -282,6 +282,7 @@ impl LogManager {
             return Ok(log);
         }
         let preferred = self.preferred_dirs.lock().remove(topic_partition);
+        let preferred = preferred.filter(|dir| !self.is_cordoned(dir));
         let dir = match preferred.as_deref().or(log_dir) {
             None => self.next_dir()?,
             Some(wanted) => {

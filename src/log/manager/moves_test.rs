@@ -432,6 +432,17 @@ fn new_log_is_made_where_it_was_wished_for() {
 }
 
 #[test]
+fn directory_that_was_cordoned_after_it_was_asked_for_gets_no_log() {
+    let disk = Arc::new(SimDisk::new());
+    let manager = open(&disk);
+    load(&manager);
+    manager.set_preferred_log_dir(&tp(), Path::new("/b"));
+    manager.set_cordoned_log_dirs(vec!["/b".into()]);
+    let log = manager.get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default());
+    assert_eq!(*log.unwrap().parent_dir(), *Path::new("/a"));
+}
+
+#[test]
 fn flush_of_a_log_whose_folder_is_being_renamed_leaves_the_directory_online() {
     let (disk, manager, current, _future) = copied();
     current.mark_closed();
