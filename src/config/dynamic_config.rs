@@ -89,13 +89,13 @@ pub fn validate_change(
             "Cannot update these configs at default cluster level, broker id must be specified",
         )?;
     }
-    // What Apache Kafka has stored before a takeover must not stand in the way of other changes.
+    // A metric reporter that Apache Kafka has stored guards nothing, so it need not block other changes.
     let stored = match for_one_broker {
         true => current.dynamic_broker(),
         false => current.dynamic_default(),
     };
     let mut new = proposed.clone();
-    new.retain(|name, text| stored.get(name) != Some(text));
+    new.retain(|name, text| stored.get(name) != Some(text) || support::waiver_of(name).is_none());
     support::refuse_unsupported_in(&new, current.file_properties())?;
     providers::refuse_declaration_in(proposed)?;
     check_connection_overrides(proposed)?;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::dynamic_config::{CLUSTER_LEVEL_LISTENER_CONFIGS, DYNAMIC_SECURITY_CONFIGS};
 use super::{ConfigError, Endpoint, KafkaConfig, listeners, support, value};
 
-pub(super) const LISTENERS: &str = "listeners";
+pub(crate) const LISTENERS: &str = "listeners";
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
 pub(crate) fn is_fixed(file: &KafkaConfig, name: &str) -> bool {

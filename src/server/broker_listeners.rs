@@ -82,22 +82,25 @@ impl BrokerListeners {
     }
 
     fn retain_wanted(&self, state: &ListenerSet, bound: &mut Vec<BoundListener>) {
+        let ListenerSet { config, stored, .. } = state;
         bound.retain(|bound| {
             let (endpoint, name) = (bound.endpoint(), &bound.endpoint().listener_name);
-            let is_wanted = listener_changes::is_fixed(&self.file, name)
-                || (state.config.listeners.contains(endpoint)
-                    && listener_changes::check_protection(
-                        &self.file,
-                        &state.config,
-                        &state.stored,
-                        endpoint,
-                    )
-                    .is_ok());
+            if listener_changes::is_fixed(&self.file, name) {
+                return true;
+            }
+            let is_wanted = config.listeners.contains(endpoint)
+                && listener_changes::check_protection(&self.file, config, stored, endpoint).is_ok();
             if !is_wanted {
                 tracing::warn!("the stored configs replace the file's listener {endpoint}");
+            }
+            // It may have been removed and added again. Opened anew, it has all its stored TLS settings.
+            let is_opened_anew =
+                endpoint.security_protocol.uses_tls() && stored.contains_key(listener_changes::LISTENERS);
+            let is_kept = is_wanted && !is_opened_anew;
+            if !is_kept {
                 self.forget(name);
             }
-            is_wanted
+            is_kept
         });
     }
 
@@ -136,7 +139,7 @@ impl BrokerListeners {
             match opened {
                 Ok(()) => {
                     // Older versions ignored a stored list, so the operator may have forgotten it.
-                    match is_start {
+                    match is_start && !self.file.listeners.contains(endpoint) {
                         true => tracing::warn!(
                             "the listener {endpoint} is open, because a stored `listeners` overrides the \
                              file's; delete it with kafka-configs.sh if you do not want that"

@@ -136,6 +136,45 @@ fn added_listener_has_its_stored_certificate_and_users_and_is_counted() {
 }
 
 #[test]
+fn listener_of_the_file_that_was_added_again_does_not_fall_back_to_the_files_tls() {
+    let port = Port::free();
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let key_store = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &key_store,
+        identity.signing_key.serialize_pem() + &identity.cert.pem(),
+    )
+    .unwrap();
+    let map = map_with("OLD:SSL");
+    let settings = [
+        (MAP, &*map),
+        ("ssl.keystore.type", "PEM"),
+        ("ssl.keystore.location", key_store.path().to_str().unwrap()),
+    ];
+    let mut node = Node::new(Vec::new(), &settings);
+    let listeners = listeners_with(&node, "OLD", &port);
+    node.configure(&[("listeners", &listeners)]);
+    node.start_again();
+    store(node.controller_address(), &[("listeners", &listeners)]);
+    restart(&mut node);
+    assert!(!is_closed(&port) && !node.output().contains("overrides the file's"));
+    for (key, unusable, usable) in [
+        ("listener.name.old.ssl.enabled.protocols", "TLSv1.1", "TLSv1.3"),
+        (
+            "listener.name.old.ssl.principal.mapping.rules",
+            "no rule",
+            "DEFAULT",
+        ),
+    ] {
+        store(node.controller_address(), &[(key, unusable)]);
+        restart(&mut node);
+        assert!(is_closed(&port), "{key}");
+        store(node.controller_address(), &[(key, usable)]);
+        wait_until("the listener is open", || !is_closed(&port));
+    }
+}
+
+#[test]
 fn added_listener_has_its_limit_of_connections() {
     let (node, port) = (Node::start(&[(MAP, &map_with("NEW:PLAINTEXT"))]), Port::free());
     let listeners = listeners_with(&node, "NEW", &port);

@@ -15,6 +15,14 @@ pub(super) fn allow(
     certificate: &X509Certificate<'_>,
     host: Option<&str>,
 ) -> bool {
+    // A wildcard may lie outside of all excluded names, and still match an excluded host.
+    let is_named = |host: &&str| host.parse::<IpAddr>().is_err() && is_for_host(certificate, host);
+    if let Some(host) = host.filter(is_named) {
+        let host = GeneralName::DNSName(host.trim_end_matches('.'));
+        if compare(&host, constraints.excluded_subtrees.as_deref(), is_within).contains(&Some(true)) {
+            return false;
+        }
+    }
     let (subject, alternatives) = (certificate.subject(), alternative_names(certificate));
     let common_name = common_name(subject).unwrap_or_default();
     let address = address_literal(&common_name);
@@ -39,11 +47,6 @@ pub(super) fn allow(
     }
     if (is_dns_name && !has_dns_name) || names_host {
         names.push(GeneralName::DNSName(&common_name));
-    }
-    // A wildcard may lie outside of all excluded names, and still match an excluded host.
-    let is_named = |host: &&str| host.parse::<IpAddr>().is_err() && is_for_host(certificate, host);
-    if let Some(host) = host.filter(is_named) {
-        names.push(GeneralName::DNSName(host.trim_end_matches('.')));
     }
     if alternatives.is_empty() {
         names.extend(emails.iter().map(|email| GeneralName::RFC822Name(email)));
