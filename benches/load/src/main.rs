@@ -5,19 +5,19 @@
 //! broker it measures, and so that it cannot inherit a mistake of kavka's own encoder. Every command prints
 //! one line of JSON.
 //!
-//!     kavka-load run       --address A --topic T ...   produce, fetch, both; closed loop or a fixed rate
-//! --find-leaders true         each client connects to every leader of the topic kavka-load create
-//! --address A --topic T --topics 10 --partitions 100 kavka-load first     --address A --topic T       retry
-//! until a record is acknowledged; prints the monotonic time kavka-load seek      --address A --topic T
-//! fetch single batches at random offsets of partition 0 kavka-load keyed     --address A --topic T --bytes B
-//! --keys K   records for a compacted topic kavka-load digest    --directory D               of the records
-//! in a partition's folder kavka-load connect   --address A --connections N hold idle connections until stdin
-//! ends kavka-load join      --address A --group G --topic T --members 500 --protocol classic|consumer
-//! kavka-load commits   --address A --topic T       commits of many groups, for some seconds kavka-load fill
-//! --address A --topic T       a million commits kavka-load fetched   --address A --topic T --group G   retry
-//! until a committed offset is answered kavka-load transactions --address A --topic T --producers N
-//! transactions in a closed loop, for some seconds kavka-load bare      --address A --directory D   the
-//! limit: socket to file, file to socket by sendfile, no more
+//! | command | what it does |
+//! | --- | --- |
+//! | `run` | produces, fetches or both, in a closed loop or at a fixed rate |
+//! | `create` | creates topics, and waits until they are served |
+//! | `first` | retries until a record is acknowledged, and prints the monotonic time |
+//! | `seek` | fetches single batches at random offsets of partition 0 |
+//! | `keyed`, `digest` | write records for a compacted topic, and digest those in a partition's folder |
+//! | `connect` | holds idle connections until stdin ends |
+//! | `join` | joins a group with many members |
+//! | `commits`, `fill` | commit offsets for some seconds, or a million of them |
+//! | `fetched` | retries until a committed offset is answered |
+//! | `transactions` | runs transactions in a closed loop |
+//! | `bare` | is the limit: it moves bytes from a socket to a file, and back by sendfile |
 
 mod admin;
 mod bare;

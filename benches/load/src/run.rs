@@ -37,6 +37,8 @@ pub struct Plan {
     pub fetch: wire::FetchLimits,
     /// Consumers read from the first offset and begin again at the end; else they follow the tail.
     pub from_earliest: bool,
+    /// Consumers that follow the tail use fetch sessions, as Kafka's clients do.
+    pub has_sessions: bool,
     pub tls: Option<TlsListener>,
 }
 
@@ -317,6 +319,7 @@ pub fn run(mut arguments: Arguments) -> Result<()> {
             partition_max_bytes: arguments.get("partition-max-bytes", 1 << 20)?,
         },
         from_earliest: producers == 0,
+        has_sessions: arguments.get("sessions", false)? && producers > 0,
         tls: TlsListener::from_arguments(&mut arguments)?,
     };
     arguments.finish()?;
@@ -370,6 +373,8 @@ pub fn run(mut arguments: Arguments) -> Result<()> {
         epoll,
         consumer_bytes: bytes / consumers.max(1) as u64,
     };
+    // The caller can leave out the cost of connecting, which grows with the partitions.
+    println!("ready");
     let start = now_ns();
     engine.run(timeout * 1_000_000_000)?;
     let seconds = (now_ns() - start) as f64 / 1e9;

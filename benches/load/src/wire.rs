@@ -112,8 +112,30 @@ pub struct FetchLimits {
     pub partition_max_bytes: i32,
 }
 
+/// The id of a fetch session, and the epoch of its next request.
+#[derive(Clone, Copy)]
+pub struct FetchSession {
+    pub id: i32,
+    pub epoch: i32,
+}
+
+impl FetchSession {
+    pub const NONE: Self = Self { id: 0, epoch: -1 };
+    pub const NEW: Self = Self { id: 0, epoch: 0 };
+}
+
 /// A Fetch of every given partition, outside of any session.
 pub fn fetch(topic: &str, partitions: &[(i32, i64)], limits: &FetchLimits) -> Vec<u8> {
+    fetch_in(FetchSession::NONE, topic, partitions, limits)
+}
+
+/// Within a session, `partitions` are only those whose offset has changed.
+pub fn fetch_in(
+    session: FetchSession,
+    topic: &str,
+    partitions: &[(i32, i64)],
+    limits: &FetchLimits,
+) -> Vec<u8> {
     let mut request = Request::new(FETCH, 11);
     request
         .i32(-1) // a consumer
@@ -121,8 +143,8 @@ pub fn fetch(topic: &str, partitions: &[(i32, i64)], limits: &FetchLimits) -> Ve
         .i32(limits.min_bytes)
         .i32(limits.max_bytes)
         .i8(0) // read uncommitted
-        .i32(0)
-        .i32(-1) // no session
+        .i32(session.id)
+        .i32(session.epoch)
         .i32(1)
         .string(topic.as_bytes())
         .i32(partitions.len() as i32);
@@ -155,9 +177,12 @@ pub fn produce_error_at(topic: &str) -> usize {
     4 + 4 + 2 + topic.len() + 4 + 4
 }
 
+/// The size of a Fetch answer without any topic, which a session gets if there is no news.
+const EMPTY_FETCH_ANSWER: usize = 4 + 4 + 2 + 4 + 4;
+
 /// Bytes before a Fetch answer's first partition (frame without its length).
 pub fn fetch_answer_head(topic: &str) -> usize {
-    4 + 4 + 2 + 4 + 4 + 2 + topic.len() + 4
+    EMPTY_FETCH_ANSWER + 2 + topic.len() + 4
 }
 
 /// One request and its answer on a blocking socket.

@@ -9,7 +9,7 @@ use super::{Link, Plan, Timings};
 use crate::batch::BATCH_HEADER;
 use crate::metadata::Leader;
 use crate::now_ns;
-use crate::wire::{self, FetchLimits, read_i16, read_i32, read_i64};
+use crate::wire::{self, FetchLimits, FetchSession, read_i16, read_i32, read_i64};
 
 const PARTITION_HEAD: usize = 4 + 2 + 8 + 8 + 8 + 4 + 4 + 4;
 /// Below this, records are read with the headers around them.
@@ -65,6 +65,9 @@ enum Step {
 pub struct Consumer {
     /// The partitions of this connection's broker.
     partitions: Vec<i32>,
+    session: FetchSession,
+    /// The partitions whose offset has moved since the last request.
+    moved: Vec<i32>,
     offsets: Vec<i64>,
     high_watermarks: Vec<i64>,
     request: Vec<u8>,
@@ -85,6 +88,11 @@ impl Consumer {
     pub fn new(plan: &Plan, partitions: &[i32], starts: &[i64]) -> Consumer {
         Consumer {
             partitions: partitions.to_vec(),
+            session: match plan.has_sessions {
+                true => FetchSession::NEW,
+                false => FetchSession::NONE,
+            },
+            moved: Vec::new(),
             offsets: starts.to_vec(),
             high_watermarks: vec![i64::MAX; plan.partitions as usize],
             request: Vec::new(),
@@ -110,8 +118,13 @@ impl Consumer {
                 }
             }
             let position = |partition: &i32| (*partition, self.offsets[*partition as usize]);
-            let partitions: Vec<(i32, i64)> = self.partitions.iter().map(position).collect();
-            self.request = wire::fetch(&plan.topic, &partitions, &plan.fetch);
+            let named = match self.session.epoch > 0 {
+                true => &self.moved,
+                false => &self.partitions,
+            };
+            let partitions: Vec<(i32, i64)> = named.iter().map(position).collect();
+            self.request = wire::fetch_in(self.session, &plan.topic, &partitions, &plan.fetch);
+            self.moved.clear();
             self.sent = 0;
             self.waits = true;
             self.fetches += 1;
@@ -180,13 +193,22 @@ impl Consumer {
                     Step::Head
                 }
                 Step::Head => {
-                    let size = wire::fetch_answer_head(&plan.topic);
+                    let size = wire::fetch_answer_head(&plan.topic).min(self.answer_left);
                     let Some(bytes) = self.take(size) else {
                         return Ok(());
                     };
-                    let (error, left) = (read_i16(bytes, 8), read_i32(bytes, size - 4));
+                    // In an empty answer, the last number counts the topics, and is 0 as well.
+                    let (error, id, left) =
+                        (read_i16(bytes, 8), read_i32(bytes, 10), read_i32(bytes, size - 4));
                     if error != 0 {
                         bail!("the broker answered a Fetch with error {error}");
+                    }
+                    if plan.has_sessions {
+                        if id == 0 {
+                            bail!("the broker has made no fetch session");
+                        }
+                        let epoch = self.session.epoch + 1;
+                        self.session = FetchSession { id, epoch };
                     }
                     self.answer_left -= size;
                     Step::Partition { left }
@@ -280,6 +302,7 @@ impl Consumer {
             timings.arrived(partition, *offset, now);
             *offset += count;
         }
+        self.moved.push(partition);
         self.records += batches as u64 * count as u64;
         self.record_bytes += (batches * size) as u64;
         Ok(Some(Step::Drop {
