@@ -1,20 +1,22 @@
-//! A map that is cheap to clone, and cheap to change after a clone.
+//! A sorted map that is cheap to clone, and cheap to change after a clone. Pure.
 //!
-//! The entries are spread over shards. A change copies only the shard that it touches. The hash has fixed
-//! keys, because simulations need the same iteration order in every process.
+//! Clones share the nodes of a tree, and a change copies only the path to its key.
 
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
-use std::collections::hash_map::DefaultHasher;
 use std::fmt;
-use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::hash::Hash;
+use std::ops::RangeBounds;
 
-const SHARDS: usize = 64;
+use imbl::OrdMap;
+use imbl::ordmap::{DiffItem, Iter};
+use imbl::shared_ptr::DefaultSharedPtr;
+
+type Entries<'a, K, V> = Iter<'a, K, V, DefaultSharedPtr>;
 
 pub struct SharedMap<K, V> {
-    shards: Arc<[Arc<BTreeMap<K, V>>; SHARDS]>,
-    len: usize,
+    tree: OrdMap<K, V>,
+    /// `OrdMap::iter` needs `K: Ord`, which comparing and printing a map do not ask of their callers.
+    entries_of: for<'a> fn(&'a OrdMap<K, V>) -> Entries<'a, K, V>,
 }
 
 impl<K, V> SharedMap<K, V>
@@ -23,30 +25,18 @@ where
     V: Clone,
 {
     pub fn new() -> Self {
-        let empty = Arc::new(BTreeMap::new());
         Self {
-            shards: Arc::new(std::array::from_fn(|_| empty.clone())),
-            len: 0,
+            tree: OrdMap::new(),
+            entries_of: OrdMap::iter,
         }
     }
 
     pub fn len(&self) -> usize {
-        self.len
+        self.tree.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
-    fn shard_of<Q: Hash + ?Sized>(key: &Q) -> usize {
-        // `DefaultHasher::new` has fixed keys, unlike a `RandomState`.
-        let mut hasher = DefaultHasher::new();
-        key.hash(&mut hasher);
-        hasher.finish() as usize % SHARDS
-    }
-
-    fn shard_mut(&mut self, index: usize) -> &mut BTreeMap<K, V> {
-        Arc::make_mut(&mut Arc::make_mut(&mut self.shards)[index])
+        self.tree.is_empty()
     }
 
     pub fn get<Q>(&self, key: &Q) -> Option<&V>
@@ -54,7 +44,7 @@ where
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
     {
-        self.shards[Self::shard_of(key)].get(key)
+        self.tree.get(key)
     }
 
     pub fn contains_key<Q>(&self, key: &Q) -> bool
@@ -65,26 +55,19 @@ where
         self.get(key).is_some()
     }
 
-    /// This copies a shared shard even if the caller changes nothing.
+    /// This copies the shared path to the key even if the caller changes nothing.
     pub fn get_mut<Q>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
     {
-        let index = Self::shard_of(key);
-        if !self.shards[index].contains_key(key) {
-            return None;
-        }
-        self.shard_mut(index).get_mut(key)
+        // The tree would copy the path to an absent key too.
+        self.get(key)?;
+        self.tree.get_mut(key)
     }
 
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let index = Self::shard_of(&key);
-        let previous = self.shard_mut(index).insert(key, value);
-        if previous.is_none() {
-            self.len += 1;
-        }
-        previous
+        self.tree.insert(key, value)
     }
 
     pub fn remove<Q>(&mut self, key: &Q) -> Option<V>
@@ -92,20 +75,13 @@ where
         K: Borrow<Q>,
         Q: Ord + Hash + ?Sized,
     {
-        let index = Self::shard_of(key);
-        if !self.shards[index].contains_key(key) {
-            return None;
-        }
-        let removed = self.shard_mut(index).remove(key);
-        if removed.is_some() {
-            self.len -= 1;
-        }
-        removed
+        self.get(key)?;
+        self.tree.remove(key)
     }
 
-    /// Entries in an order that depends on the keys only; not sorted.
+    /// The entries in the order of their keys.
     pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.shards.iter().flat_map(|shard| shard.iter())
+        self.tree.iter()
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &K> {
@@ -115,13 +91,36 @@ where
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }
+
+    pub(crate) fn range<R: RangeBounds<K>>(
+        &self,
+        keys: R,
+    ) -> imbl::ordmap::RangedIter<'_, K, V, DefaultSharedPtr> {
+        self.tree.range::<R, K>(keys)
+    }
+
+    /// Each key whose value differs from that in `before`, with its old and its new value. The nodes that the
+    /// two maps share are not visited.
+    pub(crate) fn changes_since<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)>
+    where
+        V: PartialEq,
+    {
+        before.tree.diff(&self.tree).map(|change| match change {
+            DiffItem::Add(key, new) => (key, None, Some(new)),
+            DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
+            DiffItem::Remove(key, old) => (key, Some(old), None),
+        })
+    }
 }
 
 impl<K, V> Clone for SharedMap<K, V> {
     fn clone(&self) -> Self {
         Self {
-            shards: self.shards.clone(),
-            len: self.len,
+            tree: self.tree.clone(),
+            entries_of: self.entries_of,
         }
     }
 }
@@ -142,15 +141,11 @@ impl<K: Ord + Hash + Clone, V: Clone> FromIterator<(K, V)> for SharedMap<K, V> {
     }
 }
 
+/// An unchanged clone and a map of another length are told at once. Others are compared entry by entry.
 impl<K: PartialEq, V: PartialEq> PartialEq for SharedMap<K, V> {
     fn eq(&self, other: &Self) -> bool {
-        self.len == other.len
-            && (Arc::ptr_eq(&self.shards, &other.shards)
-                || self
-                    .shards
-                    .iter()
-                    .zip(other.shards.iter())
-                    .all(|(left, right)| Arc::ptr_eq(left, right) || left == right))
+        let (own, other) = (&self.tree, &other.tree);
+        own.ptr_eq(other) || own.len() == other.len() && (self.entries_of)(own).eq((self.entries_of)(other))
     }
 }
 
@@ -158,7 +153,7 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SharedMap<K, V> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter
             .debug_map()
-            .entries(self.shards.iter().flat_map(|shard| shard.iter()))
+            .entries((self.entries_of)(&self.tree))
             .finish()
     }
 }

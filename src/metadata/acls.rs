@@ -18,7 +18,7 @@ pub struct AclsImage {
 /// The index follows from the entries.
 impl PartialEq for AclsImage {
     fn eq(&self, other: &Self) -> bool {
-        self.by_id == other.by_id
+        self.by_id.changes_since(&other.by_id).next().is_none()
     }
 }
 
