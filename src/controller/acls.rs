@@ -88,22 +88,25 @@ impl ControllerState {
         &self,
         request: &DeleteAclsRequest,
     ) -> Result<ControllerResult<DeleteAclsResponse>, ApiError> {
-        let mut response = DeleteAclsResponse::default();
-        let (mut ids, mut matches) = (BTreeSet::new(), 0);
-        for filter in &request.filters {
-            let found = match checked_filter(filter) {
-                Ok(filter) => self.image().acls.index.matching(filter),
-                Err(error) => {
-                    response.filter_results.push(failed_filter(&error));
-                    continue;
-                }
-            };
+        let too_many = || {
+            invalid(format!(
+                "Cannot remove more than {MAX_RECORDS_PER_BATCH} acls in a single delete operation."
+            ))
+        };
+        let filters = request.filters.iter().map(checked_filter);
+        let valid: Vec<AclFilter<'_>> = filters.clone().flatten().collect();
+        let matches = self.image().acls.index.matching_each(&valid, MATCHES_MAX);
+        let mut matches = matches.ok_or_else(too_many)?.into_iter();
+        let (mut response, mut ids) = (DeleteAclsResponse::default(), BTreeSet::new());
+        for filter in filters {
+            if let Err(error) = filter {
+                response.filter_results.push(failed_filter(&error));
+                continue;
+            }
+            let found = matches.next().unwrap_or_default();
             ids.extend(found.iter().map(|(id, _)| *id));
-            matches += found.len();
-            if ids.len() > MAX_RECORDS_PER_BATCH || matches > MATCHES_MAX {
-                return Err(invalid(format!(
-                    "Cannot remove more than {MAX_RECORDS_PER_BATCH} acls in a single delete operation."
-                )));
+            if ids.len() > MAX_RECORDS_PER_BATCH {
+                return Err(too_many());
             }
             let result = DeleteAclsFilterResult::default()
                 .with_error_message(None)

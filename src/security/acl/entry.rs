@@ -162,7 +162,7 @@ impl AccessControlEntry {
             || self.allows() && operation.implied_by().iter().any(is_named)
     }
 
-    fn covers_name(&self, name: &str) -> bool {
+    pub(super) fn covers_name(&self, name: &str) -> bool {
         match self.is_literal() {
             true => self.is_wildcard() || &*self.resource_name == name,
             false => name.starts_with(&*self.resource_name),

@@ -4,12 +4,14 @@
 //! principals or other names. It does not allocate.
 
 use core::net::IpAddr;
+use std::collections::BTreeSet;
 use std::iter;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::entry::{AccessControlEntry, AclFilter, AclOperation, ResourceType, WILDCARD};
+use super::filter_set::FilterSet;
 use super::host::HostPattern;
 use super::prefix_tree::PrefixTree;
 use crate::security::Principal;
@@ -54,7 +56,15 @@ impl PatternCounts {
     }
 }
 
-type AclsByResource = PrefixTree<Vec<IndexedAcl>>;
+/// Each list is sorted by entry and id. It holds pointers, so that an insertion into a long one moves little.
+type AclsByResource = PrefixTree<Vec<Arc<IndexedAcl>>>;
+
+/// ACLs with their ids.
+type Matches<'a> = Vec<(Uuid, &'a AccessControlEntry)>;
+
+fn position_of(acls: &[Arc<IndexedAcl>], id: Uuid, entry: &AccessControlEntry) -> Result<usize, usize> {
+    acls.binary_search_by(|acl| (&*acl.entry, acl.id).cmp(&(entry, id)))
+}
 
 fn resource_key(resource_type: i8, name: &str) -> impl Iterator<Item = u8> {
     iter::once(resource_type as u8).chain(name.bytes())
@@ -75,9 +85,9 @@ impl AclIndex {
             .by_principal
             .get_or_insert_default(entry.principal.as_bytes());
         let host = HostPattern::of(&entry.host);
-        of_principal
-            .get_or_insert_default(&key)
-            .push(IndexedAcl { id, entry, host });
+        let acls = of_principal.get_or_insert_default(&key);
+        let (Ok(position) | Err(position)) = position_of(acls, id, &entry);
+        acls.insert(position, Arc::new(IndexedAcl { id, entry, host }));
     }
 
     /// The entry must have been inserted with this id.
@@ -92,7 +102,9 @@ impl AclIndex {
             .by_principal
             .get_or_insert_default(entry.principal.as_bytes());
         let acls = of_principal.get_or_insert_default(&key);
-        acls.retain(|acl| acl.id != id);
+        if let Ok(position) = position_of(acls, id, entry) {
+            acls.remove(position);
+        }
         if acls.is_empty() {
             of_principal.remove(&key);
         }
@@ -105,7 +117,7 @@ impl AclIndex {
         self.by_principal
             .get(entry.principal.bytes())
             .and_then(|acls| acls.get(resource_key(entry.resource_type, &entry.resource_name)))
-            .is_some_and(|acls| acls.iter().any(|acl| *acl.entry == *entry))
+            .is_some_and(|acls| acls.binary_search_by(|acl| (*acl.entry).cmp(entry)).is_ok())
     }
 
     pub fn matching(&self, filter: AclFilter<'_>) -> Vec<(Uuid, &AccessControlEntry)> {
@@ -117,6 +129,37 @@ impl AclIndex {
         acls.filter(|acl| filter.matches(&acl.entry))
             .map(|acl| (acl.id, &*acl.entry))
             .collect()
+    }
+
+    /// What [`Self::matching`] returns for each filter, or `None` if that is more than `matches_max` in all.
+    /// No ACL is visited twice, however many filters there are.
+    pub(crate) fn matching_each(
+        &self,
+        filters: &[AclFilter<'_>],
+        matches_max: usize,
+    ) -> Option<Vec<Matches<'_>>> {
+        let named: Option<BTreeSet<&str>> = filters.iter().map(|filter| filter.principal).collect();
+        let principals: Vec<&AclsByResource> = match named {
+            Some(names) => names
+                .iter()
+                .filter_map(|name| self.by_principal.get(name.bytes()))
+                .collect(),
+            None => self.by_principal.values().collect(),
+        };
+        let filter_set = FilterSet::new(filters);
+        let (mut matches, mut positions, mut room) =
+            (vec![Vec::new(); filters.len()], Vec::new(), matches_max);
+        for acl in principals.into_iter().flat_map(|acls| acls.values()).flatten() {
+            filter_set.find(&acl.entry, &mut positions);
+            room = room.checked_sub(positions.len())?;
+            for position in positions.drain(..) {
+                // Deleting a wrong ACL could lift a denial, so the filter itself confirms the match.
+                if filters[position].matches(&acl.entry) {
+                    matches[position].push((acl.id, &*acl.entry));
+                }
+            }
+        }
+        Some(matches)
     }
 
     /// True if any ACL applies to the resource, whatever its principal, host and operation.

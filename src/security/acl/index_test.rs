@@ -201,3 +201,32 @@ fn deeply_nested_names_do_not_overflow_the_stack() {
     });
     assert_eq!(on_a_small_stack.unwrap().join().unwrap(), 4_000);
 }
+
+#[test]
+fn many_filters_find_what_each_finds_alone_and_try_no_other_acl() {
+    let random = &mut fastrand::Rng::with_seed(7);
+    for round in 0..60 {
+        let mut index = AclIndex::default();
+        for id in 0..60 {
+            index.insert(Uuid::from_u128(id), Arc::new(entry(random)));
+        }
+        let examples: Vec<_> = (0..60).map(|_| entry(random)).collect();
+        let mut filters = Vec::new();
+        for example in &examples {
+            filters.push(AclFilter {
+                resource_type: pick(random, &[1, example.resource_type]),
+                resource_name: pick(random, &[None, Some(&*example.resource_name)]),
+                pattern_type: random.i8(1..=4),
+                principal: Some(&*example.principal).filter(|_| round % 4 == 0 || random.bool()),
+                host: pick(random, &[None, Some(&*example.host)]),
+                operation: pick(random, &[1, 1, example.operation]),
+                permission_type: pick(random, &[1, example.permission_type]),
+            });
+        }
+        let alone: Vec<_> = filters.iter().map(|filter| index.matching(*filter)).collect();
+        // The limit counts each pair of a filter and an ACL that is tried.
+        let count: usize = alone.iter().map(Vec::len).sum();
+        assert_eq!(index.matching_each(&filters, count), Some(alone));
+        assert_eq!(index.matching_each(&filters, count - 1), None);
+    }
+}

@@ -4,6 +4,7 @@
 //! authorizer    super users, and the default for resources without ACLs
 //! index         finds the ACLs that apply to a client and a resource; each metadata image has one
 //! prefix_tree   the map that the index is made of
+//! filter_set    matches many filters in one pass over the ACLs
 //! entry, host   one ACL, its parts, and the filters of DescribeAcls and DeleteAcls
 //! ```
 //!
@@ -11,6 +12,7 @@
 
 mod authorizer;
 mod entry;
+mod filter_set;
 mod host;
 mod index;
 mod prefix_tree;
