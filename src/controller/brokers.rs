@@ -210,12 +210,7 @@ impl ControllerState {
             want_fence: request.want_fence,
             want_shut_down: request.want_shut_down,
         };
-        // Only a shutdown depends on this, so ordinary heartbeats skip the scan.
-        let has_leaderships = (request.want_shut_down || broker.in_controlled_shutdown)
-            && self
-                .partitions_where(|partition| partition.leader == broker_id)
-                .next()
-                .is_some();
+        let has_leaderships = self.image().topics.has_leaderships(broker_id);
         let states = self.heartbeats.as_ref().and_then(|heartbeats| {
             heartbeats.next_state(broker_id, report, register_offset, has_leaderships)
         });

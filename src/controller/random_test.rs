@@ -159,6 +159,11 @@ fn random_request(fixture: &mut Fixture, random: &mut Rng) -> Option<Vec<Version
 }
 
 fn check_partitions(before: &MetadataImage, image: &MetadataImage) {
+    for id in image.cluster.brokers.keys() {
+        let mut partitions = image.topics.partitions();
+        let leads = partitions.any(|(_, _, partition)| partition.leader == *id);
+        assert_eq!(image.topics.has_leaderships(*id), leads);
+    }
     for (topic, index, partition) in image.topics.partitions() {
         let can_lead = |id: &i32| {
             let broker = image.cluster.broker(*id).filter(|broker| broker.is_active());

@@ -1,6 +1,6 @@
 //! Topics and their partitions in the image.
 //!
-//! Pure. Invariant: `by_id` and `by_name` hold the same topics.
+//! Pure. Invariant: `by_id` and `by_name` hold the same topics, and `leaderships` counts their leaders.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +22,8 @@ pub struct TopicImage {
 pub struct TopicsImage {
     by_id: SharedMap<Uuid, Arc<TopicImage>>,
     by_name: SharedMap<Arc<str>, Uuid>,
+    /// The number of partitions that each broker leads, unless it is zero.
+    leaderships: SharedMap<i32, usize>,
 }
 
 impl TopicsImage {
@@ -45,7 +47,7 @@ impl TopicsImage {
         self.by_id.get(&id)?.partitions.get(&partition)
     }
 
-    /// The order is arbitrary, but the same in every process.
+    /// The topics in the order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.by_id.values()
     }
@@ -74,6 +76,18 @@ impl TopicsImage {
 }
 
 impl TopicsImage {
+    pub(crate) fn has_leaderships(&self, broker_id: i32) -> bool {
+        self.leaderships.contains_key(&broker_id)
+    }
+
+    fn count_leadership(&mut self, leader: i32, change: isize) {
+        let count = self.leaderships.get(&leader).copied().unwrap_or(0);
+        match count.saturating_add_signed(change) {
+            0 => self.leaderships.remove(&leader),
+            count => self.leaderships.insert(leader, count),
+        };
+    }
+
     pub(crate) fn add_topic(&mut self, name: &str, id: Uuid) -> Result<Arc<str>, ReplayError> {
         if let Some(existing) = self.by_name.get(name) {
             return Err(ReplayError::DuplicateTopic {
@@ -96,6 +110,9 @@ impl TopicsImage {
     pub(crate) fn remove_topic(&mut self, id: Uuid) -> Result<Arc<TopicImage>, ReplayError> {
         let topic = self.by_id.remove(&id).ok_or(ReplayError::UnknownTopicId(id))?;
         self.by_name.remove(&*topic.name);
+        for partition in topic.partitions.values() {
+            self.count_leadership(partition.leader, -1);
+        }
         Ok(topic)
     }
 
@@ -106,7 +123,14 @@ impl TopicsImage {
         registration: Arc<PartitionRegistration>,
     ) -> Result<(), ReplayError> {
         let topic = self.by_id.get_mut(&id).ok_or(ReplayError::UnknownTopicId(id))?;
-        Arc::make_mut(topic).partitions.insert(partition, registration);
+        let leader = registration.leader;
+        let previous = Arc::make_mut(topic).partitions.insert(partition, registration);
+        match previous.map(|previous| previous.leader) {
+            Some(previous) if previous == leader => return Ok(()),
+            Some(previous) => self.count_leadership(previous, -1),
+            None => {}
+        }
+        self.count_leadership(leader, 1);
         Ok(())
     }
 }
