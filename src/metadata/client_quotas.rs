@@ -1,6 +1,7 @@
 //! The quotas of users, client ids and addresses. Pure.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use super::shared_map::SharedMap;
@@ -42,13 +43,27 @@ pub fn quota_record(entity: &ClientQuotaEntity, key: &str, value: Option<f64>) -
     }
 }
 
+/// Older releases of Kafka stored NaN, which is no limit.
+pub(crate) fn limit_in(values: Option<&Arc<BTreeMap<String, f64>>>, key: &str) -> Option<f64> {
+    values?.get(key).copied().filter(|limit| !limit.is_nan())
+}
+
 impl ClientQuotasImage {
-    /// Returns the entities that have a value for `key`. Older releases of Kafka stored NaN, which is none.
+    /// Returns the entities that have a limit for `key`.
     pub fn limits(&self, key: &str) -> impl Iterator<Item = (&ClientQuotaEntity, f64)> {
         self.by_entity
             .iter()
-            .filter_map(move |(entity, values)| Some((entity, *values.get(key)?)))
-            .filter(|(_, limit)| !limit.is_nan())
+            .filter_map(move |(entity, values)| Some((entity, limit_in(Some(values), key)?)))
+    }
+
+    /// The entities of addresses that have a `connection_creation_rate`. No other entity is visited.
+    pub(crate) fn connection_rates(&self) -> impl Iterator<Item = (&ClientQuotaEntity, f64)> {
+        let from_first = self
+            .by_entity
+            .range(ClientQuotaEntity::from([(IP.to_owned(), None)])..);
+        from_first
+            .take_while(|(entity, _)| entity.contains_key(IP))
+            .filter_map(|(entity, values)| Some((entity, limit_in(Some(values), CONNECTION_CREATION_RATE)?)))
     }
 
     pub(super) fn replay_client_quota(&mut self, record: &ClientQuotaRecord) {
@@ -68,8 +83,13 @@ impl ClientQuotasImage {
         }
         if quotas.is_empty() {
             self.by_entity.remove(&entity);
-        } else {
-            self.by_entity.insert(entity, quotas);
+            return;
         }
+        // Many entities have the same limits, and sharing them with a neighbour nearly halves their memory.
+        let earlier = self.by_entity.range(..&entity).next_back();
+        let later = self.by_entity.range((Excluded(&entity), Unbounded)).next();
+        let mut neighbours = earlier.into_iter().chain(later).map(|(_, values)| values);
+        let shared = neighbours.find(|values| **values == quotas).cloned();
+        self.by_entity.insert(entity, shared.unwrap_or(quotas));
     }
 }

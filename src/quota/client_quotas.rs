@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 
 use super::client_quota::{ClientQuota, QuotaType};
 use super::rate::{QuotaWindow, SampledRate};
-use super::rules::{QuotaClient, QuotaRules};
+use super::rules::QuotaClient;
 use crate::config::KafkaConfig;
 use crate::io::clock::Clock;
-use crate::metadata::client_quotas::ClientQuotasImage;
+use crate::metadata::client_quotas::{ClientQuotasImage, limit_in};
 use crate::metrics::Page;
 
 /// How long a client must pause, and for which quota.
@@ -48,6 +48,8 @@ pub struct Mute {
 /// The arrays and the bits are indexed by [`QuotaType`].
 pub struct ClientQuotas {
     types_in_use: AtomicU8,
+    /// The image that the rules follow. It is locked before any quota.
+    in_force: Mutex<ClientQuotasImage>,
     quotas: [Mutex<ClientQuota>; 4],
     muted: [Arc<()>; 4],
     exempt_time: Mutex<SampledRate>,
@@ -67,6 +69,7 @@ impl ClientQuotas {
         };
         Self {
             types_in_use: AtomicU8::new(0),
+            in_force: Mutex::default(),
             quotas: QuotaType::ALL
                 .map(|kind| Mutex::new(ClientQuota::new(window_of(kind), RandomState::new()))),
             muted: Default::default(),
@@ -76,15 +79,23 @@ impl ClientQuotas {
         }
     }
 
-    /// Replaces the limits. What clients have used still counts.
+    /// Replaces the limits that differ from those of the previous image. What clients have used still counts.
     pub fn update(&self, image: &ClientQuotasImage) {
+        let mut in_force = self.in_force.lock();
+        let changes: Vec<_> = image.by_entity.changes_since(&in_force.by_entity).collect();
         let mut types_in_use = 0;
         for kind in QuotaType::ALL {
-            let rules = QuotaRules::new(image, kind.key());
+            let rules = &mut self.quotas[kind as usize].lock().rules;
+            for (entity, old, new) in &changes {
+                let limit = limit_in(*new, kind.key());
+                if limit != limit_in(*old, kind.key()) {
+                    rules.set(entity, limit);
+                }
+            }
             types_in_use |= u8::from(!rules.is_empty()) << kind as u8;
-            self.quotas[kind as usize].lock().rules = rules;
         }
         self.types_in_use.store(types_in_use, Ordering::Relaxed);
+        in_force.clone_from(image);
     }
 
     pub fn is_empty(&self) -> bool {

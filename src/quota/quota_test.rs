@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::client_quota::ClientQuota;
 use super::rate::SampledRate;
-use super::rules::QuotaRules;
 use super::sensors::GENERATION_SENSORS_MAX;
 use super::*;
 use crate::metadata::client_quotas::{CLIENT_ID, ClientQuotasImage, PRODUCER_BYTE_RATE, USER};
@@ -28,7 +27,9 @@ fn quota(limits: &[(&str, &str, f64)]) -> ClientQuota {
         image.by_entity.insert(entity.collect(), Arc::new(values));
     }
     let mut quota = ClientQuota::new(QuotaWindow::default(), RandomState::new());
-    quota.rules = QuotaRules::new(&image, PRODUCER_BYTE_RATE);
+    for (entity, limit) in image.limits(PRODUCER_BYTE_RATE) {
+        quota.rules.set(entity, Some(limit));
+    }
     quota
 }
 
@@ -140,4 +141,45 @@ fn refused_address_does_not_use_up_the_rate_of_others() {
         outcomes,
         [Ok(()), Err(1000), Err(1000), Ok(()), Ok(()), Err(500), Ok(())]
     );
+}
+
+#[test]
+fn change_of_one_quota_leaves_the_other_rules_alone() {
+    use crate::metadata::client_quotas::{ClientQuotaEntity, quota_record};
+    use crate::metadata::{MetadataDelta, MetadataImage};
+
+    let config = crate::config::KafkaConfig::development_defaults().unwrap();
+    let quotas = super::ClientQuotas::new(&config, Arc::new(crate::io::clock::SystemClock::new()));
+    let user = |number: usize| ClientQuotaEntity::from([(USER.to_owned(), Some(format!("user-{number}")))]);
+    let mut delta = MetadataDelta::new(Arc::new(MetadataImage::empty()));
+    let mut set = |users: std::ops::Range<usize>, limit| {
+        for number in users {
+            let record = quota_record(&user(number), PRODUCER_BYTE_RATE, limit);
+            delta.replay(&record.into()).unwrap();
+        }
+        quotas.update(&delta.next().client_quotas);
+        delta.next().client_quotas.clone()
+    };
+    let kind = super::QuotaType::Produce;
+    let limit_of = |user| {
+        Some(
+            quotas
+                .with(kind, |quota, _| quota.rules.find(client(user, "app")))??
+                .0,
+        )
+    };
+
+    let image = set(0..500, Some(1.0));
+    let values = image.by_entity.get(&user(0)).unwrap();
+    assert!(Arc::strong_count(values) >= 500, "equal limits are shared");
+    // An update that visited this rule would put its limit back.
+    quotas.with(kind, |quota, _| quota.rules.set(&user(8), Some(9.0)));
+    set(7..8, Some(2.0));
+    set(6..7, None);
+    assert_eq!(
+        ["user-5", "user-6", "user-7", "user-8"].map(limit_of),
+        [Some(1.0), None, Some(2.0), Some(9.0)]
+    );
+    set(0..500, None);
+    assert!(quotas.is_empty());
 }

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use crate::metadata::client_quotas::{CLIENT_ID, ClientQuotasImage, USER};
+use crate::metadata::client_quotas::{CLIENT_ID, ClientQuotaEntity, USER};
 
 /// A client, or the clients that share a limit. For the latter, an empty name stands for all names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -23,12 +23,36 @@ struct ByName<T> {
     absent: T,
 }
 
-impl<T: Default> ByName<T> {
-    fn slot(&mut self, part: Option<&Option<String>>) -> &mut T {
-        match part {
-            Some(Some(name)) => self.named.entry(name.clone()).or_default(),
-            Some(None) => &mut self.default,
-            None => &mut self.absent,
+/// A part of the rules, which is dropped when it has no limit left.
+trait Limits: Default {
+    fn is_empty(&self) -> bool;
+}
+
+impl Limits for Option<f64> {
+    fn is_empty(&self) -> bool {
+        self.is_none()
+    }
+}
+
+impl<T: Limits> Limits for ByName<T> {
+    fn is_empty(&self) -> bool {
+        self.named.is_empty() && self.default.is_empty() && self.absent.is_empty()
+    }
+}
+
+impl<T: Limits> ByName<T> {
+    fn change(&mut self, part: Option<&Option<String>>, change: impl FnOnce(&mut T)) {
+        let name = match part {
+            Some(Some(name)) => name,
+            Some(None) => return change(&mut self.default),
+            None => return change(&mut self.absent),
+        };
+        let mut limits = self.named.remove(name).unwrap_or_default();
+        change(&mut limits);
+        if !limits.is_empty() {
+            self.named.insert(name.clone(), limits);
+        } else if self.named.len() < self.named.capacity() / 4 {
+            self.named.shrink_to_fit();
         }
     }
 }
@@ -37,21 +61,18 @@ impl<T: Default> ByName<T> {
 #[derive(Debug, Default)]
 pub(super) struct QuotaRules {
     users: ByName<ByName<Option<f64>>>,
-    count: usize,
 }
 
 impl QuotaRules {
-    pub(super) fn new(image: &ClientQuotasImage, key: &str) -> Self {
-        let mut rules = Self::default();
-        for (entity, limit) in image.limits(key) {
-            *rules.users.slot(entity.get(USER)).slot(entity.get(CLIENT_ID)) = Some(limit);
-            rules.count += 1;
-        }
-        rules
+    /// `None` removes the entity's limit.
+    pub(super) fn set(&mut self, entity: &ClientQuotaEntity, limit: Option<f64>) {
+        self.users.change(entity.get(USER), |client_ids| {
+            client_ids.change(entity.get(CLIENT_ID), |slot| *slot = limit)
+        });
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.count == 0
+        self.users.is_empty()
     }
 
     pub(super) fn find<'a>(&self, client: QuotaClient<'a>) -> Option<(f64, QuotaClient<'a>)> {

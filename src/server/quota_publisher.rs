@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::metadata::client_quotas::{CONNECTION_CREATION_RATE, IP};
+use crate::metadata::client_quotas::{CONNECTION_CREATION_RATE, IP, limit_in};
 use crate::metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 use crate::network::ConnectionLimits;
 use crate::quota::{ClientQuotas, address};
@@ -20,19 +20,18 @@ impl MetadataPublisher for QuotaPublisher {
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let (before, now) = (&delta.previous().client_quotas, &image.client_quotas);
-        if before == now {
+        let changes: Vec<_> = now.by_entity.changes_since(&before.by_entity).collect();
+        if changes.is_empty() {
             return;
         }
         self.quotas.update(now);
         // Looking up host names delays the other publishers, so it is not done for other changes.
-        if before
-            .limits(CONNECTION_CREATION_RATE)
-            .eq(now.limits(CONNECTION_CREATION_RATE))
-        {
+        let rate_in = |values| limit_in(values, CONNECTION_CREATION_RATE);
+        if changes.iter().all(|(_, old, new)| rate_in(*old) == rate_in(*new)) {
             return;
         }
         let mut rates = HashMap::new();
-        for (entity, rate) in now.limits(CONNECTION_CREATION_RATE) {
+        for (entity, rate) in now.connection_rates() {
             let name = entity.get(IP).and_then(Option::as_deref);
             let address = name.and_then(address::resolve);
             if let (Some(name), None) = (name, address) {
