@@ -463,7 +463,7 @@ fn checkpoint_that_waits_for_another_knows_what_was_made_meanwhile() {
     std::thread::scope(|scope| {
         let unused = Arc::strong_count(&manager.logs);
         let writers = [1, 2].map(|count| {
-            let writer = scope.spawn(|| manager.context.rewrite_checkpoints(&log_dir));
+            let writer = scope.spawn(|| manager.context.rewrite_checkpoints(&log_dir, &tp()));
             // Each has the map at hand while it writes, or waits to.
             while disk.hanging() == 0 || Arc::strong_count(&manager.logs) < unused + count {
                 std::thread::yield_now();

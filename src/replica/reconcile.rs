@@ -190,8 +190,8 @@ impl ReplicaManager {
                 self.delete_copy(name);
             }
         }
-        if has_deleted && let Err(error) = self.log_manager().forget_deletions() {
-            tracing::error!(%error, "deleted partitions stay in the checkpoints of their log directory");
+        if has_deleted && let Err(error) = self.log_manager().finish_deletions() {
+            tracing::error!(%error, "could not finish the deletion of logs");
         }
     }
 
@@ -208,7 +208,7 @@ impl ReplicaManager {
             Some(HostedPartition::WaitingForSpace(_)) | None => return,
         };
         self.cancel_move(name, None);
-        match self.log_manager().async_delete(name) {
+        match self.log_manager().delete_in_series(name) {
             Ok(()) => tracing::info!(partition = %name, "{message}"),
             Err(error) => tracing::error!(partition = %name, %error, "could not delete the log"),
         }
@@ -278,12 +278,20 @@ impl ReplicaManager {
     fn update_topic_config(&self, topic: &str) -> Vec<TopicPartition> {
         let mut config_changes = self.config_changes.lock();
         *config_changes += 1;
+        let (logs, partitions) = (
+            self.log_manager().logs_of(topic),
+            self.online_partitions_of(topic),
+        );
+        // Most topics of a large cluster are on other brokers, and their configs need not be parsed.
+        if logs.is_empty() && partitions.is_empty() {
+            return Vec::new();
+        }
         let config = self.log_config_of(topic);
         self.log_manager().update_topic_config(topic, config.clone());
         let update = |partition: Arc<Partition>| {
             partition.update_config(config.clone());
             partition.topic_partition().clone()
         };
-        self.online_partitions_of(topic).into_iter().map(update).collect()
+        partitions.into_iter().map(update).collect()
     }
 }

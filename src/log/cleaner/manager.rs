@@ -3,13 +3,16 @@
 //! A log whose cleaning failed is *uncleanable*. It is skipped until it is truncated or deleted, or the node
 //! restarts.
 //!
+//! One look at all logs yields a queue of the dirty ones, so that a round over many logs does not examine all
+//! of them for each cleaning.
+//!
 //! Invariants: one thread at a time cleans a log. A cleaning stops before the last stable offset, the active
 //! segment, and any segment younger than `min.compaction.lag.ms`.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::{Condvar, Mutex};
 
@@ -17,8 +20,14 @@ use super::pass::LogToClean;
 use crate::log::segment::floor_segment;
 use crate::log::{LogError, TopicPartition, UnifiedLog};
 
+/// An older queue is dropped, so that a log that fills quickly does not wait for a long round to end.
+const QUEUE_AGE_MS_MAX: u64 = 15_000;
+
 #[derive(Debug, Default)]
 struct CleaningState {
+    /// The logs that needed a cleaning at `queued_ms`, the filthiest last.
+    queue: Vec<Weak<UnifiedLog>>,
+    queued_ms: i64,
     /// Both maps hold the log's count of truncations at the time of the entry.
     in_progress: HashMap<TopicPartition, u64>,
     uncleanable: HashMap<TopicPartition, u64>,
@@ -56,31 +65,60 @@ impl LogCleanerManager {
         now_ms: i64,
     ) -> Option<LogToClean> {
         self.state.lock().last_run_ms = Some(now_ms);
-        let mut candidates: Vec<LogToClean> = logs
-            .filter(|log| log.config().is_compacted() && log.log_dir().is_online() && !log.is_closed())
-            .filter(|log| self.state.lock().is_available(log))
-            .filter_map(|log| {
-                prepare(log, now_ms)
-                    .map_err(|error| self.on_failure(log, &error))
-                    .ok()
-            })
-            .filter(|candidate| candidate.cleanable_bytes > 0)
-            .collect();
-        candidates.sort_by(|a, b| b.cleanable_ratio().total_cmp(&a.cleanable_ratio()));
-        let mut state = self.state.lock();
-        let max_ratio = candidates.first().map_or(0.0, LogToClean::cleanable_ratio);
-        state.max_dirty_percent = (100.0 * max_ratio) as i32;
-        let filthiest = candidates.into_iter().find(|candidate| {
-            let is_dirty = candidate.cleanable_ratio() > candidate.log.config().min_cleanable_dirty_ratio;
-            // Another thread may have taken the log meanwhile.
-            (is_dirty || candidate.needs_compaction_now) && state.is_available(&candidate.log)
-        })?;
-        let partition = filthiest.log.topic_partition().clone();
-        state.in_progress.insert(partition, filthiest.truncations);
-        Some(filthiest)
+        self.grab_queued(now_ms).or_else(|| {
+            self.fill_queue(logs, now_ms);
+            self.grab_queued(now_ms)
+        })
     }
 
-    /// The largest share of dirty bytes in percent that the last `grab_filthiest` saw, and when it ran.
+    fn fill_queue<'a>(&self, logs: impl Iterator<Item = &'a Arc<UnifiedLog>>, now_ms: i64) {
+        let (mut dirty, mut max_ratio) = (Vec::new(), 0.0);
+        for candidate in logs.filter_map(|log| self.candidate(log, now_ms)) {
+            max_ratio = candidate.cleanable_ratio().max(max_ratio);
+            if needs_cleaning(&candidate) {
+                dirty.push((candidate.cleanable_ratio(), Arc::downgrade(&candidate.log)));
+            }
+        }
+        dirty.sort_by(|a, b| b.0.total_cmp(&a.0));
+        let mut state = self.state.lock();
+        state.max_dirty_percent = (100.0 * max_ratio) as i32;
+        state.queue = dirty.into_iter().rev().map(|(_, log)| log).collect();
+        state.queued_ms = now_ms;
+    }
+
+    /// A queued log is examined again, because anything may have happened to it since.
+    fn grab_queued(&self, now_ms: i64) -> Option<LogToClean> {
+        let next = || {
+            let mut state = self.state.lock();
+            let is_recent = state.queued_ms.abs_diff(now_ms) <= QUEUE_AGE_MS_MAX;
+            is_recent.then(|| state.queue.pop())?
+        };
+        loop {
+            let candidate = next()?.upgrade().and_then(|log| self.candidate(&log, now_ms));
+            let Some(target) = candidate.filter(needs_cleaning) else {
+                continue;
+            };
+            let mut state = self.state.lock();
+            // Another thread may have taken the log meanwhile.
+            if state.is_available(&target.log) {
+                let partition = target.log.topic_partition().clone();
+                state.in_progress.insert(partition, target.truncations);
+                return Some(target);
+            }
+        }
+    }
+
+    /// Returns `None` unless the log may be cleaned and has bytes to clean.
+    fn candidate(&self, log: &Arc<UnifiedLog>, now_ms: i64) -> Option<LogToClean> {
+        let is_served = log.config().is_compacted() && log.log_dir().is_online() && !log.is_closed();
+        if !is_served || !self.state.lock().is_available(log) {
+            return None;
+        }
+        let prepared = prepare(log, now_ms).map_err(|error| self.on_failure(log, &error));
+        prepared.ok().filter(|candidate| candidate.cleanable_bytes > 0)
+    }
+
+    /// The largest share of dirty bytes in percent at the last look at all logs, and the last pick's time.
     pub fn last_run(&self) -> (i32, Option<i64>) {
         let state = self.state.lock();
         (state.max_dirty_percent, state.last_run_ms)
@@ -132,6 +170,10 @@ impl LogCleanerManager {
         self.state.lock().uncleanable.keys().cloned().collect()
     }
 
+    pub fn is_uncleanable(&self, topic_partition: &TopicPartition) -> bool {
+        self.state.lock().uncleanable.contains_key(topic_partition)
+    }
+
     /// Forgets a deleted partition.
     pub fn forget(&self, topic_partition: &TopicPartition) {
         let mut state = self.state.lock();
@@ -140,13 +182,16 @@ impl LogCleanerManager {
     }
 }
 
+fn needs_cleaning(candidate: &LogToClean) -> bool {
+    let is_dirty = candidate.cleanable_ratio() > candidate.log.config().min_cleanable_dirty_ratio;
+    is_dirty || candidate.needs_compaction_now
+}
+
 /// Records that the log is clean up to `offset`, unless it was deleted or truncated meanwhile. Both of those
 /// change the log before the checkpoint, so a check under the checkpoint's lock cannot miss them.
 pub(crate) fn checkpoint_cleaned(log: &UnifiedLog, offset: i64, truncations: u64) -> Result<(), LogError> {
-    log.log_dir().update_cleaner_checkpoint(|offsets| {
-        if !log.is_closed() && log.truncations() == truncations {
-            offsets.insert(log.topic_partition().clone(), offset);
-        }
+    log.log_dir().change_cleaned_to(log.topic_partition(), |_| {
+        (!log.is_closed() && log.truncations() == truncations).then_some(offset)
     })
 }
 

@@ -231,17 +231,17 @@ impl LogManager {
         let logs = self.logs.load_full();
         let now_ms = self.context.clock.now_ms();
         let Some(target) = cleaner.manager.grab_filthiest(logs.values(), now_ms) else {
+            // A directory logs by itself that it is full or offline.
+            self.dirs
+                .iter()
+                .for_each(|dir| _ = dir.dir.flush_cleaner_checkpoint());
             return false;
         };
         let cleaned_to = self.clean(&target, config, throttle);
         if let Err(error) = cleaner.manager.done(&target.log, cleaned_to) {
             tracing::warn!("{}: {error}", target.log.topic_partition());
         }
-        cleaned_to.is_some()
-            || cleaner
-                .manager
-                .uncleanable()
-                .contains(target.log.topic_partition())
+        cleaned_to.is_some() || cleaner.manager.is_uncleanable(target.log.topic_partition())
     }
 
     /// Returns the offset up to which the log is now clean, or `None` if the cleaning did not finish.

@@ -8,10 +8,10 @@ use super::LogDir;
 use super::open_file_cache::OpenFileCache;
 use crate::io::clock::Clock;
 use crate::io::disk::Disk;
-use crate::log::{LogError, LogManagerConfig, Reserve};
+use crate::log::{LogError, LogManagerConfig, Reserve, TopicPartition};
 
-/// Rewrites the checkpoints of a log directory. Only the log manager knows which logs the directory holds.
-pub(crate) type Checkpointer = Box<dyn Fn(&LogDir) -> Result<(), LogError> + Send + Sync>;
+/// Rewrites the checkpoints that overstate a log. Only the log manager knows the directory's other logs.
+pub(crate) type Checkpointer = Box<dyn Fn(&LogDir, &TopicPartition) -> Result<(), LogError> + Send + Sync>;
 
 pub(crate) struct LogContext {
     pub disk: Arc<dyn Disk>,
@@ -54,8 +54,8 @@ impl LogContext {
 
     /// A log calls this after its offsets went down. Otherwise a start would trust records that are not
     /// durable.
-    pub fn rewrite_checkpoints(&self, log_dir: &LogDir) -> Result<(), LogError> {
-        (self.checkpointer)(log_dir)
+    pub fn rewrite_checkpoints(&self, log_dir: &LogDir, partition: &TopicPartition) -> Result<(), LogError> {
+        (self.checkpointer)(log_dir, partition)
     }
 
     /// Takes back a jump ahead that the wall clock has made since the start, unless replicated records have

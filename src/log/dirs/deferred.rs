@@ -2,6 +2,7 @@
 //!
 //! The queue ends with the process. The next start removes the files that are left.
 
+use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -23,9 +24,12 @@ pub(crate) enum Deletion {
 
 #[derive(Debug, Default)]
 struct DeferredState {
-    /// Each deletion with its due time. They are unordered, because the delay differs by topic.
-    deletions: Vec<(i64, Deletion)>,
+    /// The deletions by their due times.
+    deletions: BTreeMap<i64, Vec<Deletion>>,
     logs: Vec<Weak<UnifiedLog>>,
+    /// The addresses of `logs`, so that none is queued twice.
+    log_addresses: HashSet<usize>,
+    /// A deletion is due before the time for which the thread may sleep.
     has_new_deletion: bool,
     is_stopping: bool,
 }
@@ -39,22 +43,31 @@ pub(crate) struct DeferredWork {
 impl DeferredWork {
     pub fn delete_at(&self, due_ms: i64, deletion: Deletion) {
         let mut state = self.state.lock();
-        state.deletions.push((due_ms, deletion));
-        state.has_new_deletion = true;
-        self.changed.notify_all();
+        if state
+            .deletions
+            .keys()
+            .next()
+            .is_none_or(|first_ms| due_ms < *first_ms)
+        {
+            state.has_new_deletion = true;
+            self.changed.notify_all();
+        }
+        state.deletions.entry(due_ms).or_default().push(deletion);
     }
 
     /// Asks for the log's rolled segments to be flushed and its unusable indexes to be rebuilt.
     pub fn maintain_soon(&self, log: &Weak<UnifiedLog>) {
-        let logs = &mut self.state.lock().logs;
-        if !logs.iter().any(|waiting| waiting.ptr_eq(log)) {
-            logs.push(Weak::clone(log));
+        let mut state = self.state.lock();
+        if state.log_addresses.insert(log.as_ptr().addr()) {
+            state.logs.push(Weak::clone(log));
             self.changed.notify_all();
         }
     }
 
     pub fn take_logs(&self) -> Vec<Weak<UnifiedLog>> {
-        std::mem::take(&mut self.state.lock().logs)
+        let mut state = self.state.lock();
+        state.log_addresses = HashSet::new();
+        std::mem::take(&mut state.logs)
     }
 
     /// Returns true as soon as there is new work or the thread must stop, and false after `timeout`.
@@ -84,9 +97,14 @@ impl LogDir {
     /// Deletes the files that are due, and returns when the next ones are.
     pub fn run_deletions(&self, now_ms: i64) -> Option<i64> {
         let state = &self.deferred.state;
-        let is_due = |entry: &mut (i64, Deletion)| entry.0 <= now_ms;
-        let due: Vec<_> = state.lock().deletions.extract_if(.., is_due).collect();
-        for (_, deletion) in due.into_iter().take_while(|_| self.is_online()) {
+        let due = {
+            let deletions = &mut state.lock().deletions;
+            let later = deletions.split_off(&now_ms.saturating_add(1));
+            std::mem::replace(deletions, later)
+        };
+        // A failure takes the directory offline.
+        let may_delete = || self.is_online() && self.sync_deletions().is_ok();
+        for deletion in due.into_values().flatten().take_while(|_| may_delete()) {
             let (result, path) = match deletion {
                 Deletion::Segment(segment) => (segment.remove_files(), segment.path()),
                 Deletion::Folder(path) => (self.disk.remove_dir_all(&path), path),
@@ -98,6 +116,6 @@ impl LogDir {
                 _ => tracing::debug!("deleted {}", path.display()),
             }
         }
-        state.lock().deletions.iter().map(|(due_ms, _)| *due_ms).min()
+        state.lock().deletions.keys().next().copied()
     }
 }

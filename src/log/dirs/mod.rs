@@ -4,6 +4,7 @@
 //! disk does not: see `space`.
 
 mod boot_marker;
+mod cleaner_checkpoint;
 pub(super) mod context;
 pub(super) mod deferred;
 pub(super) mod folder;
@@ -21,19 +22,22 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 
 use self::boot_marker::BootMarker;
+use self::cleaner_checkpoint::CleanerCheckpoint;
 use self::deferred::DeferredWork;
 use self::space::SpaceGate;
 use self::unsynced::Unsynced;
-use super::checkpoint::{CLEANER_CHECKPOINT, PartitionOffsets, format_offsets, parse_offsets};
+use super::checkpoint::{PartitionOffsets, format_offsets, parse_offsets};
 use super::segment::batch_scanner::ScanError;
-use super::{LogDirFailureListener, LogError, TopicPartition};
-use crate::io::disk::Disk;
+use super::{LogDirFailureListener, LogError};
+use crate::io::disk::{Disk, OpenMode};
 
-/// `cleaner-offset-checkpoint`: the offset up to which each compacted log is clean.
-struct CleanerCheckpoint {
-    current: PartitionOffsets,
-    /// What the file holds. It differs from `current` after a full disk refused a write.
-    written: PartitionOffsets,
+/// A checkpoint with at most this many entries costs little more than its syncs, so no write of it is saved.
+pub(super) const SMALL_CHECKPOINT_ENTRIES: usize = 64;
+
+/// True if a checkpoint should be written now for changes that could also wait. A series of changes then
+/// costs a bounded number of lines for each, however many entries there are.
+pub(super) fn is_worth_rewriting(entries: usize, changes: usize) -> bool {
+    changes > 0 && (entries <= SMALL_CHECKPOINT_ENTRIES || entries <= 8 * changes)
 }
 
 pub(crate) struct LogDir {
@@ -44,6 +48,8 @@ pub(crate) struct LogDir {
     failure: OnceLock<LogError>,
     on_failure: LogDirFailureListener,
     unsynced: Unsynced,
+    /// Those of the unsynced changes that renamed the folder of a deleted log.
+    unsynced_deletions: Unsynced,
     space: SpaceGate,
     /// Read at its first use. The lock is held while the file is written.
     cleaner_checkpoint: Mutex<Option<CleanerCheckpoint>>,
@@ -67,6 +73,7 @@ impl LogDir {
             failure: OnceLock::new(),
             on_failure,
             unsynced: Unsynced::default(),
+            unsynced_deletions: Unsynced::default(),
             space: SpaceGate::default(),
             cleaner_checkpoint: Mutex::default(),
             deferred: DeferredWork::default(),
@@ -135,6 +142,19 @@ impl LogDir {
         synced.map_err(|error| self.fail(&self.path, "flushing", error))
     }
 
+    /// Notes that the folder of a deleted log was renamed. A series of deletions shares one sync.
+    pub fn mark_deletion(&self) {
+        self.mark_dirty();
+        self.unsynced_deletions.mark();
+    }
+
+    /// Makes the new names of deleted logs durable. This must precede the removal of their files, a
+    /// checkpoint without them, and a new log of the same name. Otherwise a power loss could bring back half
+    /// a log, a log without its offsets, or two logs.
+    pub fn sync_deletions(&self) -> Result<(), LogError> {
+        self.unsynced_deletions.sync(|| self.sync_if_dirty())
+    }
+
     /// Returns `None` if the file does not exist.
     pub fn read_text(&self, path: &Path) -> Result<Option<String>, LogError> {
         match self.disk.read(path) {
@@ -160,40 +180,24 @@ impl LogDir {
     }
 
     pub fn write_checkpoint(&self, name: &str, offsets: &PartitionOffsets) -> Result<(), LogError> {
+        self.sync_deletions()?;
         self.write_text(&self.path.join(name), &format_offsets(offsets))
     }
 
-    fn with_cleaner_checkpoint<T>(
-        &self,
-        work: impl FnOnce(&mut CleanerCheckpoint) -> T,
-    ) -> Result<T, LogError> {
-        match &mut *self.cleaner_checkpoint.lock() {
-            Some(checkpoint) => Ok(work(checkpoint)),
-            unread => {
-                let written = self.read_checkpoint(CLEANER_CHECKPOINT)?;
-                let current = written.clone();
-                Ok(work(unread.insert(CleanerCheckpoint { current, written })))
-            }
-        }
+    pub fn has_checkpoint(&self, name: &str) -> bool {
+        self.disk.exists(&self.path.join(name))
     }
 
-    /// The offset up to which the cleaner has compacted this partition.
-    pub fn cleaned_to(&self, topic_partition: &TopicPartition) -> Result<Option<i64>, LogError> {
-        self.with_cleaner_checkpoint(|checkpoint| checkpoint.current.get(topic_partition).copied())
-    }
-
-    /// Applies `change`, and writes the file if it differs from the result.
-    pub fn update_cleaner_checkpoint(
-        &self,
-        change: impl FnOnce(&mut PartitionOffsets),
-    ) -> Result<(), LogError> {
-        self.with_cleaner_checkpoint(|CleanerCheckpoint { current, written }| {
-            change(current);
-            if current != written {
-                self.write_checkpoint(CLEANER_CHECKPOINT, current)?;
-                written.clone_from(current);
-            }
-            Ok(())
-        })?
+    /// Takes the place of the write of a checkpoint that has not changed, so that an idle broker still
+    /// notices a dead disk. The caller keeps other writers of that checkpoint away.
+    pub fn probe_writing(&self, name: &str) -> Result<(), LogError> {
+        self.check_online()?;
+        let path = self.path.join(format!("{name}.tmp"));
+        let probe = || {
+            let file = self.disk.open(&path, OpenMode::CreateTruncate)?;
+            let written = file.write_all_at(b"0\n", 0).and_then(|()| file.sync_data());
+            written.and(self.disk.remove_file(&path))
+        };
+        probe().map_err(|error| self.write_failed(&path, "writing", error))
     }
 }

@@ -1,8 +1,12 @@
 //! Writes the offset checkpoints of the log directories.
 //!
 //! Checkpoints know a partition by its name only. A new log must not inherit the offsets of a deleted log of
-//! the same name, so a directory gets no new log until its checkpoints have forgotten all deleted ones.
+//! the same name, so a name does not return to a directory until its checkpoints have forgotten it.
+//!
+//! A checkpoint has a line for each log. In a directory with many logs it is therefore written only if it has
+//! changed, and the change of one log waits for others unless the file would mislead a start.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -10,48 +14,142 @@ use arc_swap::ArcSwap;
 
 use super::{Logs, ManagedDir};
 use crate::log::checkpoint::{
-    HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
+    HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT, PartitionOffsets, RECOVERY_POINT_CHECKPOINT,
 };
-use crate::log::dirs::LogDir;
 use crate::log::dirs::context::Checkpointer;
+use crate::log::dirs::{LogDir, SMALL_CHECKPOINT_ENTRIES, is_worth_rewriting};
 use crate::log::error::unless_disk_full;
-use crate::log::{LogError, LogManager, UnifiedLog};
+use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
+
+const LOG_CHECKPOINTS: [&str; 3] = [
+    RECOVERY_POINT_CHECKPOINT,
+    LOG_START_OFFSET_CHECKPOINT,
+    HIGH_WATERMARK_CHECKPOINT,
+];
+
+/// What each checkpoint of a directory with many logs holds, if this process has written it.
+pub(super) type WrittenCheckpoints = BTreeMap<&'static str, PartitionOffsets>;
+
+/// The logs that have left a directory, by deletion or by a move, and that its checkpoints may still name.
+#[derive(Debug, Default)]
+pub(super) struct Departures {
+    count: u64,
+    /// Each name with the count of its departure.
+    names: BTreeMap<TopicPartition, u64>,
+}
+
+/// Dropping this takes back what [`LogManager::expect_truncations`] has announced.
+pub(crate) struct ExpectedTruncations(Vec<(Arc<ManagedDir>, TopicPartition)>);
+
+impl Drop for ExpectedTruncations {
+    fn drop(&mut self) {
+        for (dir, partition) in &self.0 {
+            dir.expected_truncations.lock().remove(partition);
+        }
+    }
+}
+
+fn offset_for(name: &str, log: &UnifiedLog) -> Option<i64> {
+    match name {
+        RECOVERY_POINT_CHECKPOINT => Some(log.recovery_point()),
+        HIGH_WATERMARK_CHECKPOINT => Some(log.high_watermark()),
+        // A log start offset is left out if the first segment's name tells it.
+        _ => Some(log.log_start_offset()).filter(|start| *start > log.segments()[0].base_offset()),
+    }
+}
 
 impl ManagedDir {
-    fn write_checkpoint(&self, name: &str, logs: &ArcSwap<Logs>) -> Result<(), LogError> {
+    /// Must be called after a log has left `logs` and before its folder is renamed.
+    pub(super) fn remember_departure(&self, partition: &TopicPartition) {
+        let Departures { count, names } = &mut *self.departures.lock();
+        *count += 1;
+        names.insert(partition.clone(), *count);
+    }
+
+    fn departure_count(&self) -> usize {
+        self.departures.lock().names.len()
+    }
+
+    fn has_many_logs(&self) -> bool {
+        self.log_count.load(Ordering::Relaxed) > SMALL_CHECKPOINT_ENTRIES
+    }
+
+    fn write_checkpoint(&self, name: &'static str, logs: &ArcSwap<Logs>) -> Result<(), LogError> {
         // Until the logs are loaded, the file knows more than we do.
         if !self.loaded.load(Ordering::Acquire) {
             return Ok(());
         }
-        let _checkpointing = self.checkpointing.lock();
-        let offset_of = |log: &UnifiedLog| match name {
-            RECOVERY_POINT_CHECKPOINT => Some(log.recovery_point()),
-            HIGH_WATERMARK_CHECKPOINT => Some(log.high_watermark()),
-            // A log start offset is left out if the first segment's name tells it.
-            _ => Some(log.log_start_offset()).filter(|start| *start > log.segments()[0].base_offset()),
+        let mut written = self.checkpointing.lock();
+        let logs = logs.load_full();
+        let truncations = match name {
+            RECOVERY_POINT_CHECKPOINT => self.expected_truncations.lock().clone(),
+            _ => PartitionOffsets::new(),
         };
-        let offsets = logs
-            .load()
-            .values()
-            .filter(|log| self.holds(log))
-            .filter_map(|log| Some((log.topic_partition().clone(), offset_of(log)?)))
+        let entries = || {
+            let here = logs.iter().filter(|(_, log)| self.holds(log));
+            here.filter_map(|(partition, log)| {
+                let limit = truncations.get(partition).copied().unwrap_or(i64::MAX);
+                Some((partition, offset_for(name, log)?.min(limit)))
+            })
+        };
+        let is_unchanged = written.get(name).is_some_and(|offsets| {
+            let mut stored = offsets.iter();
+            entries().all(|(partition, offset)| stored.next() == Some((partition, &offset)))
+                && stored.next().is_none()
+        });
+        if is_unchanged && self.dir.has_checkpoint(name) {
+            return self.dir.probe_writing(name);
+        }
+        // After a failure the file may be the old or the new one.
+        written.remove(name);
+        let offsets = entries()
+            .map(|(partition, offset)| (partition.clone(), offset))
             .collect();
-        self.dir.write_checkpoint(name, &offsets)
+        self.dir.write_checkpoint(name, &offsets)?;
+        if self.has_many_logs() {
+            written.insert(name, offsets);
+        }
+        Ok(())
     }
 
     /// Writes all four checkpoints, without the logs that have left the directory.
     pub(super) fn write_checkpoints(&self, logs: &ArcSwap<Logs>) -> Result<(), LogError> {
         // The count is read first, because a log that is deleted from now on may still be written.
-        let deletions = self.deletions.load(Ordering::Acquire);
+        let departed = self.departures.lock().count;
         if !self.loaded.load(Ordering::Acquire) {
             return Ok(());
         }
-        self.dir
-            .update_cleaner_checkpoint(|offsets| offsets.retain(|tp, _| self.has(&logs.load(), tp)))?;
-        self.write_checkpoint(RECOVERY_POINT_CHECKPOINT, logs)?;
-        self.write_checkpoint(LOG_START_OFFSET_CHECKPOINT, logs)?;
-        self.write_checkpoint(HIGH_WATERMARK_CHECKPOINT, logs)?;
-        self.forgotten.fetch_max(deletions, Ordering::AcqRel);
+        self.dir.update_cleaner_checkpoint(|offsets| {
+            let logs = logs.load();
+            offsets.retain(|partition, _| self.has(&logs, partition));
+        })?;
+        for name in LOG_CHECKPOINTS {
+            self.write_checkpoint(name, logs)?;
+        }
+        self.departures.lock().names.retain(|_, count| *count > departed);
+        Ok(())
+    }
+
+    /// Writes the checkpoints that hold a higher offset for this partition than its log has now.
+    fn lower_checkpoints(&self, partition: &TopicPartition, logs: &ArcSwap<Logs>) -> Result<(), LogError> {
+        let log = logs.load().get(partition).cloned();
+        let Some(log) = log.filter(|log| self.has_many_logs() && self.holds(log)) else {
+            return self.write_checkpoints(logs);
+        };
+        // A full disk may have refused this during the truncation.
+        self.dir.change_cleaned_to(partition, |_| None)?;
+        for name in LOG_CHECKPOINTS {
+            let offset = offset_for(name, &log).unwrap_or(log.log_start_offset());
+            // The lock waits for a writer that may have collected the offsets before they went down.
+            let written = self
+                .checkpointing
+                .lock()
+                .get(name)
+                .map(|offsets| offsets.get(partition).copied());
+            if written.is_none_or(|written| written > Some(offset)) {
+                self.write_checkpoint(name, logs)?;
+            }
+        }
         Ok(())
     }
 }
@@ -70,24 +168,70 @@ impl LogManager {
     }
 
     /// Tries every directory, and returns the first error.
-    fn checkpoint_all(&self, name: &str) -> Result<(), LogError> {
-        let results = self.online_dirs().map(|dir| self.checkpoint_dir(dir, name));
+    fn checkpoint_all(&self, name: &'static str) -> Result<(), LogError> {
+        let results = self
+            .online_dirs()
+            .map(|dir| dir.write_checkpoint(name, &self.logs));
         results.fold(Ok(()), Result::and)
     }
 
-    pub(super) fn checkpoint_dir(&self, dir: &ManagedDir, name: &str) -> Result<(), LogError> {
-        dir.write_checkpoint(name, &self.logs)
+    /// The periodic write of a checkpoint. It also catches up on the deletions and cleanings that wait.
+    pub(super) fn checkpoint_dir(&self, dir: &ManagedDir, name: &'static str) -> Result<(), LogError> {
+        if dir.departure_count() > 0 {
+            return dir.write_checkpoints(&self.logs);
+        }
+        dir.write_checkpoint(name, &self.logs)?;
+        dir.dir.flush_cleaner_checkpoint()
     }
 
-    /// Removes deleted logs from the checkpoints. After a full disk or a crash, the next new log does it.
+    /// Announces a series of truncations. The first one then writes the recovery points that all of them
+    /// need. Each still checks the file for itself, so an announcement may be wrong. This touches no disk.
+    pub(crate) fn expect_truncations(
+        &self,
+        truncations: impl Iterator<Item = (Arc<UnifiedLog>, i64)>,
+    ) -> ExpectedTruncations {
+        let announce = |(log, offset): (Arc<UnifiedLog>, i64)| {
+            let dir = self.dirs.iter().find(|dir| dir.holds(&log) && offset >= 0)?;
+            let partition = log.topic_partition();
+            dir.expected_truncations.lock().insert(partition.clone(), offset);
+            Some((Arc::clone(dir), partition.clone()))
+        };
+        ExpectedTruncations(truncations.filter_map(announce).collect())
+    }
+
+    /// Removes deleted logs from the checkpoints. After a full disk or a crash, that is done later.
     pub fn forget_deletions(&self) -> Result<(), LogError> {
-        self.online_dirs()
-            .map(|dir| unless_disk_full(self.prepare_for_new_log(dir)).map(drop))
-            .fold(Ok(()), Result::and)
+        self.end_deletions(|_, departures| departures > 0)
     }
 
-    pub(super) fn prepare_for_new_log(&self, dir: &ManagedDir) -> Result<(), LogError> {
-        if dir.forgotten.load(Ordering::Acquire) < dir.deletions.load(Ordering::Acquire) {
+    /// Makes a series of deletions durable. A few deleted logs among many stay in the checkpoints until the
+    /// next periodic write.
+    pub(crate) fn finish_deletions(&self) -> Result<(), LogError> {
+        self.end_deletions(is_worth_rewriting)
+    }
+
+    /// `rewrites` gets the numbers of a directory's logs and of its departures.
+    fn end_deletions(&self, rewrites: fn(usize, usize) -> bool) -> Result<(), LogError> {
+        let end = |dir: &Arc<ManagedDir>| {
+            dir.dir.sync_deletions()?;
+            if rewrites(dir.log_count.load(Ordering::Relaxed), dir.departure_count()) {
+                unless_disk_full(dir.write_checkpoints(&self.logs))?;
+            }
+            Ok(())
+        };
+        self.online_dirs().map(end).fold(Ok(()), Result::and)
+    }
+
+    pub(super) fn prepare_for_new_log(
+        &self,
+        dir: &ManagedDir,
+        partition: &TopicPartition,
+    ) -> Result<(), LogError> {
+        // The previous log of this name may have been in any directory. One that fails here goes offline.
+        self.online_dirs().for_each(|dir| _ = dir.dir.sync_deletions());
+        dir.dir.check_online()?;
+        let may_be_named = dir.departures.lock().names.contains_key(partition);
+        if may_be_named {
             dir.write_checkpoints(&self.logs)?;
         }
         Ok(())
@@ -98,10 +242,10 @@ impl LogManager {
 pub(super) fn new_checkpointer(logs: &Arc<ArcSwap<Logs>>, dirs: &[Arc<ManagedDir>]) -> Checkpointer {
     let dirs: Vec<_> = dirs.iter().map(Arc::downgrade).collect();
     let logs = Arc::downgrade(logs);
-    Box::new(move |log_dir: &LogDir| {
+    Box::new(move |log_dir: &LogDir, partition: &TopicPartition| {
         let mut dirs = dirs.iter().filter_map(Weak::upgrade);
         match (logs.upgrade(), dirs.find(|dir| dir.dir.path() == log_dir.path())) {
-            (Some(logs), Some(dir)) => dir.write_checkpoints(&logs),
+            (Some(logs), Some(dir)) => dir.lower_checkpoints(partition, &logs),
             _ => Ok(()),
         }
     })

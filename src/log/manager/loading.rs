@@ -71,9 +71,13 @@ impl LogManager {
         self.is_assigned.lock().take();
         for (dir, checkpointed) in loaded_dirs.lock().iter() {
             // A log became a stray, or the process died between a deletion and the next checkpoint.
-            if checkpointed.iter().any(|tp| !dir.has(&logs, tp)) {
-                dir.remember_deletion();
+            for partition in checkpointed.iter().filter(|tp| !dir.has(&logs, tp)) {
+                dir.remember_departure(partition);
             }
+        }
+        for dir in &self.dirs {
+            let count = logs.values().filter(|log| dir.holds(log)).count();
+            dir.log_count.store(count, Ordering::Relaxed);
         }
         self.logs.store(Arc::new(logs));
         for topic_partition in future_logs.keys() {
@@ -149,6 +153,7 @@ impl LogManager {
             };
             self.load_folder(dir, folder, offsets, config_of(&tp.topic), standing_of, loaded)
         })?;
+        dir.dir.sync_deletions()?;
         let mut checkpointed: Vec<_> = dir.dir.read_checkpoint(CLEANER_CHECKPOINT)?.into_keys().collect();
         checkpointed.extend(recovery_points.into_keys());
         checkpointed.extend(log_start_offsets.into_keys());

@@ -20,7 +20,7 @@ mod trust;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, io, thread};
 
@@ -28,7 +28,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use self::checkpoints::new_checkpointer;
+use self::checkpoints::{Departures, WrittenCheckpoints, new_checkpointer};
 use self::moves::IsAssigned;
 use super::checkpoint::CLEAN_SHUTDOWN;
 use super::cleaner::Cleaner;
@@ -94,12 +94,13 @@ pub(super) struct ManagedDir {
     previous_broker_epoch: i64,
     /// True once [`LogManager::load_logs`] has published the directory's logs.
     loaded: AtomicBool,
-    /// Counts the logs that have left the directory, by deletion or by a move.
-    deletions: AtomicU64,
-    /// The value of `deletions` when all checkpoints were last written.
-    forgotten: AtomicU64,
+    /// The number of the manager's `logs` that are in this directory.
+    log_count: AtomicUsize,
+    departures: Mutex<Departures>,
+    /// The offsets to which logs are about to be truncated.
+    expected_truncations: Mutex<checkpoint::PartitionOffsets>,
     /// Held while a checkpoint is collected and written, so that the last writer has the newest offsets.
-    checkpointing: Mutex<()>,
+    checkpointing: Mutex<WrittenCheckpoints>,
 }
 
 pub(super) type Logs = SharedMap<TopicPartition, Arc<UnifiedLog>>;
@@ -165,19 +166,15 @@ impl ManagedDir {
             had_clean_shutdown: text.is_some(),
             previous_broker_epoch: text.as_deref().map_or(-1, checkpoint::parse_clean_shutdown),
             loaded: AtomicBool::new(false),
-            deletions: AtomicU64::new(0),
-            forgotten: AtomicU64::new(0),
+            log_count: AtomicUsize::new(0),
+            departures: Mutex::default(),
+            expected_truncations: Mutex::default(),
             checkpointing: Mutex::default(),
         })
     }
 
     pub fn path(&self) -> &Path {
         self.dir.path()
-    }
-
-    /// Must be called after a log has left `logs` and before its folder is renamed.
-    fn remember_deletion(&self) {
-        self.deletions.fetch_add(1, Ordering::AcqRel);
     }
 
     fn holds(&self, log: &UnifiedLog) -> bool {
@@ -295,19 +292,36 @@ impl LogManager {
                 Arc::clone(dir)
             }
         };
-        self.prepare_for_new_log(&dir)?;
+        self.prepare_for_new_log(&dir, topic_partition)?;
         let name = topic_partition.to_string();
         let log = self.open_log(&dir, &name, topic_partition.clone(), topic_id, config, true)?;
-        set_log(&self.logs, topic_partition, Some(&log));
+        self.set_current(topic_partition, Some(&log));
         Ok(log)
+    }
+
+    /// Sets or removes a partition's current log, and returns the previous one. The caller holds `changes`.
+    fn set_current(
+        &self,
+        partition: &TopicPartition,
+        log: Option<&Arc<UnifiedLog>>,
+    ) -> Option<Arc<UnifiedLog>> {
+        let previous = set_log(&self.logs, partition, log);
+        for dir in &self.dirs {
+            if log.is_some_and(|log| dir.holds(log)) {
+                dir.log_count.fetch_add(1, Ordering::Relaxed);
+            }
+            if previous.as_ref().is_some_and(|log| dir.holds(log)) {
+                dir.log_count.fetch_sub(1, Ordering::Relaxed);
+            }
+        }
+        previous
     }
 
     /// The online directory with the fewest logs that is not cordoned. On a tie, the first one in `log.dirs`
     /// wins. If all are cordoned the first takes the log, because the controller has assigned it already.
     fn next_dir(&self) -> Result<Arc<ManagedDir>, LogError> {
-        let count = |dir: &ManagedDir| self.logs.load().values().filter(|log| dir.holds(log)).count();
         let uncordoned = self.online_dirs().filter(|dir| !self.is_cordoned(dir.path()));
-        let emptiest = uncordoned.min_by_key(|dir| count(dir));
+        let emptiest = uncordoned.min_by_key(|dir| dir.log_count.load(Ordering::Relaxed));
         let chosen = emptiest.or_else(|| self.online_dirs().next());
         chosen.cloned().ok_or(LogError::NoLogDirectory)
     }
@@ -329,13 +343,20 @@ impl LogManager {
     /// directory is only forgotten, and a later start finds it again. Call [`Self::forget_deletions`]
     /// after the last deletion of a series.
     pub fn async_delete(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
+        let deleted = self.delete_in_series(topic_partition);
+        let synced = self.online_dirs().map(|dir| dir.dir.sync_deletions());
+        synced.fold(deleted, Result::and)
+    }
+
+    /// Like [`Self::async_delete`], but a power loss may bring the log back until [`Self::finish_deletions`].
+    pub(crate) fn delete_in_series(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
         let _changes = self.changes.lock();
-        let removed = set_log(&self.logs, topic_partition, None);
+        let removed = self.set_current(topic_partition, None);
         let mut result = Ok(());
         let all = removed.into_iter().chain(self.take_future(topic_partition));
         for log in all.filter(|log| log.log_dir().is_online()) {
             if let Ok(dir) = self.managed_dir(&log.parent_dir()) {
-                dir.remember_deletion();
+                dir.remember_departure(topic_partition);
             }
             result = result.and(self.delete_unless_spared(&log));
         }
@@ -350,14 +371,15 @@ impl LogManager {
 
     /// Durably renames a log's folder. The log stays usable.
     fn move_folder(&self, log: &UnifiedLog, name: &str) -> Result<PathBuf, LogError> {
-        let moved = self.try_move_folder(log, name)?;
-        moved.ok_or_else(|| {
-            log.log_dir()
-                .fail(&log.dir(), "renaming", io::ErrorKind::StorageFull.into())
-        })
+        let Some(moved) = self.try_move_folder(log, name)? else {
+            let error = io::ErrorKind::StorageFull.into();
+            return Err(log.log_dir().fail(&log.dir(), "renaming", error));
+        };
+        log.log_dir().sync_if_dirty()?;
+        Ok(moved)
     }
 
-    /// Returns `None`, and changes nothing, if the disk is too full for the new name.
+    /// The rename is not synced. Returns `None`, and changes nothing, if the disk is too full for the name.
     fn try_move_folder(&self, log: &UnifiedLog, name: &str) -> Result<Option<PathBuf>, LogError> {
         let from = log.dir();
         let to = log.parent_dir().join(name);
@@ -367,7 +389,6 @@ impl LogManager {
             Err(error) => return Err(log.log_dir().fail(&from, "renaming", error)),
         }
         log.log_dir().mark_dirty();
-        log.log_dir().sync_if_dirty()?;
         tracing::info!(
             "{}: renamed its folder to {}",
             log.topic_partition(),
@@ -395,11 +416,18 @@ impl LogManager {
     }
 
     pub fn update_topic_config(&self, topic: &str, config: LogConfig) {
-        let (logs, futures) = (self.logs.load(), self.future_logs.load());
-        let all = logs.values().chain(futures.values());
-        for log in all.filter(|log| &*log.topic_partition().topic == topic) {
+        for log in self.logs_of(topic) {
             log.update_config(config.clone());
         }
+    }
+
+    /// The current and the future logs of one topic.
+    pub(crate) fn logs_of(&self, topic: &str) -> Vec<Arc<UnifiedLog>> {
+        let topic = Arc::<str>::from(topic);
+        let names = TopicPartition::new(topic.clone(), i32::MIN)..=TopicPartition::new(topic, i32::MAX);
+        let (logs, futures) = (self.logs.load(), self.future_logs.load());
+        let all = logs.range(names.clone()).chain(futures.range(names));
+        all.map(|(_, log)| Arc::clone(log)).collect()
     }
 
     /// All of `log.dirs`, including the offline ones.
@@ -508,3 +536,6 @@ fn set_log(
     logs.store(Arc::new(changed));
     previous
 }
+
+#[cfg(test)]
+mod many_logs_test;

@@ -124,7 +124,7 @@ impl LogManager {
             });
         }
         let dir = self.managed_dir(log_dir)?;
-        self.prepare_for_new_log(&dir)?;
+        self.prepare_for_new_log(&dir, topic_partition)?;
         let name = Folder::future_name(topic_partition, self.random_id());
         let config = (*current.config()).clone();
         let future = self.open_log(
@@ -176,9 +176,14 @@ impl LogManager {
         set_log(&self.future_logs, topic_partition, None)
     }
 
+    pub(super) fn set_aside_for_deletion(&self, log: &UnifiedLog) -> Result<(), LogError> {
+        self.set_aside_without_sync(log)?;
+        log.log_dir().sync_deletions()
+    }
+
     /// Renames the folder to `-delete`, and removes it after `file.delete.delay.ms`. If the disk is too full
     /// for the rename, it is removed at once, and its readers are told that the log is closed.
-    pub(super) fn set_aside_for_deletion(&self, log: &UnifiedLog) -> Result<(), LogError> {
+    pub(super) fn set_aside_without_sync(&self, log: &UnifiedLog) -> Result<(), LogError> {
         let delay_ms = log.config().file_delete_delay_ms;
         let name = Folder::deleted_name(log.topic_partition(), self.random_id());
         log.mark_closed();
@@ -190,6 +195,7 @@ impl LogManager {
                 .remove_dir_all(&path)
                 .map_err(|error| log.log_dir().fail(&path, "deleting", error));
         };
+        log.log_dir().mark_deletion();
         let due_ms = self.context.clock.now_ms().saturating_add(delay_ms);
         log.log_dir().deferred.delete_at(due_ms, Deletion::Folder(path));
         Ok(())
@@ -226,7 +232,7 @@ impl LogManager {
             Some(current) => current.log_dir().cleaned_to(current.topic_partition()),
             None => Ok(None),
         };
-        set_log(&self.logs, topic_partition, Some(&future));
+        self.set_current(topic_partition, Some(&future));
         self.take_future(topic_partition);
         self.cleaner.manager.resume(topic_partition);
         // The move is done. A later failure concerns the old directory, or only makes the next start slower.
@@ -247,7 +253,7 @@ impl LogManager {
         };
         let old_dir = self.managed_dir(&current.parent_dir());
         if let Ok(old_dir) = &old_dir {
-            old_dir.remember_deletion();
+            old_dir.remember_departure(current.topic_partition());
         }
 
         let moved = match cleaned_to {

@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use super::{ManagedDir, set_log};
+use super::ManagedDir;
 use crate::log::dirs::deferred::Deletion;
 use crate::log::dirs::folder::{Folder, NAME_LENGTH_MAX};
 use crate::log::error::unless_disk_full;
@@ -98,7 +98,7 @@ impl LogManager {
         }
         rename(&partition.to_string())?;
         replacement.update_config((*current.config()).clone());
-        set_log(&self.logs, partition, Some(replacement));
+        self.set_current(partition, Some(replacement));
         self.cleaner.manager.forget(partition);
         Ok(())
     }

@@ -34,6 +34,7 @@ impl LogManager {
 
     fn shutdown_dir(&self, dir: &ManagedDir, broker_epoch: i64) -> Result<(), LogError> {
         dir.dir.check_online()?;
+        dir.dir.sync_deletions()?;
         self.close_logs(dir)?;
         if dir.loaded.load(Ordering::Acquire) {
             dir.write_checkpoints(&self.logs)?;

@@ -31,7 +31,7 @@ impl LogManager {
             "{} was deleted or moved to other brokers while this node was away, so its log is deleted",
             log.topic_partition()
         );
-        self.set_aside_for_deletion(log)
+        self.set_aside_without_sync(log)
     }
 
     /// Makes the coming deletion of this log keep its records.
@@ -43,7 +43,7 @@ impl LogManager {
         let is_spared = self.spared.lock().remove(&log.dir());
         match is_spared {
             true => self.keep_as_stray(log),
-            false => self.set_aside_for_deletion(log),
+            false => self.set_aside_without_sync(log),
         }
     }
 

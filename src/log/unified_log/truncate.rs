@@ -114,11 +114,8 @@ impl UnifiedLog {
             let lowered = published.load().message_offset.min(offset);
             published.store(LogOffsetMetadata::offset_only(lowered));
         }
-        let written = self.log_dir().update_cleaner_checkpoint(|offsets| {
-            if let Some(cleaned_to) = offsets.get_mut(&self.topic_partition) {
-                *cleaned_to = offset.min(*cleaned_to);
-            }
-        });
+        let lower = |cleaned_to: Option<i64>| Some(cleaned_to?.min(offset));
+        let written = self.log_dir().change_cleaned_to(&self.topic_partition, lower);
         writer.are_checkpoints_stale |= !unless_disk_full(written)?;
         Ok(())
     }
@@ -159,7 +156,9 @@ impl UnifiedLog {
             self.write_epochs(writer, true)?;
         }
         if writer.are_checkpoints_stale {
-            self.files.context.rewrite_checkpoints(self.log_dir())?;
+            self.files
+                .context
+                .rewrite_checkpoints(self.log_dir(), &self.topic_partition)?;
             writer.are_checkpoints_stale = false;
         }
         Ok(())

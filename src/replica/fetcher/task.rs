@@ -7,6 +7,7 @@ use tokio::task::JoinSet;
 
 use super::{FetcherAction, FetcherHandle, LogChange, LogUpdate};
 use crate::client::{Address, Peer, warn_if_denied};
+use crate::log::UnifiedLog;
 use crate::metadata::MetadataVersion;
 use crate::protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
 use crate::protocol::{ApiKey, Request};
@@ -62,6 +63,8 @@ impl FetcherTask {
                 .next_action(now_ms, broker_epoch, is_exceeded);
             match action {
                 FetcherAction::UpdateLogs(updates) => {
+                    let truncations = updates.iter().filter_map(|update| self.truncation_of(update));
+                    let _expected = self.manager.log_manager().expect_truncations(truncations);
                     for update in updates {
                         self.update_log(update).await;
                         tokio::task::coop::consume_budget().await;
@@ -85,6 +88,20 @@ impl FetcherTask {
 
     fn now_ms(&self) -> i64 {
         self.manager.context.now_ms()
+    }
+
+    /// The log that the update will probably truncate, and the offset.
+    fn truncation_of(&self, update: &LogUpdate) -> Option<(Arc<UnifiedLog>, i64)> {
+        let LogChange::Diverged(diverging) = update.change else {
+            return None;
+        };
+        let log = self
+            .manager
+            .get_partition(&update.partition.topic_partition)
+            .ok()?
+            .log();
+        let offset = diverging.truncation_offset(log.end_offset_for_epoch(diverging.epoch));
+        Some((log, offset))
     }
 
     async fn update_log(&self, update: LogUpdate) {

@@ -1,0 +1,94 @@
+//! `cleaner-offset-checkpoint`: the offset up to which each compacted log of a directory is clean.
+//!
+//! The file may lag behind the cleanings, which only makes a start after a crash repeat them. It must never
+//! say more than is true, because the cleaner would then drop tombstones whose values it has not seen.
+
+use super::{LogDir, is_worth_rewriting};
+use crate::log::checkpoint::{CLEANER_CHECKPOINT, PartitionOffsets};
+use crate::log::{LogError, TopicPartition};
+
+pub(super) struct CleanerCheckpoint {
+    current: PartitionOffsets,
+    /// What the file holds.
+    written: PartitionOffsets,
+    /// The number of changes of `current` since the file was written.
+    unwritten_changes: usize,
+}
+
+impl CleanerCheckpoint {
+    fn write(&mut self, dir: &LogDir) -> Result<(), LogError> {
+        if self.current != self.written {
+            dir.write_checkpoint(CLEANER_CHECKPOINT, &self.current)?;
+            self.written.clone_from(&self.current);
+        }
+        self.unwritten_changes = 0;
+        Ok(())
+    }
+}
+
+impl LogDir {
+    fn with_cleaner_checkpoint<T>(
+        &self,
+        work: impl FnOnce(&mut CleanerCheckpoint) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
+        match &mut *self.cleaner_checkpoint.lock() {
+            Some(checkpoint) => work(checkpoint),
+            unread => {
+                let written = self.read_checkpoint(CLEANER_CHECKPOINT)?;
+                work(unread.insert(CleanerCheckpoint {
+                    current: written.clone(),
+                    written,
+                    unwritten_changes: 0,
+                }))
+            }
+        }
+    }
+
+    /// The offset up to which the cleaner has compacted this partition.
+    pub fn cleaned_to(&self, topic_partition: &TopicPartition) -> Result<Option<i64>, LogError> {
+        self.with_cleaner_checkpoint(|checkpoint| Ok(checkpoint.current.get(topic_partition).copied()))
+    }
+
+    /// `decide` gets the partition's offset under the checkpoint's lock, and returns a new one or `None`.
+    /// Afterwards the file does not overstate the offset. A higher one may wait for other changes.
+    pub fn change_cleaned_to(
+        &self,
+        partition: &TopicPartition,
+        decide: impl FnOnce(Option<i64>) -> Option<i64>,
+    ) -> Result<(), LogError> {
+        self.with_cleaner_checkpoint(|checkpoint| {
+            let old = checkpoint.current.get(partition).copied();
+            let new = decide(old).filter(|new| Some(*new) != old);
+            if let Some(new) = new {
+                checkpoint.current.insert(partition.clone(), new);
+                checkpoint.unwritten_changes += 1;
+            }
+            let is_overstated = checkpoint.written.get(partition).copied() > new.or(old);
+            let is_due = is_worth_rewriting(checkpoint.current.len(), checkpoint.unwritten_changes);
+            match is_overstated || is_due {
+                true => checkpoint.write(self),
+                false => Ok(()),
+            }
+        })
+    }
+
+    /// Applies `change`, and writes the file if it differs from the result.
+    pub fn update_cleaner_checkpoint(
+        &self,
+        change: impl FnOnce(&mut PartitionOffsets),
+    ) -> Result<(), LogError> {
+        self.with_cleaner_checkpoint(|checkpoint| {
+            change(&mut checkpoint.current);
+            checkpoint.write(self)
+        })
+    }
+
+    /// Writes the changes that wait. It leaves them to the next call if another thread has the checkpoint,
+    /// because that thread may hang on this disk.
+    pub fn flush_cleaner_checkpoint(&self) -> Result<(), LogError> {
+        match self.cleaner_checkpoint.try_lock().as_deref_mut() {
+            Some(Some(checkpoint)) if checkpoint.unwritten_changes > 0 => checkpoint.write(self),
+            _ => Ok(()),
+        }
+    }
+}
