@@ -8,6 +8,9 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeBounds;
 
+/// An undo log keeps room for this many entries, so that ordinary turns do not allocate.
+const UNDO_CAPACITY_KEPT: usize = 256;
+
 /// Says how to undo each uncommitted change, in the order of the offsets.
 #[derive(Debug, Clone)]
 pub struct UndoLog<U> {
@@ -42,6 +45,14 @@ impl<U> UndoLog<U> {
         self.committed = self.committed.max(committed);
         let end = self.entries.partition_point(|(offset, _)| *offset < committed);
         self.entries.drain(..end).map(|(_, undo)| undo)
+    }
+
+    /// Gives back the memory that a burst of changes has left unused.
+    pub(crate) fn shrink(&mut self) {
+        let needed = self.entries.len().max(UNDO_CAPACITY_KEPT);
+        if self.entries.capacity() > 4 * needed {
+            self.entries.shrink_to(needed);
+        }
     }
 
     /// Removes the entries at and above `from` and yields them, newest first.
@@ -162,6 +173,7 @@ impl<K: Ord + Clone, V> TimelineMap<K, V> {
                 }
             }
         }
+        self.changes.shrink();
     }
 
     /// Undoes the changes at and above `offset`.

@@ -96,3 +96,11 @@ fn random_operations_agree_with_whole_copies() {
         }
     }
 }
+
+#[test]
+fn commit_gives_back_the_memory_of_a_burst() {
+    let mut map = TimelineMap::default();
+    (0..10_000).for_each(|offset| map.insert(offset, offset, ()));
+    map.commit(10_000);
+    assert!(map.changes.entries.capacity() < 1000);
+}

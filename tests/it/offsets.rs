@@ -11,8 +11,8 @@ use kavka::protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
 use kavka::protocol::messages::{
-    DeleteTopicsRequest, FindCoordinatorRequest, GroupId, OffsetCommitRequest, OffsetDeleteRequest,
-    OffsetFetchRequest, OffsetFetchResponse,
+    DeleteGroupsRequest, DeleteTopicsRequest, FindCoordinatorRequest, GroupId, OffsetCommitRequest,
+    OffsetDeleteRequest, OffsetFetchRequest, OffsetFetchResponse,
 };
 use kavka::protocol::{ErrorCode, StrBytes};
 
@@ -237,4 +237,32 @@ fn offsets_are_deleted_on_request_and_with_their_topic() {
         fetch(&mut client, "gb") == [(0, Vec::new())]
     });
     assert_eq!(fetch(&mut client, "ga"), [(0, vec![at("of", 1, 6)])]);
+}
+
+/// Apache Kafka 4.4 puts all tombstones of such a request into one batch, and so refuses it.
+#[test]
+fn group_whose_tombstones_exceed_a_batch_is_deleted() {
+    let node = Node::start(&[("message.max.bytes", "1000")]);
+    let mut client = Client::connect(node.address());
+    let name = "a-topic-with-a-long-name-".repeat(4);
+    let partitions = Vec::from_iter(0..20);
+    create(&mut client, &name, 20, &[]);
+    find_coordinator(&mut client);
+    for (id, partition) in ["ga", "gb"]
+        .into_iter()
+        .flat_map(|id| (0..20).map(move |index| (id, index)))
+    {
+        commit(&mut client, id, &name, &[(partition, 5)]);
+    }
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text("ga"))]);
+    assert_eq!(client.call(2, &request).results[0].error_code, 0);
+    assert_eq!(
+        delete(&mut client, "gb", &[(&name, &partitions)]).0,
+        ErrorCode::None
+    );
+    let request = OffsetFetchRequest::default().with_groups(vec![group("ga", None), group("gb", None)]);
+    assert_eq!(
+        groups_of(client.call(8, &request)),
+        [(0, Vec::new()), (0, Vec::new())]
+    );
 }

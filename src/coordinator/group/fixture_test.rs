@@ -47,6 +47,13 @@ impl Default for GroupConfig {
 }
 
 impl GroupShard {
+    /// The tombstones of a whole round of expiry, which must fit into one slice.
+    pub fn expire(&self, now_ms: i64) -> Vec<GroupRecord> {
+        let (records, next) = self.expired_from(None, now_ms);
+        assert_eq!(next, None);
+        records
+    }
+
     pub fn classic_group(&self, group_id: &str) -> Option<&ClassicGroup> {
         match self.groups.get(group_id.as_bytes()) {
             Some(Group::Classic(group)) => Some(group),

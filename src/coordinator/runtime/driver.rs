@@ -404,8 +404,10 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             tracing::error!(partition = %self.topic_partition, %error, "a record cannot be encoded");
             ErrorCode::UnknownServerError
         })?;
-        let atomic = atomic || transaction.is_some();
         let bytes_max = self.log.max_message_bytes(&self.topic_partition);
+        let size: usize = encoded.iter().map(size_of_record).sum();
+        // Records are split only if they have to be.
+        let atomic = atomic || transaction.is_some() || RECORD_BATCH_OVERHEAD + size <= bytes_max;
         let options = options(&self.config, transaction);
         for together in encoded.chunks(if atomic { encoded.len().max(1) } else { 1 }) {
             // Records that are too large are refused before they are applied, or they would fail the others
@@ -419,7 +421,7 @@ impl<S: CoordinatorShard> ShardDriver<S> {
             self.flush()?;
         }
         if atomic {
-            self.make_room(encoded.iter().map(size_of_record).sum(), max)?;
+            self.make_room(size, max)?;
         }
         for (record, pair) in records.into_iter().zip(encoded) {
             let size = size_of_record(&pair);

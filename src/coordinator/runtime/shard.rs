@@ -12,6 +12,10 @@ use crate::log::VerificationGuard;
 use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::protocol::{ErrorCode, WireError};
 
+/// One step of an expiry examines at most this many entries. The next step follows when its tombstones are
+/// committed, so that requests are served in between and the undo logs stay small.
+pub(crate) const EXPIRY_SLICE: usize = 1000;
+
 /// Identifies a parked reply: the response to a request that waits for a later operation, such as JoinGroup.
 pub type Token = u64;
 
@@ -152,7 +156,7 @@ impl<S: CoordinatorShard, T> Outcome<S, T> {
 }
 
 impl<S: CoordinatorShard> Outcome<S, ()> {
-    /// For independent records, such as tombstones, that may be too many for one batch.
+    /// For records that may be too many for one batch. Any first part of them must leave a valid state.
     pub fn splittable(records: Vec<S::Record>) -> Self {
         Self {
             atomic: false,

@@ -90,8 +90,13 @@ impl<T: TimerEvent> TimerQueue<T> {
         self.compact();
     }
 
-    /// Rebuilds the heap when most of its entries are stale. Those of cancelled timers could stay for weeks.
+    /// Gives back unused memory, and rebuilds the heap when most of its entries are stale. Those of cancelled
+    /// timers could stay for weeks.
     fn compact(&mut self) {
+        if self.timers.capacity() > 8 * self.timers.len().max(STALE_ENTRIES_TOLERATED) {
+            self.timers.shrink_to(2 * self.timers.len());
+            self.heap.shrink_to_fit();
+        }
         if self.heap.len() <= 2 * self.timers.len() + STALE_ENTRIES_TOLERATED {
             return;
         }
@@ -120,7 +125,11 @@ impl<T: TimerEvent> TimerQueue<T> {
                     timer.queued_ms = timer.deadline_ms;
                     self.heap.push(Reverse((timer.deadline_ms, key)));
                 }
-                Some(_) => return self.timers.remove(&key).map(|timer| timer.event),
+                Some(_) => {
+                    let due = self.timers.remove(&key);
+                    self.compact();
+                    return due.map(|timer| timer.event);
+                }
             }
         }
     }

@@ -16,7 +16,7 @@ use super::transaction_state::{
     NO_PRODUCER_ID, ProducerIdAndEpoch, TransactionDecision, TransactionMetadata, TransactionState,
     TransactionVersion,
 };
-use crate::coordinator::runtime::shard::{CoordinatorShard, Effect, OperationContext, Outcome};
+use crate::coordinator::runtime::shard::{CoordinatorShard, EXPIRY_SLICE, Effect, OperationContext, Outcome};
 use crate::coordinator::runtime::timer::TimerEvent;
 use crate::log::TopicPartition;
 use crate::metadata::MetadataImage;
@@ -66,7 +66,8 @@ impl TimerEvent for ExpirationTimer {
     fn key(&self) {}
 }
 
-/// Decided transactions whose markers are due as soon as the decision is committed.
+/// Decided transactions whose markers are due as soon as the decision is committed. Without any, it
+/// stands for a slice of the expiry, after which the next one is due.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MarkersDue(Vec<Arc<TransactionMetadata>>);
 
@@ -74,6 +75,8 @@ pub struct TransactionShard {
     config: Arc<TransactionShardConfig>,
     sink: Arc<dyn MarkerSink>,
     transactions: TimelineMap<StrBytes, Arc<TransactionMetadata>>,
+    /// The id with which the next slice of the expiry begins. It is empty between rounds.
+    expiry_next: StrBytes,
 }
 
 impl TransactionShard {
@@ -82,6 +85,7 @@ impl TransactionShard {
             config,
             sink,
             transactions: TimelineMap::default(),
+            expiry_next: StrBytes::new(),
         }
     }
 
@@ -308,18 +312,22 @@ impl TransactionShard {
         all.filter(|metadata| filter(metadata)).cloned().collect()
     }
 
-    fn expired(&self, now_ms: i64) -> Vec<TransactionRecord> {
+    fn expire_next_slice(&mut self, now_ms: i64) -> TransactionOutcome<()> {
         let is_expired = |metadata: &TransactionMetadata| {
             metadata.state.is_idle()
                 && metadata.last_update_timestamp_ms <= now_ms - self.config.transactional_id_expiration_ms
         };
-        let expired = self
-            .transactions
-            .iter()
-            .filter(|(_, metadata)| is_expired(metadata));
-        expired
+        let mut rest = self.transactions.range(self.expiry_next.clone()..);
+        let slice = rest.by_ref().take(EXPIRY_SLICE);
+        let expired = slice.filter(|(_, metadata)| is_expired(metadata));
+        let records = expired
             .map(|(id, _)| TransactionRecord::tombstone(id.clone()))
-            .collect()
+            .collect();
+        let next = rest.next().map(|(id, _)| id.clone());
+        let mut outcome = Outcome::splittable(records).with_effects([self.next_expiration()]);
+        outcome.pending = next.is_some().then(|| MarkersDue(Vec::new()));
+        self.expiry_next = next.unwrap_or_default();
+        outcome
     }
 
     fn next_expiration(&self) -> Effect<ExpirationTimer, ()> {
@@ -380,7 +388,7 @@ impl CoordinatorShard for TransactionShard {
     }
 
     fn on_timer(&mut self, context: &OperationContext, _event: ExpirationTimer) -> TransactionOutcome<()> {
-        Outcome::splittable(self.expired(context.now_ms)).with_effects([self.next_expiration()])
+        self.expire_next_slice(context.now_ms)
     }
 
     fn on_appended(
@@ -389,6 +397,9 @@ impl CoordinatorShard for TransactionShard {
         MarkersDue(mut due): MarkersDue,
         result: Result<(), ErrorCode>,
     ) -> TransactionOutcome<()> {
+        if due.is_empty() {
+            return Outcome::of(()).with_effects(result.ok().map(|()| ExpirationTimer.after(0)));
+        }
         // A decision that was undone needs no markers.
         due.retain(|decided| {
             self.get(&decided.transactional_id)

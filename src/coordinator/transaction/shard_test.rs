@@ -363,3 +363,22 @@ fn verification_tells_of_each_partition() {
         Some(ErrorCode::InvalidProducerIdMapping)
     );
 }
+
+#[test]
+fn ids_expire_in_slices_that_follow_each_others_commits() {
+    let mut fixture = Fixture::new();
+    for number in 0..2500 {
+        let id = StrBytes::from_string(format!("tx-{number}"));
+        let metadata = TransactionMetadata::new(id, number, 1000, NOW);
+        fixture.write(transition(metadata, V2, ()));
+    }
+    for (tombstones, goes_on) in [(EXPIRY_SLICE, true), (EXPIRY_SLICE, true), (500, false)] {
+        let context = fixture.context(NOW + 1_000);
+        let outcome = fixture.shard.on_timer(&context, ExpirationTimer);
+        assert_eq!(outcome.records.len(), tombstones);
+        let ((), pending) = fixture.write(outcome);
+        let next = pending.map(|pending| fixture.shard.on_appended(&context, pending, Ok(())).effects);
+        assert_eq!(next, goes_on.then(|| vec![ExpirationTimer.after(0)]));
+    }
+    assert!(fixture.shard.transactions.is_empty());
+}

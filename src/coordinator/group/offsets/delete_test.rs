@@ -165,3 +165,27 @@ fn groups_of_the_newer_protocols_are_asked_for_their_topics() {
         Err(ErrorCode::GroupIdNotFound)
     );
 }
+
+#[test]
+fn deletion_may_be_split_and_any_first_part_of_it_can_be_completed() {
+    for written in 0..4 {
+        let mut fixture = Fixture::new();
+        (0..3).for_each(|partition| commit(&mut fixture, "g", "t", partition));
+        assert!(
+            !fixture
+                .shard
+                .delete_offsets(&request("g", &[("t", &[0])]))
+                .unwrap()
+                .atomic
+        );
+        let mut outcome = fixture.shard.delete_groups(&[text("g"), text("g")]);
+        assert_eq!((outcome.atomic, outcome.records.len()), (false, 4));
+        outcome.records.truncate(written);
+        fixture.apply(outcome);
+
+        let mut fixture = fixture.reloaded();
+        let again = fixture.shard.delete_groups(&[text("g")]);
+        assert_eq!(fixture.apply(again)[0].error_code, 0);
+        assert!(fixture.shard.groups.is_empty() && fixture.shard.offsets.is_empty());
+    }
+}

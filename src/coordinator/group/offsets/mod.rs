@@ -2,6 +2,7 @@
 
 mod commit;
 mod delete;
+mod expiry;
 mod fetch;
 mod replay;
 
@@ -10,6 +11,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use uuid::Uuid;
 
+pub use self::expiry::ExpiryRound;
 use super::records::GroupRecord;
 use crate::protocol::StrBytes;
 use crate::timeline::TimelineMap;
@@ -85,6 +87,8 @@ pub struct DeletedTopic {
 #[derive(Debug, Default)]
 pub struct OffsetStore {
     committed: TimelineMap<OffsetKey, OffsetAndMetadata>,
+    /// Each topic and group that `committed` has an offset for.
+    groups_by_topic: TimelineMap<(StrBytes, StrBytes), ()>,
     /// The offsets of open transactions, by producer id.
     pending: TimelineMap<(i64, OffsetKey), OffsetAndMetadata>,
     /// An index of `pending` by partition.
@@ -103,6 +107,40 @@ impl OffsetStore {
 
     pub fn of_group(&self, group: &StrBytes) -> impl Iterator<Item = (&OffsetKey, &OffsetAndMetadata)> {
         self.committed.range(OffsetKey::range_of(group))
+    }
+
+    fn of_group_and_topic(
+        &self,
+        group: &StrBytes,
+        topic: &StrBytes,
+    ) -> impl Iterator<Item = (&OffsetKey, &OffsetAndMetadata)> + use<'_> {
+        let key = |partition| OffsetKey::new(group, topic, partition);
+        self.committed.range(key(i32::MIN)..=key(i32::MAX))
+    }
+
+    fn groups_of<'a>(&'a self, topic: &'a StrBytes) -> impl Iterator<Item = &'a StrBytes> {
+        let from_first = self.groups_by_topic.range((topic.clone(), StrBytes::new())..);
+        from_first.map_while(move |((found, group), ())| (found == topic).then_some(group))
+    }
+
+    pub fn has_topic(&self, topic: &StrBytes) -> bool {
+        self.groups_of(topic).next().is_some()
+    }
+
+    fn insert_committed(&mut self, offset: i64, key: OffsetKey, value: OffsetAndMetadata) {
+        let (pair, count) = ((key.topic.clone(), key.group.clone()), self.committed.len());
+        self.committed.insert(offset, key, value);
+        if self.committed.len() > count && self.groups_by_topic.get(&pair).is_none() {
+            self.groups_by_topic.insert(offset, pair, ());
+        }
+    }
+
+    fn remove_committed(&mut self, offset: i64, key: &OffsetKey) {
+        self.committed.remove(offset, key);
+        if self.of_group_and_topic(&key.group, &key.topic).next().is_none() {
+            self.groups_by_topic
+                .remove(offset, &(key.topic.clone(), key.group.clone()));
+        }
     }
 
     fn open_of(&self, key: &OffsetKey) -> impl Iterator<Item = &(OffsetKey, i64)> {
@@ -133,15 +171,13 @@ impl OffsetStore {
         value: Option<OffsetAndMetadata>,
     ) {
         match value {
-            Some(value) if producer_id == -1 => {
-                self.committed.insert(offset, key, value);
-            }
+            Some(value) if producer_id == -1 => self.insert_committed(offset, key, value),
             Some(value) => {
                 self.open.insert(offset, (key.clone(), producer_id), ());
                 self.pending.insert(offset, (producer_id, key), value);
             }
             None => {
-                self.committed.remove(offset, &key);
+                self.remove_committed(offset, &key);
                 let open: Vec<_> = self.open_of(&key).cloned().collect();
                 for (key, producer_id) in open {
                     self.pending.remove(offset, &(producer_id, key.clone()));
@@ -164,19 +200,21 @@ impl OffsetStore {
             self.open.remove(offset, &(key.clone(), producer_id));
             let newer = |existing: &OffsetAndMetadata| existing.record_offset >= value.record_offset;
             if committed && !self.committed.get(&key).is_some_and(newer) {
-                self.committed.insert(offset, key, value);
+                self.insert_committed(offset, key, value);
             }
         }
     }
 
     pub fn commit(&mut self, offset: i64) {
         self.committed.commit(offset);
+        self.groups_by_topic.commit(offset);
         self.pending.commit(offset);
         self.open.commit(offset);
     }
 
     pub fn revert(&mut self, offset: i64) {
         self.committed.revert(offset);
+        self.groups_by_topic.revert(offset);
         self.pending.revert(offset);
         self.open.revert(offset);
     }
@@ -193,7 +231,10 @@ impl OffsetStore {
             let id = by_name.get(&key.topic);
             id.is_some_and(|id| value.topic_id.is_nil() || value.topic_id == *id)
         };
-        let committed = self.committed.iter();
+        let committed = topics.iter().flat_map(|topic| {
+            let groups = self.groups_of(&topic.name);
+            groups.flat_map(|group| self.of_group_and_topic(group, &topic.name))
+        });
         let pending = self.pending.iter().map(|((_, key), value)| (key, value));
         let deleted = committed.chain(pending).filter(|(key, value)| gone(key, value));
         tombstones(deleted.map(|(key, _)| key))

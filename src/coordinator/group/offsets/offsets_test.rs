@@ -456,3 +456,33 @@ fn log_makes_the_same_offsets_again() {
     assert_eq!(reloaded.fetch("simple", "topic", 1), 6);
     assert!(matches!(fixture.log[0].key, GroupRecordKey::GroupMetadata(_)));
 }
+
+#[test]
+fn deleted_topic_visits_only_the_groups_that_have_its_offsets() {
+    let mut store = OffsetStore::default();
+    let groups = |store: &OffsetStore| -> Vec<String> {
+        store
+            .groups_of(&text("t"))
+            .map(|group| group.to_string())
+            .collect()
+    };
+    store.replay(0, -1, key("a", "t", 0), Some(value(5, 0)));
+    store.replay(1, -1, key("a", "t", 1), Some(value(5, 1)));
+    store.replay(2, -1, key("b", "tt", 0), Some(value(5, 2)));
+    store.replay(3, 9, key("c", "t", 0), Some(value(5, 3)));
+    store.end_transaction(4, 9, true);
+    store.replay(5, -1, key("a", "t", 0), None);
+    assert_eq!(groups(&store), ["a", "c"]);
+    store.replay(6, -1, key("a", "t", 1), None);
+    assert_eq!(groups(&store), ["c"]);
+    store.revert(4);
+    assert_eq!(groups(&store), ["a"]);
+
+    // A scan of all offsets would find this one, which the index does not know.
+    store.committed.insert(4, key("hidden", "t", 0), value(5, 4));
+    let deleted = DeletedTopic {
+        id: Uuid::from_u128(1),
+        name: text("t"),
+    };
+    assert_eq!(store.tombstones_of_topics(&[deleted]).len(), 3);
+}

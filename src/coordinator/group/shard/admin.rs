@@ -62,14 +62,18 @@ impl GroupShard {
         }
     }
 
+    /// The tombstones of a large group take several batches. Its offsets go first, so that a failure in
+    /// between leaves a group that can be deleted again. Apache Kafka cannot delete such a group.
     pub fn delete_groups(&self, group_ids: &[StrBytes]) -> GroupOutcome<Vec<DeletableGroupResult>> {
         let (mut records, mut results) = (Vec::new(), Vec::new());
+        let mut deleted = HashSet::new();
         for group_id in group_ids {
             let error = match self.groups.get(group_id) {
                 None => ErrorCode::GroupIdNotFound,
                 Some(group) if group.state() != Empty.name() => ErrorCode::NonEmptyGroup,
                 // Its state in `__share_group_state` would have to be deleted first.
                 Some(Group::Unserved(group)) if group.has_share_state() => ErrorCode::GroupDeletionFailed,
+                Some(_) if !deleted.insert(group_id) => ErrorCode::None,
                 Some(group) => {
                     records.extend(self.offsets.tombstones_of_group(group_id));
                     records.extend(group.tombstones());
@@ -79,7 +83,7 @@ impl GroupShard {
             let result = DeletableGroupResult::default().with_group_id(GroupId(group_id.clone()));
             results.push(result.with_error_code(error.code()));
         }
-        GroupOutcome::with_records(records, results)
+        GroupOutcome::splittable(records).map(|()| results)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The kinds of group, and how a shard adds and removes groups so that it can be undone. Pure.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use super::{GroupEffect, GroupShard};
 use crate::coordinator::group::classic::fail_parked_requests;
@@ -133,7 +133,11 @@ impl GroupShard {
     }
 }
 
-fn replace_group(groups: &mut HashMap<StrBytes, Group>, id: StrBytes, group: Option<Group>) -> Option<Group> {
+fn replace_group(
+    groups: &mut BTreeMap<StrBytes, Group>,
+    id: StrBytes,
+    group: Option<Group>,
+) -> Option<Group> {
     match group {
         Some(group) => groups.insert(id, group),
         None => groups.remove(&id),

@@ -10,7 +10,7 @@ pub mod groups;
 mod replay;
 pub mod timers;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use super::classic::{ClassicOperation, fail_parked_requests};
 use super::config::GroupConfig;
 use super::consumer::leave::member_deadlines;
 use super::consumer::metadata_hash::TopicHashes;
-use super::offsets::OffsetStore;
+use super::offsets::{ExpiryRound, OffsetStore};
 use super::records::GroupRecord;
 use super::unserved_group::unserved_group_of;
 use crate::coordinator::runtime::{
@@ -49,9 +49,10 @@ pub enum GroupReply {
 
 pub struct GroupShard {
     pub(super) config: Arc<GroupConfig>,
-    pub(super) groups: HashMap<StrBytes, Group>,
+    pub(super) groups: BTreeMap<StrBytes, Group>,
     undo: UndoLog<(StrBytes, GroupUndo)>,
     pub(super) offsets: OffsetStore,
+    pub(super) expiry: ExpiryRound,
     pub(super) image: Arc<MetadataImage>,
     pub(super) topic_hashes: TopicHashes,
     /// The metadata offset of the latest topic creation, or of the load. Patterns resolved before it are
@@ -65,9 +66,10 @@ impl GroupShard {
     pub fn new(config: Arc<GroupConfig>) -> Self {
         Self {
             config,
-            groups: HashMap::new(),
+            groups: BTreeMap::new(),
             undo: UndoLog::default(),
             offsets: OffsetStore::default(),
+            expiry: ExpiryRound::default(),
             image: Arc::new(MetadataImage::empty()),
             topic_hashes: TopicHashes::default(),
             new_topics_version: -1,
@@ -82,6 +84,11 @@ impl GroupShard {
         let topic = StrBytes::from_string(topic.to_owned());
         self.topics.insert(topic.clone());
         topic
+    }
+
+    pub(super) fn forget_unused_topic_names(&mut self) {
+        self.topics.retain(|topic| self.offsets.has_topic(topic));
+        self.topics.shrink_to_fit();
     }
 }
 
@@ -126,6 +133,7 @@ impl CoordinatorShard for GroupShard {
     fn commit(&mut self, offset: i64) {
         self.offsets.commit(offset);
         self.undo.commit(offset).for_each(drop);
+        self.undo.shrink();
     }
 
     fn revert(&mut self, offset: i64) -> Vec<GroupEffect> {
@@ -199,8 +207,7 @@ impl CoordinatorShard for GroupShard {
             GroupTimer::ResolveRegexes(group_id, regexes, requester) => {
                 self.resolve_regexes(context, &group_id, &regexes, requester.as_deref())
             }
-            GroupTimer::Expiration => GroupOutcome::splittable(self.expire(context.now_ms))
-                .with_effects([timer.after(self.config.offsets_retention_check_interval_ms)]),
+            GroupTimer::Expiration => self.expire_next_slice(context.now_ms),
         }
     }
 

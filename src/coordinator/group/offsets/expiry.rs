@@ -1,0 +1,109 @@
+//! Removes expired offsets and groups. A round goes over all of them in slices. Pure.
+
+use super::{OffsetAndMetadata, OffsetKey};
+use crate::coordinator::group::classic::group::ClassicGroupState::{Empty, Stable};
+use crate::coordinator::group::records::GroupRecord;
+use crate::coordinator::group::shard::groups::Group;
+use crate::coordinator::group::shard::timers::GroupTimer;
+use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
+use crate::coordinator::runtime::TimerEvent;
+use crate::coordinator::runtime::shard::EXPIRY_SLICE;
+use crate::protocol::StrBytes;
+
+#[derive(Debug, Default)]
+pub struct ExpiryRound {
+    /// Where the next slice begins, or `None` between rounds.
+    next: Option<OffsetKey>,
+    tombstones: usize,
+}
+
+impl GroupShard {
+    pub fn expire_next_slice(&mut self, now_ms: i64) -> GroupOutcome<()> {
+        let from = self.expiry.next.take();
+        let (records, next) = self.expired_from(from, now_ms);
+        self.expiry.tombstones += records.len();
+        // If the slice is not committed, the round goes on after the usual interval.
+        let interval = GroupTimer::Expiration.after(self.config.offsets_retention_check_interval_ms);
+        let mut outcome = GroupOutcome::splittable(records).with_effects([interval]);
+        if next.is_some() {
+            self.expiry.next = next;
+            outcome.pending = Some(Box::new(|_, _, result| {
+                GroupOutcome::of(()).with_effects(result.ok().map(|()| GroupTimer::Expiration.after(0)))
+            }));
+            return outcome;
+        }
+        self.forget_unused_topic_names();
+        let tombstones = std::mem::take(&mut self.expiry.tombstones);
+        if tombstones > 0 {
+            tracing::info!(tombstones, "expired offsets and groups");
+        }
+        outcome
+    }
+
+    /// Returns tombstones for the expired offsets of one slice and for each unused group that has no offset
+    /// left, and the beginning of the next slice.
+    pub fn expired_from(
+        &self,
+        from: Option<OffsetKey>,
+        now_ms: i64,
+    ) -> (Vec<GroupRecord>, Option<OffsetKey>) {
+        let from = from.unwrap_or_else(|| OffsetKey::first_of(&StrBytes::new()));
+        let (mut records, mut examined) = (Vec::new(), 0);
+        for (group_id, group) in self.groups.range::<StrBytes, _>(&from.group..) {
+            let mut keys = OffsetKey::range_of(group_id);
+            if examined >= EXPIRY_SLICE {
+                return (records, Some(keys.start));
+            }
+            examined += 1;
+            let mut all_expired = !self.offsets.has_open_transaction(group_id);
+            if *group_id == from.group {
+                // An earlier slice may have kept some offsets, and others may have been committed since.
+                all_expired &= self
+                    .offsets
+                    .of_group(group_id)
+                    .next()
+                    .is_none_or(|(key, _)| *key >= from);
+                keys.start = from.clone();
+            }
+            for (key, offset) in self.offsets.committed.range(keys) {
+                if examined >= EXPIRY_SLICE {
+                    return (records, Some(key.clone()));
+                }
+                examined += 1;
+                match self.is_expired(group, key, offset, now_ms) {
+                    true => records.push(GroupRecord::offset_tombstone(key)),
+                    false => all_expired = false,
+                }
+            }
+            if all_expired && group.is_unused() {
+                records.extend(group.tombstones());
+            }
+        }
+        (records, None)
+    }
+
+    fn is_expired(&self, group: &Group, key: &OffsetKey, offset: &OffsetAndMetadata, now_ms: i64) -> bool {
+        let is_old = retention_start_ms(group, offset).is_some_and(|start_ms| {
+            let default_ms = start_ms.saturating_add(self.config.offsets_retention_ms);
+            now_ms >= offset.expire_timestamp_ms.unwrap_or(default_ms)
+        });
+        is_old && !group.is_subscribed_to(&key.topic) && !self.offsets.is_in_open_transaction(key)
+    }
+}
+
+/// The time from which an offset's retention is measured (KIP-211), or `None` if it cannot expire now.
+fn retention_start_ms(group: &Group, offset: &OffsetAndMetadata) -> Option<i64> {
+    let committed_ms = Some(offset.commit_timestamp_ms);
+    match group {
+        Group::Classic(group) if group.protocol_type().is_some() => match group.state() {
+            Empty => group.current_state_timestamp_ms().or(committed_ms),
+            Stable if group.knows_subscribed_topics() => committed_ms,
+            _ => None,
+        },
+        _ => committed_ms,
+    }
+}
+
+#[cfg(test)]
+#[path = "expiry_test.rs"]
+mod expiry_test;
