@@ -10,6 +10,8 @@ mod control_plane;
 mod cordons;
 mod dynamic_config;
 mod fatal;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod heap;
 mod listeners;
 mod log_tasks;
 mod node;
@@ -125,6 +127,8 @@ pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
     let runtimes = [&control, &data, &bulk].map(|runtime| runtime.handle().clone());
     let disk = Arc::new(SystemDisk::new());
     let environment = NodeEnvironment::new(Arc::new(config), descriptors, disk, clock, runtimes)?;
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    let _trimming = heap::start_trimming();
     let outcome = control.block_on(async {
         // This comes first, because a signal during the start must not be lost.
         let mut stop = signals::StopSignals::listen().map_err(ServerError::system("listen for signals"))?;

@@ -1,0 +1,118 @@
+//! Returns freed memory to the system. glibc keeps what is freed in the middle of its heaps, so a node would
+//! otherwise stay as large as it ever was.
+//!
+//! Invariant of the two calls into the C library: they take no pointers, lock the heaps themselves, and touch
+//! only memory that is free.
+#![allow(unsafe_code)]
+
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+use crate::io::threads;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// A check holds the allocator's locks, so the pause after it is this many times as long.
+const PAUSE_PER_WORK: u32 = 200;
+/// A check may also have been slow because its thread was not running.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Less than this is not worth the page faults that follow a trim.
+const FREED_BYTES_MIN: i64 = 16 << 20;
+
+#[derive(Debug, Clone, Copy)]
+struct HeapUsage {
+    resident_bytes: i64,
+    allocated_bytes: i64,
+}
+
+impl HeapUsage {
+    fn measure() -> Option<Self> {
+        let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
+        let mut pages = statm.split(' ').skip(1).map(str::parse::<i64>);
+        let (resident, of_files) = (pages.next()?.ok()?, pages.next()?.ok()?);
+        // SAFETY: see the module's invariant. `mallinfo2` would need glibc 2.33. These counters wrap at
+        // 4 GiB, which causes one needless trim.
+        let info = unsafe { libc::mallinfo() };
+        Some(Self {
+            resident_bytes: (resident - of_files) * rustix::param::page_size() as i64,
+            allocated_bytes: i64::from(info.uordblks as u32) + i64::from(info.hblkhd as u32),
+        })
+    }
+
+    fn unused_bytes(self) -> i64 {
+        self.resident_bytes - self.allocated_bytes
+    }
+}
+
+/// Stacks and partly used pages look unused too and cannot be returned, so only growth counts.
+#[derive(Debug, Default)]
+struct TrimRule {
+    /// The fewest unused bytes since the last trim.
+    baseline_bytes: i64,
+}
+
+impl TrimRule {
+    fn is_due(&mut self, usage: HeapUsage) -> bool {
+        self.baseline_bytes = self.baseline_bytes.min(usage.unused_bytes());
+        usage.unused_bytes() - self.baseline_bytes >= FREED_BYTES_MIN.max(usage.allocated_bytes / 8)
+    }
+}
+
+/// Returns true if any memory went back to the system.
+fn trim() -> bool {
+    // SAFETY: see the module's invariant.
+    unsafe { libc::malloc_trim(0) == 1 }
+}
+
+/// Starts the thread that trims the heap. It ends when the result is dropped.
+pub(super) fn start_trimming() -> Sender<()> {
+    let (running, stopped) = mpsc::channel();
+    let work = move || {
+        let (mut rule, mut pause) = (TrimRule::default(), CHECK_INTERVAL);
+        while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            let began = Instant::now();
+            if HeapUsage::measure().is_some_and(|usage| rule.is_due(usage)) {
+                trim();
+                rule.baseline_bytes = HeapUsage::measure().map_or(0, HeapUsage::unused_bytes);
+            }
+            pause = (began.elapsed() * PAUSE_PER_WORK).clamp(CHECK_INTERVAL, PAUSE_MAX);
+        }
+    };
+    if let Err(error) = threads::spawn("heap-trim", work) {
+        tracing::warn!(%error, "could not start the thread that returns freed memory to the system");
+    }
+    running
+}
+
+#[cfg(test)]
+mod heap_test {
+    use super::*;
+
+    #[test]
+    fn trim_is_due_only_when_much_was_freed_since_the_last_one() {
+        let mut rule = TrimRule {
+            baseline_bytes: 30 << 20,
+        };
+        let mut is_due = |resident: i64, allocated: i64| {
+            rule.is_due(HeapUsage {
+                resident_bytes: resident << 20,
+                allocated_bytes: allocated << 20,
+            })
+        };
+        assert!(!is_due(50, 20));
+        assert!(!is_due(810, 800));
+        assert!(!is_due(810, 750));
+        assert!(is_due(810, 600));
+        assert!(is_due(46, 20));
+    }
+
+    #[test]
+    fn trim_returns_freed_pages_and_leaves_the_others_alone() {
+        let mut blocks: Vec<Vec<u8>> = (0..=255).map(|byte| vec![byte; 32 << 10]).collect();
+        assert!(HeapUsage::measure().unwrap().allocated_bytes >= 8 << 20);
+        blocks.retain(|block| block[0] % 16 == 15);
+        assert!(trim());
+        for (block, byte) in blocks.iter().zip((15..=255).step_by(16)) {
+            assert_eq!(*block, vec![byte; 32 << 10]);
+        }
+    }
+}
