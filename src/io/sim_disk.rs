@@ -87,6 +87,8 @@ struct SimFileSystem {
     failed_write_backs: Vec<Inode>,
     now_ms: i64,
     writes: u64,
+    #[cfg(test)]
+    bytes_read: u64,
     syncs: u64,
     changes: u64,
     power_losses: u64,
@@ -425,6 +427,12 @@ impl SimDisk {
         self.state.lock().syncs
     }
 
+    /// The number of bytes that were read so far.
+    #[cfg(test)]
+    pub(crate) fn bytes_read(&self) -> u64 {
+        self.state.lock().bytes_read
+    }
+
     /// The number of writes so far.
     pub fn writes(&self) -> u64 {
         self.state.lock().writes
@@ -685,6 +693,10 @@ impl DiskFile for SimFile {
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
         let count = buffer.len().min(bytes.len() - start);
         buffer[..count].copy_from_slice(&bytes[start..start + count]);
+        #[cfg(test)]
+        {
+            state.bytes_read += count as u64;
+        }
         Ok(count)
     }
 

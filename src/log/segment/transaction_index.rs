@@ -6,6 +6,9 @@
 //! No checksum covers an entry, and a wrong one would hide records or expose aborted ones. An index with
 //! impossible entries is therefore never used: reads fail, and the next start rebuilds it.
 //!
+//! The first read checks the whole file and keeps a summary of each block of entries. Later reads use the
+//! summaries to find the blocks that they need, and check only those again.
+//!
 //! An entry that a full disk refuses waits in memory, where readers see it. It is written before the next
 //! append to the segment. If the process dies first, the recovery finds the marker in the log.
 
@@ -15,14 +18,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Buf;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::LogSegment;
-use crate::io::disk::{is_inaccessible, is_no_space};
+use crate::io::disk::{DiskFile, is_inaccessible, is_no_space};
 use crate::log::AbortedTransaction;
 use crate::log::dirs::open_file_cache::FileHandle;
 
 const ENTRY_SIZE: usize = 34;
+const BLOCK_ENTRIES: usize = 128;
+const BLOCK_SIZE: usize = BLOCK_ENTRIES * ENTRY_SIZE;
 
 const CURRENT_VERSION: i16 = 0;
 
@@ -87,6 +92,23 @@ fn are_possible(entries: &[AbortedTxn], markers: Range<i64>) -> bool {
         })
 }
 
+/// Describes a full block of entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct BlockSummary {
+    first_offset_min: i64,
+    last: AbortedTxn,
+}
+
+impl BlockSummary {
+    /// Returns `None` if the block is not full.
+    fn of(entries: &[AbortedTxn]) -> Option<Self> {
+        Some(Self {
+            first_offset_min: entries.iter().map(|txn| txn.first_offset).min()?,
+            last: *entries.get(BLOCK_ENTRIES - 1)?,
+        })
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct TransactionIndex {
     handle: Arc<FileHandle>,
@@ -97,6 +119,8 @@ pub(crate) struct TransactionIndex {
     pending: Mutex<Vec<AbortedTxn>>,
     /// Held while pending entries are written or truncated.
     writing: Mutex<()>,
+    /// The file's leading blocks. The file shrinks only under this lock, which appends never take.
+    summaries: RwLock<Vec<BlockSummary>>,
     was_found_damaged: AtomicBool,
 }
 
@@ -108,6 +132,7 @@ impl TransactionIndex {
             present: AtomicBool::new(present),
             pending: Mutex::default(),
             writing: Mutex::default(),
+            summaries: RwLock::default(),
             was_found_damaged: AtomicBool::new(false),
         }
     }
@@ -135,16 +160,54 @@ impl TransactionIndex {
     }
 
     fn written(&self) -> io::Result<Vec<AbortedTxn>> {
-        self.read_file(i64::MAX)?.ok_or_else(|| {
-            if !self.was_found_damaged.swap(true, Ordering::AcqRel) {
-                tracing::error!(
-                    "{} is damaged or unreadable, and read_committed fetches that need it get \
-                     CORRUPT_MESSAGE. Restart the node to rebuild it",
-                    self.handle.path().display()
-                );
+        self.read_file(i64::MAX)?.ok_or_else(|| self.damaged())
+    }
+
+    fn damaged(&self) -> io::Error {
+        if !self.was_found_damaged.swap(true, Ordering::AcqRel) {
+            tracing::error!(
+                "{} is damaged or unreadable, and read_committed fetches that need it get \
+                 CORRUPT_MESSAGE. Restart the node to rebuild it",
+                self.handle.path().display()
+            );
+        }
+        io::Error::new(io::ErrorKind::InvalidData, "damaged transaction index")
+    }
+
+    /// Returns what the file has of a block. `previous` is the last entry before it.
+    fn read_block(
+        &self,
+        file: &dyn DiskFile,
+        number: usize,
+        previous: Option<AbortedTxn>,
+    ) -> io::Result<Vec<AbortedTxn>> {
+        let mut bytes = [0u8; BLOCK_SIZE];
+        let read = file.read_at(&mut bytes, (number * BLOCK_SIZE) as u64)?;
+        let decoded = bytes[..read].chunks_exact(ENTRY_SIZE).map(AbortedTxn::decode);
+        let entries: Option<Vec<_>> = previous.map(Some).into_iter().chain(decoded).collect();
+        let entries = entries.filter(|entries| are_possible(entries, self.base_offset..i64::MAX));
+        let mut entries = entries.ok_or_else(|| self.damaged())?;
+        entries.drain(..usize::from(previous.is_some()));
+        Ok(entries)
+    }
+
+    /// Returns the summaries, after adding those of the blocks that have become full.
+    fn summaries(&self, file: &dyn DiskFile) -> io::Result<RwLockReadGuard<'_, Vec<BlockSummary>>> {
+        let full_blocks = || file.len().map(|length| (length / BLOCK_SIZE as u64) as usize);
+        let summaries = self.summaries.read();
+        if summaries.len() == full_blocks()? {
+            return Ok(summaries);
+        }
+        drop(summaries);
+        let mut summaries = self.summaries.write();
+        summaries.truncate(full_blocks()?);
+        loop {
+            let previous = summaries.last().map(|block| block.last);
+            match BlockSummary::of(&self.read_block(file, summaries.len(), previous)?) {
+                Some(summary) => summaries.push(summary),
+                None => return Ok(RwLockWriteGuard::downgrade(summaries)),
             }
-            io::Error::new(io::ErrorKind::InvalidData, "damaged transaction index")
-        })
+        }
     }
 
     /// Returns `None` if the file is inaccessible or impossible for a segment that ends at `end_offset`.
@@ -205,16 +268,48 @@ impl TransactionIndex {
         fetch_offset: i64,
         upper_bound: i64,
     ) -> io::Result<(Vec<AbortedTxn>, bool)> {
+        // The pending entries come first, so that one that is written meanwhile is not missed.
+        let mut pending = self.pending.lock().clone();
         let mut found = Vec::new();
-        for txn in self.all()? {
+        let mut completes = |txn: &AbortedTxn| {
             if txn.last_offset >= fetch_offset && txn.first_offset < upper_bound {
-                found.push(txn);
+                found.push(*txn);
             }
-            if txn.last_stable_offset >= upper_bound {
-                return Ok((found, true));
+            txn.last_stable_offset >= upper_bound
+        };
+        if self.is_present() {
+            let file = match self.handle.get() {
+                Err(error) if is_inaccessible(&error) => return Err(self.damaged()),
+                opened => opened?,
+            };
+            let summaries = self.summaries(&*file)?;
+            let first = summaries.partition_point(|block| block.last.last_offset < fetch_offset);
+            let mut last = first.checked_sub(1).map(|number| summaries[number].last);
+            for number in first.. {
+                let summary = summaries.get(number).copied();
+                // While one transaction stays open, many blocks can follow that began after the range.
+                let entries = match summary {
+                    Some(block) if block.first_offset_min >= upper_bound => vec![block.last],
+                    _ => {
+                        let entries = self.read_block(&*file, number, last)?;
+                        if summary.is_some() && summary != BlockSummary::of(&entries) {
+                            return Err(self.damaged());
+                        }
+                        entries
+                    }
+                };
+                if entries.iter().any(&mut completes) {
+                    return Ok((found, true));
+                }
+                last = entries.last().copied().or(last);
+                if summary.is_none() && entries.len() < BLOCK_ENTRIES {
+                    break;
+                }
             }
+            pending.retain(|txn| last.is_none_or(|last| txn.last_offset > last.last_offset));
         }
-        Ok((found, false))
+        let is_complete = pending.iter().any(completes);
+        Ok((found, is_complete))
     }
 
     /// Removes the transactions whose markers are at or above `offset`.
@@ -224,6 +319,8 @@ impl TransactionIndex {
         self.pending.lock().retain(|txn| txn.last_offset < offset);
         let kept = written.partition_point(|txn| txn.last_offset < offset);
         if kept < written.len() {
+            let mut summaries = self.summaries.write();
+            summaries.truncate(kept / BLOCK_ENTRIES);
             self.handle.get()?.set_len((kept * ENTRY_SIZE) as u64)?;
         }
         Ok(())
@@ -231,6 +328,8 @@ impl TransactionIndex {
 
     pub fn reset(&self) -> io::Result<()> {
         let _writing = self.writing.lock();
+        let mut summaries = self.summaries.write();
+        summaries.clear();
         self.pending.lock().clear();
         self.was_found_damaged.store(false, Ordering::Release);
         if self.is_present() {

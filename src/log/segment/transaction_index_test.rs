@@ -105,3 +105,82 @@ fn entries_that_cannot_be_are_told_from_those_that_can() {
     assert!(!index.sanity_check(36).unwrap(), "another version");
     assert!(index.all().is_err());
 }
+
+/// Transaction n lies at the offsets 2n + 1 and 2n + 2. One that begins at 0 may stay open until the end.
+fn long_index(count: i64, has_open_transaction: bool) -> (SimDisk, TransactionIndex) {
+    let stable = |n| if has_open_transaction { 0 } else { 2 * n + 3 };
+    let mut entries: Vec<_> = (0..count).map(|n| (n, 2 * n + 1, 2 * n + 2, stable(n))).collect();
+    if has_open_transaction {
+        entries.push((count, 0, 2 * count + 1, 2 * count + 2));
+    }
+    index_with(&entries)
+}
+
+#[test]
+fn read_costs_a_few_blocks_however_long_the_index_is() {
+    for has_open_transaction in [false, true] {
+        let (disk, index) = long_index(4_000, has_open_transaction);
+        index.collect_aborted_txns(0, 1).unwrap();
+        for n in [0, 127, 128, 2_000, 3_999] {
+            let before = disk.bytes_read();
+            let (found, is_complete) = index.collect_aborted_txns(2 * n + 1, 2 * n + 3).unwrap();
+            assert_eq!(ids(&found), [n, 4_000][..1 + usize::from(has_open_transaction)]);
+            assert!(is_complete);
+            assert!(disk.bytes_read() - before <= 2 * BLOCK_SIZE as u64);
+        }
+    }
+}
+
+#[test]
+fn summaries_follow_appends_and_truncations() {
+    let mut random = fastrand::Rng::with_seed(5);
+    let (_, index) = index_with(&[]);
+    for round in 0..60 {
+        let last = index.all().unwrap().pop();
+        let (mut offset, mut stable) =
+            last.map_or((0, 0), |last| (last.last_offset, last.last_stable_offset));
+        for producer_id in 0..random.i64(..200) {
+            offset += random.i64(2..5);
+            let first_offset = random.i64(stable.min(offset - 1)..offset);
+            if random.u8(..100) == 0 {
+                stable = random.i64(stable..=offset + 1);
+            }
+            let txn = AbortedTxn {
+                producer_id,
+                first_offset,
+                last_offset: offset,
+                last_stable_offset: stable,
+            };
+            index.append(&txn).unwrap();
+        }
+        let all = index.all().unwrap();
+        for _ in 0..10 {
+            let start = random.i64(0..offset + 2);
+            let end = start + random.i64(1..300);
+            let completing = all.iter().position(|txn| txn.last_stable_offset >= end);
+            let mut expected = all[..completing.map_or(all.len(), |index| index + 1)].to_vec();
+            expected.retain(|txn| txn.last_offset >= start && txn.first_offset < end);
+            let found = index.collect_aborted_txns(start, end).unwrap();
+            assert_eq!(found, (expected, completing.is_some()), "round {round}");
+        }
+        match random.u8(..20) {
+            0 => index.reset().unwrap(),
+            1..6 => index.truncate_to(random.i64(offset / 2..=offset)).unwrap(),
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn damage_is_found_anywhere_by_the_first_read_and_later_in_the_blocks_that_are_needed() {
+    let path = Path::new("/d/00000000000000000000.txnindex");
+    for is_read_before in [false, true] {
+        let (disk, index) = long_index(1_000, false);
+        if is_read_before {
+            index.collect_aborted_txns(0, 1).unwrap();
+        }
+        disk.flip_bit(path, 8 * 500 * ENTRY_SIZE as u64).unwrap();
+        assert_eq!(index.collect_aborted_txns(0, 1).is_ok(), is_read_before);
+        assert!(index.collect_aborted_txns(1_001, 1_003).is_err() && index.was_found_damaged());
+    }
+}
