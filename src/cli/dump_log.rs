@@ -11,13 +11,15 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
-use crate::record::{
-    BatchHeader, LOG_OVERHEAD, Record, RecordError, crc_is_valid, increment_sequence, records_of,
-};
+use crate::record::reader::{KeptRecord, RecordReader};
+use crate::record::{BatchHeader, LOG_OVERHEAD, Record, RecordError, crc_is_valid, increment_sequence};
 
 use super::dump_log_decoders::{RecordDecoder, quorum_control};
 use super::dump_log_indexes as indexes;
 use super::{CliError, flag_value};
+
+/// A key, a value or headers that inflate beyond this size and beyond their batch's are cut off.
+const PRINTED_SIZE_MAX: usize = 32 << 20;
 
 #[derive(Debug)]
 pub(super) struct DumpOptions {
@@ -155,16 +157,17 @@ fn dump_log(
         if !options.deep_iteration {
             continue;
         }
-        let mut legacy_crcs = legacy_crcs(&header, &batch).into_iter();
-        for record in records_of(&batch)? {
-            let record = record?;
+        let mut reader = RecordReader::new(&batch)?;
+        while let Some(record) = reader.next_record()? {
+            let legacy_crc = record.legacy_message.and_then(legacy_crc);
             if record.offset != last_offset + 1 {
                 mismatches
                     .non_consecutive
                     .push((absolute(path), last_offset, record.offset));
             }
             last_offset = record.offset;
-            let line = record_line(&header, &record, legacy_crcs.next(), options)?;
+            let kept = record.keep(PRINTED_SIZE_MAX.max(batch.len()))?;
+            let line = record_line(&header, &kept, legacy_crc, options)?;
             writeln!(out, "{line}")?;
         }
     }
@@ -250,11 +253,14 @@ fn print_batch(header: &BatchHeader, batch: &[u8], position: u64, out: &mut dyn 
 
 fn record_line(
     header: &BatchHeader,
-    record: &Record,
+    KeptRecord {
+        record,
+        shape,
+        is_cut,
+    }: &KeptRecord,
     legacy_crc: Option<(bool, u32)>,
     options: &DumpOptions,
 ) -> Result<String, CliError> {
-    let size = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
     let mut line = "| ".to_owned();
     let mut prefix = "";
     if !options.skip_record_metadata {
@@ -263,8 +269,8 @@ fn record_line(
             record.offset,
             header.timestamp_type(),
             record.timestamp,
-            size(&record.key),
-            size(&record.value)
+            shape.key_size,
+            shape.value_size
         ));
         prefix = " ";
         if header.magic >= 2 {
@@ -294,6 +300,9 @@ fn record_line(
         }
         if let Some(payload) = printed.payload {
             line.push_str(&format!(" payload: {payload}"));
+        }
+        if *is_cut {
+            line.push_str(" (cut off, because the record is too large)");
         }
     }
     Ok(line)
@@ -372,33 +381,8 @@ impl LogFile {
 }
 
 /// Before magic 2, each message has its own checksum. Returns whether it is valid, and its value.
-fn legacy_crcs(header: &BatchHeader, batch: &[u8]) -> Vec<(bool, u32)> {
-    match header.magic {
-        2.. => Vec::new(),
-        _ if header.is_compressed() => inner_crcs(header, batch).unwrap_or_default(),
-        _ => vec![(crc_is_valid(batch), header.crc)],
-    }
-}
-
-fn inner_crcs(header: &BatchHeader, batch: &[u8]) -> Option<Vec<(bool, u32)>> {
-    // The key follows the crc, magic, attributes and (in magic 1) timestamp. Key and value each have a size
-    // prefix.
-    let key_at = LOG_OVERHEAD + if header.magic == 0 { 6 } else { 14 };
-    let size_at = |at: usize| Some(i32::from_be_bytes(batch.get(at..at + 4)?.try_into().ok()?));
-    let value_at = key_at + 4 + usize::try_from(size_at(key_at)?).unwrap_or(0);
-    let value = batch.get(value_at + 4..)?;
-    let mut inflater =
-        crate::record::inflate::Inflater::new(header.compression().ok()?, value, header.magic).ok()?;
-    let mut inner = Vec::new();
-    while inflater.next_chunk().ok()? {
-        inner.extend_from_slice(inflater.chunk());
-    }
-    let messages = crate::record::Batches::new(&inner).map_while(Result::ok);
-    Some(
-        messages
-            .map(|(header, message)| (crc_is_valid(message), header.crc))
-            .collect(),
-    )
+fn legacy_crc(message: &[u8]) -> Option<(bool, u32)> {
+    Some((crc_is_valid(message), BatchHeader::parse(message).ok()?.crc))
 }
 
 impl Mismatches {

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use bytes::Buf;
 
-use crate::record::{decrement_sequence, records_of};
+use crate::record::decrement_sequence;
+use crate::record::reader::RecordReader;
 
 use super::CliError;
 use super::dump_log::{DumpOptions, LogFile, Mismatches, absolute, base_offset, optional_long};
@@ -169,8 +170,9 @@ fn check_time_entry(
     match found {
         Some((header, batch)) if header.last_offset() == offset => {
             let mut max_timestamp = -1;
-            for record in records_of(&batch)? {
-                max_timestamp = max_timestamp.max(record?.timestamp);
+            let mut reader = RecordReader::new(&batch)?;
+            while let Some(record) = reader.next_record()? {
+                max_timestamp = max_timestamp.max(record.timestamp);
             }
             if max_timestamp != timestamp {
                 mismatches

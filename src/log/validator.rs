@@ -12,21 +12,24 @@ use bytes::{Bytes, BytesMut};
 
 pub use crate::log::AppendOrigin;
 use crate::log::TopicPartition;
-use crate::record::inflate::Inflater;
-use crate::record::record::{
-    RecordShape, record_timestamp, walk_inflated, walk_inflated_records, walk_payload,
-};
+use crate::record::effort::{Allowance, Meter};
+use crate::record::inflate::InflatedReader;
+use crate::record::reader::RecordReader;
+use crate::record::record::{RecordShape, record_timestamp, walk_inflated, walk_payload};
 use crate::record::record_batch::{
     ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, CONTROL_MASK, CRC_OFFSET, DELETE_HORIZON_MASK,
     TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK,
 };
+use crate::record::writer::{BatchWriter, Written};
 use crate::record::{
-    BatchBuilder, BatchHeader, BatchOptions, Batches, Compression, InvalidRecord, NO_TIMESTAMP,
-    RECORD_BATCH_OVERHEAD, RawRecord, RecordError, TimestampType, crc_is_valid,
+    BatchHeader, BatchOptions, Batches, Compression, InvalidRecord, NO_TIMESTAMP, RECORD_BATCH_OVERHEAD,
+    RecordError, TimestampType, crc_is_valid,
 };
 
 /// An error names at most this many refused records. A compressed batch can hold far more.
-const RECORD_ERRORS_MAX: usize = 100_000;
+pub(crate) const RECORD_ERRORS_MAX: usize = 100_000;
+/// The work for the checksum of a stored byte, for walking over it and for writing it.
+const WORK_PER_STORED_BYTE: u64 = 2;
 
 /// What the topic's configuration demands of an append.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,6 +79,15 @@ impl ValidatedRecords {
         self.header.base_offset = last_offset.wrapping_sub(i64::from(self.header.last_offset_delta));
         if self.shallow_offset_of_max_timestamp >= 0 {
             self.shallow_offset_of_max_timestamp = last_offset;
+        }
+    }
+
+    /// Moves a LogAppendTime forward, so that a long validation does not make the log's times go back.
+    pub(crate) fn raise_log_append_time(&mut self, now_ms: i64) {
+        if (0..now_ms).contains(&self.log_append_time_ms) {
+            (self.log_append_time_ms, self.max_timestamp) = (now_ms, now_ms);
+            self.header.max_timestamp = now_ms;
+            self.records = with_header(std::mem::take(&mut self.records), &mut self.header);
         }
     }
 }
@@ -158,6 +170,26 @@ pub fn validate(
     now_ms: i64,
     origin: AppendOrigin,
 ) -> Result<ValidatedRecords, ValidationError> {
+    validate_within(
+        records,
+        first_offset,
+        config,
+        now_ms,
+        origin,
+        &Allowance::unlimited(),
+    )
+}
+
+/// Like [`validate`], but gives up when the allowance is used up.
+pub(crate) fn validate_within(
+    records: &Bytes,
+    first_offset: i64,
+    config: &ValidatorConfig,
+    now_ms: i64,
+    origin: AppendOrigin,
+    allowance: &Allowance,
+) -> Result<ValidatedRecords, ValidationError> {
+    allowance.spend(records.len() as u64 * WORK_PER_STORED_BYTE)?;
     let (header, batch) = analyze(records, config, origin)?;
     let source = header.compression()?;
     let target = config.compression.unwrap_or(source);
@@ -166,18 +198,23 @@ pub fn validate(
     let in_place = source == target || (source == Compression::None && header.is_control());
     let mut checker = RecordChecker::new(&header, config, now_ms);
     let payload = &batch[RECORD_BATCH_OVERHEAD..];
+    let meter = Meter::for_reading(allowance, source);
     if !in_place {
-        return rewrite(checker, payload, first_offset, source, target);
+        let meter = meter.and_writing(target, config.compression_level);
+        let reader = RecordReader::limited(&batch, Some(meter), config.max_decompressed_message_bytes)?;
+        return rewrite(checker, reader, first_offset, target);
     }
     if header.records_count < 0 {
         return Err(RecordError::from(InvalidRecord::Count(header.records_count)).into());
     }
     if source == Compression::None {
-        walk_payload(payload, header.records_count, |record| checker.check_full(record))?;
+        walk_payload(payload, header.records_count, |record| {
+            checker.check_full(&RecordShape::of(record))
+        })?;
     } else if header.records_count > 0 {
-        let inflater = Inflater::new(source, payload, header.magic)?;
+        let reader = InflatedReader::new(source, payload, header.magic, Some(meter))?;
         let size_max = config.max_decompressed_message_bytes;
-        walk_inflated(inflater, header.records_count, size_max, |shape| {
+        walk_inflated(reader, header.records_count, size_max, |shape| {
             checker.check_partial(shape)
         })?;
     }
@@ -339,15 +376,8 @@ impl<'a> RecordChecker<'a> {
     }
 
     #[inline]
-    fn check_full(&mut self, record: &RawRecord<'_>) {
-        let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i32);
-        let shape = RecordShape {
-            timestamp_delta: record.timestamp_delta,
-            offset_delta: record.offset_delta,
-            key_size: size(record.key),
-            value_size: size(record.value),
-        };
-        self.check(&shape, "DefaultRecord", 0);
+    fn check_full(&mut self, shape: &RecordShape) {
+        self.check(shape, "DefaultRecord", 0);
     }
 
     #[inline]
@@ -360,9 +390,9 @@ impl<'a> RecordChecker<'a> {
     fn check(&mut self, shape: &RecordShape, name: &str, null_size: i32) {
         let timestamp = record_timestamp(&self.header, shape.timestamp_delta);
         if self.config.compacted && shape.key_size < 0 {
-            self.refuse(format!(
-                "Compacted topic cannot accept message without key in topic partition {}",
-                self.config.topic_partition
+            let partition = &self.config.topic_partition;
+            self.refuse(format_args!(
+                "Compacted topic cannot accept message without key in topic partition {partition}"
             ));
         } else if self.config.timestamp_type == TimestampType::CreateTime && timestamp != NO_TIMESTAMP {
             if self.is_out_of_range(timestamp) {
@@ -371,7 +401,7 @@ impl<'a> RecordChecker<'a> {
         } else if self.header.timestamp_type() == TimestampType::LogAppendTime {
             let or_null = |size: i32| if size < 0 { null_size } else { size };
             self.timestamp_refused = true;
-            self.refuse(format!(
+            self.refuse(format_args!(
                 "Invalid timestamp type in message {name}(offset={}, timestamp={timestamp}, key={} bytes, value={} \
                  bytes). Producer should not set timestamp type to LogAppendTime.",
                 self.offset(shape),
@@ -400,7 +430,7 @@ impl<'a> RecordChecker<'a> {
     #[cold]
     fn refuse_out_of_range(&mut self, shape: &RecordShape, timestamp: i64) {
         self.timestamp_refused = true;
-        self.refuse(format!(
+        self.refuse(format_args!(
             "Timestamp {timestamp} of message with offset {} is out of range. The timestamp should be within [{}, {}]",
             self.offset(shape),
             self.now_ms.wrapping_sub(self.config.timestamp_before_max_ms),
@@ -409,12 +439,12 @@ impl<'a> RecordChecker<'a> {
     }
 
     #[cold]
-    fn refuse(&mut self, message: String) {
+    fn refuse(&mut self, message: fmt::Arguments<'_>) {
         self.errors_total += 1;
         if self.errors.len() < RECORD_ERRORS_MAX {
             self.errors.push(RecordErrorDetail {
                 batch_index: self.index,
-                message: Some(message),
+                message: Some(message.to_string()),
             });
         }
     }
@@ -481,13 +511,18 @@ fn assign(
         assigned.attributes =
             header.attributes & kept | if log_append_time { TIMESTAMP_TYPE_MASK } else { 0 };
         assigned.max_timestamp = max_timestamp;
-        let mut rewritten = BytesMut::from(&records[..]);
-        rewritten[..RECORD_BATCH_OVERHEAD].copy_from_slice(&assigned.encode());
-        assigned.crc = crc32c::crc32c(&rewritten[ATTRIBUTES_OFFSET..]);
-        rewritten[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&assigned.crc.to_be_bytes());
-        records = rewritten.freeze();
+        records = with_header(records, &mut assigned);
     }
     validated(records, assigned, log_append_time.then_some(now_ms), false)
+}
+
+/// Gives the batch this header, and both their new checksum. A batch that others share is copied.
+fn with_header(batch: Bytes, header: &mut BatchHeader) -> Bytes {
+    let mut batch = BytesMut::from(batch);
+    batch[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
+    header.crc = crc32c::crc32c(&batch[ATTRIBUTES_OFFSET..]);
+    batch[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&header.crc.to_be_bytes());
+    batch.freeze()
 }
 
 fn validated(
@@ -511,17 +546,17 @@ fn validated(
     }
 }
 
-/// Rebuilds the batch with the topic's codec.
+/// Rebuilds the batch with the topic's codec. Once it is too large, the rest is only checked, because Kafka
+/// reports a bad record first.
 fn rewrite(
     mut checker: RecordChecker<'_>,
-    payload: &[u8],
+    mut reader: RecordReader<'_>,
     first_offset: i64,
-    source: Compression,
     target: Compression,
 ) -> Result<ValidatedRecords, ValidationError> {
     let (header, config, now_ms) = (checker.header, checker.config, checker.now_ms);
     let log_append_time = config.timestamp_type == TimestampType::LogAppendTime;
-    let mut builder = BatchBuilder::new(BatchOptions {
+    let options = BatchOptions {
         base_offset: first_offset,
         partition_leader_epoch: config.partition_leader_epoch,
         compression: target,
@@ -534,34 +569,26 @@ fn rewrite(
         is_transactional: header.is_transactional(),
         is_control: header.is_control(),
         delete_horizon_ms: None,
-    });
-    let mut visit = |record: &RawRecord<'_>| {
-        checker.check_full(record);
-        if checker.errors.is_empty() {
-            let timestamp = record_timestamp(&header, record.timestamp_delta);
-            builder.append_raw(builder.next_offset(), timestamp, record);
-        }
     };
-    if header.records_count < 0 {
-        return Err(RecordError::from(InvalidRecord::Count(header.records_count)).into());
-    }
-    if source == Compression::None {
-        walk_payload(payload, header.records_count, &mut visit)?;
-    } else {
-        let inflater = Inflater::new(source, payload, header.magic)?;
-        let size_max = config.max_decompressed_message_bytes;
-        walk_inflated_records(inflater, header.records_count, size_max, &mut visit)?;
+    let mut writer = BatchWriter::new(options, config.max_message_bytes.max(0) as usize);
+    while let Some(record) = reader.next_record()? {
+        let shape = match checker.errors.is_empty() {
+            true => writer.copy(writer.next_offset(), record)?,
+            false => record.visit(|_| {})?,
+        };
+        checker.check_full(&shape);
     }
     checker.finish()?;
-    let records = builder.build()?;
-    if records.len() > config.max_message_bytes.max(0) as usize {
-        return Err(ValidationError::RecordTooLarge(format!(
-            "Message batch size is {} bytes in append to partition {} which exceeds the maximum configured size of {}.",
-            records.len(),
-            config.topic_partition,
-            config.max_message_bytes
-        )));
-    }
+    let records = match writer.finish()? {
+        Written::Batch(records) => records,
+        Written::TooLarge(size) => {
+            return Err(ValidationError::RecordTooLarge(format!(
+                "Message batch size is {size} bytes in append to partition {} which exceeds the maximum configured \
+                 size of {}.",
+                config.topic_partition, config.max_message_bytes
+            )));
+        }
+    };
     let header = BatchHeader::parse(&records)?;
     Ok(validated(
         records,

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::*;
 use crate::record::inflate::kept_size;
 use crate::record::record_batch::{BASE_TIMESTAMP_OFFSET, MAX_TIMESTAMP_OFFSET};
-use crate::record::{Record, golden, records_of};
+use crate::record::{BatchBuilder, Record, golden, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
 

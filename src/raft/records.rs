@@ -7,8 +7,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::control::ControlRecord;
 use super::{CommittedBatch, MetadataRecord, OffsetAndEpoch, VersionedRecord};
+use crate::record::reader::DECODED_SIZE_MAX;
 use crate::record::{
-    BatchBuilder, BatchHeader, BatchOptions, Batches, RecordError, crc_is_valid, records_of,
+    BatchBuilder, BatchHeader, BatchOptions, Batches, RecordError, crc_is_valid, records_of_bounded,
 };
 
 /// Kafka's `MAX_BATCH_SIZE_BYTES`.
@@ -93,7 +94,7 @@ pub fn decode_batch(header: BatchHeader, batch: &Bytes) -> Result<DecodedBatch, 
         control_records: Vec::new(),
     };
     let at = |offset: i64, reason: &str| format!("the record at offset {offset}: {reason}");
-    for record in records_of(batch).map_err(|error| error.to_string())? {
+    for record in records_of_bounded(batch, DECODED_SIZE_MAX).map_err(|error| error.to_string())? {
         let record = record.map_err(|error| error.to_string())?;
         let Some(value) = record.value else {
             return Err(at(record.offset, "has no value"));

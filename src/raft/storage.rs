@@ -15,7 +15,8 @@ use super::voters::{ReplicaKey, VoterNode, VoterSet};
 use super::{BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_NAME, Endpoint, RaftError, VersionedRecord};
 use crate::io::disk::Disk;
 use crate::protocol::records::metadata::MetadataRecord;
-use crate::record::{BatchHeader, records_of};
+use crate::record::reader::DECODED_SIZE_MAX;
+use crate::record::{BatchHeader, records_of_bounded};
 
 const LEGACY_BOOTSTRAP_FILE_NAME: &str = "bootstrap.checkpoint";
 
@@ -109,7 +110,7 @@ fn versioned_records(header: BatchHeader, batch: &Bytes) -> Result<Vec<Versioned
         return Ok(Vec::new());
     }
     let mut versioned = Vec::new();
-    for record in records_of(batch).map_err(|error| error.to_string())? {
+    for record in records_of_bounded(batch, DECODED_SIZE_MAX).map_err(|error| error.to_string())? {
         let value = record.map_err(|error| error.to_string())?.value;
         let decoded = MetadataRecord::decode_framed(value.unwrap_or_default());
         versioned.push(decoded.map_err(|error| error.to_string())?);

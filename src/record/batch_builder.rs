@@ -1,4 +1,4 @@
-//! Builds a batch of magic 2 from records, for coordinators, raft, compaction and recompression.
+//! Builds a batch of magic 2 from records in memory. `writer` builds on it for batches of any size.
 //!
 //! Offsets must increase. The base timestamp is the first record's, unless there is a delete horizon. Invalid
 //! input makes [`BatchBuilder::build`] fail, and never causes a panic.
@@ -136,7 +136,7 @@ fn offset_delta(options: &BatchOptions, offset: i64) -> Result<i32, RecordError>
 }
 
 /// Writes the header into the first 61 bytes of `batch`.
-fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordError> {
+pub(super) fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordError> {
     let length = i32::try_from(batch.len() - LOG_OVERHEAD);
     header.batch_length = length.map_err(|_| RecordError::InvalidBatch("it would be larger than 2 GiB"))?;
     batch[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
@@ -217,8 +217,23 @@ impl BatchBuilder {
         header_count: usize,
         headers: &[u8],
     ) {
+        if self.begin_record(
+            offset,
+            timestamp,
+            fields_size(key, value, header_count, headers.len()),
+        ) {
+            put_sized(&mut self.batch, key);
+            put_sized(&mut self.batch, value);
+            put_varint(&mut self.batch, header_count as i32);
+            self.batch.put_slice(headers);
+        }
+    }
+
+    /// Writes a record up to its key. The caller adds the other `fields_size` bytes, unless this returns
+    /// false because the batch has failed.
+    pub(super) fn begin_record(&mut self, offset: i64, timestamp: i64, fields_size: usize) -> bool {
         if self.failure.is_some() {
-            return;
+            return false;
         }
         let in_order = self.last_offset.is_none_or(|last_offset| offset > last_offset);
         let delta = offset_delta(&self.options, offset).ok().filter(|_| in_order);
@@ -226,29 +241,31 @@ impl BatchBuilder {
             self.failure = Some(RecordError::InvalidBatch(
                 "an offset is out of the batch's range or order",
             ));
-            return;
+            return false;
         };
         if timestamp < NO_TIMESTAMP {
             self.failure = Some(RecordError::InvalidBatch("a time stamp is negative"));
-            return;
+            return false;
         }
         let timestamp_delta = timestamp.wrapping_sub(*self.base_timestamp.get_or_insert(timestamp));
-        let size = body_size(delta, timestamp_delta, key, value, header_count, headers.len());
+        let size = body_size(delta, timestamp_delta, fields_size);
         if self.batch.len() + size > i32::MAX as usize - 16 {
             self.failure = Some(RecordError::InvalidBatch("it would be larger than 2 GiB"));
-            return;
+            return false;
         }
         put_varint(&mut self.batch, size as i32);
         self.batch.put_u8(0);
         put_varlong(&mut self.batch, timestamp_delta);
         put_varint(&mut self.batch, delta);
-        put_sized(&mut self.batch, key);
-        put_sized(&mut self.batch, value);
-        put_varint(&mut self.batch, header_count as i32);
-        self.batch.put_slice(headers);
         self.count = count;
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.last_offset = Some(offset);
+        true
+    }
+
+    /// Space for the header, followed by the encoded records.
+    pub(super) fn bytes(&mut self) -> &mut BytesMut {
+        &mut self.batch
     }
 
     /// Lets the batch end at an offset above its last record's, as compaction does.
@@ -294,20 +311,24 @@ impl BatchBuilder {
             .iter()
             .map(|(key, value)| sized(Some(key)) + sized(*value))
             .sum();
-        let size = body_size(delta, timestamp_delta, key, value, headers.len(), headers_size);
+        let size = body_size(
+            delta,
+            timestamp_delta,
+            fields_size(key, value, headers.len(), headers_size),
+        );
         self.batch.len() + size_of_varlong(size as i64) + size <= batch_size_max
     }
 
-    /// The finished batch with its CRC. A batch without records is an error: see [`empty_batch`].
-    pub fn build(self) -> Result<Bytes, RecordError> {
-        if let Some(failure) = self.failure {
-            return Err(failure);
+    /// The header without its length and CRC.
+    pub(super) fn header(&self) -> Result<BatchHeader, RecordError> {
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
         }
         self.options.check_producer()?;
         let Some(last_offset) = self.last_offset.filter(|_| self.count > 0) else {
             return Err(RecordError::InvalidBatch("it has no records"));
         };
-        let header = BatchHeader {
+        Ok(BatchHeader {
             last_offset_delta: offset_delta(&self.options, last_offset)?,
             base_timestamp: self.base_timestamp.unwrap_or(NO_TIMESTAMP),
             max_timestamp: match self.options.timestamp_type {
@@ -316,7 +337,12 @@ impl BatchBuilder {
             },
             records_count: self.count,
             ..self.options.header()
-        };
+        })
+    }
+
+    /// The finished batch with its CRC. A batch without records is an error: see [`empty_batch`].
+    pub fn build(self) -> Result<Bytes, RecordError> {
+        let header = self.header()?;
         if self.options.compression == Compression::None {
             return finish(header, self.batch);
         }
@@ -329,20 +355,18 @@ impl BatchBuilder {
     }
 }
 
-fn body_size(
-    offset_delta: i32,
-    timestamp_delta: i64,
+fn body_size(offset_delta: i32, timestamp_delta: i64, fields_size: usize) -> usize {
+    1 + size_of_varint(offset_delta) + size_of_varlong(timestamp_delta) + fields_size
+}
+
+/// The encoded size of a record's key, value and headers.
+pub(super) fn fields_size(
     key: Option<&[u8]>,
     value: Option<&[u8]>,
     header_count: usize,
     headers_size: usize,
 ) -> usize {
-    1 + size_of_varint(offset_delta)
-        + size_of_varlong(timestamp_delta)
-        + sized(key)
-        + sized(value)
-        + size_of_varlong(header_count as i64)
-        + headers_size
+    sized(key) + sized(value) + size_of_varlong(header_count as i64) + headers_size
 }
 
 /// The encoded size of a key or value, including its length prefix.

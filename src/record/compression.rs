@@ -6,6 +6,9 @@
 use std::fmt;
 use std::io::Write;
 
+use flate2::write::GzEncoder;
+use zstd::zstd_safe::CParameter;
+
 use crate::record::inflate::Inflater;
 use crate::record::{RecordError, lz4_high};
 
@@ -21,8 +24,17 @@ const LZ4_FLAGS: u8 = 0x60;
 const LZ4_BLOCK_DESCRIPTOR: u8 = 0x40;
 const LZ4_BLOCK_SIZE: usize = 64 * 1024;
 /// Kafka uses the fast compressor at this level, and the high compressor at all others.
-const LZ4_DEFAULT_LEVEL: i32 = 9;
+pub(super) const LZ4_DEFAULT_LEVEL: i32 = 9;
 pub(crate) const LZ4_UNCOMPRESSED_BLOCK: u32 = 0x8000_0000;
+
+/// Above this level, zstd would give a stream of unknown size tables of up to 700 MiB.
+const ZSTD_SMALL_LEVEL_MAX: i32 = 9;
+/// These keep it at about 20 MiB.
+const ZSTD_STREAM_LIMITS: [CParameter; 3] = [
+    CParameter::WindowLog(22),
+    CParameter::HashLog(21),
+    CParameter::ChainLog(21),
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Compression {
@@ -86,55 +98,126 @@ pub fn compress(
     level: Option<i32>,
     payload: &[u8],
 ) -> Result<Vec<u8>, RecordError> {
-    let failed = |error: &dyn fmt::Display| RecordError::Compression {
+    if compression == Compression::Zstd {
+        // Since it knows the size, zstd takes only the memory that this payload needs.
+        let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
+        return zstd::bulk::compress(payload, level).map_err(failed(compression));
+    }
+    let mut deflater = Deflater::new(compression, level, Vec::with_capacity(payload.len() / 2 + 16))?;
+    deflater.write(payload)?;
+    deflater.finish()
+}
+
+fn failed<E: fmt::Display>(compression: Compression) -> impl Fn(E) -> RecordError {
+    move |error| RecordError::Compression {
         compression,
         reason: error.to_string(),
-    };
-    match compression {
-        Compression::None => Ok(payload.to_vec()),
-        Compression::Gzip => {
-            let level = level
-                .and_then(|level| u32::try_from(level).ok())
-                .unwrap_or(6)
-                .min(9);
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(level));
-            encoder
-                .write_all(payload)
-                .and_then(|()| encoder.finish())
-                .map_err(|error| failed(&error))
+    }
+}
+
+/// Compresses a payload that comes in pieces. They should be large, because each ends a block.
+pub(super) enum Deflater {
+    Stored(Vec<u8>),
+    Gzip(Box<GzEncoder<Vec<u8>>>),
+    Snappy(Vec<u8>),
+    Lz4(Vec<u8>, Option<i32>),
+    Zstd(zstd::stream::write::Encoder<'static, Vec<u8>>),
+}
+
+impl Deflater {
+    /// The output is appended to `out`.
+    pub(super) fn new(
+        compression: Compression,
+        level: Option<i32>,
+        mut out: Vec<u8>,
+    ) -> Result<Self, RecordError> {
+        Ok(match compression {
+            Compression::None => Self::Stored(out),
+            Compression::Gzip => {
+                let level = level.and_then(|level| u32::try_from(level).ok());
+                let level = flate2::Compression::new(level.unwrap_or(6).min(9));
+                Self::Gzip(Box::new(GzEncoder::new(out, level)))
+            }
+            Compression::Snappy => {
+                out.extend_from_slice(&SNAPPY_MAGIC);
+                out.extend_from_slice(&SNAPPY_VERSION.to_be_bytes());
+                out.extend_from_slice(&SNAPPY_VERSION.to_be_bytes());
+                Self::Snappy(out)
+            }
+            Compression::Lz4 => {
+                let descriptor = [LZ4_FLAGS, LZ4_BLOCK_DESCRIPTOR];
+                out.extend_from_slice(&LZ4_MAGIC.to_le_bytes());
+                out.extend_from_slice(&descriptor);
+                out.push(lz4_header_checksum(&descriptor));
+                Self::Lz4(out, level)
+            }
+            Compression::Zstd => {
+                let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
+                let mut encoder =
+                    zstd::stream::write::Encoder::new(out, level).map_err(failed(compression))?;
+                if level > ZSTD_SMALL_LEVEL_MAX {
+                    for limit in ZSTD_STREAM_LIMITS {
+                        encoder.set_parameter(limit).map_err(failed(compression))?;
+                    }
+                }
+                Self::Zstd(encoder)
+            }
+        })
+    }
+
+    pub(super) fn write(&mut self, piece: &[u8]) -> Result<(), RecordError> {
+        match self {
+            Self::Stored(out) => {
+                out.extend_from_slice(piece);
+                Ok(())
+            }
+            Self::Gzip(encoder) => encoder.write_all(piece).map_err(failed(Compression::Gzip)),
+            Self::Snappy(out) => put_snappy_blocks(out, piece).map_err(failed(Compression::Snappy)),
+            Self::Lz4(out, level) => put_lz4_blocks(out, piece, *level).map_err(failed(Compression::Lz4)),
+            Self::Zstd(encoder) => encoder.write_all(piece).map_err(failed(Compression::Zstd)),
         }
-        Compression::Snappy => compress_snappy(payload).map_err(|error| failed(&error)),
-        Compression::Lz4 => compress_lz4(payload, level).map_err(|error| failed(&error)),
-        Compression::Zstd => {
-            let level = level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL);
-            zstd::bulk::compress(payload, level).map_err(|error| failed(&error))
+    }
+
+    /// The size of the output so far.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Self::Stored(out) | Self::Snappy(out) | Self::Lz4(out, _) => out.len(),
+            Self::Gzip(encoder) => encoder.get_ref().len(),
+            Self::Zstd(encoder) => encoder.get_ref().len(),
+        }
+    }
+
+    pub(super) fn finish(self) -> Result<Vec<u8>, RecordError> {
+        match self {
+            Self::Stored(out) | Self::Snappy(out) => Ok(out),
+            Self::Gzip(encoder) => encoder.finish().map_err(failed(Compression::Gzip)),
+            Self::Lz4(mut out, _) => {
+                out.extend_from_slice(&0u32.to_le_bytes());
+                Ok(out)
+            }
+            Self::Zstd(encoder) => encoder.finish().map_err(failed(Compression::Zstd)),
         }
     }
 }
 
-fn compress_snappy(payload: &[u8]) -> Result<Vec<u8>, snap::Error> {
+fn put_snappy_blocks(out: &mut Vec<u8>, payload: &[u8]) -> Result<(), snap::Error> {
     let mut encoder = snap::raw::Encoder::new();
     let mut block = vec![0; snap::raw::max_compress_len(SNAPPY_BLOCK_SIZE.min(payload.len()))];
-    let mut out = Vec::with_capacity(payload.len() / 2 + 16);
-    out.extend_from_slice(&SNAPPY_MAGIC);
-    out.extend_from_slice(&SNAPPY_VERSION.to_be_bytes());
-    out.extend_from_slice(&SNAPPY_VERSION.to_be_bytes());
     for chunk in payload.chunks(SNAPPY_BLOCK_SIZE) {
         let size = encoder.compress(chunk, &mut block)?;
         out.extend_from_slice(&(size as u32).to_be_bytes());
         out.extend_from_slice(&block[..size]);
     }
-    Ok(out)
+    Ok(())
 }
 
-fn compress_lz4(payload: &[u8], level: Option<i32>) -> Result<Vec<u8>, lz4_flex::block::CompressError> {
-    let descriptor = [LZ4_FLAGS, LZ4_BLOCK_DESCRIPTOR];
+fn put_lz4_blocks(
+    out: &mut Vec<u8>,
+    payload: &[u8],
+    level: Option<i32>,
+) -> Result<(), lz4_flex::block::CompressError> {
     let block_size = LZ4_BLOCK_SIZE.min(payload.len());
     let mut block = vec![0; lz4_flex::block::get_maximum_output_size(block_size)];
-    let mut out = Vec::with_capacity(payload.len() / 2 + 16);
-    out.extend_from_slice(&LZ4_MAGIC.to_le_bytes());
-    out.extend_from_slice(&descriptor);
-    out.push(lz4_header_checksum(&descriptor));
     for chunk in payload.chunks(LZ4_BLOCK_SIZE) {
         let size = match level {
             None | Some(LZ4_DEFAULT_LEVEL) => lz4_flex::block::compress_into(chunk, &mut block)?,
@@ -148,8 +231,7 @@ fn compress_lz4(payload: &[u8], level: Option<i32>) -> Result<Vec<u8>, lz4_flex:
             out.extend_from_slice(chunk);
         }
     }
-    out.extend_from_slice(&0u32.to_le_bytes());
-    Ok(out)
+    Ok(())
 }
 
 /// The second byte of the descriptor's xxHash32.

@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 
-use crate::record::{BatchBuilder, BatchOptions, Compression, RecordError, records_of};
+use crate::record::reader::DECODED_SIZE_MAX;
+use crate::record::{BatchBuilder, BatchOptions, Compression, RecordError, records_of_bounded};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ControlRecordType {
@@ -129,7 +130,7 @@ pub fn control_batch(
 
 /// Returns the type of a control batch's first record.
 pub fn control_type_of(batch: &Bytes) -> Result<ControlRecordType, RecordError> {
-    let record = records_of(batch)?.next().transpose()?;
+    let record = records_of_bounded(batch, DECODED_SIZE_MAX)?.next().transpose()?;
     match record.and_then(|record| record.key) {
         Some(key) => ControlRecordType::parse_key(&key),
         None => Err(RecordError::InvalidControlRecord("a control batch without a key")),
@@ -138,7 +139,7 @@ pub fn control_type_of(batch: &Bytes) -> Result<ControlRecordType, RecordError> 
 
 /// Returns the batch's COMMIT or ABORT marker, or `None` for any other control batch.
 pub fn end_transaction_marker_of(batch: &Bytes) -> Result<Option<EndTransactionMarker>, RecordError> {
-    let Some(record) = records_of(batch)?.next().transpose()? else {
+    let Some(record) = records_of_bounded(batch, DECODED_SIZE_MAX)?.next().transpose()? else {
         return Ok(None);
     };
     let Some(key) = record.key else {

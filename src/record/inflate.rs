@@ -1,8 +1,9 @@
 //! Decompresses (*inflates*) a batch's payload chunk by chunk, with bounded memory.
 //!
-//! Sizes in the data are not trusted. An LZ4 block holds at most 4 MiB, a snappy block may not declare more
-//! than its bytes can yield, and gzip and zstd pass through a fixed buffer. Each thread keeps its buffers for
-//! the next batch, so a produce usually allocates nothing here.
+//! Sizes in the data are not trusted. An LZ4 block holds at most 4 MiB, a larger snappy block is inflated in
+//! pieces, and gzip and zstd pass through a fixed buffer. The window of zstd has at most 128 MiB, as in
+//! Kafka, and takes memory only as it fills. Each thread keeps its buffers for the next batch, so a produce
+//! usually allocates nothing here.
 //!
 //! It accepts what Kafka accepts: snappy-java streams and raw snappy, LZ4 frames of independent blocks (with
 //! the wrong header checksum of magic 0), and concatenated gzip members and zstd frames.
@@ -16,6 +17,8 @@ use flate2::bufread::GzDecoder;
 use zstd::zstd_safe;
 
 use crate::record::compression::{LZ4_MAGIC, LZ4_UNCOMPRESSED_BLOCK, SNAPPY_MAGIC, lz4_header_checksum};
+use crate::record::effort::Meter;
+use crate::record::large_snappy::LargeSnappyBlock;
 use crate::record::record_batch::read_i32;
 use crate::record::varint::{read_varint, read_varlong};
 use crate::record::{Compression, RecordError};
@@ -28,6 +31,10 @@ const KEPT_CONTEXT_SIZE_MAX: usize = 4 * 1024 * 1024;
 /// Three bytes of snappy yield at most 64, so a block that declares more is damaged.
 const SNAPPY_EXPANSION_MAX: usize = 22;
 const SNAPPY_HEADER_SIZE: usize = 16;
+/// A snappy block up to this size is inflated at once.
+const SNAPPY_WHOLE_BLOCK_MAX: usize = 4 * 1024 * 1024;
+/// Work that would be too long even at this ratio is not begun.
+const EXPECTED_RATIO: u64 = 3;
 
 thread_local! {
     static KEPT: RefCell<Buffers> = RefCell::new(Buffers::default());
@@ -61,6 +68,7 @@ enum Codec<'a> {
 enum Chunk<'a> {
     Output(usize),
     Input(&'a [u8]),
+    LargeSnappy(Box<LargeSnappyBlock<'a>>),
 }
 
 pub struct Inflater<'a> {
@@ -104,9 +112,19 @@ impl<'a> Inflater<'a> {
     /// The bytes that the last [`Inflater::next_chunk`] found.
     #[inline]
     pub fn chunk(&self) -> &[u8] {
-        match self.chunk {
-            Chunk::Output(size) => &self.buffers.output[..size],
+        match &self.chunk {
+            Chunk::Output(size) => &self.buffers.output[..*size],
             Chunk::Input(slice) => slice,
+            Chunk::LargeSnappy(block) => block.chunk(),
+        }
+    }
+
+    /// The size of the window in which the codec keeps earlier bytes, if that can be large.
+    fn window_size(&self) -> usize {
+        match (&self.chunk, &self.codec, &self.buffers.zstd) {
+            (Chunk::LargeSnappy(block), _, _) => block.held_bytes(),
+            (_, Codec::Zstd { .. }, Some(context)) => context.sizeof(),
+            _ => 0,
         }
     }
 
@@ -114,6 +132,11 @@ impl<'a> Inflater<'a> {
     pub fn next_chunk(&mut self) -> Result<bool, RecordError> {
         // A block may inflate to nothing.
         loop {
+            if let Chunk::LargeSnappy(block) = &mut self.chunk
+                && block.next_chunk()
+            {
+                return Ok(true);
+            }
             self.chunk = Chunk::Output(0);
             let more = match self.codec {
                 Codec::Stored => {
@@ -206,6 +229,11 @@ impl<'a> Inflater<'a> {
         let size = snap::raw::decompress_len(block).map_err(|error| self.damaged(error))?;
         if size > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
             return Err(self.damaged(format_args!("block of {} bytes declares {size}", block.len())));
+        }
+        if size > SNAPPY_WHOLE_BLOCK_MAX {
+            let large = LargeSnappyBlock::new(block, size).map_err(|reason| self.damaged(reason))?;
+            self.chunk = Chunk::LargeSnappy(Box::new(large));
+            return Ok(true);
         }
         self.reserve_output(size);
         let inflated = snap::raw::Decoder::new().decompress(block, &mut self.buffers.output);
@@ -395,24 +423,44 @@ pub(crate) struct InflatedReader<'a> {
     inflater: Inflater<'a>,
     position: usize,
     ended: bool,
+    meter: Option<Meter<'a>>,
+    inflated: usize,
 }
 
 impl<'a> InflatedReader<'a> {
-    pub(crate) fn new(inflater: Inflater<'a>) -> InflatedReader<'a> {
-        InflatedReader {
-            inflater,
+    pub(crate) fn new(
+        compression: Compression,
+        payload: &'a [u8],
+        magic: i8,
+        meter: Option<Meter<'a>>,
+    ) -> Result<InflatedReader<'a>, RecordError> {
+        if let Some(meter) = meter.filter(|_| compression != Compression::None) {
+            let expected = payload.len() as u64 * EXPECTED_RATIO;
+            meter.allowance.foresee(expected * meter.work_per_byte)?;
+        }
+        Ok(InflatedReader {
+            inflater: Inflater::new(compression, payload, magic)?,
             position: 0,
             ended: false,
-        }
+            meter,
+            inflated: 0,
+        })
     }
 
     /// The unread part of the current chunk; empty only at the end.
     #[inline(always)]
-    fn available(&mut self) -> Result<&[u8], RecordError> {
+    pub(crate) fn available(&mut self) -> Result<&[u8], RecordError> {
         if self.position >= self.inflater.chunk().len() {
             self.refill()?;
         }
         Ok(&self.inflater.chunk()[self.position..])
+    }
+
+    /// Consumes the first `size` bytes of those that [`Self::available`] has returned.
+    #[inline]
+    pub(crate) fn take_available(&mut self, size: usize) -> &[u8] {
+        self.position += size;
+        &self.inflater.chunk()[self.position - size..self.position]
     }
 
     #[inline(never)]
@@ -420,8 +468,20 @@ impl<'a> InflatedReader<'a> {
         if !self.ended {
             self.position = 0;
             self.ended = !self.inflater.next_chunk()?;
+            let size = self.inflater.chunk().len();
+            self.inflated = self.inflated.saturating_add(size);
+            if let Some(meter) = self.meter {
+                meter.allowance.spend(size as u64 * meter.work_per_byte)?;
+                meter
+                    .allowance
+                    .hold(self.inflated.min(self.inflater.window_size()))?;
+            }
         }
         Ok(())
+    }
+
+    pub(crate) fn inflated_size(&self) -> usize {
+        self.inflated
     }
 
     pub(crate) fn is_at_end(&mut self) -> Result<bool, RecordError> {
@@ -472,24 +532,13 @@ impl<'a> InflatedReader<'a> {
         Ok((bytes, SIZE))
     }
 
-    /// Skips `size` bytes; returns how many were missing.
+    /// Passes the next `size` bytes to `visit` in pieces, and returns how many were missing.
     #[inline]
-    pub(crate) fn skip(&mut self, size: usize) -> Result<usize, RecordError> {
-        let mut rest = size;
-        while rest > 0 {
-            let step = self.available()?.len().min(rest);
-            if step == 0 {
-                break;
-            }
-            self.position += step;
-            rest -= step;
-        }
-        Ok(rest)
-    }
-
-    /// Appends `size` bytes to `buffer`, and returns how many were missing. The buffer grows only by bytes
-    /// that exist, so a false size allocates nothing.
-    pub(crate) fn read_into(&mut self, buffer: &mut BytesMut, size: usize) -> Result<usize, RecordError> {
+    pub(crate) fn read_pieces(
+        &mut self,
+        size: usize,
+        mut visit: impl FnMut(&[u8]),
+    ) -> Result<usize, RecordError> {
         let mut rest = size;
         while rest > 0 {
             let available = self.available()?;
@@ -497,10 +546,22 @@ impl<'a> InflatedReader<'a> {
             if step == 0 {
                 break;
             }
-            buffer.extend_from_slice(&available[..step]);
+            visit(&available[..step]);
             self.position += step;
             rest -= step;
         }
         Ok(rest)
+    }
+
+    /// Skips `size` bytes; returns how many were missing.
+    #[inline]
+    pub(crate) fn skip(&mut self, size: usize) -> Result<usize, RecordError> {
+        self.read_pieces(size, |_| {})
+    }
+
+    /// Appends `size` bytes to `buffer`, and returns how many were missing. The buffer grows only by bytes
+    /// that exist, so a false size allocates nothing.
+    pub(crate) fn read_into(&mut self, buffer: &mut BytesMut, size: usize) -> Result<usize, RecordError> {
+        self.read_pieces(size, |piece| buffer.extend_from_slice(piece))
     }
 }

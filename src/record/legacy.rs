@@ -10,17 +10,21 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::record::inflate::Inflater;
+use crate::record::effort::Meter;
+use crate::record::inflate::InflatedReader;
+use crate::record::reader::{Fields, RecordReader, StreamedRecord};
 use crate::record::record_batch::{read_i32, read_i64};
 use crate::record::{
-    BatchHeader, Batches, Compression, LOG_OVERHEAD, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH,
-    NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, Record, RecordError, TimestampType,
+    BatchHeader, Compression, LOG_OVERHEAD, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID,
+    NO_SEQUENCE, NO_TIMESTAMP, RawRecord, Record, RecordError, TimestampType,
 };
 
 /// The bytes for CRC, magic, attributes, key size and value size.
 pub const RECORD_OVERHEAD_V0: usize = 14;
 /// Magic 1 adds a timestamp.
 pub const RECORD_OVERHEAD_V1: usize = 22;
+/// A message in a wrapper is held whole, so it may inflate to no more than this.
+const INNER_SIZE_MAX: usize = 128 << 20;
 
 pub(crate) fn record_overhead(magic: i8) -> usize {
     if magic == 0 {
@@ -69,121 +73,168 @@ pub fn base_offset(message: &Bytes) -> Result<i64, RecordError> {
     if !header.is_compressed() {
         return Ok(header.base_offset);
     }
-    let records = records(message, i32::MAX as usize)?;
-    Ok(records.first().map_or(header.base_offset, |record| record.offset))
+    let mut reader = RecordReader::new(message)?;
+    let first = reader.next_record()?;
+    Ok(first.map_or(header.base_offset, |record| record.offset))
 }
 
 /// Returns the message as a record or, for a wrapper, the messages in it.
 pub fn records(message: &Bytes, inflated_size_max: usize) -> Result<Vec<Record>, RecordError> {
     let header = BatchHeader::parse(message)?;
-    let body = Message::parse(message, &header)?;
-    if !header.is_compressed() {
-        return Ok(vec![body.into_record(header.base_offset, header.max_timestamp)]);
+    let mut messages = Messages::new(message, header, None)?;
+    if header.is_compressed() && messages.inflated_size > inflated_size_max {
+        let limit = inflated_size_max;
+        return Err(RecordError::InflatedTooLarge { limit });
     }
-    let compression = header.compression()?;
-    if compression == Compression::Zstd {
-        return Err(RecordError::InvalidLegacyMessage("zstd needs magic 2"));
+    let mut records = Vec::new();
+    while let Some(record) = messages.next_record()? {
+        records.push(record.keep_whole(usize::MAX)?);
     }
-    let value = body
-        .value
-        .ok_or(RecordError::InvalidLegacyMessage("a wrapper without a value"))?;
-    let inner = inflate(compression, &value, header.magic, inflated_size_max)?;
-    unwrap(&header, &inner)
+    Ok(records)
 }
 
-/// Reads a wrapper's inner messages, and gives them their absolute offsets and timestamps.
-fn unwrap(wrapper: &BatchHeader, inner: &Bytes) -> Result<Vec<Record>, RecordError> {
-    let mut records = Vec::new();
-    for message in Batches::of_bytes(inner) {
-        let (header, bytes) = match message {
-            Ok(message) => message,
-            // Like Kafka, this treats an incomplete message as the end.
-            Err(RecordError::Torn { .. }) => break,
-            Err(error) => return Err(error),
+/// Reads a plain message, or the messages in a wrapper with their absolute offsets and timestamps.
+pub(super) struct Messages<'a> {
+    outer: BatchHeader,
+    message: &'a [u8],
+    /// `None` for a plain message.
+    inner: Option<InflatedReader<'a>>,
+    meter: Option<Meter<'a>>,
+    remaining: usize,
+    pub(super) inflated_size: usize,
+    /// The offsets of the inner messages count from this one.
+    first_offset: i64,
+    gathered: BytesMut,
+}
+
+impl<'a> Messages<'a> {
+    /// A wrapper is inflated twice, because its first offset follows from its last message.
+    pub(super) fn new(
+        message: &'a [u8],
+        outer: BatchHeader,
+        meter: Option<Meter<'a>>,
+    ) -> Result<Self, RecordError> {
+        let invalid = RecordError::InvalidLegacyMessage;
+        let mut messages = Self {
+            outer,
+            message,
+            inner: None,
+            meter,
+            remaining: 1,
+            inflated_size: 0,
+            first_offset: 0,
+            gathered: BytesMut::new(),
         };
+        let value = parse_message(message, &outer)?.value;
+        let compression = match outer.compression()? {
+            Compression::None => return Ok(messages),
+            Compression::Zstd => return Err(invalid("zstd needs magic 2")),
+            compression => compression,
+        };
+        let value = value.ok_or(invalid("a wrapper without a value"))?;
+        let open = || InflatedReader::new(compression, value, outer.magic, meter);
+        let (mut input, mut last_offset) = (open()?, None);
+        messages.remaining = 0;
+        // Like Kafka, this treats an incomplete message as the end.
+        while let Some((offset, size)) = read_prefix(&mut input, &mut messages.gathered)?
+            && input.skip(size)? == 0
+        {
+            last_offset = Some(offset);
+            messages.remaining += 1;
+            messages.inflated_size = messages.inflated_size.saturating_add(LOG_OVERHEAD + size);
+        }
+        drop(input);
+        let last_offset = last_offset.ok_or(invalid("a wrapper without inner messages"))?;
+        // In magic 1 the inner offsets count from 0, and the wrapper has the last absolute offset. Old
+        // versions of librdkafka leave it at 0.
+        if outer.magic == 1 && outer.base_offset != 0 {
+            messages.first_offset = outer.base_offset.wrapping_sub(last_offset);
+            if messages.first_offset < 0 {
+                return Err(invalid("a wrapper's offset is below its last inner offset"));
+            }
+        }
+        messages.inner = Some(open()?);
+        Ok(messages)
+    }
+
+    pub(super) fn next_record(&mut self) -> Result<Option<StreamedRecord<'_, 'a>>, RecordError> {
+        let Some(remaining) = self.remaining.checked_sub(1) else {
+            return Ok(None);
+        };
+        self.remaining = remaining;
+        let message = match &mut self.inner {
+            None => self.message,
+            Some(input) => {
+                let (_, size) = read_prefix(input, &mut self.gathered)?.unwrap_or_default();
+                if size > INNER_SIZE_MAX {
+                    return Err(RecordError::InflatedTooLarge {
+                        limit: INNER_SIZE_MAX,
+                    });
+                }
+                self.meter.map_or(Ok(()), |meter| meter.allowance.hold(size))?;
+                input.read_into(&mut self.gathered, size)?;
+                &self.gathered[..]
+            }
+        };
+        let header = BatchHeader::parse(message)?;
         if header.magic > 1 || header.is_compressed() {
             return Err(RecordError::InvalidLegacyMessage(
                 "inner messages must be plain ones of magic 0 or 1",
             ));
         }
-        let timestamp = match wrapper.timestamp_type() {
-            TimestampType::LogAppendTime if header.magic == 1 => wrapper.max_timestamp,
-            _ => header.max_timestamp,
-        };
-        records.push(Message::parse(&bytes, &header)?.into_record(header.base_offset, timestamp));
+        Ok(Some(StreamedRecord {
+            offset: header.base_offset.wrapping_add(self.first_offset),
+            timestamp: match self.outer.timestamp_type() {
+                TimestampType::LogAppendTime if header.magic == 1 => self.outer.max_timestamp,
+                _ => header.max_timestamp,
+            },
+            legacy_message: Some(message),
+            deltas: (0, 0),
+            fields: Fields::Whole(parse_message(message, &header)?),
+        }))
     }
-    let Some(last) = records.last() else {
-        return Err(RecordError::InvalidLegacyMessage(
-            "a wrapper without inner messages",
-        ));
-    };
-    // In magic 1 the inner offsets count from 0, and the wrapper has the last absolute offset. Old versions
-    // of librdkafka leave it at 0.
-    if wrapper.magic == 1 && wrapper.base_offset != 0 {
-        let first_offset = wrapper.base_offset.wrapping_sub(last.offset);
-        if first_offset < 0 {
-            return Err(RecordError::InvalidLegacyMessage(
-                "a wrapper's offset is below its last inner offset",
-            ));
-        }
-        for record in &mut records {
-            record.offset = record.offset.wrapping_add(first_offset);
-        }
-    }
-    Ok(records)
 }
 
-fn inflate(compression: Compression, value: &[u8], magic: i8, limit: usize) -> Result<Bytes, RecordError> {
-    let mut inflater = Inflater::new(compression, value, magic)?;
-    let mut inflated = BytesMut::new();
-    while inflater.next_chunk()? {
-        if inflated.len() + inflater.chunk().len() > limit {
-            return Err(RecordError::InflatedTooLarge { limit });
-        }
-        inflated.extend_from_slice(inflater.chunk());
+/// Reads the offset and the size of the next message into the emptied `buffer`, and returns them.
+fn read_prefix(
+    input: &mut InflatedReader<'_>,
+    buffer: &mut BytesMut,
+) -> Result<Option<(i64, usize)>, RecordError> {
+    buffer.clear();
+    input.read_into(buffer, LOG_OVERHEAD)?;
+    match read_i64(buffer, 0).zip(read_i32(buffer, 8)) {
+        Some((_, size)) if size < RECORD_OVERHEAD_V0 as i32 => Err(RecordError::SizeTooSmall {
+            position: 0,
+            size,
+            minimum: RECORD_OVERHEAD_V0 as i32,
+        }),
+        prefix => Ok(prefix.map(|(offset, size)| (offset, size as usize))),
     }
-    Ok(inflated.freeze())
 }
 
-struct Message {
-    key: Option<Bytes>,
-    value: Option<Bytes>,
-}
-
-impl Message {
-    fn parse(message: &Bytes, header: &BatchHeader) -> Result<Message, RecordError> {
-        // The smallest overhead counts a key and a value size of four bytes each.
-        let mut position = LOG_OVERHEAD + record_overhead(header.magic) - 8;
-        let key = take_sized(message, &mut position)?;
-        let value = take_sized(message, &mut position)?;
-        Ok(Message { key, value })
-    }
-
-    fn into_record(self, offset: i64, timestamp: i64) -> Record {
-        Record {
-            offset,
-            timestamp,
-            key: self.key,
-            value: self.value,
-            headers: Vec::new(),
-        }
-    }
+fn parse_message<'a>(message: &'a [u8], header: &BatchHeader) -> Result<RawRecord<'a>, RecordError> {
+    // The smallest overhead counts a key and a value size of four bytes each.
+    let mut position = LOG_OVERHEAD + record_overhead(header.magic) - 8;
+    Ok(RawRecord {
+        attributes: 0,
+        timestamp_delta: 0,
+        offset_delta: 0,
+        key: take_sized(message, &mut position)?,
+        value: take_sized(message, &mut position)?,
+        header_count: 0,
+        headers: &[],
+    })
 }
 
 /// Reads a size and that many bytes. A negative size stands for null.
-fn take_sized(message: &Bytes, position: &mut usize) -> Result<Option<Bytes>, RecordError> {
-    let cut_off = RecordError::InvalidLegacyMessage("key or value reaches beyond the message");
-    let Some(size) = read_i32(message, *position) else {
-        return Err(cut_off);
-    };
+fn take_sized<'a>(message: &'a [u8], position: &mut usize) -> Result<Option<&'a [u8]>, RecordError> {
+    let cut_off = || RecordError::InvalidLegacyMessage("key or value reaches beyond the message");
+    let size = read_i32(message, *position).ok_or_else(cut_off)?;
     *position += 4;
     let Ok(size) = usize::try_from(size) else {
         return Ok(None);
     };
-    if message.len() - *position < size {
-        return Err(cut_off);
-    }
-    let bytes = message.slice(*position..*position + size);
+    let bytes = message[*position..].get(..size).ok_or_else(cut_off)?;
     *position += size;
     Ok(Some(bytes))
 }

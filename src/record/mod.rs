@@ -2,20 +2,27 @@
 //!
 //! It reads and writes magic 2, and reads magic 0 and 1. It trusts no size that the bytes declare: every
 //! length is checked against the available bytes before it is used.
+//!
+//! A small batch can inflate to gigabytes. Code that meets the batches of clients therefore uses `reader` and
+//! `writer`, which work in bounded memory. `effort` tells it when a batch is too much work for its thread.
 
 pub mod batch_builder;
 pub mod compression;
 pub mod control_record;
+pub(crate) mod effort;
 pub mod error;
 #[cfg(test)]
 pub(crate) mod golden;
 pub mod inflate;
+mod large_snappy;
 pub mod legacy;
 mod lz4_high;
+pub(crate) mod reader;
 #[allow(clippy::module_inception)] // Kafka's name for it.
 pub mod record;
 pub mod record_batch;
 pub mod varint;
+pub(crate) mod writer;
 
 pub use batch_builder::{BatchBuilder, BatchOptions, HeaderRef, empty_batch};
 pub use compression::Compression;

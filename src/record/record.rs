@@ -160,7 +160,7 @@ enum Source {
 }
 
 /// Returns the records of a whole batch of any magic, without verifying its checksum. A compressed batch is
-/// inflated in memory, up to the 2 GiB that Kafka could hold.
+/// inflated in memory, up to the 2 GiB that Kafka could hold, so this is only for batches that are trusted.
 pub fn records_of(batch: &Bytes) -> Result<Records, RecordError> {
     records_of_bounded(batch, i32::MAX as usize)
 }
@@ -285,6 +285,19 @@ pub(crate) struct RecordShape {
     pub(crate) value_size: i32,
 }
 
+impl RecordShape {
+    #[inline]
+    pub(crate) fn of(record: &RawRecord<'_>) -> Self {
+        let size = |bytes: Option<&[u8]>| bytes.map_or(-1, |bytes| bytes.len() as i32);
+        Self {
+            timestamp_delta: record.timestamp_delta,
+            offset_delta: record.offset_delta,
+            key_size: size(record.key),
+            value_size: size(record.value),
+        }
+    }
+}
+
 /// Visits the records of an uncompressed payload. It checks each in full, and that they fill the payload.
 pub(crate) fn walk_payload<'a>(
     payload: &'a [u8],
@@ -306,12 +319,11 @@ pub(crate) fn walk_payload<'a>(
 /// Visits the records of a compressed payload, skipping keys and values. Like Kafka's skipping reader, it
 /// does not compare a record's declared size with its fields.
 pub(crate) fn walk_inflated(
-    inflater: Inflater<'_>,
+    mut reader: InflatedReader<'_>,
     count: i32,
     record_size_max: i32,
     mut visit: impl FnMut(&RecordShape),
 ) -> Result<(), RecordError> {
-    let mut reader = InflatedReader::new(inflater);
     for _ in 0..count {
         read_size(&mut reader, record_size_max)?;
         let shape = read_shape(&mut reader)?;
@@ -323,31 +335,8 @@ pub(crate) fn walk_inflated(
     Ok(())
 }
 
-/// Walks the records of a compressed payload in full, one at a time in a reused buffer.
-pub(crate) fn walk_inflated_records(
-    inflater: Inflater<'_>,
-    count: i32,
-    record_size_max: i32,
-    mut visit: impl FnMut(&RawRecord<'_>),
-) -> Result<(), RecordError> {
-    let mut reader = InflatedReader::new(inflater);
-    let mut body = BytesMut::new();
-    for _ in 0..count {
-        let size = read_size(&mut reader, record_size_max)?;
-        body.clear();
-        if reader.read_into(&mut body, size)? > 0 {
-            return Err(InvalidRecord::SizeAtEnd(size).into());
-        }
-        visit(&parse_body(&body)?);
-    }
-    if count > 0 && !reader.is_at_end()? {
-        return Err(InvalidRecord::RecordsRemaining.into());
-    }
-    Ok(())
-}
-
 #[inline]
-fn read_size(reader: &mut InflatedReader<'_>, record_size_max: i32) -> Result<usize, RecordError> {
+pub(super) fn read_size(reader: &mut InflatedReader<'_>, record_size_max: i32) -> Result<usize, RecordError> {
     let size = reader.read_varint()?.ok_or(InvalidRecord::PrematureEnd)?;
     if size > record_size_max {
         return Err(InvalidRecord::SizeTooLarge {

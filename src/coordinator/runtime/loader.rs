@@ -7,8 +7,9 @@ use super::shard::CoordinatorShard;
 use crate::log::TopicPartition;
 use crate::protocol::{ErrorCode, WireError};
 use crate::record::control_record::{ControlRecordType, end_transaction_marker_of};
+use crate::record::reader::{DECODED_SIZE_MAX, RecordReader};
 use crate::record::record::parse_record;
-use crate::record::{BatchHeader, Batches, InvalidRecord, RECORD_BATCH_OVERHEAD, RecordError, records_of};
+use crate::record::{BatchHeader, Batches, InvalidRecord, RECORD_BATCH_OVERHEAD, RecordError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
@@ -123,8 +124,9 @@ fn replay_records<S: CoordinatorShard>(
     producer_id: i64,
 ) -> Result<u64, LoadError> {
     let mut count = 0;
-    for record in records_of(batch)? {
-        let record = record?;
+    let mut reader = RecordReader::new(batch)?;
+    while let Some(record) = reader.next_record()? {
+        let record = record.keep_whole(DECODED_SIZE_MAX)?;
         let offset = record.offset;
         let key = record.key.ok_or(LoadError::NoKey(offset))?;
         if !shard.replay_raw(offset, producer_id, &key, record.value.as_deref()) {

@@ -9,23 +9,25 @@
 //! - Offsets never change, and a batch that loses nothing keeps its bytes.
 //!
 //! Unlike in Kafka, a compressed message set of magic 0 or 1 that loses records becomes a batch of magic 2.
+//!
+//! A batch is read once to choose its records, and again to copy them, so its inflated size does not matter.
+//! One that would grow far beyond its stored size stays whole. So do the tombstones after it, because its
+//! old values would otherwise come back.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::offset_map::OffsetMap;
+use super::offset_map::{KeyHash, OffsetMap};
 use super::transactions::CleanedTransactions;
-use crate::record::compression::decompress;
-use crate::record::record::{record_timestamp, walk_payload};
+use crate::record::reader::RecordReader;
 use crate::record::record_batch::check_crc;
-use crate::record::{
-    BatchBuilder, BatchHeader, BatchOptions, Header, RECORD_BATCH_OVERHEAD, RawRecord, RecordError,
-    TimestampType, empty_batch, legacy,
-};
+use crate::record::writer::{BatchWriter, Written};
+use crate::record::{BatchHeader, BatchOptions, RecordError, TimestampType, empty_batch};
 
-/// The most that a batch may inflate to.
-const INFLATED_SIZE_MAX: usize = i32::MAX as usize;
+/// A rebuilt batch may have twice its old size and this much more. It takes a window far larger than the
+/// cleaner's own to compress so much better.
+const GROWTH_MAX: usize = 16 << 20;
 
 /// Names the batch that keeps an active producer known after the cleaning: the one with its last sequence or,
 /// if there is none, the marker with its epoch.
@@ -49,6 +51,8 @@ pub(crate) struct FilterStats {
     pub messages_retained: u64,
     /// The number of records without a key. A compacted log should have none.
     pub invalid_messages: u64,
+    /// The number of batches that could not be rebuilt within their limit.
+    pub oversized_batches: u64,
 }
 
 /// The settings of one cleaning.
@@ -71,6 +75,34 @@ enum BatchRetention {
     Delete,
     DeleteEmpty,
     RetainEmpty,
+}
+
+/// The records of one batch that stay.
+#[derive(Debug, Default)]
+struct Selection {
+    /// One bit for each record.
+    stays: Vec<u64>,
+    records: usize,
+    retained: usize,
+    first_offset: Option<i64>,
+    has_tombstone: bool,
+}
+
+impl Selection {
+    fn push(&mut self, offset: i64, stays: bool, has_value: bool) {
+        self.stays.resize(self.records / 64 + 1, 0);
+        if stays {
+            self.stays[self.records / 64] |= 1 << (self.records % 64);
+            self.retained += 1;
+            self.first_offset.get_or_insert(offset);
+            self.has_tombstone |= !has_value;
+        }
+        self.records += 1;
+    }
+
+    fn contains(&self, index: usize) -> bool {
+        self.stays[index / 64] & (1 << (index % 64)) != 0
+    }
 }
 
 impl BatchFilter<'_> {
@@ -100,11 +132,8 @@ impl BatchFilter<'_> {
             return Ok(Retained::Nothing);
         }
         let marker_of_empty_transaction = can_discard && header.is_control();
-        let retained = if header.magic < 2 {
-            self.filter_legacy(header, batch, stats)?
-        } else {
-            self.filter_records(header, batch, discard_records, marker_of_empty_transaction, stats)?
-        };
+        let retained =
+            self.filter_records(header, batch, discard_records, marker_of_empty_transaction, stats)?;
         if retained == Retained::Nothing && retention == BatchRetention::RetainEmpty {
             let options = options_of(header, header.base_offset);
             let empty = empty_batch(options, header.last_offset(), header.max_timestamp)?;
@@ -136,7 +165,7 @@ impl BatchFilter<'_> {
         &self,
         header: &BatchHeader,
         offset: i64,
-        key: Option<&[u8]>,
+        key: Option<KeyHash>,
         has_value: bool,
         stats: &mut FilterStats,
     ) -> bool {
@@ -147,7 +176,7 @@ impl BatchFilter<'_> {
             stats.invalid_messages += 1;
             return false;
         };
-        let is_latest = self.map.get(key).is_none_or(|latest| offset >= latest);
+        let is_latest = self.map.offset_of(key).is_none_or(|latest| offset >= latest);
         let retains_delete = || {
             if header.magic < 2 {
                 self.retain_legacy_deletes
@@ -157,7 +186,7 @@ impl BatchFilter<'_> {
                     .is_none_or(|horizon| self.now_ms < horizon)
             }
         };
-        is_latest && (has_value || retains_delete())
+        is_latest && (has_value || stats.oversized_batches > 0 || retains_delete())
     }
 
     fn filter_records(
@@ -168,96 +197,67 @@ impl BatchFilter<'_> {
         marker_of_empty_transaction: bool,
         stats: &mut FilterStats,
     ) -> Result<Retained, RecordError> {
-        let payload = &batch[RECORD_BATCH_OVERHEAD..header.size_in_bytes()];
-        let inflated;
-        let payload = if header.is_compressed() && header.records_count > 0 {
-            inflated = decompress(header.compression()?, payload, INFLATED_SIZE_MAX)?;
-            &inflated[..]
-        } else {
-            payload
-        };
-        let mut retained: Vec<RawRecord<'_>> = Vec::new();
-        let mut has_tombstone = false;
-        walk_payload(payload, header.records_count, |record| {
-            stats.messages_read += 1;
-            let offset = header.base_offset + i64::from(record.offset_delta);
+        let mut selection = Selection::default();
+        let mut reader = RecordReader::new(batch)?;
+        while let Some(record) = reader.next_record()? {
+            let offset = record.offset;
+            let (key, has_value) = self.map.read(record)?;
             let stays = !discard_records
-                && (header.is_control()
-                    || self.retains(header, offset, record.key, record.value.is_some(), stats));
-            if stays {
-                has_tombstone |= record.value.is_none();
-                retained.push(*record);
-            }
-        })?;
-        stats.messages_retained += retained.len() as u64;
-        if retained.is_empty() {
-            return Ok(Retained::Nothing);
+                && (header.is_control() || self.retains(header, offset, key, has_value, stats));
+            selection.push(offset, stays, has_value);
         }
-        let needs_horizon =
-            (has_tombstone || marker_of_empty_transaction) && header.delete_horizon_ms().is_none();
-        if retained.len() == header.records_count as usize && !needs_horizon {
+        let size_max = 2 * batch.len() + GROWTH_MAX;
+        // A later cleaning does not know which records an earlier one failed to remove. It finds such a batch
+        // by trying again.
+        let may_be_oversized = reader.inflated_size() > size_max;
+        drop(reader);
+        stats.messages_read += selection.records as u64;
+        stats.messages_retained += selection.retained as u64;
+        let Some(first_offset) = selection.first_offset else {
+            return Ok(Retained::Nothing);
+        };
+        let is_legacy = header.magic < 2;
+        let needs_horizon = !is_legacy
+            && (selection.has_tombstone || marker_of_empty_transaction)
+            && header.delete_horizon_ms().is_none();
+        let is_unchanged = selection.retained == selection.records && !needs_horizon;
+        if is_unchanged && !may_be_oversized {
             return Ok(Retained::Unchanged);
         }
-        let mut options = options_of(header, header.base_offset);
+        let mut options = options_of(
+            header,
+            if is_legacy {
+                first_offset
+            } else {
+                header.base_offset
+            },
+        );
         if needs_horizon {
             options.delete_horizon_ms = Some(self.now_ms.saturating_add(self.delete_retention_ms));
         }
-        let mut builder = BatchBuilder::new(options);
-        for record in &retained {
-            let offset = header.base_offset + i64::from(record.offset_delta);
-            builder.append_raw(offset, record_timestamp(header, record.timestamp_delta), record);
+        let mut writer = BatchWriter::new(options, size_max);
+        let (mut reader, mut index) = (RecordReader::new(batch)?, 0);
+        while !writer.is_abandoned()
+            && let Some(record) = reader.next_record()?
+        {
+            if selection.contains(index) {
+                writer.copy(record.offset, record)?;
+            }
+            index += 1;
         }
         // The producer's last sequence is derived from the last offset, so that offset must not change.
-        builder.override_last_offset(header.last_offset());
-        builder.build().map(Retained::Rewritten)
-    }
-
-    fn filter_legacy(
-        &self,
-        header: &BatchHeader,
-        batch: &Bytes,
-        stats: &mut FilterStats,
-    ) -> Result<Retained, RecordError> {
-        let records = legacy::records(batch, INFLATED_SIZE_MAX)?;
-        let count = records.len();
-        stats.messages_read += count as u64;
-        let mut retained = records;
-        retained.retain(|record| {
-            self.retains(
-                header,
-                record.offset,
-                record.key.as_deref(),
-                record.value.is_some(),
-                stats,
-            )
-        });
-        stats.messages_retained += retained.len() as u64;
-        let Some(first) = retained.first() else {
-            return Ok(Retained::Nothing);
-        };
-        if retained.len() == count {
-            return Ok(Retained::Unchanged);
+        writer.override_last_offset(header.last_offset());
+        match writer.finish() {
+            Ok(Written::TooLarge(_)) => {
+                stats.oversized_batches += 1;
+                stats.messages_retained += (selection.records - selection.retained) as u64;
+                Ok(Retained::Unchanged)
+            }
+            _ if is_unchanged => Ok(Retained::Unchanged),
+            Ok(Written::Batch(rebuilt)) => Ok(Retained::Rewritten(rebuilt)),
+            Err(error) => Err(error),
         }
-        let mut builder = BatchBuilder::new(options_of(header, first.offset));
-        for record in &retained {
-            builder.append_with_offset(
-                record.offset,
-                record.timestamp,
-                record.key.as_deref(),
-                record.value.as_deref(),
-                &header_refs(&record.headers),
-            );
-        }
-        builder.override_last_offset(header.last_offset());
-        builder.build().map(Retained::Rewritten)
     }
-}
-
-fn header_refs(headers: &[Header]) -> Vec<crate::record::HeaderRef<'_>> {
-    headers
-        .iter()
-        .map(|(key, value)| (&key[..], value.as_deref()))
-        .collect()
 }
 
 /// The fields of the header that a rebuilt batch takes over.

@@ -1,6 +1,6 @@
 use super::*;
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
-use crate::record::{Compression, records_of};
+use crate::record::{BatchBuilder, Compression, records_of};
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -257,4 +257,57 @@ fn damaged_batch_is_an_error() {
         &mut stats,
     );
     assert!(matches!(result, Err(RecordError::InvalidCrc { .. })));
+}
+
+#[test]
+fn key_that_is_inflated_in_pieces_is_the_same_key() {
+    let large = "abcdefg".repeat(50_000);
+    let (map, none) = (map(&[(&large, 2), ("small", 1)]), HashMap::new());
+    let options = BatchOptions {
+        compression: Compression::Zstd,
+        ..BatchOptions::default()
+    };
+    let batch = data(options, &[&large, "small", &large]);
+    let filter = filter_with(&map, &none, NOW);
+    let (_, records) = rewritten(run(&filter, &mut CleanedTransactions::default(), &batch));
+    let before: Vec<_> = records_of(&batch).unwrap().map(Result::unwrap).collect();
+    assert!(records == before[1..]);
+}
+
+#[test]
+fn batch_that_would_grow_too_much_stays_and_so_do_the_tombstones_after_it() {
+    use std::io::Write;
+
+    // The noise repeats at a distance that only the producer's window spans.
+    let mut value = vec![0; 3 << 20];
+    fastrand::Rng::with_seed(1).fill(&mut value);
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(NOW, Some(b"deleted"), Some(b"old"), &[]);
+    builder.append(NOW, Some(b"large"), Some(&value.repeat(9)), &[]);
+    let plain = builder.build().unwrap();
+    let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
+    encoder.window_log(25).unwrap();
+    encoder.long_distance_matching(true).unwrap();
+    encoder.write_all(&plain[61..]).unwrap();
+    let payload = encoder.finish().unwrap();
+    let mut header = BatchHeader::parse(&plain).unwrap();
+    (header.attributes, header.batch_length) = (4, 49 + payload.len() as i32);
+    header.crc = crc32c::crc32c_append(crc32c::crc32c(&header.encode()[21..]), &payload);
+    let batch = Bytes::from([&header.encode()[..], &payload[..]].concat());
+    let mut builder = BatchBuilder::new(BatchOptions {
+        base_offset: 2,
+        delete_horizon_ms: Some(NOW),
+        ..BatchOptions::default()
+    });
+    builder.append(NOW, Some(b"deleted"), None, &[]);
+    let expired_tombstone = builder.build().unwrap();
+    // The second cleaning no longer has the key in its map.
+    for map in [map(&[("deleted", 2)]), map(&[])] {
+        let (none, mut stats) = (HashMap::new(), FilterStats::default());
+        for batch in [&batch, &expired_tombstone] {
+            let (header, transactions) = (BatchHeader::parse(batch).unwrap(), &mut Default::default());
+            let retained = filter_with(&map, &none, NOW).filter(&header, batch, transactions, &mut stats);
+            assert!(retained == Ok(Retained::Unchanged));
+        }
+    }
 }

@@ -298,6 +298,14 @@ fn log_result(target: &LogToClean, end_offset: i64, stats: &PassStats, took_ms: 
         filter.messages_retained,
         filter.messages_read,
     );
+    if filter.oversized_batches > 0 {
+        tracing::warn!(
+            "{}: {} batches stay as they are, because compressing them again would make them far larger. The \
+             tombstones after them stay too",
+            target.log.topic_partition(),
+            filter.oversized_batches
+        );
+    }
     if filter.invalid_messages > 0 {
         tracing::warn!(
             "{}: {} records without a key were found and removed",

@@ -8,11 +8,25 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
+use crate::record::RecordError;
+use crate::record::reader::{Field, Part, StreamedRecord};
+
 /// An entry is as large as in Kafka, so the same buffer holds the same number of keys.
 pub(crate) const BYTES_PER_ENTRY: usize = 24;
 
 /// The two halves of the hash, and the offset plus one. Zero there marks a free slot.
 type Slot = [u64; 3];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct KeyHash(u64, u64);
+
+impl KeyHash {
+    fn of(mut hasher: impl Hasher) -> Self {
+        let first = hasher.finish();
+        hasher.write_u8(1);
+        Self(first, hasher.finish())
+    }
+}
 
 #[derive(Debug)]
 pub(crate) struct OffsetMap {
@@ -41,16 +55,38 @@ impl OffsetMap {
         }
     }
 
-    fn hash(&self, key: &[u8]) -> (u64, u64) {
+    /// Reads the record to its end. Returns the hash of its key, and true if it has a value.
+    pub fn read(&self, record: StreamedRecord<'_, '_>) -> Result<(Option<KeyHash>, bool), RecordError> {
+        // SipHash gives the same result however the key is cut into pieces.
+        let mut hasher = self.hasher.build_hasher();
+        let shape = record.visit(|part| {
+            if let Part::Piece(Field::Key, piece) = part {
+                hasher.write(piece);
+            }
+        })?;
+        let hash = (shape.key_size >= 0).then(|| KeyHash::of(hasher));
+        Ok((hash, shape.value_size >= 0))
+    }
+
+    #[cfg(test)]
+    pub fn hash(&self, key: &[u8]) -> KeyHash {
         let mut hasher = self.hasher.build_hasher();
         hasher.write(key);
-        let first = hasher.finish();
-        hasher.write_u8(1);
-        (first, hasher.finish())
+        KeyHash::of(hasher)
+    }
+
+    #[cfg(test)]
+    pub fn put(&mut self, key: &[u8], offset: i64) -> bool {
+        self.put_hash(self.hash(key), offset)
+    }
+
+    #[cfg(test)]
+    pub fn get(&self, key: &[u8]) -> Option<i64> {
+        self.offset_of(self.hash(key))
     }
 
     /// Returns the slot that holds this hash, or the free slot where it belongs.
-    fn find(&self, (first, second): (u64, u64)) -> usize {
+    fn find(&self, KeyHash(first, second): KeyHash) -> usize {
         let count = self.slots.len();
         let mut index = ((u128::from(first) * count as u128) >> 64) as usize;
         loop {
@@ -63,8 +99,7 @@ impl OffsetMap {
     }
 
     /// Sets the key's offset. Returns false if the key is new and the map is full.
-    pub fn put(&mut self, key: &[u8], offset: i64) -> bool {
-        let hash = self.hash(key);
+    pub fn put_hash(&mut self, hash: KeyHash, offset: i64) -> bool {
         let index = self.find(hash);
         if self.slots[index][2] == 0 {
             if self.entries >= self.entries_max {
@@ -77,8 +112,8 @@ impl OffsetMap {
         true
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<i64> {
-        match self.slots[self.find(self.hash(key))][2] {
+    pub fn offset_of(&self, hash: KeyHash) -> Option<i64> {
+        match self.slots[self.find(hash)][2] {
             0 => None,
             offset => Some((offset - 1) as i64),
         }

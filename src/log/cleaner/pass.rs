@@ -27,10 +27,9 @@ use crate::log::segment::batch_scanner::ScanError;
 use crate::log::segment::transaction_index::collect_aborted;
 use crate::log::segment::{LogSegment, Segments, floor_segment};
 use crate::log::{LogError, UnifiedLog};
-use crate::record::compression::decompress;
-use crate::record::record::walk_payload;
+use crate::record::reader::RecordReader;
 use crate::record::record_batch::check_crc;
-use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError, records_of};
+use crate::record::{BatchHeader, RecordError};
 
 /// Retained batches are collected up to these limits and then written in one call.
 const WRITE_BYTES: usize = 1024 * 1024;
@@ -485,34 +484,22 @@ fn map_batch(
     } else {
         transactions.on_data_batch(header)
     };
-    let mut is_full = false;
-    let mut note = |offset: i64, key: Option<&[u8]>| {
-        if !is_full && offset >= start_offset {
-            is_full = key.is_some_and(|key| !map.put(key, offset));
-        }
-    };
-    if has_no_live_keys || header.last_offset() < start_offset {
-        // Markers and aborted records replace no value, and clean records are not mapped.
-    } else if header.magic < 2 {
-        for record in records_of(batch)? {
-            let record = record?;
-            note(record.offset, record.key.as_deref());
-        }
-    } else {
-        let payload = &batch[RECORD_BATCH_OVERHEAD..header.size_in_bytes()];
-        let inflated;
-        let payload = if header.is_compressed() && header.records_count > 0 {
-            inflated = decompress(header.compression()?, payload, i32::MAX as usize)?;
-            &inflated[..]
-        } else {
-            payload
-        };
-        walk_payload(payload, header.records_count, |record| {
-            note(header.base_offset + i64::from(record.offset_delta), record.key);
-        })?;
+    if header.last_offset() < start_offset {
+        return Ok(false);
     }
-    if !is_full && header.last_offset() >= start_offset {
-        map.update_latest_offset(header.last_offset());
+    // Markers and aborted records replace no value.
+    if !has_no_live_keys {
+        let mut reader = RecordReader::new(batch)?;
+        while let Some(record) = reader.next_record()? {
+            let offset = record.offset;
+            if offset >= start_offset
+                && let (Some(key), _) = map.read(record)?
+                && !map.put_hash(key, offset)
+            {
+                return Ok(true);
+            }
+        }
     }
-    Ok(is_full)
+    map.update_latest_offset(header.last_offset());
+    Ok(false)
 }

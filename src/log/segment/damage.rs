@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::LogSegment;
 use super::batch_scanner::{BULK_READ_BYTES, BatchScanner, PlacedBatch, ScanError, unless_damaged};
-use crate::record::{RecordError, crc_is_valid, records_of};
+use crate::record::{RecordError, crc_is_valid, legacy};
 
 #[derive(Debug, Clone)]
 pub(crate) struct DamagedRange {
@@ -132,10 +132,8 @@ impl CheckingScanner {
         };
         (self.scanner, self.offsets) = before;
         // The header of a compressed message of the old formats has only the offset of its last record.
-        let first_record = (header.magic < 2).then(|| records_of(&bytes).ok()?.next()?.ok());
-        let first_offset = first_record
-            .flatten()
-            .map_or(header.base_offset, |record| record.offset);
+        let first_offset = (header.magic < 2).then(|| legacy::base_offset(&bytes).ok());
+        let first_offset = first_offset.flatten().unwrap_or(header.base_offset);
         Ok(Some(first_offset.clamp(self.offsets.start, header.base_offset)))
     }
 }

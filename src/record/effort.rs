@@ -1,0 +1,123 @@
+//! Measures the work and the memory that a batch takes, so that a caller can give up and try again where
+//! long work does no harm. The size of a batch does not tell: 30 KB can inflate to 1 GB.
+//!
+//! A unit of work is about a third of a nanosecond.
+
+use std::cell::Cell;
+
+use crate::record::compression::LZ4_DEFAULT_LEVEL;
+use crate::record::{Compression, RecordError};
+
+/// Brief work takes a few milliseconds at most.
+pub(crate) const BRIEF_WORK_MAX: u64 = 16 << 20;
+/// This covers the zstd windows of the levels up to 19, whose largest has 8 MiB.
+const HELD_BYTES_MAX: usize = 12 << 20;
+
+/// How much an attempt may take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effort {
+    /// It may run on a thread that serves other clients too.
+    Brief,
+    /// It may take any time, but only so much memory that several can run at once.
+    Long,
+    /// It may also take the largest window of a codec, which has 128 MiB.
+    Unlimited,
+}
+
+impl Effort {
+    /// Returns `None` if `work` needs more than this effort. `work` must change nothing before it knows.
+    pub(crate) fn attempt<T>(self, work: impl FnOnce(&Allowance) -> T) -> Option<T> {
+        let allowance = Allowance::of(self);
+        let result = work(&allowance);
+        (!allowance.is_exceeded.get()).then_some(result)
+    }
+}
+
+/// What one attempt has taken so far.
+#[derive(Debug)]
+pub(crate) struct Allowance {
+    effort: Effort,
+    spent: Cell<u64>,
+    is_exceeded: Cell<bool>,
+}
+
+impl Allowance {
+    fn of(effort: Effort) -> Self {
+        Self {
+            effort,
+            spent: Cell::new(0),
+            is_exceeded: Cell::new(false),
+        }
+    }
+
+    pub(crate) fn unlimited() -> Self {
+        Self::of(Effort::Unlimited)
+    }
+
+    pub(crate) fn spent(&self) -> u64 {
+        self.spent.get()
+    }
+
+    pub(crate) fn spend(&self, work: u64) -> Result<(), RecordError> {
+        self.foresee(work)?;
+        self.spent.set(self.spent.get().saturating_add(work));
+        Ok(())
+    }
+
+    /// Fails if so much more work would not be allowed.
+    pub(crate) fn foresee(&self, work: u64) -> Result<(), RecordError> {
+        match self.effort {
+            Effort::Brief if self.spent.get().saturating_add(work) > BRIEF_WORK_MAX => {
+                Err(self.exceeded(BRIEF_WORK_MAX as usize))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if so many bytes may not be in memory at once.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<(), RecordError> {
+        match self.effort {
+            Effort::Brief | Effort::Long if bytes > HELD_BYTES_MAX => Err(self.exceeded(HELD_BYTES_MAX)),
+            _ => Ok(()),
+        }
+    }
+
+    /// No client sees this error, because [`Effort::attempt`] drops the result.
+    fn exceeded(&self, limit: usize) -> RecordError {
+        self.is_exceeded.set(true);
+        RecordError::InflatedTooLarge { limit }
+    }
+}
+
+/// Charges an allowance for each byte that is inflated.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Meter<'a> {
+    pub allowance: &'a Allowance,
+    pub work_per_byte: u64,
+}
+
+impl<'a> Meter<'a> {
+    pub(crate) fn for_reading(allowance: &'a Allowance, source: Compression) -> Self {
+        let work_per_byte = match source {
+            Compression::None => 1,
+            Compression::Snappy | Compression::Lz4 | Compression::Zstd => 4,
+            Compression::Gzip => 16,
+        };
+        Self {
+            allowance,
+            work_per_byte,
+        }
+    }
+
+    /// Adds the work of compressing each byte again.
+    pub(crate) fn and_writing(mut self, target: Compression, level: Option<i32>) -> Self {
+        self.work_per_byte += match (target, level) {
+            (Compression::None, _) => 1,
+            (Compression::Snappy, _) | (Compression::Lz4, None | Some(LZ4_DEFAULT_LEVEL)) => 8,
+            (Compression::Zstd, None | Some(..=3)) => 16,
+            (Compression::Gzip, _) | (Compression::Zstd, Some(4..=9)) => 128,
+            (Compression::Lz4 | Compression::Zstd, Some(_)) => 1024,
+        };
+        self
+    }
+}

@@ -1,0 +1,139 @@
+//! Writes the records that a [`crate::record::reader`] yields into a new batch, in bounded memory.
+//!
+//! The records are compressed a MiB at a time, and the work ends as soon as the batch has become too large.
+//! A batch below that MiB gets the same bytes as from a [`BatchBuilder`].
+
+use bytes::Bytes;
+
+use crate::record::batch_builder::{fields_size, finish};
+use crate::record::compression::Deflater;
+use crate::record::reader::{Fields, StreamedRecord};
+use crate::record::record::RecordShape;
+use crate::record::varint::put_varlong;
+use crate::record::{BatchBuilder, BatchOptions, RECORD_BATCH_OVERHEAD, RecordError};
+
+const PENDING_SIZE_MAX: usize = 1024 * 1024;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Written {
+    Batch(Bytes),
+    /// The batch would have at least this many bytes.
+    TooLarge(usize),
+}
+
+enum Output {
+    /// All records are still in the builder.
+    Pending,
+    Deflating(Box<Deflater>),
+    Abandoned(Result<Written, RecordError>),
+}
+
+pub(crate) struct BatchWriter {
+    /// It keeps the header's fields, and the bytes that are not compressed yet.
+    builder: BatchBuilder,
+    output: Output,
+    size_max: usize,
+}
+
+impl BatchWriter {
+    pub(crate) fn new(options: BatchOptions, size_max: usize) -> Self {
+        Self {
+            builder: BatchBuilder::new(options),
+            output: Output::Pending,
+            size_max,
+        }
+    }
+
+    pub(crate) fn next_offset(&self) -> i64 {
+        self.builder.next_offset()
+    }
+
+    /// Lets the batch end at an offset above its last record's, as compaction does.
+    pub(crate) fn override_last_offset(&mut self, last_offset: i64) {
+        self.builder.override_last_offset(last_offset);
+    }
+
+    /// True once further records can change nothing.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        matches!(self.output, Output::Abandoned(_))
+    }
+
+    /// Appends the record at `offset`. An error is the reader's: the writer's own come from `finish`.
+    pub(crate) fn copy(
+        &mut self,
+        offset: i64,
+        record: StreamedRecord<'_, '_>,
+    ) -> Result<RecordShape, RecordError> {
+        let size = match &record.fields {
+            Fields::Whole(raw) => {
+                fields_size(raw.key, raw.value, raw.header_count as usize, raw.headers.len())
+            }
+            Fields::Large(fields) => fields.size(),
+        };
+        if self.is_abandoned() || !self.builder.begin_record(offset, record.timestamp, size) {
+            return record.visit(|_| {});
+        }
+        match record.fields {
+            Fields::Large(fields) => fields.walk(record.deltas, |_| {}, |bytes| self.put(bytes)),
+            Fields::Whole(raw) => {
+                for field in [raw.key, raw.value] {
+                    put_varlong(self.builder.bytes(), field.map_or(-1, |bytes| bytes.len() as i64));
+                    self.put(field.unwrap_or_default());
+                }
+                put_varlong(self.builder.bytes(), raw.header_count.into());
+                self.put(raw.headers);
+                Ok(RecordShape::of(&raw))
+            }
+        }
+    }
+
+    fn put(&mut self, mut bytes: &[u8]) {
+        while !self.is_abandoned() {
+            let (now, later) = bytes.split_at(bytes.len().min(PENDING_SIZE_MAX));
+            self.builder.bytes().extend_from_slice(now);
+            if self.builder.bytes().len() > PENDING_SIZE_MAX
+                && let Err(error) = self.deflate_pending()
+            {
+                self.output = Output::Abandoned(Err(error));
+            }
+            if later.is_empty() {
+                break;
+            }
+            bytes = later;
+        }
+    }
+
+    fn deflate_pending(&mut self) -> Result<(), RecordError> {
+        if let Output::Pending = self.output {
+            let options = self.builder.options();
+            let header = vec![0; RECORD_BATCH_OVERHEAD];
+            let deflater = Deflater::new(options.compression, options.compression_level, header)?;
+            self.output = Output::Deflating(Box::new(deflater));
+        }
+        if let Output::Deflating(deflater) = &mut self.output {
+            deflater.write(&self.builder.bytes()[RECORD_BATCH_OVERHEAD..])?;
+            self.builder.bytes().truncate(RECORD_BATCH_OVERHEAD);
+            let size = deflater.size();
+            if size > self.size_max {
+                self.output = Output::Abandoned(Ok(Written::TooLarge(size)));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self) -> Result<Written, RecordError> {
+        let batch = match self.output {
+            Output::Pending => self.builder.build()?,
+            Output::Deflating(mut deflater) => {
+                let header = self.builder.header()?;
+                deflater.write(&self.builder.bytes()[RECORD_BATCH_OVERHEAD..])?;
+                finish(header, Bytes::from(deflater.finish()?).into())?
+            }
+            Output::Abandoned(outcome) => return outcome,
+        };
+        Ok(match batch.len() {
+            size if size > self.size_max => Written::TooLarge(size),
+            _ => Written::Batch(batch),
+        })
+    }
+}
