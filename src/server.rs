@@ -26,6 +26,7 @@ mod storage;
 mod tiered_topics;
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ use uuid::Uuid;
 use crate::config::{ConfigError, KafkaConfig};
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
+use crate::io::lookout;
 use crate::log::LogError;
 use crate::log::meta_properties::MetaPropertiesError;
 use crate::network::NetworkError;
@@ -74,9 +76,9 @@ impl ServerError {
 }
 
 const CONTROL_THREADS: usize = 3;
-/// Bulky requests take turns on one thread. A stalled disk can hold it, because `replica::disk_gate` protects
-/// only the data workers.
-const BULK_THREADS: usize = 1;
+/// With a second thread, one bulky request does not delay all others. Each thread adds to the peak
+/// of memory.
+const BULK_THREADS: RangeInclusive<usize> = 2..=4;
 /// These threads do work that may hang in a file. `replica::disk_gate` takes up to 16 for each stalled disk.
 const BLOCKING_THREADS_MAX: usize = 128;
 
@@ -122,7 +124,10 @@ pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
     let descriptors = DescriptorBudget::of(descriptors::raise_soft_limit());
     let control = runtime("control", CONTROL_THREADS)?;
     let data = runtime("data", data_threads())?;
-    let bulk = runtime("bulk", BULK_THREADS)?;
+    let bulk = runtime(
+        "bulk",
+        processors().clamp(*BULK_THREADS.start(), *BULK_THREADS.end()),
+    )?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let runtimes = [&control, &data, &bulk].map(|runtime| runtime.handle().clone());
     let disk = Arc::new(SystemDisk::new());
@@ -163,17 +168,20 @@ fn millis(setting: impl Into<i64>) -> Duration {
 }
 
 fn runtime(name: &'static str, threads: usize) -> Result<Runtime, ServerError> {
-    Builder::new_multi_thread()
-        .worker_threads(threads)
+    let mut builder = Builder::new_multi_thread();
+    builder
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .thread_keep_alive(Duration::from_secs(2))
         .thread_name(format!("kavka-{name}"))
-        .enable_all()
-        .build()
-        .map_err(ServerError::system("start its threads"))
+        .enable_all();
+    lookout::watched_runtime(&mut builder, threads).map_err(ServerError::system("start its threads"))
 }
 
 /// There is one worker for each processor, and one more that never waits for a disk (`replica::disk_gate`).
 fn data_threads() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from) + 1
+    processors() + 1
+}
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }

@@ -43,6 +43,7 @@ pub mod assign_replicas_to_dirs;
 pub mod begin_quorum_epoch;
 pub mod broker_heartbeat;
 pub mod broker_registration;
+mod bulk;
 pub mod controller_registration;
 mod create_acls;
 mod create_delegation_token;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use tokio::runtime::Handle;
-use tokio::task::JoinHandle;
 
+use super::bulk::{self, BulkRuntime};
 use super::reply::{EncodeError, ResponseHead};
 use super::{
     Answer, ApiError, Broker, ConnectionContext, ErrorResponse, ListenerScope, Reply, RequestContext,
@@ -19,8 +19,6 @@ use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, StrBytes, WireErr
 
 /// One request may carry this many array elements. Each takes about 200 bytes once it is decoded.
 const ELEMENTS_MAX: usize = 2_000_000;
-/// A request of this size without records has so many elements that it may take a second to handle.
-const BULKY_REQUEST: usize = 256 * 1024;
 
 /// The reason why a connection is closed instead of answered.
 #[derive(Debug, thiserror::Error)]
@@ -237,12 +235,13 @@ where
 /// Serves the requests of all connections.
 pub struct Router {
     pub(super) broker: Arc<Broker>,
-    bulk: Handle,
+    bulk: BulkRuntime,
 }
 
 impl Router {
-    /// Bulky requests take turns on `bulk`, a runtime of one thread, so that they delay no other request.
+    /// Bulky requests run on the runtime `bulk`, so that they delay no other request.
     pub fn new(broker: Arc<Broker>, bulk: Handle) -> Self {
+        let bulk = BulkRuntime::new(bulk);
         Self { broker, bulk }
     }
 
@@ -255,29 +254,11 @@ impl Router {
         let size = frame.len();
         let head = RequestHead::decode(&mut frame)?;
         let (row, api_version) = route(&head, connection.scope)?;
-        let api_key = head.api_key;
         let context = RequestContext::new(&self.broker, connection, head, api_version);
-        // A produce is large because of its records, which are cheap to handle.
-        if frame.len() < BULKY_REQUEST || context.api_key == ApiKey::Produce {
-            return throttling::handle(row, &context, frame, size).await;
+        match bulk::is_bulky(&context, &frame) {
+            true => Box::pin(self.bulk.handle(row, context, frame, size)).await,
+            false => throttling::handle(row, &context, frame, size).await,
         }
-        let handling = async move { throttling::handle(row, &context, frame, size).await };
-        let mut task = AbortOnDrop(self.bulk.spawn(handling));
-        match (&mut task.0).await {
-            Ok(answer) => answer,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The node shuts down.
-            Err(_) => Err(RequestError::Unanswered(api_key.name())),
-        }
-    }
-}
-
-/// Cancels a bulky request when its connection ends.
-struct AbortOnDrop(JoinHandle<Result<Answer, RequestError>>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 

@@ -12,6 +12,7 @@ use super::table::{ApiRow, Handling};
 use super::{Answer, ListenerScope, RequestContext, RequestError, ResponseFrame, ResponsePart, request_log};
 use crate::protocol::{ApiKey, ErrorCode, layout};
 use crate::quota::{MutationQuota, QuotaClient, QuotaType, Throttle};
+use crate::replica::disk_gate::take_long_work_time;
 
 /// What a request has been charged while its handler ran.
 #[derive(Default)]
@@ -46,13 +47,14 @@ pub(super) fn handle<'a>(
     })
 }
 
-/// Adds up the time in which the handler runs, and leaves out the time in which it waits.
+/// Adds up the time in which the handler or its long jobs run, and leaves out the time in which it waits.
 async fn timed(mut handling: Handling<'_>) -> (Result<Answer, RequestError>, Duration) {
     let mut time = Duration::ZERO;
     poll_fn(|task| {
+        take_long_work_time();
         let began = Instant::now();
         let polled = handling.as_mut().poll(task);
-        time += began.elapsed();
+        time += began.elapsed() + take_long_work_time();
         polled.map(|answer| (answer, time))
     })
     .await

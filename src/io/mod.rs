@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub mod disk;
+pub(crate) mod lookout;
 pub mod sim_disk;
 #[cfg(test)]
 pub(crate) mod sim_network;

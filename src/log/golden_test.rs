@@ -2,6 +2,7 @@
 //! are built anew must be Kafka's byte by byte.
 
 use std::fs;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -183,7 +184,20 @@ fn time_indexes_that_kafka_wrote_are_believed() {
                 assert!(!segment.has_unusable_indexes(), "{}", path.display());
                 let entries = segment.time_index.all().unwrap();
                 for entry in entries {
-                    let found = segment.find_offset_by_timestamp(entry.timestamp, 0).unwrap();
+                    let allowance = crate::record::effort::Allowance::unlimited();
+                    let found =
+                        segment.visit_batches_by_time(entry.timestamp, 0, &allowance, |header, batch| {
+                            let found = super::unified_log::search::search_batch(
+                                header,
+                                batch,
+                                entry.timestamp,
+                                0,
+                                &allowance,
+                            )?;
+                            Ok(found
+                                .map_or(ControlFlow::Continue(()), |found| ControlFlow::Break(Some(found))))
+                        });
+                    let found = found.unwrap();
                     assert_eq!(found.unwrap().timestamp, entry.timestamp, "{}", path.display());
                 }
                 assert!(!segment.has_unusable_indexes(), "{}", path.display());

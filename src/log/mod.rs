@@ -50,6 +50,7 @@ pub use types::{
     ProducerStateSummary, TimestampAndOffset, UNKNOWN_FILE_POSITION,
 };
 pub use unified_log::UnifiedLog;
+pub(crate) use unified_log::append::ValidatedAppend;
 pub use unified_log::scrub::ScrubStats;
 
 /// A topic's name and a partition's index.
@@ -87,5 +88,7 @@ mod unified_log_test;
 
 #[cfg(test)]
 mod lost_data_test;
+#[cfg(test)]
+mod many_segments_test;
 #[cfg(test)]
 mod truncation_test;

@@ -771,3 +771,39 @@ fn room_that_a_killed_run_had_set_aside_is_given_back_by_the_recovery() {
     let room_behind = (metadata.blocks() * 512).saturating_sub(metadata.len());
     assert!(room_behind < 65_536, "{room_behind}");
 }
+
+#[test]
+fn logs_with_equal_configurations_share_one() {
+    let fixture = fixture(&[("retention.ms", "5")]);
+    let config = || config_with(&[("retention.ms", "5")]);
+    let other = fixture
+        .manager
+        .get_or_create(&TopicPartition::new("u", 0), None, config());
+    let other = other.unwrap();
+    assert!(Arc::ptr_eq(&fixture.log.config(), &other.config()));
+    other.update_config(LogConfig::default());
+    assert_eq!(fixture.log.config().retention_ms, 5);
+    other.update_config(config());
+    assert!(Arc::ptr_eq(&fixture.log.config(), &other.config()));
+}
+
+#[test]
+fn batch_gets_its_offsets_and_append_time_when_it_is_appended_and_not_when_it_is_validated() {
+    let fixture = fixture(&[
+        ("message.timestamp.type", "LogAppendTime"),
+        ("compression.type", "lz4"),
+    ]);
+    let (log, allowance) = (&fixture.log, crate::record::effort::Allowance::unlimited());
+    let slow = log.validate(batch(2, 10, NOW), AppendOrigin::Client, NOW - 5, &allowance);
+    fixture.append(&batch(3, 10, NOW));
+    let info = log
+        .append_validated(slow, 4, NOW + 1, &TransactionCheck::default())
+        .unwrap();
+    assert_eq!((info.first_offset, info.log_append_time), (3, NOW + 1));
+    let stored = log.read_bytes(3, 1 << 20, FetchIsolation::LogEnd, true).unwrap();
+    assert!(crate::record::crc_is_valid(&stored));
+    let records = records_of(&stored).unwrap().map(Result::unwrap);
+    let read: Vec<_> = records.map(|record| (record.offset, record.timestamp)).collect();
+    assert_eq!(read, [(3, NOW + 1), (4, NOW + 1)]);
+    assert_eq!(log.leader_epochs(), [(0, 0), (4, 3)]);
+}

@@ -1,5 +1,8 @@
 //! Produce in two stages. The append fixes the order of the records, and then the request waits for the
 //! replicas. `Appended::settle` decides each partition's result without waiting.
+//!
+//! A batch is validated before any lock is taken. If that turns out to be long work, it begins again on the
+//! blocking pool. The request waits for it, so the batches of a connection keep their order.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,12 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::log::validator::ValidationError;
+use crate::log::validator::{RECORD_ERRORS_MAX, ValidationError};
 use crate::log::{
     AppendOrigin, LogAppendInfo, LogError, TopicPartition, TransactionCheck, VerificationGuard,
 };
 use crate::protocol::internal_topics;
 use crate::record::BatchHeader;
+use crate::record::effort::{BRIEF_WORK_MAX, Effort};
 use crate::replica::purgatory::{Watermark, wait_for_all};
 use crate::replica::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
 
@@ -79,15 +83,15 @@ impl AppendResult {
                 message,
                 record_errors,
             },
-        ))) = &result.error
+        ))) = &mut result.error
             && !record_errors.is_empty()
         {
             result.error_message = Some(message.clone());
-            result.record_errors = record_errors
-                .iter()
+            result.record_errors = std::mem::take(record_errors)
+                .into_iter()
                 .map(|error| RefusedRecord {
                     batch_index: error.batch_index,
-                    message: error.message.clone(),
+                    message: error.message,
                 })
                 .collect();
         }
@@ -266,12 +270,18 @@ impl ReplicaManager {
     ) -> Appended {
         let mut results = Vec::with_capacity(entries.len());
         let mut pending = Vec::new();
+        let (mut work, mut record_errors_left) = (0, RECORD_ERRORS_MAX);
         for (id, records) in entries {
-            let result = match admit(&id) {
+            // Many brief batches add up to long work.
+            if work >= BRIEF_WORK_MAX {
+                tokio::task::yield_now().await;
+                work = 0;
+            }
+            let mut result = match admit(&id) {
                 Err(error) => AppendResult::failed(error),
                 Ok(admission) => {
                     let (result, partition) = self
-                        .append_to_local_log(&id, records, required_acks, admission)
+                        .append_to_local_log(&id, records, required_acks, admission, &mut work)
                         .await;
                     if required_acks == ACKS_ALL
                         && let Some((partition, leader_epoch)) = partition
@@ -287,6 +297,10 @@ impl ReplicaManager {
                     result
                 }
             };
+            // A few compressed bytes can hold many bad records, so the limit is for the whole request.
+            result.record_errors.truncate(record_errors_left.max(1));
+            result.record_errors.shrink_to_fit();
+            record_errors_left = record_errors_left.saturating_sub(result.record_errors.len());
             results.push((id, result));
         }
         if pending.is_empty() {
@@ -323,13 +337,15 @@ impl ReplicaManager {
         }
     }
 
-    /// After a successful append this also returns the partition and the leader epoch of the append.
+    /// After a successful append this also returns the partition and the leader epoch of the append. It
+    /// adds what it has done on this thread to `work`.
     async fn append_to_local_log(
         &self,
         id: &TopicIdPartition,
         records: Bytes,
         required_acks: i16,
         (origin, check): (AppendOrigin, TransactionCheck),
+        work: &mut u64,
     ) -> (AppendResult, Option<(Arc<Partition>, i32)>) {
         let partition = match self.partition_of_topic(id, ReplicaError::UnknownTopicId) {
             Ok(partition) => partition,
@@ -338,13 +354,31 @@ impl ReplicaManager {
                 return (AppendResult::refused(error, None), None);
             }
         };
-        let log_dir = partition.log().parent_dir();
-        let syncs = partition.log().config().flush_messages < i64::MAX;
-        let now_ms = self.clock.now_ms();
+        let log = partition.log();
+        let (log_dir, now_ms) = (log.parent_dir(), self.clock.now_ms());
         let appending = partition.clone();
-        let append =
-            move || appending.append_as_leader(&records, origin, required_acks, None, now_ms, &check);
-        let appended = self.gate.run(&log_dir, syncs, append).await;
+        let validated = Effort::Brief.attempt(|allowance| {
+            let batch = log.validate(records.clone(), origin, now_ms, allowance);
+            *work += allowance.spent();
+            batch
+        });
+        let appended = match validated {
+            Some(batch) => {
+                let syncs = log.config().flush_messages < i64::MAX;
+                let append = move || appending.append_validated(batch, required_acks, None, now_ms, &check);
+                self.gate.run(&log_dir, syncs, append).await
+            }
+            None => {
+                let clock = self.clock.clone();
+                // The append is a part of the job, so that rebuilt batches cannot pile up in memory.
+                let append = move |effort: Effort| {
+                    let batch = effort
+                        .attempt(|allowance| log.validate(records.clone(), origin, now_ms, allowance))?;
+                    Some(appending.append_validated(batch, required_acks, None, clock.now_ms(), &check))
+                };
+                Box::pin(self.gate.run_long(&log_dir, append)).await
+            }
+        };
         match appended.unwrap_or(Err(ReplicaError::RequestTimedOut)) {
             Ok(info) => (
                 AppendResult::appended(&info),

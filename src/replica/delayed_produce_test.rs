@@ -496,3 +496,36 @@ fn first_batch_that_came_before_its_partition_is_not_overtaken() {
     ));
     assert!(send(0).is_none() && send(1).is_none());
 }
+
+#[tokio::test]
+async fn long_work_on_a_small_batch_leaves_the_worker_and_brief_work_does_not() {
+    let fixture = alone();
+    let zstd = BatchOptions {
+        compression: crate::record::Compression::Zstd,
+        ..BatchOptions::default()
+    };
+    let (brief, inflating) = (
+        batch_of(zstd, &vec![0; 1 << 20]),
+        batch_of(zstd, &vec![0; 8 << 20]),
+    );
+    assert!(inflating.len() < 1000);
+    let (partition, guards) = (
+        fixture.manager.get_partition(&topic_partition("t")).unwrap(),
+        HashMap::new(),
+    );
+    // While all turns for long work are taken, only an append on the worker can get ahead.
+    let turns = fixture
+        .manager
+        .gate
+        .take_long_turns(&partition.log().parent_dir());
+    let entries = vec![(TopicIdPartition::new(id(0), "t", 0), inflating)];
+    let mut long = Box::pin(fixture.manager.append_records(0, 1, false, entries, &guards));
+    tokio::select! {
+        biased;
+        _ = &mut long => panic!("the batch was inflated on the worker"),
+        () = std::future::ready(()) => {}
+    }
+    assert_eq!(only(fixture.append("t", 1, brief).into_results()).base_offset, 0);
+    drop(turns);
+    assert_eq!(only(long.await.into_results()).base_offset, 1);
+}

@@ -1,4 +1,4 @@
-//! Keeps a stalled disk from blocking all worker threads of a runtime.
+//! Keeps a stalled disk, and long work on records, from blocking the worker threads of a runtime.
 //!
 //! File work normally runs inline on a worker, because a write to the page cache costs less than a hop to
 //! another thread. Without this gate, a stalled disk would catch the workers one by one.
@@ -8,11 +8,14 @@
 //! | the directory makes progress and a slot is free | inline |
 //! | all slots are taken by work that makes progress | inline, after an async wait for a slot |
 //! | the directory or the slots are stuck, or the work syncs | on the blocking pool |
+//! | a batch is large or inflates much | on the blocking pool, a few at a time |
+//! | a batch needs much memory | on the blocking pool, one at a time |
 //!
 //! All directories together have one slot fewer than the runtime has workers, so one worker always remains
 //! for requests that need no disk. The gate knows only the data runtime: a stalled disk can still hold the
-//! thread for bulky requests.
+//! threads for bulky requests.
 
+use std::cell::Cell;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -20,18 +23,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use crate::io::clock::Clock;
 use crate::io::threads;
+use crate::record::effort::Effort;
 
 /// Work counts as stuck when it has made no progress for this long.
 const STUCK_MS: i64 = 20;
-const WAKE_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of threads of the blocking pool that one directory may hold.
 pub const POOLED_A_DIR_MAX: usize = 16;
+/// A directory runs as many long jobs at once as there are processors, within these bounds.
+const LONG_A_DIR_MIN: usize = 2;
+const LONG_A_DIR_MAX: usize = 8;
+
+thread_local! {
+    static LONG_WORK_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// The time of the long jobs whose results this thread has received since the last call. Called before and
+/// after a poll of a request, it tells what that request's quota has to pay for.
+pub(crate) fn take_long_work_time() -> Duration {
+    LONG_WORK_TIME.take()
+}
 
 /// How many threads are working in a directory or in the slots, and when one last made progress.
 #[derive(Debug, Default)]
@@ -77,6 +92,8 @@ struct DirGate {
     path: PathBuf,
     occupancy: Occupancy,
     pooled: Arc<Semaphore>,
+    /// Each directory has its own, because a job keeps its turn while its disk stalls.
+    long_turns: Arc<Semaphore>,
 }
 
 pub struct DiskGate {
@@ -86,6 +103,7 @@ pub struct DiskGate {
     slots_max: usize,
     /// Wakes the longest waiter when a slot becomes free. A newcomer can still take the slot first.
     slot_freed: Notify,
+    unlimited_turn: Arc<Semaphore>,
 }
 
 impl fmt::Debug for DiskGate {
@@ -140,10 +158,12 @@ enum SlotAttempt<'a> {
 impl DiskGate {
     /// `workers` is the number of worker threads of the runtime that uses this gate.
     pub fn new(log_dirs: &[PathBuf], workers: usize, clock: Arc<dyn Clock>) -> Self {
+        let long_max = workers.saturating_sub(1).clamp(LONG_A_DIR_MIN, LONG_A_DIR_MAX);
         let dir = |path: &PathBuf| DirGate {
             path: path.clone(),
             occupancy: Occupancy::default(),
             pooled: Arc::new(Semaphore::new(POOLED_A_DIR_MAX)),
+            long_turns: Arc::new(Semaphore::new(long_max)),
         };
         Self {
             clock,
@@ -151,6 +171,7 @@ impl DiskGate {
             slots: Occupancy::default(),
             slots_max: workers.saturating_sub(1),
             slot_freed: Notify::new(),
+            unlimited_turn: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -203,18 +224,6 @@ impl DiskGate {
         }
     }
 
-    /// Runs for ever, on another runtime than the guarded one. If the worker that is stuck was the one that
-    /// watched the sockets and timers, tokio lets the others sleep until a task arrives from outside.
-    pub(crate) async fn keep_awake(&self, guarded: Handle) {
-        loop {
-            tokio::time::sleep(WAKE_INTERVAL).await;
-            let now_ms = self.clock.monotonic_ms();
-            if self.dirs.iter().any(|dir| dir.occupancy.is_stuck(now_ms)) {
-                guarded.spawn(async {});
-            }
-        }
-    }
-
     /// Returns `None` for a directory that the gate does not guard.
     pub async fn pass(&self, log_dir: &Path, waits_for_disk: bool) -> Option<Pass<'_>> {
         let dir = self.dir(log_dir)?;
@@ -243,19 +252,52 @@ impl DiskGate {
                 drop(inside);
                 Some(result)
             }
-            Some(Pass::Pooled(permit)) => {
-                let pooled = threads::spawn_blocking(move || {
-                    let result = work();
-                    drop(permit);
-                    result
-                });
-                match pooled.await {
-                    Ok(result) => Some(result),
-                    Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                    Err(_) => None,
-                }
+            Some(Pass::Pooled(permit)) => run_on_pool(permit, work).await,
+        }
+    }
+
+    /// Runs work for which a brief effort was not enough. It is called once more if it returns `None` for a
+    /// long effort too. Returns `None` if the runtime shuts down first.
+    pub(crate) async fn run_long<T: Send + 'static>(
+        &self,
+        log_dir: &Path,
+        work: impl Fn(Effort) -> Option<T> + Send + Sync + 'static,
+    ) -> Option<T> {
+        let work = Arc::new(work);
+        let long = self.dir(log_dir).map(|dir| (Effort::Long, &dir.long_turns));
+        for (effort, turns) in [long, Some((Effort::Unlimited, &self.unlimited_turn))]
+            .into_iter()
+            .flatten()
+        {
+            let (turn, work) = (turns.clone().acquire_owned().await.ok()?, work.clone());
+            let timed = move || {
+                let began = Instant::now();
+                (work(effort), began.elapsed())
+            };
+            let (result, time) = run_on_pool(turn, timed).await?;
+            LONG_WORK_TIME.set(LONG_WORK_TIME.get().saturating_add(time));
+            if result.is_some() {
+                return result;
             }
         }
+        None
+    }
+}
+
+/// The permit is held until the work ends, even if its caller has gone.
+async fn run_on_pool<T: Send + 'static>(
+    permit: OwnedSemaphorePermit,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let pooled = threads::spawn_blocking(move || {
+        let result = work();
+        drop(permit);
+        result
+    });
+    match pooled.await {
+        Ok(result) => Some(result),
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => None,
     }
 }
 

@@ -367,35 +367,43 @@ fn stalled_directory_does_not_keep_the_broker_from_following_elections() {
     assert_eq!(slow.leader_epoch(), 2);
 }
 
-#[test]
-fn timers_go_on_when_the_only_worker_that_was_awake_stalls() {
-    let node = TwoDirs::new();
-    let slow = node.manager.get_partition(&topic_partition("slow")).unwrap();
-    node.disk.stall(&slow.log().parent_dir(), StallingCall::Write);
-    let (manager, disk) = (node.manager.clone(), node.disk.clone());
-    // Both workers are asleep when this timer wakes one of them.
-    node.runtime.spawn(async move {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        let entries = vec![(TopicIdPartition::new(Uuid::nil(), "slow", 0), batch(b"value"))];
-        manager
-            .append_records(30_000, 1, false, entries, &Default::default())
-            .await;
-    });
-    let (sender, receiver) = mpsc::channel();
-    node.runtime.spawn(async move {
-        while disk.hanging() == 0 {
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-        let _ = sender.send(());
-    });
-    let control = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .enable_all()
-        .build()
-        .unwrap();
-    let (manager, data) = (node.manager.clone(), node.runtime.handle().clone());
-    control.spawn(async move { manager.gate.keep_awake(data).await });
-    let has_gone_on = receiver.recv_timeout(PATIENCE).is_ok();
-    node.disk.release();
-    assert!(has_gone_on);
+impl DiskGate {
+    pub(crate) fn take_long_turns(&self, log_dir: &Path) -> OwnedSemaphorePermit {
+        let turns = self.dir(log_dir).unwrap().long_turns.clone();
+        let count = turns.available_permits() as u32;
+        turns.try_acquire_many_owned(count).unwrap()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_jobs_run_a_few_at_a_time_and_those_that_need_much_memory_alone() {
+    let gate = Arc::new(gate(3).0);
+    // For each effort: how many run now, and the most that ever did.
+    let counts: Arc<[[AtomicUsize; 2]; 2]> = Arc::default();
+    let mut jobs = tokio::task::JoinSet::new();
+    for _ in 0..12 {
+        let (gate, counts) = (gate.clone(), counts.clone());
+        let work = move |effort: Effort| {
+            let [running, most] = &counts[usize::from(effort == Effort::Unlimited)];
+            most.fetch_max(running.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            std::thread::sleep(Duration::from_millis(3));
+            running.fetch_sub(1, Ordering::SeqCst);
+            (effort == Effort::Unlimited).then_some(())
+        };
+        jobs.spawn(async move { gate.run_long(Path::new("/fast"), work).await });
+    }
+    assert_eq!(jobs.join_all().await, [Some(()); 12]);
+    let [long, unlimited] = [0, 1].map(|effort| counts[effort][1].load(Ordering::SeqCst));
+    assert!(long <= 2 && unlimited == 1, "{long} and {unlimited}");
+}
+
+#[tokio::test]
+async fn time_of_both_attempts_of_a_long_job_is_reported_once() {
+    let work = |effort: Effort| {
+        std::thread::sleep(Duration::from_millis(3));
+        (effort == Effort::Unlimited).then_some(())
+    };
+    gate(3).0.run_long(Path::new("/fast"), work).await.unwrap();
+    assert!(take_long_work_time() >= Duration::from_millis(6));
+    assert_eq!(take_long_work_time(), Duration::ZERO);
 }

@@ -20,6 +20,7 @@ use crate::log::{
     VerificationGuard, VerificationRequest,
 };
 use crate::metadata::MetadataCache;
+use crate::record::effort::Effort;
 use crate::replica::alter_log_dirs::Moves;
 use crate::replica::context::ReplicationContext;
 use crate::replica::partition::EarlyBatches;
@@ -296,8 +297,23 @@ impl ReplicaManager {
     ) -> Result<Option<OffsetResult>, ReplicaError> {
         let partition = self.get_partition(topic_partition)?;
         let log_dir = partition.log().parent_dir();
-        let work = move || partition.list_offset(spec, isolation, current_leader_epoch, only_from_leader);
-        let found = self.gate.run(&log_dir, false, work).await;
+        let (epoch, needs_leader) = (current_leader_epoch, only_from_leader);
+        if !matches!(spec, OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp) {
+            let work = move || partition.list_offset(spec, isolation, epoch, needs_leader);
+            let found = self.gate.run(&log_dir, false, work).await;
+            return found.unwrap_or(Err(ReplicaError::RequestTimedOut));
+        }
+        let search = move |effort: Effort| {
+            effort.attempt(|allowance| {
+                partition.list_offset_within(spec, isolation, epoch, needs_leader, allowance)
+            })
+        };
+        // Even a brief search runs on the pool, because it reads old parts of the log.
+        let brief = search.clone();
+        let found = match self.gate.run(&log_dir, true, move || brief(Effort::Brief)).await {
+            Some(None) => self.gate.run_long(&log_dir, search).await,
+            found => found.flatten(),
+        };
         found.unwrap_or(Err(ReplicaError::RequestTimedOut))
     }
 

@@ -55,8 +55,6 @@ impl ReplicaManager {
             async move { manager.check_periodically(&shared.controller).await },
             &checker,
         );
-        let (manager, data) = (self.clone(), Handle::current());
-        checks.spawn_on(async move { manager.gate.keep_awake(data).await }, &checker);
         tokio::select! {
             () = self.shutdown_requested.notified() => {}
             () = run_fetchers(&self, &links) => {}

@@ -17,6 +17,7 @@ mod group_crash;
 mod groups;
 mod health;
 mod heavy_clients;
+mod inflating_batches;
 mod last_copy;
 mod listeners;
 mod log_dirs;

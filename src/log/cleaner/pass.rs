@@ -26,6 +26,7 @@ use crate::log::dirs::partition_files::CLEANED_SUFFIX;
 use crate::log::segment::batch_scanner::ScanError;
 use crate::log::segment::transaction_index::collect_aborted;
 use crate::log::segment::{LogSegment, Segments, floor_segment};
+use crate::log::unified_log::SEGMENTS_A_STEP;
 use crate::log::{LogError, UnifiedLog};
 use crate::record::reader::RecordReader;
 use crate::record::record_batch::check_crc;
@@ -300,6 +301,7 @@ impl<'a> CleanerPass<'a> {
     }
 
     /// Divides the first `count` segments into groups whose bytes, indexes and offsets fit into one segment.
+    /// A group has few enough segments for a short swap, and the next cleaning merges the results further.
     fn group_segments(&self, count: usize) -> Result<Vec<std::ops::Range<usize>>, CleanError> {
         let config = self.target.log.config();
         let max_size = config.segment_size().max(0) as u64;
@@ -319,7 +321,7 @@ impl<'a> CleanerPass<'a> {
         while start < count {
             let (mut size, mut index_size, mut time_index_size) = sizes[start];
             let mut end = start + 1;
-            while end < count {
+            while end < count.min(start + SEGMENTS_A_STEP) {
                 let (log, index, time_index) = sizes[end];
                 let offsets_fit =
                     log == 0 || last_offset_of(end) - segments[start].base_offset() <= i64::from(i32::MAX);

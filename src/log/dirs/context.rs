@@ -1,14 +1,20 @@
 //! What all logs of a node share: the disk, the clock, the open files and a few settings.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use super::LogDir;
 use super::open_file_cache::OpenFileCache;
 use crate::io::clock::Clock;
 use crate::io::disk::Disk;
-use crate::log::{LogError, LogManagerConfig, Reserve, TopicPartition};
+use crate::log::{LogConfig, LogError, LogManagerConfig, Reserve, TopicPartition};
+
+/// How many different configurations are remembered for sharing.
+const RECENT_CONFIGS_MAX: usize = 32;
 
 /// Rewrites the checkpoints that overstate a log. Only the log manager knows the directory's other logs.
 pub(crate) type Checkpointer = Box<dyn Fn(&LogDir, &TopicPartition) -> Result<(), LogError> + Send + Sync>;
@@ -21,6 +27,7 @@ pub(crate) struct LogContext {
     pub producer_id_expiration_ms: AtomicI32,
     pub reserve: OnceLock<Reserve>,
     checkpointer: Checkpointer,
+    recent_configs: Mutex<VecDeque<Arc<LogConfig>>>,
     random_state: AtomicU64,
     /// The latest wall time for the zero of the monotonic clock that the start or a leader has vouched for.
     monotonic_origin_ms: AtomicI64,
@@ -49,7 +56,19 @@ impl LogContext {
             producer_id_expiration_ms: AtomicI32::new(config.producer_id_expiration_ms),
             reserve: OnceLock::new(),
             checkpointer,
+            recent_configs: Mutex::default(),
         })
+    }
+
+    /// Lets logs with equal configurations use one copy. Most nodes have only a few different ones.
+    pub fn share_config(&self, config: LogConfig) -> Arc<LogConfig> {
+        let mut recent = self.recent_configs.lock();
+        let known = recent.iter().position(|known| **known == config);
+        let shared = known.and_then(|index| recent.remove(index));
+        let shared = shared.unwrap_or_else(|| Arc::new(config));
+        recent.truncate(RECENT_CONFIGS_MAX - 1);
+        recent.push_front(Arc::clone(&shared));
+        shared
     }
 
     /// A log calls this after its offsets went down. Otherwise a start would trust records that are not

@@ -193,6 +193,9 @@ impl FileHandle {
     /// Renames the file. A missing file, such as an unneeded transaction index, is no error.
     pub fn change_suffix(&self, suffix: &'static str) -> io::Result<()> {
         let _opening = self.opening.lock();
+        if *self.suffix.lock() == suffix {
+            return Ok(());
+        }
         self.rename_to(suffix)
     }
 

@@ -5,12 +5,14 @@
 //! entries is still trusted, as in Kafka.
 
 use std::io;
+use std::ops::ControlFlow;
 
 use super::LogSegment;
 use super::batch_scanner::{PlacedBatch, ScanError, unless_damaged};
 use super::time_index::TimestampOffset;
 use crate::log::TimestampAndOffset;
-use crate::record::{RECORD_BATCH_OVERHEAD, records_of};
+use crate::record::effort::Allowance;
+use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
 
 impl LogSegment {
     /// The largest timestamp of the first batch, from which `segment.ms` counts.
@@ -92,12 +94,14 @@ impl LogSegment {
         Ok(max)
     }
 
-    /// Finds the first record at or above `min_offset` whose timestamp is at least `timestamp`. It skips
-    /// known damage.
-    pub fn find_offset_by_timestamp(
+    /// Passes `visit` the batches that may have a record at or above both `timestamp` and `min_offset`, until
+    /// it has a result. It skips known damage.
+    pub fn visit_batches_by_time(
         &self,
         timestamp: i64,
         min_offset: i64,
+        allowance: &Allowance,
+        mut visit: impl FnMut(&BatchHeader, &[u8]) -> Result<ControlFlow<Option<TimestampAndOffset>>, RecordError>,
     ) -> Result<Option<TimestampAndOffset>, ScanError> {
         let entry = self.confirmed_entry(|| self.time_index.lookup(timestamp))?;
         let mut scanner = self.scan_towards(entry.offset.max(min_offset))?;
@@ -109,25 +113,18 @@ impl LogSegment {
             {
                 scanner.skip((range.bytes.end - scanner.position()) as usize);
             }
-            if scanner
-                .peek()?
-                .is_some_and(|batch| batch.header.max_timestamp < timestamp)
-            {
+            let Some(PlacedBatch { header, .. }) = scanner.peek()? else {
+                return Ok(None);
+            };
+            if header.max_timestamp < timestamp {
                 scanner.next_header()?;
                 continue;
             }
-            let Some((batch, bytes)) = scanner.next_batch()? else {
-                return Ok(None);
-            };
-            for record in records_of(&bytes)? {
-                let record = record?;
-                if record.timestamp >= timestamp && record.offset >= min_offset {
-                    return Ok(Some(TimestampAndOffset {
-                        timestamp: record.timestamp,
-                        offset: record.offset,
-                        leader_epoch: Some(batch.header.partition_leader_epoch).filter(|epoch| *epoch >= 0),
-                    }));
-                }
+            allowance.hold(header.size_in_bytes())?;
+            if let Some((_, batch)) = scanner.next_batch()?
+                && let ControlFlow::Break(found) = visit(&header, &batch)?
+            {
+                return Ok(found);
             }
         }
     }

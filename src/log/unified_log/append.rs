@@ -1,7 +1,8 @@
 //! Appends batches to a log, as a leader or as a follower.
 //!
-//! An append holds the `writer` lock through these steps:
-//! 1. It validates the batches. A leader also assigns their offsets.
+//! The batches are validated first, without a lock. An append then holds the `writer` lock through these
+//! steps:
+//! 1. A leader assigns the offsets.
 //! 2. It rolls the active segment if that is full.
 //! 3. It checks the producers' sequences and transactions.
 //! 4. It writes the batches with one call.
@@ -19,11 +20,12 @@ use super::roll::RollSnapshot;
 use crate::log::producer_state::files::complete_transaction;
 use crate::log::producer_state::{BatchMetadata, CompletedTxn, MarkerRecord, ProducerAppendInfo};
 use crate::log::segment::{LogSegment, fits_in_segment};
-use crate::log::validator::ValidatorConfig;
+use crate::log::validator::{ValidatedRecords, ValidationError, ValidatorConfig};
 use crate::log::{
     AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, VerificationGuard,
     VerificationRequest, validator,
 };
+use crate::record::effort::Allowance;
 use crate::record::{
     BatchHeader, Batches, NO_PARTITION_LEADER_EPOCH, NO_TIMESTAMP, RecordError, crc_is_valid,
 };
@@ -36,6 +38,15 @@ const FILE_CHECK_INTERVAL_MS: u64 = 1_000;
 
 /// A batch's header as it will be stored, and its bytes, whose first 16 may still be the producer's.
 type AppendedBatch = (BatchHeader, Bytes);
+
+/// A leader's batch after its validation. It has no offsets and no leader epoch yet.
+#[derive(Debug)]
+pub(crate) struct ValidatedAppend {
+    /// The bytes as they came.
+    pub records: Bytes,
+    pub origin: AppendOrigin,
+    outcome: Result<ValidatedRecords, ValidationError>,
+}
 
 /// The changes to the producer state that take effect once the write has succeeded.
 #[derive(Default)]
@@ -72,18 +83,57 @@ impl UnifiedLog {
         now_ms: i64,
         check: &TransactionCheck,
     ) -> Result<LogAppendInfo, LogError> {
+        let config = ValidatorConfig {
+            partition_leader_epoch: leader_epoch,
+            ..self.settings.load().validator.clone()
+        };
+        let batch = ValidatedAppend {
+            outcome: validator::validate(records, 0, &config, now_ms, origin),
+            records: records.clone(),
+            origin,
+        };
+        self.append_validated(batch, leader_epoch, now_ms, check)
+    }
+
+    /// The part of an append that can be long work. It takes no lock and changes nothing.
+    pub(crate) fn validate(
+        &self,
+        records: Bytes,
+        origin: AppendOrigin,
+        now_ms: i64,
+        allowance: &Allowance,
+    ) -> ValidatedAppend {
+        let config = &self.settings.load().validator;
+        ValidatedAppend {
+            outcome: validator::validate_within(&records, 0, config, now_ms, origin, allowance),
+            records,
+            origin,
+        }
+    }
+
+    /// Gives the batch its offsets and the leader epoch and appends it, or returns why it was refused.
+    pub(crate) fn append_validated(
+        &self,
+        ValidatedAppend {
+            records,
+            origin,
+            mut outcome,
+        }: ValidatedAppend,
+        leader_epoch: i32,
+        now_ms: i64,
+        check: &TransactionCheck,
+    ) -> Result<LogAppendInfo, LogError> {
         if records.is_empty() {
             return Ok(self.nothing_appended());
         }
-        let settings = self.settings.load();
-        let config = ValidatorConfig {
-            partition_leader_epoch: leader_epoch,
-            ..settings.validator.clone()
-        };
-        let mut writer = self.lock_open()?;
+        if let Ok(validated) = &mut outcome {
+            validated.raise_log_append_time(now_ms);
+        }
+        let mut writer = self.lock_to_grow()?;
         self.log_dir().check_space(&*self.files.context.clock)?;
-        let first_offset = self.log_end_offset();
-        let validated = validator::validate(records, first_offset, &config, now_ms, origin)?;
+        let (first_offset, mut validated) = (self.log_end_offset(), outcome?);
+        validated.assign_first_offset(first_offset);
+        validated.header.partition_leader_epoch = leader_epoch;
         let header = validated.header;
         let mut info = LogAppendInfo {
             first_offset,
@@ -151,7 +201,7 @@ impl UnifiedLog {
         let Some((first, _)) = batches.first() else {
             return Ok(info);
         };
-        let mut writer = self.lock_open()?;
+        let mut writer = self.lock_to_grow()?;
         // The metadata log may use the last free space, because nothing can be deleted without it.
         if origin != AppendOrigin::RaftLeader {
             self.log_dir().check_space(&*self.files.context.clock)?;

@@ -29,11 +29,12 @@
 //!
 //! The log directory's checkpoint locks come after these. `epochs` and the `Published` values are locked
 //! only for a moment, never during I/O. Reads therefore wait for truncations only, and may see a log that
-//! is one append old.
+//! is one append old. No lock is held while a batch is inflated, and `reading` and `writer` are never held
+//! for the files of more than `SEGMENTS_A_STEP` segments, except when a truncation sets them aside.
 //!
 //! The log knows only whether it follows, not whom. It never waits for replicas, and knows no error codes.
 
-mod append;
+pub(super) mod append;
 mod close;
 mod duplicates;
 pub(super) mod epochs;
@@ -44,6 +45,7 @@ mod replace;
 mod retention;
 mod roll;
 pub(super) mod scrub;
+pub(super) mod search;
 mod set_aside;
 mod truncate;
 
@@ -69,6 +71,9 @@ use super::validator::ValidatorConfig;
 use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, Reserve, TopicPartition};
 use crate::record::{Compression, NO_PARTITION_LEADER_EPOCH, TimestampType};
 
+/// Retention, the cleaner and a truncation remove this many segments before they let other work in.
+pub(super) const SEGMENTS_A_STEP: usize = 64;
+
 /// The state that the `writer` lock guards.
 #[derive(Debug)]
 struct WriterState {
@@ -82,6 +87,8 @@ struct WriterState {
     lacks_snapshot: bool,
     /// When an append last checked that the active segment's file is still in place.
     file_checked_ms: i64,
+    /// A truncation has released this lock while it renames files. It still holds `removal`.
+    is_truncating: bool,
 }
 
 /// The topic's configuration, and the part of it that the validator needs.
@@ -92,7 +99,7 @@ struct Settings {
 }
 
 impl Settings {
-    pub fn new(topic_partition: &TopicPartition, config: LogConfig) -> Self {
+    pub fn new(topic_partition: &TopicPartition, config: Arc<LogConfig>) -> Self {
         let compression = match config.compression_type.as_str() {
             "producer" => None,
             "uncompressed" => Some(Compression::None),
@@ -120,10 +127,7 @@ impl Settings {
             max_decompressed_message_bytes: config.max_decompressed_message_bytes,
             partition_leader_epoch: NO_PARTITION_LEADER_EPOCH,
         };
-        Self {
-            config: Arc::new(config),
-            validator,
-        }
+        Self { config, validator }
     }
 }
 
@@ -177,8 +181,9 @@ impl UnifiedLog {
         let active = Arc::clone(&loaded.segments[loaded.segments.len() - 1]);
         let is_damaged = |segment: &Arc<LogSegment>| !segment.damaged_ranges().is_empty();
         let now_ms = loaded.files.now_ms();
+        let config = loaded.files.context.share_config(loaded.config);
         let log = Arc::new_cyclic(|weak| UnifiedLog {
-            settings: ArcSwap::from_pointee(Settings::new(&loaded.topic_partition, loaded.config)),
+            settings: ArcSwap::from_pointee(Settings::new(&loaded.topic_partition, config)),
             topic_partition: loaded.topic_partition,
             files: loaded.files,
             topic_id: Published::new(loaded.topic_id),
@@ -204,6 +209,7 @@ impl UnifiedLog {
                 are_checkpoints_stale: loaded.are_checkpoints_stale,
                 lacks_snapshot: false,
                 file_checked_ms: now_ms,
+                is_truncating: false,
             }),
             weak: Weak::clone(weak),
         });
@@ -286,6 +292,7 @@ impl UnifiedLog {
     }
 
     pub fn update_config(&self, config: LogConfig) {
+        let config = self.files.context.share_config(config);
         self.settings
             .store(Arc::new(Settings::new(&self.topic_partition, config)));
     }
@@ -334,6 +341,18 @@ impl UnifiedLog {
             return Err(self.closed());
         }
         Ok(writer)
+    }
+
+    /// Like `lock_open`, for an append or a roll. These must not overlap with a truncation.
+    fn lock_to_grow(&self) -> Result<MutexGuard<'_, WriterState>, LogError> {
+        loop {
+            let writer = self.lock_open()?;
+            if !writer.is_truncating {
+                return Ok(writer);
+            }
+            drop(writer);
+            drop(self.removal.lock());
+        }
     }
 
     pub fn log_start_offset(&self) -> i64 {

@@ -1,4 +1,4 @@
-//! Reads a log: the file ranges that a fetch sends, and offsets by time.
+//! Reads a log: the file ranges that a fetch sends.
 //!
 //! A read stays within one segment and below the offset that its isolation allows. It never waits for an
 //! append. A segment whose file is missing or inaccessible counts as damaged, and all others are still
@@ -16,10 +16,8 @@ use crate::log::segment::damage::DamagedRange;
 use crate::log::segment::transaction_index::{AbortedTxn, collect_aborted};
 use crate::log::segment::{LogSegment, floor_segment};
 use crate::log::{
-    AbortedTransaction, FetchDataInfo, FetchIsolation, LogError, LogOffsetMetadata, TimestampAndOffset,
-    UnifiedLog,
+    AbortedTransaction, FetchDataInfo, FetchIsolation, LogError, LogOffsetMetadata, UnifiedLog,
 };
-use crate::record::NO_TIMESTAMP;
 
 impl UnifiedLog {
     /// Returns a range of one segment's file, from the batch that holds `start_offset` on. With
@@ -146,37 +144,6 @@ impl UnifiedLog {
         Ok(aborted.iter().map(AbortedTxn::as_aborted_transaction).collect())
     }
 
-    /// Finds the first record whose timestamp is at least `timestamp`.
-    pub fn offset_for_timestamp(&self, timestamp: i64) -> Result<Option<TimestampAndOffset>, LogError> {
-        self.log_dir().check_online()?;
-        let _reading = self.reading.read();
-        for segment in self.segments().iter() {
-            if self.unless_lost(segment, segment.largest_timestamp())? >= Some(timestamp)
-                && self.unless_lost(segment, segment.file())?.is_some()
-            {
-                let found = segment.find_offset_by_timestamp(timestamp, self.log_start_offset());
-                return self.after_read(segment, found);
-            }
-        }
-        Ok(None)
-    }
-
-    /// Finds the first record with the largest timestamp (ListOffsets with -3).
-    pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampAndOffset>, LogError> {
-        self.log_dir().check_online()?;
-        let _reading = self.reading.read();
-        let segments = self.segments();
-        let (mut latest, mut largest) = (&segments[0], NO_TIMESTAMP);
-        for segment in segments.iter() {
-            if let Some(max) = self.unless_lost(segment, segment.max_timestamp())?
-                && max.timestamp > largest
-            {
-                (latest, largest) = (segment, max.timestamp);
-            }
-        }
-        self.after_read(latest, latest.find_offset_by_timestamp(largest, 0))
-    }
-
     pub(super) fn out_of_range(&self, offset: i64) -> LogError {
         LogError::OffsetOutOfRange {
             topic_partition: self.topic_partition.clone(),
@@ -187,7 +154,11 @@ impl UnifiedLog {
     }
 
     /// Converts a segment's error, and asks for a rebuild if the read found its indexes unusable.
-    fn after_read<T>(&self, segment: &LogSegment, result: Result<T, ScanError>) -> Result<T, LogError> {
+    pub(super) fn after_read<T>(
+        &self,
+        segment: &LogSegment,
+        result: Result<T, ScanError>,
+    ) -> Result<T, LogError> {
         if segment.has_unusable_indexes() {
             self.log_dir().deferred.maintain_soon(&self.weak);
         }

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use crate::log::cleaner::filter::LastRecord;
-use crate::log::dirs::partition_files::{FileKind, SWAP_SUFFIX};
+use crate::log::dirs::partition_files::SWAP_SUFFIX;
 use crate::log::producer_state::ProducerStateEntry;
 use crate::log::segment::LogSegment;
 use crate::log::{LogError, UnifiedLog};
@@ -70,9 +70,8 @@ impl UnifiedLog {
         }
         for segment in old {
             files.delete_segment(segment, &self.config())?;
-            let offset = segment.base_offset();
-            if offset != cleaned.base_offset() && self.writer.lock().producer_state.remove_snapshot(offset) {
-                files.remove(&files.path_of(offset, FileKind::ProducerSnapshot))?;
+            if segment.base_offset() != cleaned.base_offset() {
+                self.delete_snapshot(segment.base_offset())?;
             }
         }
         files.sync_folder()?;

@@ -3,12 +3,18 @@
 //! Invariants: the log start offset never passes the high watermark. A segment leaves the list before its
 //! files are renamed. There is always an active segment. A follower deletes by age only below the log start
 //! offset, which it gets from its leader.
+//!
+//! The ages of segments are read, and their files are renamed, without the `writer` lock. `removal` keeps a
+//! truncation from creating files of the same names meanwhile, and is released after every few segments.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::WriterState;
+use parking_lot::MutexGuard;
+
 use super::roll::RollSnapshot;
+use super::{SEGMENTS_A_STEP, WriterState};
+use crate::log::dirs::partition_files::FileKind;
 use crate::log::error::unless_disk_full;
 use crate::log::segment::LogSegment;
 use crate::log::{LogError, UnifiedLog};
@@ -36,35 +42,65 @@ impl UnifiedLog {
 
     /// Applies retention, and returns the number of deleted segments.
     pub fn delete_old_segments(&self, now_ms: i64) -> Result<usize, LogError> {
-        let _removal = self.removal.lock();
+        let mut removal = self.removal.lock();
         let mut writer = self.lock_open()?;
         if writer.lacks_snapshot && !self.log_dir().is_full() {
             writer.lacks_snapshot = !unless_disk_full(self.files.take_snapshot(&mut writer.producer_state))?;
         }
+        drop(writer);
         let mut deleted = 0;
-        // The active segment goes in a round of its own, so that a failed roll does not keep the others.
-        while let count @ 1.. = self.count_expired(now_ms)? {
-            if self.number_of_segments() == 1 {
-                self.roll_at(&mut writer, self.log_end_offset(), RollSnapshot::Optional)?;
+        loop {
+            let expired = self.take_expired(now_ms)?;
+            if expired.is_empty() {
+                return Ok(deleted);
             }
-            let segments = self.segments();
-            let (expired, kept) = segments.split_at(count.min(segments.len() - 1));
-            self.increment_log_start_offset(&mut writer, kept[0].base_offset())?;
-            self.segments.store(Arc::new(kept.to_vec()));
-            for segment in expired {
-                self.delete_segment(&mut writer, segment)?;
+            for segment in &expired {
+                self.delete_segment(segment)?;
+                self.delete_snapshot(segment.base_offset())?;
             }
             deleted += expired.len();
+            MutexGuard::bump(&mut removal);
+            // The files of a log that was closed meanwhile may be gone.
+            if self.is_closed() {
+                return Ok(deleted);
+            }
         }
-        Ok(deleted)
     }
 
-    /// Counts the leading segments that lie below the log start or exceed `retention.bytes` or
-    /// `retention.ms`.
-    fn count_expired(&self, now_ms: i64) -> Result<usize, LogError> {
-        let (config, segments) = (self.config(), self.segments());
-        let mut bytes_after = self.size_in_bytes() as i64;
-        for (index, segment) in segments.iter().enumerate() {
+    /// Takes some of the expired segments off the list. The caller holds `removal`.
+    fn take_expired(&self, now_ms: i64) -> Result<Vec<Arc<LogSegment>>, LogError> {
+        let seen = self.segments();
+        let mut count = self.count_expired(&seen, now_ms)?;
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let mut writer = self.lock_open()?;
+        // The active segment goes in a round of its own, so that a failed roll does not keep the others. It
+        // is judged again under the lock, because it may have grown.
+        if seen.len() > 1 {
+            count = count.min(seen.len() - 1);
+        } else {
+            count = self.count_expired(&self.segments(), now_ms)?;
+            if count > 0 && self.number_of_segments() == 1 {
+                self.roll_at(&mut writer, self.log_end_offset(), RollSnapshot::Optional)?;
+            }
+        }
+        let segments = self.segments();
+        let (expired, kept) = segments.split_at(count.min(segments.len() - 1));
+        if expired.is_empty() || kept[0].base_offset() > self.high_watermark() {
+            return Ok(Vec::new());
+        }
+        self.increment_log_start_offset(&mut writer, kept[0].base_offset())?;
+        self.segments.store(Arc::new(kept.to_vec()));
+        Ok(expired.to_vec())
+    }
+
+    /// Counts the leading segments, up to one step, that lie below the log start or exceed `retention.bytes`
+    /// or `retention.ms`.
+    fn count_expired(&self, segments: &[Arc<LogSegment>], now_ms: i64) -> Result<usize, LogError> {
+        let config = self.config();
+        let mut bytes_after: i64 = segments.iter().map(|segment| segment.size() as i64).sum();
+        for (index, segment) in segments.iter().enumerate().take(SEGMENTS_A_STEP) {
             let next_base = segments.get(index + 1).map(|next| next.base_offset());
             let end_offset = next_base.unwrap_or(self.log_end_offset());
             if end_offset > self.high_watermark() || next_base.is_none() && segment.size() == 0 {
@@ -82,7 +118,7 @@ impl UnifiedLog {
                 return Ok(index);
             }
         }
-        Ok(segments.len())
+        Ok(segments.len().min(SEGMENTS_A_STEP))
     }
 
     /// The age of the first of these segments. If its file is lost, it counts as old as its successor.
@@ -102,15 +138,18 @@ impl UnifiedLog {
         Some(last.largest_timestamp().ok()?.min(last.modified_ms().ok()?))
     }
 
-    /// Deletes a segment that has left the list, and the producer snapshot at its base offset.
-    pub(super) fn delete_segment(
-        &self,
-        writer: &mut WriterState,
-        segment: &Arc<LogSegment>,
-    ) -> Result<(), LogError> {
+    /// Deletes a segment that has left the list.
+    pub(super) fn delete_segment(&self, segment: &Arc<LogSegment>) -> Result<(), LogError> {
         tracing::info!("deleting {} ({} bytes)", segment.path().display(), segment.size());
-        self.files.delete_segment(segment, &self.config())?;
-        self.files
-            .remove_snapshot(&mut writer.producer_state, segment.base_offset())
+        self.files.delete_segment(segment, &self.config())
+    }
+
+    /// Deletes the producer snapshot at `offset`, if there is one. The caller holds `removal`, not `writer`.
+    pub(super) fn delete_snapshot(&self, offset: i64) -> Result<(), LogError> {
+        if self.writer.lock().producer_state.remove_snapshot(offset) {
+            self.files
+                .remove(&self.files.path_of(offset, FileKind::ProducerSnapshot))?;
+        }
+        Ok(())
     }
 }

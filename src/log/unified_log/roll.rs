@@ -16,7 +16,7 @@ pub(super) enum RollSnapshot {
 impl UnifiedLog {
     /// Starts a new segment at the log end, unless the active segment is empty.
     pub fn roll(&self) -> Result<(), LogError> {
-        let mut writer = self.lock_open()?;
+        let mut writer = self.lock_to_grow()?;
         self.roll_at(&mut writer, self.log_end_offset(), RollSnapshot::Required)
     }
 

@@ -5,13 +5,17 @@
 //! that is still being sent compare the count of truncations, and give up if it has changed.
 //!
 //! Segments are deleted newest first, so that a crash leaves a log without a hole. A truncation is durable
-//! when it returns.
+//! when it returns. If the segments are many, their files get their new names first, while reads go on.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::WriterState;
+use parking_lot::{MutexGuard, RwLockWriteGuard};
+
+use super::{SEGMENTS_A_STEP, WriterState};
+use crate::io::disk::is_no_space;
+use crate::log::dirs::partition_files::DELETED_SUFFIX;
 use crate::log::error::unless_disk_full;
 use crate::log::segment::{LogSegment, floor_segment};
 use crate::log::{LogError, LogOffsetMetadata, UnifiedLog};
@@ -29,7 +33,7 @@ impl UnifiedLog {
 
     /// Whole segments are moved to the folder `aside`, if there is one. The caller holds `removal`.
     pub(super) fn truncate(&self, offset: i64, aside: Option<&Path>) -> Result<bool, LogError> {
-        let _reading = self.reading.write();
+        let mut reading = self.reading.write();
         let mut writer = self.lock_open()?;
         let (segments, log_end_offset) = (self.segments(), self.log_end_offset());
         if offset >= log_end_offset {
@@ -38,6 +42,9 @@ impl UnifiedLog {
             return Ok(false);
         }
         let Some(index) = floor_segment(&segments, offset) else {
+            if aside.is_none() {
+                self.rename_ahead(&mut reading, &mut writer, &segments, offset)?;
+            }
             return self.restart_at(&mut writer, offset, offset, aside).map(|()| true);
         };
         let (files, active) = (&self.files, &segments[index]);
@@ -50,6 +57,9 @@ impl UnifiedLog {
         let offset = cut.0;
 
         tracing::info!("{}: truncating to offset {offset}", self.topic_partition);
+        if aside.is_none() {
+            self.rename_ahead(&mut reading, &mut writer, &segments[index + 1..], offset)?;
+        }
         let high_watermark = self.high_watermark().min(offset);
         self.begin_truncation(&mut writer, offset, self.log_start_offset().min(offset))?;
         self.segments.store(Arc::new(segments[..=index].to_vec()));
@@ -68,9 +78,45 @@ impl UnifiedLog {
         offset: i64,
         log_start_offset: Option<i64>,
     ) -> Result<(), LogError> {
-        let _locks = (self.removal.lock(), self.reading.write());
+        let _removal = self.removal.lock();
+        let mut reading = self.reading.write();
+        let mut writer = self.lock_open()?;
+        self.rename_ahead(&mut reading, &mut writer, &self.segments(), offset)?;
         let log_start_offset = log_start_offset.unwrap_or(offset).min(offset);
-        self.restart_at(&mut *self.lock_open()?, offset, log_start_offset, None)
+        self.restart_at(&mut writer, offset, log_start_offset, None)
+    }
+
+    /// Does the file work for deleting many segments without the two locks. The segments stay in the list and
+    /// stay readable, and appends wait. The caller must go on to truncate, and no failure may be possible
+    /// after this that leaves the directory online.
+    fn rename_ahead(
+        &self,
+        reading: &mut RwLockWriteGuard<'_, ()>,
+        writer: &mut MutexGuard<'_, WriterState>,
+        doomed: &[Arc<LogSegment>],
+        offset: i64,
+    ) -> Result<(), LogError> {
+        // `restart_at` refuses a negative offset.
+        if doomed.len() <= SEGMENTS_A_STEP || offset < 0 {
+            return Ok(());
+        }
+        self.truncations.fetch_add(1, Ordering::AcqRel);
+        self.lower_cleaner_checkpoint(writer, offset)?;
+        let rename = || -> Result<(), LogError> {
+            for segment in doomed.iter().rev() {
+                match segment.change_suffix(DELETED_SUFFIX) {
+                    // `delete_segment` can do without a rename.
+                    Err(error) if is_no_space(&error) => break,
+                    renamed => renamed.map_err(self.files.failed("renaming", segment))?,
+                }
+                self.delete_snapshot(segment.base_offset())?;
+            }
+            self.files.sync_folder()
+        };
+        writer.is_truncating = true;
+        let renamed = MutexGuard::unlocked(writer, || RwLockWriteGuard::unlocked(reading, rename));
+        writer.is_truncating = false;
+        renamed
     }
 
     fn restart_at(
@@ -114,6 +160,10 @@ impl UnifiedLog {
             let lowered = published.load().message_offset.min(offset);
             published.store(LogOffsetMetadata::offset_only(lowered));
         }
+        self.lower_cleaner_checkpoint(writer, offset)
+    }
+
+    fn lower_cleaner_checkpoint(&self, writer: &mut WriterState, offset: i64) -> Result<(), LogError> {
         let lower = |cleaned_to: Option<i64>| Some(cleaned_to?.min(offset));
         let written = self.log_dir().change_cleaned_to(&self.topic_partition, lower);
         writer.are_checkpoints_stale |= !unless_disk_full(written)?;
@@ -130,7 +180,9 @@ impl UnifiedLog {
             if let Some(folder) = aside {
                 self.move_aside(segment, folder)?;
             }
-            self.delete_segment(writer, segment)?;
+            self.delete_segment(segment)?;
+            self.files
+                .remove_snapshot(&mut writer.producer_state, segment.base_offset())?;
         }
         self.files.sync_folder()
     }

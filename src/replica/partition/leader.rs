@@ -4,9 +4,11 @@ use bytes::Bytes;
 
 use super::Partition;
 use crate::log::{
-    AppendOrigin, LogAppendInfo, LogError, TransactionCheck, VerificationGuard, VerificationRequest,
+    AppendOrigin, LogAppendInfo, LogError, TransactionCheck, ValidatedAppend, VerificationGuard,
+    VerificationRequest,
 };
 use crate::record::BatchHeader;
+use crate::record::effort::Allowance;
 use crate::replica::purgatory::NewBytes;
 use crate::replica::replica_state::{IsrDecision, IsrProposal, PartitionState};
 use crate::replica::{ACKS_ALL, ReplicaError};
@@ -25,9 +27,24 @@ impl Partition {
         now_ms: i64,
         check: &TransactionCheck,
     ) -> Result<LogAppendInfo, ReplicaError> {
+        let batch = self
+            .log()
+            .validate(records.clone(), origin, now_ms, &Allowance::unlimited());
+        self.append_validated(batch, required_acks, expected_epoch, now_ms, check)
+    }
+
+    /// The second half of `append_as_leader`. An error of the role comes before one of the validation.
+    pub(crate) fn append_validated(
+        &self,
+        batch: ValidatedAppend,
+        required_acks: i16,
+        expected_epoch: Option<i32>,
+        now_ms: i64,
+        check: &TransactionCheck,
+    ) -> Result<LogAppendInfo, ReplicaError> {
         let _role = self.role.read();
-        let log = self.log.load();
-        let sequenced = BatchHeader::parse(records)
+        let (log, origin) = (self.log.load(), batch.origin);
+        let sequenced = BatchHeader::parse(&batch.records)
             .ok()
             .filter(|batch| origin == AppendOrigin::Client && batch.producer_id >= 0);
         let remember_refusal = || {
@@ -45,7 +62,7 @@ impl Partition {
             self.check_overtakes_nothing(batch, now_ms)?;
         }
         let mut info = log
-            .append_checked(records, leader_epoch, origin, now_ms, check)
+            .append_validated(batch, leader_epoch, now_ms, check)
             .inspect_err(|error| {
                 self.on_append_failure(error);
                 if error.is_no_space() {

@@ -1,6 +1,7 @@
 //! Looks up a partition's offsets: by time or position (ListOffsets), and by leader epoch.
 
 use super::Partition;
+use crate::record::effort::Allowance;
 use crate::replica::{FetchIsolation, OffsetResult, OffsetSpec, ReplicaError};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,11 +33,43 @@ impl Partition {
         current_leader_epoch: Option<i32>,
         needs_leader: bool,
     ) -> Result<Option<OffsetResult>, ReplicaError> {
-        let _role = self.role.read();
+        self.list_offset_within(
+            spec,
+            isolation,
+            current_leader_epoch,
+            needs_leader,
+            &Allowance::unlimited(),
+        )
+    }
+
+    /// Like `list_offset`, but a search by time gives up when the allowance is used up.
+    pub(crate) fn list_offset_within(
+        &self,
+        spec: OffsetSpec,
+        isolation: Option<FetchIsolation>,
+        current_leader_epoch: Option<i32>,
+        needs_leader: bool,
+        allowance: &Allowance,
+    ) -> Result<Option<OffsetResult>, ReplicaError> {
+        let role = self.role.read();
         let log = self.log.load();
-        let epoch_start_offset = self
-            .checked_state(current_leader_epoch, needs_leader)?
-            .epoch_start_offset();
+        let (leader_epoch, epoch_start_offset) = {
+            let state = self.checked_state(current_leader_epoch, needs_leader)?;
+            (state.leader_epoch(), state.epoch_start_offset())
+        };
+        // A change of the role must not wait while a batch is inflated. It makes the result void instead.
+        let search = |timestamp| -> Result<_, ReplicaError> {
+            drop(role);
+            let found = log.search_by_time(timestamp, allowance);
+            if self
+                .checked_state(current_leader_epoch, needs_leader)?
+                .leader_epoch()
+                != leader_epoch
+            {
+                return Err(self.not_leader());
+            }
+            Ok(found?)
+        };
         // A new leader's high watermark can be below the one that consumers saw on the previous leader. They
         // get an error instead of an offset that goes back (KIP-207). This is decided before the offset is
         // read, since the high watermark can rise in between.
@@ -68,8 +101,8 @@ impl Partition {
             }
             // There is no tiered storage.
             OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => return position(-1, None),
-            OffsetSpec::MaxTimestamp => log.offset_of_max_timestamp()?,
-            OffsetSpec::Timestamp(timestamp) => log.offset_for_timestamp(timestamp)?,
+            OffsetSpec::MaxTimestamp => search(None)?,
+            OffsetSpec::Timestamp(timestamp) => search(Some(timestamp))?,
         };
         match found.filter(|found| found.offset < visible_end) {
             Some(found) => Ok(Some(OffsetResult {

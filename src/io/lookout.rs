@@ -1,0 +1,105 @@
+//! Sees to it that a runtime's sockets and timers are polled while one of its workers is busy.
+//!
+//! In tokio, one idle worker waits for sockets and timers, and the others sleep until a task wakes them. When
+//! that worker gets a task, no other takes over its job, so a long task would stop all connections. The
+//! lookout notices that and spawns an empty task. The worker that wakes for it then finds the job vacant.
+//!
+//! Waking a second worker for every request would cost more than a small request does. The lookout instead
+//! looks every 10 ms, and sleeps while all workers do.
+
+use std::io;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, Thread};
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Handle, Runtime};
+
+const INTERVAL: Duration = Duration::from_millis(10);
+
+/// What the workers tell the lookout.
+#[derive(Default)]
+struct Activity {
+    parked_workers: AtomicUsize,
+    /// Counts how often a worker went idle. Each such worker polls, unless another one does.
+    parks: AtomicU64,
+    is_lookout_asleep: AtomicBool,
+    has_runtime_ended: AtomicBool,
+    lookout: OnceLock<Thread>,
+}
+
+impl Activity {
+    fn on_park(&self) {
+        self.parks.fetch_add(1, SeqCst);
+        self.parked_workers.fetch_add(1, SeqCst);
+    }
+
+    fn on_unpark(&self) {
+        self.parked_workers.fetch_sub(1, SeqCst);
+        if self.is_lookout_asleep.load(SeqCst) && self.is_lookout_asleep.swap(false, SeqCst) {
+            self.wake_lookout();
+        }
+    }
+
+    fn wake_lookout(&self) {
+        if let Some(lookout) = self.lookout.get() {
+            lookout.unpark();
+        }
+    }
+}
+
+/// A task holds this for as long as the runtime lives.
+struct EndSignal(Arc<Activity>);
+
+impl Drop for EndSignal {
+    fn drop(&mut self) {
+        self.0.has_runtime_ended.store(true, SeqCst);
+        self.0.wake_lookout();
+    }
+}
+
+/// Builds a runtime of `workers` threads, and starts its lookout.
+pub(crate) fn watched_runtime(builder: &mut Builder, workers: usize) -> io::Result<Runtime> {
+    let activity = Arc::new(Activity::default());
+    let (parking, unparking) = (activity.clone(), activity.clone());
+    let runtime = builder
+        .worker_threads(workers)
+        .on_thread_park(move || parking.on_park())
+        .on_thread_unpark(move || unparking.on_unpark())
+        .build()?;
+    let end_signal = EndSignal(activity.clone());
+    runtime.spawn(async move {
+        let _end_signal = end_signal;
+        std::future::pending::<()>().await;
+    });
+    let handle = runtime.handle().clone();
+    thread::Builder::new()
+        .name("kavka-lookout".to_owned())
+        .spawn(move || keep_watch(&activity, &handle, workers))?;
+    Ok(runtime)
+}
+
+fn keep_watch(activity: &Activity, runtime: &Handle, workers: usize) {
+    activity.lookout.get_or_init(thread::current);
+    let is_idle = || activity.parked_workers.load(SeqCst) == workers;
+    while !activity.has_runtime_ended.load(SeqCst) {
+        let parks = activity.parks.load(SeqCst);
+        thread::sleep(INTERVAL);
+        let new_parks = activity.parks.load(SeqCst) - parks;
+        if new_parks == 0 && !is_idle() {
+            runtime.spawn(async {});
+        } else if new_parks <= 1 {
+            // The flag comes before the check, so that a worker that wakes meanwhile sees it.
+            activity.is_lookout_asleep.store(true, SeqCst);
+            if is_idle() {
+                thread::park();
+            }
+            activity.is_lookout_asleep.store(false, SeqCst);
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "lookout_test.rs"]
+mod lookout_test;
