@@ -18,10 +18,8 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use indexmap::IndexMap;
-use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::current_leader::CurrentLeaders;
@@ -36,8 +34,8 @@ use crate::replica::fetch_session::{
     FetchContext, FetchMetadata, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
 };
 use crate::replica::{
-    FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, FetchResult, IdlePartitions,
-    ReplicaError, ReplicaManager, TopicIdPartition,
+    FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError, SessionRequest,
+    TopicIdPartition,
 };
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
@@ -61,19 +59,17 @@ pub async fn handle(
     let params = params(context, &request);
     let isolation_level = request.isolation_level;
     let uses_topic_ids = context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS;
-    let topic_name = |topic_id: Uuid| image.topics.name_of(topic_id);
-    let sessions = broker.replica_manager.fetch_sessions();
-    let session = session_metadata(context.api_version, &request);
-    let requested = requested_partitions(&request, uses_topic_ids, &image);
-    let forgotten = forgotten_partitions(&request, uses_topic_ids);
-    let fetch_context = sessions.shard_of(session.session_id).new_context(
-        session,
+    let replicas = &broker.replica_manager;
+    let session_request = SessionRequest {
+        metadata: session_metadata(context.api_version, &request),
         uses_topic_ids,
-        requested,
-        &forgotten,
-        &topic_name,
-        context.now_ms,
-    );
+        requested: requested_partitions(&request, uses_topic_ids, &image),
+        forgotten: forgotten_partitions(&request, uses_topic_ids),
+        principal: context.principal.clone(),
+        address: context.client_address,
+        now_ms: context.now_ms,
+    };
+    let (fetch_context, session) = replicas.begin_fetch(session_request, &params, &image);
     drop(request);
     let (outcome, partitions) = match fetch_context {
         // Kafka reports the error of the session only once the client is within its quotas.
@@ -85,58 +81,40 @@ pub async fn handle(
         FetchContext::Full(partitions) => (SessionOutcome::Create, partitions),
         FetchContext::Incremental {
             session_id,
-            epoch,
             partitions,
-        } => (SessionOutcome::Incremental { session_id, epoch }, partitions),
+            ..
+        } => (SessionOutcome::Incremental { session_id }, partitions),
     };
     let access = FetchAccess::of(context, &params);
-    let mut resolved = ResolvedPartitions::default();
-    resolved.extend(partitions, &image, access);
+    let ResolvedPartitions { known, unknown } = ResolvedPartitions::of(partitions, &image, access);
+    let has_parked = session.as_ref().is_some_and(|session| session.has_parked());
     // Kafka checks the level only when there is something to read. The session has advanced by then.
-    if !resolved.known.is_empty() && !is_isolation_level(isolation_level) {
+    if (has_parked || !known.is_empty()) && !is_isolation_level(isolation_level) {
         return Err(ErrorCode::UnknownServerError.into());
     }
-    let idle = match outcome {
-        SessionOutcome::Incremental { session_id, .. } if matches!(access, FetchAccess::Follower) => {
-            sessions.idle_partitions(session_id)
-        }
-        _ => None,
-    };
-    let result = match &idle {
-        Some(idle) => fetch_with_parked(&broker.replica_manager, params.clone(), &mut resolved, idle).await,
-        None => {
-            broker
-                .replica_manager
-                .fetch_messages(&params, &resolved.known)
-                .await
-        }
-    };
-    let mut answers = resolved.into_answers(result);
+    let mut answers = replicas.answer_fetch(&params, known, session.as_ref()).await;
+    // Unknown partitions come last in the response, as in Kafka.
+    answers.extend(unknown);
     let is_throttled = is_throttled(context, &outcome, &answers);
     if is_throttled {
         answers.clear();
     } else if params.may_be_withheld {
-        broker.replica_manager.record_sent(&params, &answers);
+        replicas.record_sent(&params, &answers);
     }
     let session_id = match outcome {
         SessionOutcome::Create if is_throttled => INVALID_SESSION_ID,
         SessionOutcome::None => INVALID_SESSION_ID,
         SessionOutcome::Create => {
+            let sessions = replicas.fetch_sessions();
             sessions.maybe_create(&params, uses_topic_ids, &answers, broker.clock.now_ms())
         }
-        SessionOutcome::Incremental { session_id, epoch } => {
-            let quiet = sessions
-                .shard_of(session_id)
-                .finish_incremental(session_id, epoch, &mut answers);
-            match (quiet, idle) {
-                (Err(error), _) => return Ok(session_failed(context, error, session_id)),
-                // Parking pays only while other partitions keep the follower fetching.
-                (Ok(quiet), Some(idle)) if !answers.is_empty() => idle.park(&broker.replica_manager, &quiet),
-                (Ok(_), _) => {}
-            }
-            session_id
-        }
+        SessionOutcome::Incremental { session_id } => session_id,
     };
+    if let Some(session) = session
+        && let Err(error) = session.finish(replicas, &mut answers)
+    {
+        return Ok(session_failed(context, error, session_id));
+    }
     Ok(Reply::Encoded(encode(
         context,
         session_id,
@@ -148,13 +126,13 @@ pub async fn handle(
 enum SessionOutcome {
     None,
     Create,
-    Incremental { session_id: i32, epoch: i32 },
+    Incremental { session_id: i32 },
 }
 
 /// Charges the response that would be sent. The session must not learn of a response that is withheld.
 fn is_throttled(context: &RequestContext, outcome: &SessionOutcome, answers: &[SessionResponse]) -> bool {
     context.throttle_fetch(|| match *outcome {
-        SessionOutcome::Incremental { session_id, .. } => {
+        SessionOutcome::Incremental { session_id } => {
             let sessions = context.broker.replica_manager.fetch_sessions();
             let news = sessions.shard_of(session_id).with_news(session_id, answers);
             encode(context, session_id, false, &news)
@@ -295,7 +273,7 @@ fn forgotten_partitions(request: &FetchRequest, uses_topic_ids: bool) -> Vec<Ses
     all
 }
 
-/// What the sender may read. Each fetch of a session is authorized anew.
+/// What the sender may read. A session authorizes all its partitions anew if the sender or the ACLs change.
 #[derive(Clone, Copy)]
 enum FetchAccess<'a> {
     /// A consumer needs READ on each topic.
@@ -328,20 +306,18 @@ impl<'a> FetchAccess<'a> {
 }
 
 /// The partitions of a fetch. Those that the sender may not read count as unknown.
-#[derive(Default)]
 struct ResolvedPartitions {
     known: Vec<(TopicIdPartition, FetchPartition)>,
     unknown: Vec<SessionResponse>,
 }
 
 impl ResolvedPartitions {
-    fn extend(
-        &mut self,
+    fn of(
         partitions: Vec<(SessionPartition, FetchPartition)>,
         image: &MetadataImage,
         access: FetchAccess<'_>,
-    ) {
-        self.known.reserve(partitions.len());
+    ) -> Self {
+        let (mut known, mut unknown) = (Vec::with_capacity(partitions.len()), Vec::new());
         let mut is_allowed = None;
         let mut partitions = partitions.into_iter().peekable();
         while let Some((partition, request)) = partitions.next() {
@@ -358,63 +334,15 @@ impl ResolvedPartitions {
                 is_allowed = None;
             }
             match resolved {
-                Ok(id) => self.known.push((id, request)),
-                Err(error) => self.unknown.push(SessionResponse {
+                Ok(id) => known.push((id, request)),
+                Err(error) => unknown.push(SessionResponse {
                     partition,
                     request,
                     data: refused(error),
                 }),
             }
         }
-    }
-
-    /// Unknown partitions come last in the response, as in Kafka.
-    fn into_answers(self, result: FetchResult) -> Vec<SessionResponse> {
-        let answer =
-            |((id, data), (_, request)): ((TopicIdPartition, _), (_, FetchPartition))| SessionResponse {
-                partition: SessionPartition {
-                    topic_id: id.topic_id,
-                    topic: Some(id.topic_partition.topic),
-                    partition: id.topic_partition.partition,
-                },
-                request,
-                data,
-            };
-        result
-            .into_iter()
-            .zip(self.known)
-            .map(answer)
-            .chain(self.unknown)
-            .collect()
-    }
-}
-
-/// A follower's incremental fetch. When a parked partition has an event, the fetch begins again with it.
-async fn fetch_with_parked(
-    replicas: &ReplicaManager,
-    mut params: FetchParams,
-    resolved: &mut ResolvedPartitions,
-    idle: &IdlePartitions,
-) -> FetchResult {
-    let deadline = Instant::now() + Duration::from_millis(params.max_wait_ms);
-    loop {
-        resolved.extend(
-            idle.unpark(replicas),
-            &replicas.metadata.load(),
-            FetchAccess::Follower,
-        );
-        let result = if resolved.known.is_empty() && resolved.unknown.is_empty() && params.min_bytes > 0 {
-            let changed = tokio::time::timeout_at(deadline, idle.changed()).await;
-            changed.is_err().then(Vec::new)
-        } else {
-            replicas
-                .fetch_unless(&params, &resolved.known, idle.changed())
-                .await
-        };
-        if let Some(result) = result {
-            return result;
-        }
-        params.max_wait_ms = deadline.duration_since(Instant::now()).as_millis() as u64;
+        Self { known, unknown }
     }
 }
 

@@ -49,6 +49,7 @@ pub use types::{
     AbortedTransaction, AppendOrigin, FetchDataInfo, FetchIsolation, LogAppendInfo, LogOffsetMetadata,
     ProducerStateSummary, TimestampAndOffset, UNKNOWN_FILE_POSITION,
 };
+pub(crate) use unified_log::OffsetListener;
 pub use unified_log::UnifiedLog;
 pub(crate) use unified_log::append::ValidatedAppend;
 pub use unified_log::scrub::ScrubStats;

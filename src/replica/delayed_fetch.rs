@@ -1,6 +1,5 @@
 //! Fetch: reads the requested partitions, and waits if they hold fewer than `min_bytes`.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,10 +7,10 @@ use tokio::time::Instant;
 
 use crate::log::{LogError, TopicPartition};
 use crate::replica::fetch::{FetchParams, FetchPartition, FetchPartitionData, FetchResult};
-use crate::replica::fetch_session::SessionResponse;
+use crate::replica::fetch_session::{SessionPartition, SessionResponse};
 use crate::replica::partition::{PartitionRead, ReadLimits};
-use crate::replica::purgatory::Waiter;
-use crate::replica::{Partition, ReplicaError, ReplicaManager, TopicIdPartition};
+use crate::replica::purgatory::{Waiter, WatchGuard};
+use crate::replica::{Partition, ReplicaError, ReplicaManager, SessionFetch, TopicIdPartition};
 
 /// A successful read of one partition.
 struct WatchedRead {
@@ -19,23 +18,71 @@ struct WatchedRead {
     /// The number of the partition's events before the read.
     events: u64,
     read: PartitionRead,
+    /// The size of the records that the read had found before the fetch went to sleep.
+    released_bytes: usize,
 }
 
 impl WatchedRead {
-    /// True if another read would find nothing again. Retention moves the log start without an event.
-    fn is_still_empty(&self) -> bool {
-        self.read.is_at_end
+    /// True if this read can stand for another.
+    fn is_enough_for(&self, kind: PassKind) -> bool {
+        (self.read.is_at_end || kind == PassKind::Estimate && self.released_bytes > 0)
             && self.partition.waiters.events() == self.events
-            && self.partition.log().log_start_offset() == self.read.data.log_start_offset
+    }
+
+    /// Returns `None` if the partition has had an event since the read.
+    fn watch(&mut self, waiter: &Arc<Waiter>, params: &FetchParams) -> Option<WatchGuard> {
+        // A sleeping fetch must not keep files open.
+        self.released_bytes += self.read.data.records_size();
+        self.read.data.records.clear();
+        self.partition
+            .waiters
+            .watch_data(waiter, params.isolation, self.events)
     }
 }
 
-/// One pass over all partitions of a fetch, in the order of the request.
+/// One partition of a fetch, with its latest read.
+struct FetchedPartition {
+    id: TopicIdPartition,
+    request: FetchPartition,
+    read: Option<Result<WatchedRead, ReplicaError>>,
+}
+
+impl FetchedPartition {
+    fn unread((id, request): (TopicIdPartition, FetchPartition)) -> Self {
+        Self {
+            id,
+            request,
+            read: None,
+        }
+    }
+
+    fn take_data(&mut self, params: &FetchParams) -> FetchPartitionData {
+        let read = self.read.take().unwrap_or(Err(ReplicaError::RequestTimedOut));
+        response_data(params, &self.id, read)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PassKind {
+    First,
+    /// Only finds out whether to go on waiting, so it does not read records again that it has counted.
+    Estimate,
+    Again,
+}
+
+/// What one pass over the partitions of a fetch has found.
 #[derive(Default)]
 struct FetchPass {
-    reads: Vec<Result<WatchedRead, ReplicaError>>,
     bytes: usize,
     is_urgent: bool,
+    /// Some records were only counted, so this pass cannot be the last.
+    lacks_records: bool,
+}
+
+impl FetchPass {
+    fn ends_wait(&self, params: &FetchParams) -> bool {
+        self.is_urgent || self.bytes >= params.min_bytes
+    }
 }
 
 impl ReplicaManager {
@@ -46,69 +93,91 @@ impl ReplicaManager {
         params: &FetchParams,
         partitions: &[(TopicIdPartition, FetchPartition)],
     ) -> FetchResult {
-        let never = std::future::pending();
-        self.fetch_unless(params, partitions, never)
-            .await
-            .unwrap_or_default()
+        let fetched = self.read_until_enough(params, partitions.to_vec(), None).await;
+        let result = |mut fetched: FetchedPartition| {
+            let data = fetched.take_data(params);
+            (fetched.id, data)
+        };
+        fetched.into_iter().map(result).collect()
     }
 
-    /// Like `fetch_messages`, but returns `None` if `interruption` comes while the fetch waits. A pass is
-    /// never interrupted, because the leader counts what it has read for a follower as sent.
-    pub(crate) async fn fetch_unless(
+    /// Like `fetch_messages`. Parked partitions of `session` join the fetch if they change while it waits.
+    pub(crate) async fn answer_fetch(
         &self,
         params: &FetchParams,
-        partitions: &[(TopicIdPartition, FetchPartition)],
-        interruption: impl Future<Output = ()>,
-    ) -> Option<FetchResult> {
-        let mut interruption = pin!(interruption);
-        let mut pass = self.read_all(params, partitions, FetchPass::default()).await;
+        partitions: Vec<(TopicIdPartition, FetchPartition)>,
+        session: Option<&SessionFetch>,
+    ) -> Vec<SessionResponse> {
+        let fetched = self.read_until_enough(params, partitions, session).await;
+        let answer = |mut fetched: FetchedPartition| SessionResponse {
+            data: fetched.take_data(params),
+            partition: SessionPartition::of(fetched.id),
+            request: fetched.request,
+        };
+        fetched.into_iter().map(answer).collect()
+    }
+
+    async fn read_until_enough(
+        &self,
+        params: &FetchParams,
+        partitions: Vec<(TopicIdPartition, FetchPartition)>,
+        session: Option<&SessionFetch>,
+    ) -> Vec<FetchedPartition> {
+        let mut partitions = Vec::from_iter(partitions.into_iter().map(FetchedPartition::unread));
+        let mut pass = self.read_all(params, &mut partitions, PassKind::First).await;
         let deadline = Instant::now() + Duration::from_millis(params.max_wait_ms);
-        let mut may_wait = params.max_wait_ms > 0 && !partitions.is_empty();
-        while may_wait && !pass.is_urgent && pass.bytes < params.min_bytes {
+        let has_partitions = !partitions.is_empty() || session.is_some_and(SessionFetch::has_parked);
+        let mut may_wait = params.max_wait_ms > 0 && has_partitions;
+        while may_wait && !pass.ends_wait(params) {
             let waiter = Waiter::new(params.min_bytes - pass.bytes);
-            let watch = |watched: &mut WatchedRead| {
-                // A sleeping fetch must not keep files open.
-                watched.read.data.records.clear();
-                watched
-                    .partition
-                    .waiters
-                    .watch_data(&waiter, params.isolation, watched.events)
-            };
-            may_wait = match pass
-                .reads
+            let watches: Option<Vec<_>> = partitions
                 .iter_mut()
-                .flatten()
-                .map(watch)
-                .collect::<Option<Vec<_>>>()
-            {
-                Some(_guards) => tokio::select! {
-                    biased;
-                    is_woken = waiter.wait_until(deadline) => is_woken,
-                    () = &mut interruption => return None,
-                },
-                None => Instant::now() < deadline,
+                .filter_map(|fetched| fetched.read.as_mut()?.as_mut().ok())
+                .map(|watched| watched.watch(&waiter, params))
+                .collect();
+            may_wait = match (watches, session.map(|session| session.watch(&waiter))) {
+                (None, _) | (_, Some(None)) => Instant::now() < deadline,
+                _guards => waiter.wait_until(deadline).await,
             };
-            pass = self.read_all(params, partitions, pass).await;
+            if let Some(session) = session {
+                may_wait &= self.add_changed(session, &mut partitions);
+            }
+            pass = self.read_all(params, &mut partitions, PassKind::Estimate).await;
+            if pass.lacks_records && (!may_wait || pass.ends_wait(params)) {
+                pass = self.read_all(params, &mut partitions, PassKind::Again).await;
+            }
         }
-        let reads = partitions.iter().zip(pass.reads);
-        Some(
-            reads
-                .map(|((id, _), read)| (id.clone(), response_data(params, id, read)))
-                .collect(),
-        )
+        partitions
+    }
+
+    /// Returns false if the session is no longer this request's.
+    fn add_changed(&self, session: &SessionFetch, partitions: &mut Vec<FetchedPartition>) -> bool {
+        let Some(changed) = session.unpark(self) else {
+            return false;
+        };
+        let needs_sorting = !partitions.is_empty() && !changed.is_empty();
+        let resolved = changed
+            .into_iter()
+            .filter_map(|(partition, request)| Some((partition.resolved()?, request)));
+        partitions.extend(resolved.map(FetchedPartition::unread));
+        if needs_sorting {
+            session.sort(self, partitions, |fetched| {
+                SessionPartition::of(fetched.id.clone())
+            });
+        }
+        true
     }
 
     async fn read_all(
         &self,
         params: &FetchParams,
-        partitions: &[(TopicIdPartition, FetchPartition)],
-        previous: FetchPass,
+        partitions: &mut [FetchedPartition],
+        kind: PassKind,
     ) -> FetchPass {
-        let is_first_read = previous.reads.is_empty();
-        let mut previous = previous.reads.into_iter();
         let mut pass = FetchPass::default();
-        pass.reads.reserve(partitions.len());
-        for (id, request) in partitions {
+        for FetchedPartition { id, request, read } in partitions {
+            #[cfg(test)]
+            self.context.counters.fetch_visits.add(1);
             let limits = ReadLimits {
                 max_bytes: params
                     .max_bytes
@@ -117,18 +186,22 @@ impl ReplicaManager {
                 // The first batch may exceed the limits, or a fetcher could never get past it (KIP-74).
                 min_one_batch: pass.bytes == 0,
             };
-            let read = match previous.next() {
-                Some(Ok(watched)) if watched.is_still_empty() => Ok(watched),
+            let latest = match read.take() {
+                Some(Ok(watched)) if watched.is_enough_for(kind) => Ok(watched),
                 _ => {
-                    self.read_one(params.clone(), id, *request, limits, is_first_read)
+                    self.read_one(params.clone(), id, *request, limits, kind == PassKind::First)
                         .await
                 }
             };
-            pass.bytes += read
-                .as_ref()
-                .map_or(0, |watched| watched.read.data.records_size());
-            pass.is_urgent |= read.as_ref().ok().is_none_or(|watched| watched.read.is_urgent);
-            pass.reads.push(read);
+            match &latest {
+                Ok(watched) => {
+                    pass.bytes += watched.read.data.records_size() + watched.released_bytes;
+                    pass.is_urgent |= watched.read.is_urgent;
+                    pass.lacks_records |= watched.released_bytes > 0;
+                }
+                Err(_) => pass.is_urgent = true,
+            }
+            *read = Some(latest);
         }
         pass
     }
@@ -143,6 +216,8 @@ impl ReplicaManager {
     ) -> Result<WatchedRead, ReplicaError> {
         let partition = self.partition_of_topic(id, ReplicaError::InconsistentTopicId)?;
         let log_dir = partition.log().parent_dir();
+        #[cfg(test)]
+        self.context.counters.fetch_reads.add(1);
         let work = move || {
             let events = partition.waiters.events();
             let read = partition.fetch_records(&params, &request, limits, is_first_read)?;
@@ -150,6 +225,7 @@ impl ReplicaManager {
                 partition,
                 events,
                 read,
+                released_bytes: 0,
             })
         };
         self.gate

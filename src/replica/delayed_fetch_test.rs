@@ -180,7 +180,7 @@ async fn partitions_where_nothing_happened_are_answered_as_they_are() {
         ];
         let fetch = spawn_fetch(&fixture, params.clone(), partitions.clone());
         until_waiting(&fixture, "written", 1).await;
-        // It moves the start without an event.
+        // It moves the start without waking a fetch.
         let shortened = fixture.manager.get_partition(&topic_partition("shortened"));
         shortened
             .unwrap()

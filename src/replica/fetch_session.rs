@@ -2,18 +2,20 @@
 //!
 //! A session remembers a fetcher's partitions and the offsets that it was last sent. Requests and responses
 //! then name only the partitions that have changed. A partition that returned records moves to the end of the
-//! session's order, so that a busy partition cannot starve the others.
+//! session's order, so that a busy partition cannot starve the others. A *parked* partition keeps its place
+//! in that order, but is not read: see `idle_partitions`.
 //!
 //! `max.incremental.fetch.session.cache.slots` limits the number of sessions. As in Kafka, they are split
 //! into eight shards, each with its share of the slots and of the session ids. Followers' sessions are
 //! *privileged*: they can evict those of consumers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
-use crate::replica::{FetchPartition, FetchPartitionData, PartitionKey};
+use crate::replica::{FetchPartition, FetchPartitionData, IdlePartitions, PartitionKey, TopicIdPartition};
 
 pub const INVALID_SESSION_ID: i32 = 0;
 pub const INITIAL_EPOCH: i32 = 0;
@@ -22,13 +24,14 @@ pub const FINAL_EPOCH: i32 = -1;
 pub const MIN_EVICTION_MS: i64 = 120_000;
 /// `KafkaBroker.NumFetchSessionCacheShards`.
 pub const SHARDS: i32 = 8;
-/// The limit on the partitions in all sessions of a shard, at about 150 bytes each plus the topic name. Kafka
+/// The limit on the partitions in all sessions of a shard, at about 300 bytes each plus the topic name. Kafka
 /// has no such limit. A fetcher that gets no session simply names all partitions in every request.
 pub const SHARD_PARTITIONS_MAX: usize = 250_000;
 /// `Topic.MAX_NAME_LENGTH`. A fetch with a longer name gets no session, which bounds the memory.
 const NAME_MAX: usize = 249;
-/// A follower's partition may be parked after this many responses in a row without news of it.
-const QUIET_RESPONSES_TO_PARK: u8 = 8;
+
+/// A partition's place in the order of its session. No two partitions of a session ever get the same.
+pub(super) type Turn = u64;
 
 /// Session id and epoch of a request (`FetchMetadata`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +70,20 @@ pub struct SessionPartition {
 }
 
 impl SessionPartition {
+    pub(super) fn of(id: TopicIdPartition) -> Self {
+        Self {
+            topic_id: id.topic_id,
+            topic: Some(id.topic_partition.topic),
+            partition: id.topic_partition.partition,
+        }
+    }
+
+    /// `None` while the topic id is unknown.
+    pub(super) fn resolved(&self) -> Option<TopicIdPartition> {
+        let topic = self.topic.clone()?;
+        Some(TopicIdPartition::new(self.topic_id, topic, self.partition))
+    }
+
     fn is_cacheable(&self) -> bool {
         self.topic.as_ref().is_none_or(|name| name.len() <= NAME_MAX)
     }
@@ -129,7 +146,6 @@ struct CachedPartition {
     request: FetchPartition,
     high_watermark: i64,
     local_log_start_offset: i64,
-    quiet_responses: u8,
 }
 
 /// A fetcher ignores the offsets beside an error or a divergence. The -1 makes the next response repeat them.
@@ -140,24 +156,24 @@ fn high_watermark_told_by(answer: &FetchPartitionData) -> i64 {
     }
 }
 
+/// True if the answer tells at most the partition's offsets.
+fn is_quiet(answer: &FetchPartitionData) -> bool {
+    answer.records.is_empty()
+        && answer.preferred_read_replica < 0
+        && answer.diverging_epoch.is_none()
+        && answer.error.is_none()
+}
+
 impl CachedPartition {
     /// Remembers the offsets and returns true if the response must include the partition.
     fn update_and_check(&mut self, answer: &FetchPartitionData) -> bool {
-        let mut must_respond = !answer.records.is_empty()
-            || answer.preferred_read_replica >= 0
-            || answer.diverging_epoch.is_some()
-            || answer.error.is_some();
+        let mut must_respond = !is_quiet(answer);
         must_respond |= self.high_watermark != answer.high_watermark;
         self.high_watermark = high_watermark_told_by(answer);
         if self.local_log_start_offset != answer.log_start_offset {
             must_respond = true;
             self.local_log_start_offset = answer.log_start_offset;
         }
-        self.quiet_responses = if must_respond {
-            0
-        } else {
-            self.quiet_responses.saturating_add(1)
-        };
         must_respond
     }
 }
@@ -165,11 +181,11 @@ impl CachedPartition {
 /// A session's partitions in the order in which they are read. Parked ones are not read.
 #[derive(Debug, Default)]
 struct OrderedPartitions {
-    /// The key is the partition's turn.
-    active: BTreeMap<u64, CachedPartition>,
-    turns: HashMap<SessionKey, u64>,
-    next_turn: u64,
-    parked: HashMap<SessionKey, CachedPartition>,
+    active: BTreeMap<Turn, CachedPartition>,
+    parked: HashMap<Turn, CachedPartition>,
+    /// The turns of both kinds.
+    turns: HashMap<SessionKey, Turn>,
+    next_turn: Turn,
 }
 
 impl OrderedPartitions {
@@ -192,17 +208,25 @@ impl OrderedPartitions {
     }
 
     fn remove(&mut self, key: &SessionKey) -> Option<CachedPartition> {
-        match self.turns.remove(key) {
-            Some(turn) => self.active.remove(&turn),
-            None => self.parked.remove(key),
+        let turn = self.turns.remove(key)?;
+        self.active.remove(&turn).or_else(|| self.parked.remove(&turn))
+    }
+
+    fn park(&mut self, turn: Turn) {
+        if let Some(cached) = self.active.remove(&turn) {
+            self.parked.insert(turn, cached);
         }
     }
 
-    fn unpark(&mut self, key: &SessionKey) -> Option<(SessionPartition, FetchPartition)> {
-        let cached = self.parked.remove(key)?;
-        let fetch = (cached.partition.clone(), cached.request);
-        self.push(cached);
-        Some(fetch)
+    /// Returns `None` unless the partition was parked.
+    fn unpark(&mut self, turn: Turn) -> Option<&CachedPartition> {
+        let cached = self.parked.remove(&turn)?;
+        Some(self.active.entry(turn).or_insert(cached))
+    }
+
+    fn activate(&mut self, turn: Turn) -> Option<&mut CachedPartition> {
+        self.unpark(turn);
+        self.active.get_mut(&turn)
     }
 }
 
@@ -218,6 +242,8 @@ struct FetchSession {
     partitions: OrderedPartitions,
     /// The number of partitions with which the session is entered in the eviction sets.
     cached_size: usize,
+    /// It is only kept here, so that its watches end with the session.
+    idle: Option<AssertUnwindSafe<Arc<IdlePartitions>>>,
 }
 
 type EvictableKey = (bool, usize, i32);
@@ -230,15 +256,14 @@ impl FetchSession {
     fn update(&mut self, fetch: Vec<(SessionPartition, FetchPartition)>, forgotten: &[SessionPartition]) {
         for (partition, request) in fetch {
             let key = partition.key();
-            self.partitions.unpark(&key);
-            match self.partitions.get_mut(&key) {
+            let turn = self.partitions.turns.get(&key).copied();
+            match turn.and_then(|turn| self.partitions.activate(turn)) {
                 Some(cached) => cached.request = request,
                 None => self.partitions.push(CachedPartition {
                     partition,
                     request,
                     high_watermark: -1,
                     local_log_start_offset: -1,
-                    quiet_responses: 0,
                 }),
             }
         }
@@ -322,15 +347,12 @@ impl FetchSessionShard {
                 _ => FetchContext::Full(fetch),
             };
         }
+        if let Err(error) = self.check(metadata, uses_topic_ids) {
+            return FetchContext::Error(error);
+        }
         let Some(session) = self.sessions.get_mut(&metadata.session_id) else {
             return FetchContext::Error(SessionError::IdNotFound);
         };
-        if session.epoch != metadata.epoch {
-            return FetchContext::Error(SessionError::InvalidEpoch);
-        }
-        if session.uses_topic_ids != uses_topic_ids {
-            return FetchContext::Error(SessionError::TopicId);
-        }
         if !fetch.iter().all(|(partition, _)| partition.is_cacheable()) {
             return self.evict_oversized(metadata.session_id);
         }
@@ -355,6 +377,16 @@ impl FetchSessionShard {
             session_id: metadata.session_id,
             epoch,
             partitions,
+        }
+    }
+
+    /// Succeeds if an incremental request is the one that its session expects.
+    pub(super) fn check(&self, metadata: FetchMetadata, uses_topic_ids: bool) -> Result<(), SessionError> {
+        match self.sessions.get(&metadata.session_id) {
+            None => Err(SessionError::IdNotFound),
+            Some(session) if session.epoch != metadata.epoch => Err(SessionError::InvalidEpoch),
+            Some(session) if session.uses_topic_ids != uses_topic_ids => Err(SessionError::TopicId),
+            Some(_) => Ok(()),
         }
     }
 
@@ -394,7 +426,6 @@ impl FetchSessionShard {
                 request: answer.request,
                 high_watermark: high_watermark_told_by(&answer.data),
                 local_log_start_offset: answer.data.log_start_offset,
-                quiet_responses: 0,
             });
         }
         let id = self.new_session_id(random);
@@ -407,13 +438,14 @@ impl FetchSessionShard {
             epoch: next_epoch(INITIAL_EPOCH),
             partitions,
             cached_size: 0,
+            idle: None,
         };
         self.sessions.insert(id, session);
         self.touch(id, now_ms);
         id
     }
 
-    /// Removes from `answers` the partitions without news, and returns those of them that may be parked. This
+    /// Removes from `answers` the partitions without news, and returns the answers that may be parked. This
     /// fails if another request has advanced the session beyond `epoch` in the meantime.
     pub fn finish_incremental(
         &mut self,
@@ -436,7 +468,7 @@ impl FetchSessionShard {
                 return true;
             };
             let must_respond = cached.update_and_check(&answer.data);
-            if session.privileged && cached.quiet_responses >= QUIET_RESPONSES_TO_PARK {
+            if is_quiet(&answer.data) {
                 quiet.push(answer.clone());
             }
             if !answer.data.records.is_empty()
@@ -465,11 +497,8 @@ impl FetchSessionShard {
 
     /// Leaves the partition out of the session's fetches until it is unparked or a request names it.
     pub fn park(&mut self, session_id: i32, (topic_id, index): PartitionKey) {
-        let key = SessionKey::Id(topic_id, index);
-        if let Some(session) = self.sessions.get_mut(&session_id)
-            && let Some(cached) = session.partitions.remove(&key)
-        {
-            session.partitions.parked.insert(key, cached);
+        if let Some(turn) = self.turn_of_key(session_id, &SessionKey::Id(topic_id, index)) {
+            self.park_turn(session_id, turn);
         }
     }
 
@@ -479,12 +508,59 @@ impl FetchSessionShard {
         session_id: i32,
         keys: &[PartitionKey],
     ) -> Vec<(SessionPartition, FetchPartition)> {
-        let Some(session) = self.sessions.get_mut(&session_id) else {
-            return Vec::new();
-        };
-        keys.iter()
-            .filter_map(|&(topic_id, index)| session.partitions.unpark(&SessionKey::Id(topic_id, index)))
-            .collect()
+        let turns = keys
+            .iter()
+            .filter_map(|&(topic_id, index)| self.turn_of_key(session_id, &SessionKey::Id(topic_id, index)))
+            .collect();
+        self.unpark_turns(session_id, turns).unwrap_or_default()
+    }
+
+    pub(super) fn turn_of(&self, session_id: i32, partition: &SessionPartition) -> Option<Turn> {
+        self.turn_of_key(session_id, &partition.key())
+    }
+
+    fn turn_of_key(&self, session_id: i32, key: &SessionKey) -> Option<Turn> {
+        self.sessions.get(&session_id)?.partitions.turns.get(key).copied()
+    }
+
+    pub(super) fn park_turn(&mut self, session_id: i32, turn: Turn) {
+        if let Some(session) = self.sessions.get_mut(&session_id) {
+            session.partitions.park(turn);
+        }
+    }
+
+    /// Unparks partitions for the request that is about to be applied.
+    pub(super) fn activate(&mut self, session_id: i32, turns: &[Turn]) {
+        if let Some(session) = self.sessions.get_mut(&session_id) {
+            for turn in turns {
+                session.partitions.unpark(*turn);
+            }
+        }
+    }
+
+    /// Returns those that were parked, in the session's order, or `None` if the session is gone.
+    pub(super) fn unpark_turns(
+        &mut self,
+        session_id: i32,
+        mut turns: Vec<Turn>,
+    ) -> Option<Vec<(SessionPartition, FetchPartition)>> {
+        let partitions = &mut self.sessions.get_mut(&session_id)?.partitions;
+        turns.sort_unstable();
+        let unparked = turns.into_iter().filter_map(|turn| {
+            let cached = partitions.unpark(turn)?;
+            Some((cached.partition.clone(), cached.request))
+        });
+        Some(unparked.collect())
+    }
+
+    pub(super) fn set_idle_partitions(&mut self, session_id: i32, idle: Arc<IdlePartitions>) {
+        if let Some(session) = self.sessions.get_mut(&session_id) {
+            session.idle = Some(AssertUnwindSafe(idle));
+        }
+    }
+
+    pub(super) fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
+        Some(self.sessions.get(&session_id)?.idle.as_ref()?.0.clone())
     }
 
     fn new_session_id(&self, random: &mut dyn FnMut() -> u32) -> i32 {

@@ -1,10 +1,9 @@
 //! The broker's fetch sessions: the shards of `fetch_session`, each behind its own lock.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::replica::FetchParams;
 use crate::replica::fetch_session::{
@@ -15,8 +14,6 @@ use crate::replica::idle_partitions::IdlePartitions;
 pub struct FetchSessionCache {
     shards: Vec<Mutex<FetchSessionShard>>,
     next_shard: AtomicUsize,
-    /// By session id, for followers only. The entries of closed sessions go when the next one is added.
-    idle_partitions: RwLock<HashMap<i32, Arc<IdlePartitions>>>,
 }
 
 impl FetchSessionCache {
@@ -26,7 +23,6 @@ impl FetchSessionCache {
                 .map(|number| Mutex::new(FetchSessionShard::new(number, slots)))
                 .collect(),
             next_shard: AtomicUsize::new(0),
-            idle_partitions: RwLock::default(),
         }
     }
 
@@ -42,23 +38,17 @@ impl FetchSessionCache {
         answers: &[SessionResponse],
         now_ms: i64,
     ) -> i32 {
-        let shard = &self.shards[self.next_shard.fetch_add(1, Ordering::Relaxed) % self.shards.len()];
+        let mut shard =
+            self.shards[self.next_shard.fetch_add(1, Ordering::Relaxed) % self.shards.len()].lock();
         let (is_follower, mut random) = (params.is_from_follower(), || fastrand::u32(..));
-        let session_id = shard
-            .lock()
-            .maybe_create(is_follower, uses_topic_ids, answers, &mut random, now_ms);
-        if is_follower && session_id != INVALID_SESSION_ID {
-            let mut idle_partitions = self.idle_partitions.write();
-            idle_partitions.retain(|id, _| self.shard_of(*id).contains(*id));
-            idle_partitions.insert(
-                session_id,
-                Arc::new(IdlePartitions::new(session_id, params.replica_id)),
-            );
+        let session_id = shard.maybe_create(is_follower, uses_topic_ids, answers, &mut random, now_ms);
+        if session_id != INVALID_SESSION_ID {
+            shard.set_idle_partitions(session_id, Arc::new(IdlePartitions::new(session_id, params)));
         }
         session_id
     }
 
     pub fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
-        self.idle_partitions.read().get(&session_id).cloned()
+        self.shard_of(session_id).idle_partitions(session_id)
     }
 }

@@ -21,7 +21,7 @@ impl Meter {
         self.0.fetch_add(count as u64, Ordering::Relaxed);
     }
 
-    fn total(&self) -> f64 {
+    pub fn total(&self) -> f64 {
         self.0.load(Ordering::Relaxed) as f64
     }
 }
@@ -57,6 +57,11 @@ pub(crate) struct ReplicaCounters {
     pub replication_bytes_in: Meter,
     pub replication_bytes_out: Meter,
     pub all_topics: ClientTraffic,
+    /// How often the pass of a fetch has looked at a partition, and how often it has read one.
+    #[cfg(test)]
+    pub fetch_visits: Meter,
+    #[cfg(test)]
+    pub fetch_reads: Meter,
     /// A topic's counters live as long as one of its partitions is hosted.
     by_topic: Mutex<BTreeMap<Arc<str>, Weak<ClientTraffic>>>,
 }

@@ -8,7 +8,7 @@
 //! | which partitions are hosted | `replica_manager`, `reconcile`, `reconcile_queues`, `log_placement` |
 //! | one partition | `partition/`, with its rules in `replica_state` and its surroundings in `context` |
 //! | requests that wait | `delayed_produce`, `delayed_fetch`, `delayed_delete_records`, `purgatory` |
-//! | fetch sessions | `fetch_session`, `fetch_session_cache`, `idle_partitions` |
+//! | fetch sessions | `fetch_session`, `fetch_session_cache`, `idle_partitions`, `idle_fetches` |
 //! | replication | `replication` runs `fetcher/`, `alter_partition` and `handover`; `throttle` limits it |
 //! | partitions without a leader | `log_reports`; `foreign_logs` and `log_inquiry` for Apache Kafka's |
 //! | log directories | `disk_gate`, `alter_log_dirs`, `directory_assignments` |
@@ -26,9 +26,12 @@ pub mod error;
 pub mod fetch;
 pub mod fetch_session;
 pub mod fetch_session_cache;
+#[cfg(test)]
+mod fetch_session_model_test;
 pub mod fetcher;
 mod foreign_logs;
 mod handover;
+mod idle_fetches;
 mod idle_partitions;
 mod log_inquiry;
 mod log_placement;
@@ -44,6 +47,8 @@ pub mod replica_state;
 mod replication;
 #[cfg(test)]
 pub(crate) mod test_brokers;
+#[cfg(test)]
+mod test_session;
 #[cfg(test)]
 pub(crate) mod test_support;
 mod throttle;
@@ -62,6 +67,7 @@ pub use fetch::{
 };
 pub use fetch_session_cache::FetchSessionCache;
 pub use idle_partitions::IdlePartitions;
+pub(crate) use idle_partitions::{SessionFetch, SessionRequest};
 pub use partition::{LeaderOffsets, Partition, PartitionListener};
 pub use producer_ids::{
     ControllerProducerIdAllocator, ProducerIdAllocator, ProducerIdBlock, ProducerIdManager,

@@ -7,6 +7,9 @@
 //!
 //! No wake-up is lost, because a partition changes before it reports the event, and a request checks again
 //! after it has registered. A list counts its events, so for a fetch that check only compares two numbers.
+//!
+//! A fetch session watches its parked partitions between its requests, too. Any event enters such a partition
+//! in the session's `ChangedPartitions`, which passes the event on to the fetch that waits, if there is one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,9 +18,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::log::FetchIsolation;
-use crate::replica::PartitionKey;
-use crate::replica::idle_partitions::ChangedPartitions;
+use crate::log::{FetchIsolation, OffsetListener};
+use crate::replica::fetch_session::Turn;
 
 /// A countdown that wakes a request at zero. A fetch counts bytes; other requests count partitions.
 #[derive(Debug)]
@@ -44,11 +46,77 @@ impl Waiter {
         self.notify.notify_one();
     }
 
+    pub(super) async fn wait(&self) {
+        self.notify.notified().await;
+    }
+
     /// Returns false if the deadline came first.
     pub async fn wait_until(&self, deadline: Instant) -> bool {
-        tokio::time::timeout_at(deadline, self.notify.notified())
-            .await
-            .is_ok()
+        tokio::time::timeout_at(deadline, self.wait()).await.is_ok()
+    }
+}
+
+/// The parked partitions of a session that have had an event. Each watch adds at most one.
+#[derive(Debug, Default)]
+pub(super) struct ChangedPartitions(Mutex<Changes>);
+
+#[derive(Debug, Default)]
+struct Changes {
+    turns: Vec<Turn>,
+    waiter: Option<Arc<Waiter>>,
+}
+
+impl ChangedPartitions {
+    pub fn take(&self) -> Vec<Turn> {
+        std::mem::take(&mut self.0.lock().turns)
+    }
+
+    /// Returns `None` if there are changes to take first.
+    pub fn forward_to(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
+        let mut changes = self.0.lock();
+        changes.turns.is_empty().then(|| {
+            changes.waiter = Some(waiter.clone());
+            ForwardingGuard(self, waiter.clone())
+        })
+    }
+
+    /// Ends the wait of an earlier request of the session.
+    pub fn wake_overtaken(&self) {
+        if let Some(waiter) = self.0.lock().waiter.take() {
+            waiter.wake();
+        }
+    }
+}
+
+/// The events of a session's parked partitions reach a waiter until this is dropped.
+pub(super) struct ForwardingGuard<'a>(&'a ChangedPartitions, Arc<Waiter>);
+
+impl Drop for ForwardingGuard<'_> {
+    fn drop(&mut self) {
+        let mut changes = self.0.0.lock();
+        changes.waiter.take_if(|waiter| Arc::ptr_eq(waiter, &self.1));
+    }
+}
+
+#[derive(Debug)]
+struct IdleWatch {
+    changed: Arc<ChangedPartitions>,
+    turn: Turn,
+    isolation: FetchIsolation,
+    is_reported: bool,
+}
+
+impl IdleWatch {
+    /// Returns false if no fetch waits. The next one finds the partition among the changed ones.
+    fn report(&mut self, notify_fetch: impl Fn(&Waiter, FetchIsolation)) -> bool {
+        let mut changes = self.changed.0.lock();
+        if !std::mem::replace(&mut self.is_reported, true) {
+            changes.turns.push(self.turn);
+        }
+        if let Some(waiter) = &changes.waiter {
+            notify_fetch(waiter, self.isolation);
+        }
+        changes.waiter.is_some()
     }
 }
 
@@ -72,8 +140,8 @@ enum Watch {
     Data(Arc<Waiter>, FetchIsolation),
     /// Ends when the watermark is reached.
     Offset(Arc<Waiter>, Watermark),
-    /// Ends with the next event of any kind.
-    Idle(Arc<ChangedPartitions>, PartitionKey),
+    /// Ends with the first event for which no fetch waits.
+    Idle(IdleWatch),
 }
 
 /// A slot is in use until its guard is dropped. It is `None` when it is free or its watch has ended.
@@ -113,9 +181,9 @@ impl WaitList {
                     waiter.count_down(1);
                     *slot = None;
                 }
-                Some(Watch::Idle(changed, key)) => {
-                    changed.push(*key);
-                    *slot = None;
+                Some(Watch::Idle(watch)) => {
+                    let is_awaited = watch.report(&notify_fetch);
+                    slot.take_if(|_| !is_awaited);
                 }
                 Some(Watch::Offset(..)) | None => {}
             }
@@ -164,6 +232,11 @@ impl WaitList {
         );
     }
 
+    /// A read may give another answer now, but no request has to stop waiting for it.
+    pub(super) fn on_minor_change(&self) {
+        self.dispatch(|_, _| {}, |_| false);
+    }
+
     /// The role, the epoch or the log itself has changed, so every request has to check again.
     pub fn on_state_change(&self) {
         self.dispatch(|waiter, _| waiter.wake(), |_| true);
@@ -201,9 +274,16 @@ impl WaitList {
     pub(super) fn watch_idle(
         self: &Arc<Self>,
         changed: &Arc<ChangedPartitions>,
-        key: PartitionKey,
+        turn: Turn,
+        isolation: FetchIsolation,
     ) -> WatchGuard {
-        self.register(&mut self.watches.lock(), Watch::Idle(changed.clone(), key))
+        let watch = IdleWatch {
+            changed: changed.clone(),
+            turn,
+            isolation,
+            is_reported: false,
+        };
+        self.register(&mut self.watches.lock(), Watch::Idle(watch))
     }
 
     /// The number of watches that have not ended.
@@ -213,6 +293,12 @@ impl WaitList {
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+}
+
+impl OffsetListener for WaitList {
+    fn on_offsets_changed(&self) {
+        self.on_minor_change();
     }
 }
 

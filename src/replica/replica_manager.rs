@@ -364,6 +364,7 @@ impl ReplicaManager {
             {
                 *hosted = HostedPartition::Offline(*topic_id);
             }
+            partition.waiters.on_minor_change();
         }
         for partition in partitions {
             partition.on_offline();

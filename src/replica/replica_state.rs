@@ -21,6 +21,7 @@ use crate::log::LogOffsetMetadata;
 use crate::metadata::partition::directory_id;
 use crate::metadata::{ClusterImage, NO_LEADER, PartitionRegistration};
 use crate::replica::ReplicaError;
+use crate::replica::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTime};
 
 /// Fetch requests before version 15 do not carry the follower's broker epoch.
 pub const UNKNOWN_BROKER_EPOCH: i64 = -1;
@@ -136,7 +137,7 @@ impl PartitionState {
         // Producers would stall while a restarted broker copies what it has missed.
         for follower in &mut self.followers {
             if self.isr.contains(&follower.replica_id) && !registration.isr.contains(&follower.replica_id) {
-                (follower.last_caught_up_ms, follower.last_fetch) = (None, None);
+                follower.forget_fetches(None);
             }
         }
         self.adopt(registration);
@@ -159,8 +160,7 @@ impl PartitionState {
         if registration.leader_epoch > previous_epoch {
             leadership.epoch_start_offset = log_end_offset;
             for follower in &mut self.followers {
-                follower.last_caught_up_ms = self.isr.contains(&follower.replica_id).then_some(now_ms);
-                follower.last_fetch = None;
+                follower.forget_fetches(self.isr.contains(&follower.replica_id).then_some(now_ms));
             }
         }
     }
@@ -251,7 +251,7 @@ impl PartitionState {
         self.followers.iter().any(|follower| {
             let id = follower.replica_id;
             (self.is_in_maximal_isr(id) || self.registration.elr.contains(&id))
-                && follower.last_fetch.is_none_or(|(time_ms, _)| time_ms < since_ms)
+                && follower.last_fetch_ms().is_none_or(|time_ms| time_ms < since_ms)
         })
     }
 
@@ -298,8 +298,9 @@ impl PartitionState {
             }
             let broker = cluster.broker(follower.replica_id);
             has_witness |= broker.is_some_and(|broker| broker.is_signed());
-            let fetched_ms = follower.last_fetch.map(|(time_ms, _)| time_ms);
-            last_heard_ms = last_heard_ms.max(fetched_ms).max(follower.last_caught_up_ms);
+            last_heard_ms = last_heard_ms
+                .max(follower.last_fetch_ms())
+                .max(follower.caught_up_ms());
         }
         (has_witness && self.effective_min_isr(min_insync_replicas) > 1).then_some(now_ms - last_heard_ms?)
     }
@@ -458,7 +459,7 @@ impl PartitionState {
             .max_by_key(|follower| {
                 (
                     follower.log_end.message_offset,
-                    follower.last_caught_up_ms,
+                    follower.caught_up_ms(),
                     follower.replica_id,
                 )
             })
@@ -480,6 +481,8 @@ pub struct FollowerProgress {
     last_fetch: Option<(i64, i64)>,
     /// The last time at which it had all of the leader's records.
     last_caught_up_ms: Option<i64>,
+    /// The fetches since then that were not read. They are later values of both times.
+    idle_fetches: Option<Arc<IdleFetches>>,
     /// How often it has been sent the records at `log_end`.
     deliveries: u32,
     /// The round of confirmation that had begun when the leader last read for it.
@@ -499,15 +502,61 @@ impl FollowerProgress {
             sent_high_watermark: 0,
             last_fetch: None,
             last_caught_up_ms: None,
+            idle_fetches: None,
             deliveries: 0,
             answered_round: 0,
             confirmed_round: 0,
         }
     }
 
+    fn forget_fetches(&mut self, caught_up_ms: Option<i64>) {
+        (self.last_caught_up_ms, self.last_fetch, self.idle_fetches) = (caught_up_ms, None, None);
+    }
+
+    fn last_idle_fetch_ms(&self) -> Option<i64> {
+        self.idle_fetches.as_ref().map(|fetches| fetches.last_ms())
+    }
+
+    fn last_fetch_ms(&self) -> Option<i64> {
+        let read_ms = self.last_fetch.map(|(time_ms, _)| time_ms);
+        read_ms.max(self.last_idle_fetch_ms())
+    }
+
+    fn caught_up_ms(&self) -> Option<i64> {
+        self.last_caught_up_ms.max(self.last_idle_fetch_ms())
+    }
+
+    /// Takes the times of the idle fetches over. Later requests of their session do not count.
+    fn settle_idle_fetches(&mut self) {
+        self.last_caught_up_ms = self.caught_up_ms();
+        let end_offset = self.last_fetch.map(|(_, end_offset)| end_offset);
+        self.last_fetch = self.last_fetch_ms().zip(end_offset);
+        self.idle_fetches = None;
+    }
+
+    /// True while a session has parked the partition for this follower.
+    pub(crate) fn is_parked(&self) -> bool {
+        let fetches = self.idle_fetches.as_ref();
+        fetches.is_some_and(|fetches| !fetches.has_ended())
+    }
+
+    /// Lets the requests of `session` count as fetches from `log_end`. Returns `None` unless the last fetch,
+    /// which is one of this leader epoch, had found nothing to fetch there.
+    pub(crate) fn begin_idle_fetches(&mut self, session: &Arc<LastRequestTime>) -> Option<IdleFetchesGuard> {
+        let (_, leader_end_offset) = self.last_fetch?;
+        if leader_end_offset != self.log_end.message_offset || self.is_parked() {
+            return None;
+        }
+        self.settle_idle_fetches();
+        let (fetches, guard) = IdleFetches::begin(session);
+        self.idle_fetches = Some(fetches);
+        Some(guard)
+    }
+
     /// Under steady load a follower is never at the log end when it fetches. So it also counts as caught up
     /// at the time of its previous fetch, if it now has all that the leader had then.
     pub fn record_fetch(&mut self, fetch_offset: LogOffsetMetadata, leader_end_offset: i64, now_ms: i64) {
+        self.settle_idle_fetches();
         let this_fetch = Some((now_ms, leader_end_offset));
         for (time_ms, end_offset) in [self.last_fetch, this_fetch].into_iter().flatten() {
             if fetch_offset.message_offset >= end_offset {
@@ -533,7 +582,7 @@ impl FollowerProgress {
     }
 
     fn was_caught_up_lately(&self, now_ms: i64, lag_time_max_ms: i64) -> bool {
-        self.last_caught_up_ms
+        self.caught_up_ms()
             .is_some_and(|time_ms| now_ms - time_ms <= lag_time_max_ms)
     }
 }

@@ -74,6 +74,34 @@ fn acls_outlive_a_restart_and_need_an_authorizer() {
 }
 
 #[test]
+fn new_acl_takes_effect_on_the_idle_partitions_of_a_fetch_session() {
+    let node = Node::start(&[AUTHORIZER, OPEN]);
+    let mut client = Client::connect(node.address());
+    topic::create(&mut client, "orders", 1, &[]);
+    assert_eq!(produce(&node, "orders"), Ok(0));
+    let full = topic::fetch_request("orders", 0, 1, 0).with_session_epoch(0);
+    let session_id = client.call(12, &full).session_id;
+    let mut request = full.with_session_id(session_id).with_topics(Vec::new());
+    let mut errors = || {
+        request.session_epoch += 1;
+        let response = client.call(12, &request);
+        assert_eq!((response.error_code, response.session_id), (0, session_id));
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        Vec::from_iter(partitions.map(|partition| ErrorCode::from_code(partition.error_code)))
+    };
+    assert!(errors().is_empty() && errors().is_empty());
+    let mut admin = Client::connect(node.address());
+    let mut allow_only = |operation| allow(&mut admin, operation, ResourceType::Topic, "orders");
+    // The first ACL of the topic ends the default by which it could be read.
+    assert_eq!(allow_only(AclOperation::Write), ErrorCode::None);
+    wait_until("the fetch is denied", || {
+        errors() == [ErrorCode::TopicAuthorizationFailed]
+    });
+    assert_eq!(allow_only(AclOperation::Read), ErrorCode::None);
+    wait_until("the fetch is allowed", || errors() == [ErrorCode::None]);
+}
+
+#[test]
 fn client_does_not_share_the_rights_that_a_node_has_on_its_own_controller() {
     let node = Node::start(&[AUTHORIZER]);
     let request = CreateTopicsRequest::default().with_topics(vec![topic::creatable("two\nlines", 1, &[])]);

@@ -74,6 +74,12 @@ use crate::record::{Compression, NO_PARTITION_LEADER_EPOCH, TimestampType};
 /// Retention, the cleaner and a truncation remove this many segments before they let other work in.
 pub(super) const SEGMENTS_A_STEP: usize = 64;
 
+/// Learns of every change of a log's four offsets, also by retention. It is called under the `writer` lock,
+/// so it must not block or call back into the log.
+pub(crate) trait OffsetListener: std::fmt::Debug + Send + Sync {
+    fn on_offsets_changed(&self);
+}
+
 /// The state that the `writer` lock guards.
 #[derive(Debug)]
 struct WriterState {
@@ -89,6 +95,7 @@ struct WriterState {
     file_checked_ms: i64,
     /// A truncation has released this lock while it renames files. It still holds `removal`.
     is_truncating: bool,
+    offset_listener: Option<Arc<dyn OffsetListener>>,
 }
 
 /// The topic's configuration, and the part of it that the validator needs.
@@ -210,6 +217,7 @@ impl UnifiedLog {
                 lacks_snapshot: false,
                 file_checked_ms: now_ms,
                 is_truncating: false,
+                offset_listener: None,
             }),
             weak: Weak::clone(weak),
         });
@@ -301,6 +309,10 @@ impl UnifiedLog {
     /// loss on to all replicas once it leads.
     pub(crate) fn set_follower(&self, is_follower: bool) {
         self.is_follower.store(is_follower, Ordering::Release);
+    }
+
+    pub(crate) fn set_offset_listener(&self, listener: Arc<dyn OffsetListener>) {
+        self.writer.lock().offset_listener = Some(listener);
     }
 
     fn is_follower(&self) -> bool {
@@ -435,7 +447,7 @@ impl UnifiedLog {
         Some(old.message_offset)
     }
 
-    /// Shows readers the offset that holds back the last stable offset.
+    /// Shows readers the offset that holds back the last stable offset. Every change of an offset ends here.
     fn publish_first_unstable(&self, writer: &WriterState) {
         let log_start_offset = self.log_start_offset();
         let first = writer.producer_state.first_unstable_offset().map(|first| {
@@ -447,6 +459,9 @@ impl UnifiedLog {
         });
         self.first_unstable.store(first);
         self.assert_offsets_in_order();
+        if let Some(listener) = &writer.offset_listener {
+            listener.on_offsets_changed();
+        }
     }
 
     fn publish_log_end(&self, log_end_offset: i64, active: &LogSegment) {
@@ -454,7 +469,7 @@ impl UnifiedLog {
             .store(active.offset_at(log_end_offset, active.size()));
     }
 
-    /// Every change of an offset ends here, under the `writer` lock, so the four are read as one state.
+    /// The caller holds the `writer` lock, so the four are read as one state.
     fn assert_offsets_in_order(&self) {
         let offsets = [
             self.log_start_offset(),

@@ -27,10 +27,15 @@ async fn waiting_fetch_is_ended_and_only_the_next_one_confirms() {
     let mut confirmed = pin!(partition.confirm_leadership());
     assert!(is_pending(confirmed.as_mut()));
     waiting.await;
-    assert!(is_pending(confirmed.as_mut()) && !partition.is_idle_for(2, &from[0].1));
+    let is_idle = || {
+        partition
+            .begin_idle_fetches(&params, &from[0].1, &Default::default())
+            .is_some()
+    };
+    assert!(is_pending(confirmed.as_mut()) && !is_idle());
     fetch(&brokers, 2).await;
     confirmed.await.unwrap();
-    assert!(began.elapsed().is_zero() && partition.is_idle_for(2, &from[0].1));
+    assert!(began.elapsed().is_zero() && is_idle());
 }
 
 #[tokio::test(start_paused = true)]

@@ -127,8 +127,7 @@ impl Partition {
             }
         }
         future.set_follower(!self.is_leader());
-        self.log
-            .store(logs.replace_current_with_future(self.topic_partition())?);
+        self.swap_log(logs.replace_current_with_future(self.topic_partition())?);
         *self.mirror.lock() = None;
         self.state().forget_file_positions();
         self.waiters.on_state_change();

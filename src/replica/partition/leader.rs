@@ -225,6 +225,7 @@ impl Partition {
         let after = state.isr().to_vec();
         drop(state);
         self.confirmation_changed.notify_waiters();
+        self.waiters.on_minor_change();
         if !was_leader || before == after {
             return;
         }

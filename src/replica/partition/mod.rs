@@ -111,6 +111,8 @@ impl Partition {
     pub(crate) fn new(topic_id: Uuid, log: Arc<UnifiedLog>, context: Arc<ReplicationContext>) -> Self {
         let topic_partition = log.topic_partition().clone();
         log.set_follower(true);
+        let waiters = Arc::<WaitList>::default();
+        log.set_offset_listener(waiters.clone());
         let partition = Self {
             updating: Mutex::new(Following::new(&log)),
             topic_traffic: context.counters.of_topic(&topic_partition.topic),
@@ -130,7 +132,7 @@ impl Partition {
             has_resigned: AtomicBool::default(),
             is_throttled_as_leader: AtomicBool::default(),
             is_throttled_as_follower: AtomicBool::default(),
-            waiters: Arc::default(),
+            waiters,
             context,
         };
         partition.update_throttles(&partition.log().config());
@@ -151,6 +153,12 @@ impl Partition {
 
     pub fn log(&self) -> Arc<UnifiedLog> {
         self.log.load_full()
+    }
+
+    /// Puts another log in the place of the present one. The caller reports the change to `waiters`.
+    fn swap_log(&self, log: Arc<UnifiedLog>) {
+        log.set_offset_listener(self.waiters.clone());
+        self.log.store(log);
     }
 
     pub fn leader_epoch(&self) -> i32 {
@@ -291,6 +299,8 @@ impl Partition {
     /// Requests that still hold this partition fail from now on. Returns false if it had stopped before.
     fn stop(&self, reason: StopReason) -> bool {
         self.stopped.get_or_init(|| reason);
+        // New requests fail already, and the role may not be had for long.
+        self.waiters.on_minor_change();
         let _role = self.role.write();
         // A new partition with the same key may have a fetcher by now.
         if self.has_resigned.swap(true, Ordering::Relaxed) {

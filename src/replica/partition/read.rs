@@ -1,10 +1,12 @@
 //! Reads one partition for a Fetch. A follower's fetch also tells the leader how far that follower is.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Partition;
 use crate::log::{FetchDataInfo, LogError, UnifiedLog};
-use crate::replica::replica_state::UNKNOWN_BROKER_EPOCH;
+use crate::replica::idle_fetches::{IdleFetchesGuard, LastRequestTime};
+use crate::replica::replica_state::{PartitionState, UNKNOWN_BROKER_EPOCH};
 use crate::replica::{
     DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError,
 };
@@ -47,13 +49,7 @@ impl Partition {
             return self.fetch_for_follower(&log, params, request, limits, is_first_read);
         }
         let state = self.checked_state(request.current_leader_epoch, !params.allow_follower)?;
-        let rack = params
-            .rack
-            .as_deref()
-            .filter(|_| self.context.config.has_follower_reads);
-        let preferred = rack.and_then(|rack| {
-            state.preferred_read_replica(rack, request.fetch_offset, &self.context.metadata.load().cluster)
-        });
+        let preferred = self.preferred_read_replica(&state, params, request);
         drop(state);
 
         let mut data = offsets_of(&log);
@@ -71,6 +67,17 @@ impl Partition {
             limits.min_one_batch,
         )?;
         Ok(PartitionRead::of(&log, data, found, params.isolation, limits))
+    }
+
+    fn preferred_read_replica(
+        &self,
+        state: &PartitionState,
+        params: &FetchParams,
+        request: &FetchPartition,
+    ) -> Option<i32> {
+        let may_redirect = self.context.config.has_follower_reads && !params.is_from_follower();
+        let rack = params.rack.as_deref().filter(|_| may_redirect)?;
+        state.preferred_read_replica(rack, request.fetch_offset, &self.context.metadata.load().cluster)
     }
 
     fn fetch_for_follower(
@@ -163,6 +170,11 @@ impl Partition {
         }
         let has_moved = follower.log_end.message_offset != position.message_offset;
         let starts_later = follower.log_start_offset < request.log_start_offset;
+        // A session that has parked the partition must state its position again, because this fetch may be a
+        // late one. And a follower's offsets decide whether consumers are sent to it.
+        let changes_answers = follower.is_parked()
+            || self.context.config.has_follower_reads
+                && (has_moved || follower.log_start_offset != request.log_start_offset);
         follower.broker_epoch = params.replica_epoch;
         follower.log_start_offset = request.log_start_offset;
         follower.record_fetch(position, leader_end_offset, self.context.now_ms());
@@ -176,6 +188,9 @@ impl Partition {
         }
         drop(state);
 
+        if changes_answers {
+            self.waiters.on_minor_change();
+        }
         if confirms {
             self.confirmation_changed.notify_waiters();
         }
@@ -223,16 +238,49 @@ impl Partition {
         }
     }
 
-    /// True if an in-sync follower that sends this fetch has all records, and has nothing to confirm.
-    pub(crate) fn is_idle_for(&self, replica_id: i32, request: &FetchPartition) -> bool {
-        let has_confirmed = {
-            let state = self.state();
-            let follower = state.follower(replica_id);
-            follower.is_some_and(|follower| follower.confirmed_round == state.confirmation_round())
+    /// False if a read would find no records, no error and the offsets of `told`. This touches no file.
+    pub(crate) fn has_news(
+        &self,
+        params: &FetchParams,
+        request: &FetchPartition,
+        told: &FetchPartitionData,
+    ) -> bool {
+        let needs_leader = params.is_from_follower() || !params.allow_follower;
+        let is_served_here = self
+            .checked_state(request.current_leader_epoch, needs_leader)
+            .is_ok_and(|state| self.preferred_read_replica(&state, params, request).is_none());
+        let log = self.log.load();
+        let visible_end = match params.isolation {
+            FetchIsolation::LogEnd => log.log_end_offset(),
+            FetchIsolation::HighWatermark => log.high_watermark(),
+            FetchIsolation::TxnCommitted => log.last_stable_offset(),
         };
-        has_confirmed
-            && matches!(self.check_is_follower(replica_id, request), Ok(true))
-            && request.fetch_offset == self.log.load().log_end_offset()
+        !is_served_here
+            || self.stopped.get().is_some()
+            || (told.high_watermark, told.log_start_offset) != (log.high_watermark(), log.log_start_offset())
+            || !(visible_end..=log.log_end_offset()).contains(&request.fetch_offset)
+            || !matches!(self.diverging_epoch(&log, request), Ok(None))
+    }
+
+    /// Lets the requests of `session` stand for reads of this fetch. Returns `None` unless such a read would
+    /// only note the time: the follower is in sync, has nothing to confirm, and is known to be where it says.
+    pub(crate) fn begin_idle_fetches(
+        &self,
+        params: &FetchParams,
+        request: &FetchPartition,
+        session: &Arc<LastRequestTime>,
+    ) -> Option<IdleFetchesGuard> {
+        let mut state = self.checked_state(request.current_leader_epoch, true).ok()?;
+        let (is_in_sync, round) = (
+            state.isr().contains(&params.replica_id),
+            state.confirmation_round(),
+        );
+        let follower = state.follower_mut(params.replica_id)?;
+        let is_known = follower.broker_epoch == params.replica_epoch
+            && follower.log_start_offset == request.log_start_offset
+            && follower.log_end.message_offset == request.fetch_offset;
+        (is_in_sync && is_known && follower.confirmed_round == round)
+            .then(|| follower.begin_idle_fetches(session))?
     }
 
     /// Counts the bytes of a response for the metrics and the throttle.

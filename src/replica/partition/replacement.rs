@@ -163,7 +163,7 @@ impl Partition {
         self.context
             .logs
             .swap_in_replacement(&old, &replacement.log, keeps_old)?;
-        self.log.store(replacement.log.clone());
+        self.swap_log(replacement.log.clone());
         following.replacement = None;
         *self.mirror.lock() = None;
         self.handover.lock().on_repaired();

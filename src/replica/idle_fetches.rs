@@ -1,0 +1,71 @@
+//! Lets the requests of a follower's session count as fetches of the partitions that they do not read. Pure.
+//!
+//! Each request of a session asks for all its partitions, at the offsets that were last named. While the
+//! follower has every record of a partition, reading it would only note the time. So the session notes the
+//! time once, and the leader of such a partition looks it up when it needs it.
+//!
+//! The session ends this for a partition *before* it notes the time of a request that names or forgets the
+//! partition, that follows an event of it, or that comes from another broker or broker epoch.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+const NOT_ENDED: i64 = i64::MAX;
+
+/// When the newest request of a session arrived, on the monotonic clock.
+#[derive(Debug)]
+pub(crate) struct LastRequestTime(AtomicI64);
+
+impl Default for LastRequestTime {
+    fn default() -> Self {
+        Self(AtomicI64::new(i64::MIN))
+    }
+}
+
+impl LastRequestTime {
+    pub fn advance(&self, now_ms: i64) {
+        self.0.fetch_max(now_ms, Ordering::AcqRel);
+    }
+
+    fn ms(&self) -> i64 {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+/// The requests that a session has got while one of its partitions was parked.
+#[derive(Debug)]
+pub(crate) struct IdleFetches {
+    session: Arc<LastRequestTime>,
+    ended_ms: AtomicI64,
+}
+
+impl IdleFetches {
+    /// The session's requests count until the guard is dropped.
+    pub fn begin(session: &Arc<LastRequestTime>) -> (Arc<Self>, IdleFetchesGuard) {
+        let fetches = Arc::new(Self {
+            session: session.clone(),
+            ended_ms: AtomicI64::new(NOT_ENDED),
+        });
+        (fetches.clone(), IdleFetchesGuard(fetches))
+    }
+
+    /// The time of the last request that counts.
+    pub fn last_ms(&self) -> i64 {
+        // Whoever sees the time of a later request must also see the end, so the time is loaded first.
+        let session_ms = self.session.ms();
+        session_ms.min(self.ended_ms.load(Ordering::Acquire))
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.ended_ms.load(Ordering::Acquire) != NOT_ENDED
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct IdleFetchesGuard(Arc<IdleFetches>);
+
+impl Drop for IdleFetchesGuard {
+    fn drop(&mut self) {
+        self.0.ended_ms.store(self.0.session.ms(), Ordering::Release);
+    }
+}

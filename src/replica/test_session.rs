@@ -1,0 +1,89 @@
+//! For tests: a client with a fetch session, which takes the steps of the Fetch handler on a replica manager.
+
+use std::net::Ipv4Addr;
+
+use crate::replica::fetch_session::{
+    FetchContext, FetchMetadata, INITIAL_EPOCH, INVALID_SESSION_ID, SessionError, SessionPartition,
+    SessionResponse, next_epoch,
+};
+use crate::replica::{FetchParams, FetchPartition, ReplicaManager, SessionRequest, TopicIdPartition};
+use crate::security::Principal;
+
+#[derive(Clone)]
+pub struct TestSession {
+    pub params: FetchParams,
+    pub principal: Principal,
+    pub metadata: FetchMetadata,
+    /// What the next request names.
+    pub requested: Vec<(SessionPartition, FetchPartition)>,
+    pub forgotten: Vec<SessionPartition>,
+    /// A quota withholds the next response.
+    pub is_throttled: bool,
+}
+
+impl TestSession {
+    pub fn new(params: FetchParams) -> Self {
+        Self {
+            params,
+            principal: Principal::anonymous(),
+            metadata: FetchMetadata {
+                session_id: INVALID_SESSION_ID,
+                epoch: INITIAL_EPOCH,
+            },
+            requested: Vec::new(),
+            forgotten: Vec::new(),
+            is_throttled: false,
+        }
+    }
+
+    pub fn request(&mut self, (id, request): (TopicIdPartition, FetchPartition)) {
+        let partition = SessionPartition::of(id);
+        self.requested.retain(|(other, _)| *other != partition);
+        self.forgotten.retain(|other| *other != partition);
+        self.requested.push((partition, request));
+    }
+
+    pub fn forget(&mut self, id: TopicIdPartition) {
+        let partition = SessionPartition::of(id);
+        self.requested.retain(|(other, _)| *other != partition);
+        self.forgotten.push(partition);
+    }
+
+    pub async fn fetch(&mut self, manager: &ReplicaManager) -> Result<Vec<SessionResponse>, SessionError> {
+        let request = SessionRequest {
+            metadata: self.metadata,
+            uses_topic_ids: false,
+            requested: std::mem::take(&mut self.requested),
+            forgotten: std::mem::take(&mut self.forgotten),
+            principal: self.principal.clone(),
+            address: Ipv4Addr::LOCALHOST.into(),
+            now_ms: 0,
+        };
+        self.metadata.epoch = next_epoch(self.metadata.epoch);
+        let (context, session) = manager.begin_fetch(request, &self.params, &manager.metadata.image());
+        let known = resolve(context)?;
+        let mut answers = manager.answer_fetch(&self.params, known, session.as_ref()).await;
+        let Some(session) = session else {
+            let sessions = manager.fetch_sessions();
+            self.metadata.session_id = sessions.maybe_create(&self.params, false, &answers, 0);
+            return Ok(answers);
+        };
+        if std::mem::take(&mut self.is_throttled) {
+            answers.clear();
+        }
+        session.finish(manager, &mut answers)?;
+        Ok(answers)
+    }
+}
+
+pub fn resolve(context: FetchContext) -> Result<Vec<(TopicIdPartition, FetchPartition)>, SessionError> {
+    match context {
+        FetchContext::Error(error) => Err(error),
+        FetchContext::Sessionless(partitions)
+        | FetchContext::Full(partitions)
+        | FetchContext::Incremental { partitions, .. } => Ok(partitions
+            .into_iter()
+            .map(|(partition, request)| (partition.resolved().unwrap(), request))
+            .collect()),
+    }
+}
