@@ -12,6 +12,7 @@ use crate::log::{LogManager, TopicPartition};
 use crate::metadata::log_report_board::LogReportBoard;
 use crate::metadata::{ConfigResource, MetadataCache};
 use crate::replica::alter_partition::AlterPartitionQueue;
+use crate::replica::check_list::CheckList;
 use crate::replica::fetcher::{FetcherConfig, FetcherPool};
 use crate::replica::metrics::ReplicaCounters;
 use crate::replica::replica_state::IsrProposal;
@@ -91,6 +92,7 @@ pub(crate) struct ReplicationContext {
     pub proposal_submitted: Notify,
     /// Makes the periodic check of the partitions run early.
     pub check_requested: Notify,
+    pub check_list: CheckList,
     pub leader_throttle: Mutex<ReplicationThrottle>,
     pub follower_throttle: Mutex<ReplicationThrottle>,
     pub log_reports: Arc<LogReportBoard>,
@@ -123,6 +125,7 @@ impl ReplicationContext {
             proposals: Mutex::default(),
             proposal_submitted: Notify::new(),
             check_requested: Notify::new(),
+            check_list: CheckList::default(),
             leader_throttle: throttle(),
             follower_throttle: throttle(),
             log_reports: Arc::default(),

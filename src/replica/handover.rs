@@ -197,6 +197,11 @@ impl Handover {
         action
     }
 
+    /// True if nothing is under way that a later check has to go on with.
+    pub fn is_at_rest(&self) -> bool {
+        self.phase == HandoverPhase::Serving && !self.has_refused_append && self.write.is_none()
+    }
+
     pub fn may_fetch(&self, now_ms: i64) -> bool {
         match self.phase {
             HandoverPhase::DiskFull { since_ms } => now_ms >= since_ms + FETCH_PAUSE_MS,

@@ -10,12 +10,14 @@
 //! | requests that wait | `delayed_produce`, `delayed_fetch`, `delayed_delete_records`, `purgatory` |
 //! | fetch sessions | `fetch_session`, `fetch_session_cache`, `idle_partitions`, `idle_fetches` |
 //! | replication | `replication` runs `fetcher/`, `alter_partition` and `handover`; `throttle` limits it |
+//! | which partitions `replication` checks each second | `check_list` |
 //! | partitions without a leader | `log_reports`; `foreign_logs` and `log_inquiry` for Apache Kafka's |
 //! | log directories | `disk_gate`, `alter_log_dirs`, `directory_assignments` |
 //! | producer ids from the controller | `producer_ids` |
 
 pub mod alter_log_dirs;
 mod alter_partition;
+mod check_list;
 mod context;
 pub mod delayed_delete_records;
 pub mod delayed_fetch;

@@ -388,6 +388,15 @@ impl PartitionState {
         }
     }
 
+    /// True if a member of the ISR will lag once enough time has passed, unless it fetches.
+    pub(crate) fn has_follower_to_watch(&self, log_end_offset: i64) -> bool {
+        self.followers.iter().any(|follower| {
+            self.isr.contains(&follower.replica_id)
+                && (follower.log_end.message_offset != log_end_offset
+                    || follower.confirmed_round < self.confirmation_round)
+        })
+    }
+
     /// Proposes to remove the followers that have not caught up within `replica.lag.time.max.ms`.
     pub fn propose_shrink(&mut self, log_end_offset: i64, now_ms: i64) -> Option<IsrProposal> {
         let stays = |id: &i32| {

@@ -1,4 +1,4 @@
-//! The background work of replication: the fetchers, AlterPartition, and a periodic check of all partitions.
+//! The background work of replication: the fetchers, AlterPartition, and a periodic check of the partitions.
 //!
 //! The tasks only wait and send. Each step is a plain function, so a test can call it without them.
 
@@ -154,28 +154,43 @@ impl ReplicaManager {
     }
 
     /// Looks for lagging followers, and for replicas that should withdraw or return. It touches no file.
-    pub(crate) fn check_partitions(&self) {
-        let (partitions, can_withdraw) = (self.online_partitions(), self.can_withdraw());
+    /// Returns the number of partitions that it has looked at.
+    pub(crate) fn check_partitions(&self) -> usize {
+        let name_of = |partition: &Arc<Partition>| partition.topic_partition().clone();
+        let all_names = || self.online_partitions().iter().map(name_of).collect();
+        let names = self.context.check_list.take(all_names);
+        let online = |name: &TopicPartition| self.hosted_partition(name)?.online();
+        let mut partitions = Vec::from_iter(names.iter().filter_map(online));
         // Writes that hang use up the threads of their directory, so its other logs cannot even begin one.
         let stalled = partitions
             .iter()
             .filter(|partition| partition.has_stalled_write());
         let stalled_dirs = BTreeSet::from_iter(stalled.map(|partition| partition.log().parent_dir()));
-        for partition in partitions
-            .iter()
-            .filter(|partition| !partition.is_only_replica() && !partition.is_deleted())
+        if !stalled_dirs.is_empty() {
+            let mut others = self.online_partitions();
+            others.retain(|partition| names.binary_search(partition.topic_partition()).is_err());
+            partitions.append(&mut others);
+        }
+        let can_withdraw = self.can_withdraw();
+        for partition in &partitions {
+            if !partition.is_only_replica() && !partition.is_deleted() {
+                let is_stalled = stalled_dirs.contains(&partition.log().parent_dir());
+                self.check_partition(partition, is_stalled, can_withdraw);
+            }
+            partition.list_unless_at_rest();
+        }
+        partitions.len()
+    }
+
+    fn check_partition(&self, partition: &Partition, is_stalled: bool, can_withdraw: bool) {
+        let followers = partition.silent_followers();
+        if !can_withdraw || followers == SilentFollowers::AreToBlame {
+            partition.shrink_isr_if_followers_lag();
+        }
+        if can_withdraw
+            && let Some(action) = partition.check_handover(is_stalled, followers == SilentFollowers::AreAlive)
         {
-            let followers = partition.silent_followers();
-            if !can_withdraw || followers == SilentFollowers::AreToBlame {
-                partition.shrink_isr_if_followers_lag();
-            }
-            let is_stalled = stalled_dirs.contains(&partition.log().parent_dir());
-            if can_withdraw
-                && let Some(action) =
-                    partition.check_handover(is_stalled, followers == SilentFollowers::AreAlive)
-            {
-                self.hand_over(partition, action);
-            }
+            self.hand_over(partition, action);
         }
     }
 

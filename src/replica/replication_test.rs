@@ -203,3 +203,55 @@ fn replica_that_is_assigned_again_before_its_log_is_deleted_follows_again() {
     brokers.catch_up(3);
     assert_eq!(brokers.log(3).log_end_offset(), 1);
 }
+
+/// Broker 1 leads 200 more topics, whose follower 2 has fetched once. Checks have run until all is at rest.
+fn with_many_idle_partitions() -> Brokers {
+    let brokers = Brokers::that_can_withdraw(&[1], "1");
+    let topics = (1..=200).flat_map(|number| topic(&format!("idle{number}"), id(number), &[1, 2], &[1, 2]));
+    let (node, fetch) = (brokers.node(1), |number| fetch_from(&format!("idle{number}"), 0));
+    node.publish(&Vec::from_iter(topics));
+    at_once(
+        node.manager
+            .fetch_messages(&follower(2, 0), &Vec::from_iter((1..=200).map(fetch))),
+    );
+    assert_eq!(node.manager.check_partitions(), 201);
+    brokers
+}
+
+#[tokio::test]
+async fn check_looks_at_idle_partitions_in_turns_and_at_a_lagging_follower_every_time() {
+    let brokers = with_many_idle_partitions();
+    let node = brokers.node(1);
+    assert_eq!([(); 4].map(|()| node.manager.check_partitions()), [64, 64, 9, 64]);
+    // Its turn is the last of the round.
+    node.fill("idle1", b"unreplicated");
+    assert_eq!(node.manager.check_partitions(), 65);
+    brokers.clock.advance(31_000);
+    assert_eq!(node.manager.check_partitions(), 65);
+    assert!(has_proposal(&brokers));
+}
+
+#[tokio::test]
+async fn write_that_hangs_is_found_out_of_turn_and_all_partitions_of_its_directory_withdraw() {
+    let brokers = with_many_idle_partitions();
+    let node = brokers.node(1);
+    node.stalls.stall("/data".as_ref(), StallingCall::Write);
+    let counts = std::thread::scope(|scope| {
+        scope.spawn(|| node.fill("idle1", b"stalled"));
+        wait_for(|| node.stalls.hanging() > 0);
+        let counts = [0, 10_000].map(|ms| {
+            brokers.clock.advance(ms);
+            node.manager.check_partitions()
+        });
+        node.stalls.release();
+        counts
+    });
+    assert_eq!(counts, [65, 201]);
+    let is_leaving = |number| {
+        node.manager
+            .directories
+            .pending_directory(id(number), 0)
+            .is_some()
+    };
+    assert!((1..=200).all(is_leaving));
+}

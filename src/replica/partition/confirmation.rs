@@ -21,6 +21,7 @@ impl Partition {
             (state.leader_epoch(), state.begin_confirmation())
         };
         self.waiters.wake_followers();
+        self.list_for_check();
         let confirmed = async {
             loop {
                 let changed = self.confirmation_changed.notified();

@@ -6,6 +6,31 @@ use super::Partition;
 use crate::replica::handover::{HandoverAction, ReplicaHealth, SilentFollowers};
 
 impl Partition {
+    /// Makes the next periodic check look at this partition. This has to follow the change that it is for.
+    pub(super) fn list_for_check(&self) {
+        if !self.is_listed_for_check.swap(true, Ordering::AcqRel) {
+            self.context.check_list.add(self.topic_partition().clone());
+        }
+    }
+
+    /// Ends a periodic check. The partition stays listed unless further checks would do nothing.
+    pub(crate) fn list_unless_at_rest(&self) {
+        // The mark goes first, so that a change is either seen here or lists the partition again.
+        self.is_listed_for_check.swap(false, Ordering::AcqRel);
+        let log = self.log.load();
+        let is_watched = {
+            let state = self.state();
+            state.has_follower_to_watch(log.log_end_offset()) || state.is_withdrawn(self.context.node_id)
+        };
+        if is_watched
+            || log.write_in_progress().is_some()
+            || log.first_damaged_offset().is_some()
+            || !self.handover.lock().is_at_rest()
+        {
+            self.list_for_check();
+        }
+    }
+
     /// Called periodically, because it compares the log with the one that the last call saw.
     pub(crate) fn has_stalled_write(&self) -> bool {
         let (context, write) = (&self.context, self.log.load().write_in_progress());

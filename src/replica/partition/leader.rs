@@ -42,6 +42,8 @@ impl Partition {
         now_ms: i64,
         check: &TransactionCheck,
     ) -> Result<LogAppendInfo, ReplicaError> {
+        // The check must find a write that hangs, and afterwards the followers that lack it.
+        self.list_for_check();
         let _role = self.role.read();
         let (log, origin) = (self.log.load(), batch.origin);
         let sequenced = BatchHeader::parse(&batch.records)
@@ -69,6 +71,7 @@ impl Partition {
                     remember_refusal();
                 }
             })?;
+        self.list_for_check();
         self.update_mirror()?;
         info.last_leader_epoch = leader_epoch;
         for traffic in [&*self.topic_traffic, &self.context.counters.all_topics] {
@@ -226,6 +229,7 @@ impl Partition {
         drop(state);
         self.confirmation_changed.notify_waiters();
         self.waiters.on_minor_change();
+        self.list_for_check();
         if !was_leader || before == after {
             return;
         }

@@ -101,6 +101,7 @@ pub struct Partition {
     stopped: OnceLock<StopReason>,
     /// The work of stopping is done. Only a holder of `role` uses this.
     has_resigned: AtomicBool,
+    is_listed_for_check: AtomicBool,
     is_throttled_as_leader: AtomicBool,
     is_throttled_as_follower: AtomicBool,
     topic_traffic: Arc<ClientTraffic>,
@@ -130,6 +131,7 @@ impl Partition {
             confirmation_changed: Notify::new(),
             stopped: OnceLock::new(),
             has_resigned: AtomicBool::default(),
+            is_listed_for_check: AtomicBool::default(),
             is_throttled_as_leader: AtomicBool::default(),
             is_throttled_as_follower: AtomicBool::default(),
             waiters,
@@ -206,6 +208,8 @@ impl Partition {
         &self,
         registration: &Arc<PartitionRegistration>,
     ) -> Result<(), LogError> {
+        // A new leader writes its epoch, and the check must find that write if it hangs.
+        self.list_for_check();
         let _role = self.role.write();
         if self.stopped.get().is_some() || self.state().is_newer_than(registration) {
             return Ok(());
@@ -229,6 +233,7 @@ impl Partition {
         }
         self.context
             .update_log_report(self.id.key(), &self.log(), registration);
+        self.list_for_check();
         if is_new_epoch {
             self.waiters.on_state_change();
             tracing::debug!(
@@ -375,6 +380,7 @@ impl Partition {
     fn on_append_failure(&self, error: &LogError) {
         if error.is_no_space() {
             self.handover.lock().on_append_without_space();
+            self.list_for_check();
             self.context.check_requested.notify_one();
         }
     }

@@ -131,6 +131,7 @@ impl Partition {
         {
             tracing::debug!(partition = %self.topic_partition(), %error, "could not check the fetched records");
         }
+        self.list_for_check();
     }
 
     /// Returns whether the follower is in the ISR.
@@ -188,6 +189,9 @@ impl Partition {
         }
         drop(state);
 
+        if has_moved {
+            self.list_for_check();
+        }
         if changes_answers {
             self.waiters.on_minor_change();
         }

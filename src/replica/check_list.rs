@@ -1,0 +1,53 @@
+//! Chooses the partitions that the periodic check looks at, so that idle ones cost next to nothing.
+//!
+//! A partition lists itself when something happens that the check could act on: a write, a new role or ISR, a
+//! follower that moves, a confirmation. It stays listed until it is at rest. All others take turns, because
+//! the scrub finds damage and retention can hang without telling the partition.
+
+use parking_lot::Mutex;
+
+use crate::log::TopicPartition;
+
+/// Every partition gets its turn within this many checks.
+const CHECKS_PER_ROUND: usize = 30;
+/// A broker with no more partitions than this checks all of them every time.
+const TURNS_PER_CHECK_MIN: usize = 64;
+
+#[derive(Default)]
+struct Round {
+    waiting: Vec<TopicPartition>,
+    turns_per_check: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct CheckList {
+    /// A partition remembers that it is here, and does not add itself again.
+    listed: Mutex<Vec<TopicPartition>>,
+    round: Mutex<Round>,
+}
+
+impl CheckList {
+    pub fn add(&self, name: TopicPartition) {
+        self.listed.lock().push(name);
+    }
+
+    /// Returns the listed partitions and those whose turn it is, each once. `all` is called once in a round.
+    pub fn take(&self, all: impl FnOnce() -> Vec<TopicPartition>) -> Vec<TopicPartition> {
+        let mut names = std::mem::take(&mut *self.listed.lock());
+        let mut round = self.round.lock();
+        if round.waiting.is_empty() {
+            round.waiting = all();
+            round.waiting.sort();
+            round.turns_per_check = round
+                .waiting
+                .len()
+                .div_ceil(CHECKS_PER_ROUND)
+                .max(TURNS_PER_CHECK_MIN);
+        }
+        let rest = round.waiting.len().saturating_sub(round.turns_per_check);
+        names.extend(round.waiting.drain(rest..));
+        names.sort();
+        names.dedup();
+        names
+    }
+}
