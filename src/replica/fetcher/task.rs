@@ -11,13 +11,16 @@ use crate::log::UnifiedLog;
 use crate::metadata::MetadataVersion;
 use crate::protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
 use crate::protocol::{ApiKey, Request};
-use crate::replica::{ClusterLinks, ReplicaError, ReplicaManager};
+use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
 
 /// A fetch that lacks a new partition gets this long before it is abandoned. A busy leader answers within
 /// this time, and then the connection and the session survive.
 const ABANDON_GRACE: Duration = Duration::from_millis(5);
 /// The pause after a failed attempt to get the connection for which a fetch is abandoned.
 const SECOND_CONNECTION_BACKOFF: Duration = Duration::from_secs(1);
+/// How many partitions of a response are synced at once. The other threads of their directory's pool remain
+/// for producers and readers.
+const SYNCS_AT_ONCE_MAX: usize = 8;
 
 /// Starts a task for every fetcher that the pool creates. A panic in one of them is passed on.
 pub(in crate::replica) async fn run_fetchers(manager: &Arc<ReplicaManager>, links: &Arc<ClusterLinks>) {
@@ -62,14 +65,7 @@ impl FetcherTask {
                 .lock()
                 .next_action(now_ms, broker_epoch, is_exceeded);
             match action {
-                FetcherAction::UpdateLogs(updates) => {
-                    let truncations = updates.iter().filter_map(|update| self.truncation_of(update));
-                    let _expected = self.manager.log_manager().expect_truncations(truncations);
-                    for update in updates {
-                        self.update_log(update).await;
-                        tokio::task::coop::consume_budget().await;
-                    }
-                }
+                FetcherAction::UpdateLogs(updates) => update_logs(&self.manager, &self.handle, updates).await,
                 FetcherAction::Fetch(request) => self.fetch(*request).await,
                 FetcherAction::ListOffsets(request) => self.list_offsets(request).await,
                 FetcherAction::Wait {
@@ -88,54 +84,6 @@ impl FetcherTask {
 
     fn now_ms(&self) -> i64 {
         self.manager.context.now_ms()
-    }
-
-    /// The log that the update will probably truncate, and the offset.
-    fn truncation_of(&self, update: &LogUpdate) -> Option<(Arc<UnifiedLog>, i64)> {
-        let LogChange::Diverged(diverging) = update.change else {
-            return None;
-        };
-        let log = self
-            .manager
-            .get_partition(&update.partition.topic_partition)
-            .ok()?
-            .log();
-        let offset = diverging.truncation_offset(log.end_offset_for_epoch(diverging.epoch));
-        Some((log, offset))
-    }
-
-    async fn update_log(&self, update: LogUpdate) {
-        let apply = async {
-            let partition = self
-                .manager
-                .partition_of_topic(&update.partition, ReplicaError::UnknownTopicId)?;
-            let log = partition.log();
-            let syncs = match update.change {
-                LogChange::Start => false,
-                LogChange::Append { .. } => {
-                    log.config().flush_messages < i64::MAX || partition.may_swap_logs()
-                }
-                LogChange::Diverged(_) | LogChange::OutOfRange { .. } => true,
-            };
-            let update = update.clone();
-            let work = move || partition.apply_update(&update);
-            self.manager
-                .gate
-                .run(&log.parent_dir(), syncs, work)
-                .await
-                .unwrap_or(Ok(None))
-        };
-        let result = apply.await;
-        let position = result.as_ref().ok().copied().flatten();
-        let keeps_failing = self
-            .handle
-            .fetcher
-            .lock()
-            .on_log_updated(self.now_ms(), &update, position);
-        if keeps_failing && let Err(error) = result {
-            let partition = &update.partition.topic_partition;
-            tracing::warn!(%partition, %error, "this replica cannot follow its leader and keeps trying");
-        }
     }
 
     async fn fetch(&mut self, request: FetchRequest) {
@@ -230,6 +178,87 @@ impl FetcherTask {
     }
 }
 
+/// Returns when all updates are applied. Those that wait for the disk run side by side, since each concerns
+/// another partition.
+async fn update_logs(manager: &Arc<ReplicaManager>, handle: &Arc<FetcherHandle>, updates: Vec<LogUpdate>) {
+    let truncations = updates.iter().filter_map(|update| truncation_of(manager, update));
+    let _expected = manager.log_manager().expect_truncations(truncations);
+    let (mut syncing, is_alone) = (JoinSet::new(), updates.len() == 1);
+    for update in updates {
+        let partition = manager.partition_of_topic(&update.partition, ReplicaError::UnknownTopicId);
+        let syncs = partition
+            .as_ref()
+            .is_ok_and(|partition| may_sync(partition, &update.change));
+        if is_alone || !syncs {
+            update_log(manager, handle, partition, update, syncs).await;
+        } else {
+            wait_until_at_most(SYNCS_AT_ONCE_MAX - 1, &mut syncing).await;
+            let (manager, handle) = (manager.clone(), handle.clone());
+            syncing.spawn(async move { update_log(&manager, &handle, partition, update, syncs).await });
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    wait_until_at_most(0, &mut syncing).await;
+}
+
+/// The log that the update will probably truncate, and the offset.
+fn truncation_of(manager: &ReplicaManager, update: &LogUpdate) -> Option<(Arc<UnifiedLog>, i64)> {
+    let LogChange::Diverged(diverging) = update.change else {
+        return None;
+    };
+    let log = manager
+        .get_partition(&update.partition.topic_partition)
+        .ok()?
+        .log();
+    let offset = diverging.truncation_offset(log.end_offset_for_epoch(diverging.epoch));
+    Some((log, offset))
+}
+
+/// A panic in one of the tasks is passed on.
+async fn wait_until_at_most(count: usize, tasks: &mut JoinSet<()>) {
+    while tasks.len() > count {
+        if let Some(Err(error)) = tasks.join_next().await
+            && let Ok(panic) = error.try_into_panic()
+        {
+            std::panic::resume_unwind(panic);
+        }
+    }
+}
+
+fn may_sync(partition: &Partition, change: &LogChange) -> bool {
+    match change {
+        LogChange::Start => false,
+        LogChange::Append { records, .. } => {
+            !records.is_empty() && partition.log().config().flush_messages < i64::MAX
+                || partition.may_swap_logs()
+        }
+        LogChange::Diverged(_) | LogChange::OutOfRange { .. } => true,
+    }
+}
+
+async fn update_log(
+    manager: &ReplicaManager,
+    handle: &FetcherHandle,
+    partition: Result<Arc<Partition>, ReplicaError>,
+    update: LogUpdate,
+    syncs: bool,
+) {
+    let result = match partition {
+        Ok(partition) => {
+            let (log_dir, update) = (partition.log().parent_dir(), update.clone());
+            let work = move || partition.apply_update(&update);
+            manager.gate.run(&log_dir, syncs, work).await.unwrap_or(Ok(None))
+        }
+        Err(error) => Err(error),
+    };
+    let (position, now_ms) = (result.as_ref().ok().copied().flatten(), manager.context.now_ms());
+    let keeps_failing = handle.fetcher.lock().on_log_updated(now_ms, &update, position);
+    if keeps_failing && let Err(error) = result {
+        let partition = &update.partition.topic_partition;
+        tracing::warn!(%partition, %error, "this replica cannot follow its leader and keeps trying");
+    }
+}
+
 fn new_peer(manager: &ReplicaManager, links: &ClusterLinks, handle: &FetcherHandle) -> Option<Peer> {
     let image = manager.metadata.load();
     let endpoint = image
@@ -290,3 +319,7 @@ fn for_version(mut request: FetchRequest, version: i16) -> FetchRequest {
     }
     request
 }
+
+#[cfg(test)]
+#[path = "task_test.rs"]
+mod task_test;
