@@ -84,6 +84,8 @@ struct Selection {
     stays: Vec<u64>,
     records: usize,
     retained: usize,
+    /// The offset of the first record, whether or not it stays.
+    batch_offset: Option<i64>,
     first_offset: Option<i64>,
     has_tombstone: bool,
 }
@@ -91,6 +93,7 @@ struct Selection {
 impl Selection {
     fn push(&mut self, offset: i64, stays: bool, has_value: bool) {
         self.stays.resize(self.records / 64 + 1, 0);
+        self.batch_offset.get_or_insert(offset);
         if stays {
             self.stays[self.records / 64] |= 1 << (self.records % 64);
             self.retained += 1;
@@ -207,57 +210,64 @@ impl BatchFilter<'_> {
             selection.push(offset, stays, has_value);
         }
         let size_max = 2 * batch.len() + GROWTH_MAX;
-        // A later cleaning does not know which records an earlier one failed to remove. It finds such a batch
-        // by trying again.
         let may_be_oversized = reader.inflated_size() > size_max;
         drop(reader);
         stats.messages_read += selection.records as u64;
-        stats.messages_retained += selection.retained as u64;
-        let Some(first_offset) = selection.first_offset else {
+        let (Some(first_offset), Some(batch_offset)) = (selection.first_offset, selection.batch_offset)
+        else {
             return Ok(Retained::Nothing);
         };
         let is_legacy = header.magic < 2;
+        let options_from = |first| options_of(header, if is_legacy { first } else { header.base_offset });
+        // A later cleaning does not know which records an earlier one has failed to remove. So the verdict
+        // must not depend on the selection, or that cleaning would let the tombstones of these records go.
+        if may_be_oversized {
+            let whole = BatchWriter::new(options_from(batch_offset), size_max);
+            if !matches!(rebuild(header, batch, whole, |_| true), Ok(Written::Batch(_))) {
+                stats.oversized_batches += 1;
+                stats.messages_retained += selection.records as u64;
+                return Ok(Retained::Unchanged);
+            }
+        }
+        stats.messages_retained += selection.retained as u64;
         let needs_horizon = !is_legacy
             && (selection.has_tombstone || marker_of_empty_transaction)
             && header.delete_horizon_ms().is_none();
-        let is_unchanged = selection.retained == selection.records && !needs_horizon;
-        if is_unchanged && !may_be_oversized {
+        if selection.retained == selection.records && !needs_horizon {
             return Ok(Retained::Unchanged);
         }
-        let mut options = options_of(
-            header,
-            if is_legacy {
-                first_offset
-            } else {
-                header.base_offset
-            },
-        );
+        let mut options = options_from(first_offset);
         if needs_horizon {
             options.delete_horizon_ms = Some(self.now_ms.saturating_add(self.delete_retention_ms));
         }
-        let mut writer = BatchWriter::new(options, size_max);
-        let (mut reader, mut index) = (RecordReader::new(batch)?, 0);
-        while !writer.is_abandoned()
-            && let Some(record) = reader.next_record()?
-        {
-            if selection.contains(index) {
-                writer.copy(record.offset, record)?;
-            }
-            index += 1;
-        }
-        // The producer's last sequence is derived from the last offset, so that offset must not change.
-        writer.override_last_offset(header.last_offset());
-        match writer.finish() {
-            Ok(Written::TooLarge(_)) => {
-                stats.oversized_batches += 1;
-                stats.messages_retained += (selection.records - selection.retained) as u64;
-                Ok(Retained::Unchanged)
-            }
-            _ if is_unchanged => Ok(Retained::Unchanged),
-            Ok(Written::Batch(rebuilt)) => Ok(Retained::Rewritten(rebuilt)),
-            Err(error) => Err(error),
+        // A part of the records takes little more room than all of them, so this limit only ends a fault.
+        let writer = BatchWriter::new(options, 4 * size_max);
+        match rebuild(header, batch, writer, |index| selection.contains(index))? {
+            Written::Batch(rebuilt) => Ok(Retained::Rewritten(rebuilt)),
+            Written::TooLarge(_) => Err(RecordError::InflatedTooLarge { limit: 4 * size_max }),
         }
     }
+}
+
+/// Copies the records whose index `stays`.
+fn rebuild(
+    header: &BatchHeader,
+    batch: &Bytes,
+    mut writer: BatchWriter,
+    stays: impl Fn(usize) -> bool,
+) -> Result<Written, RecordError> {
+    let (mut reader, mut index) = (RecordReader::new(batch)?, 0);
+    while !writer.is_abandoned()
+        && let Some(record) = reader.next_record()?
+    {
+        if stays(index) {
+            writer.copy(record.offset, record)?;
+        }
+        index += 1;
+    }
+    // The producer's last sequence is derived from the last offset, so that offset must not change.
+    writer.override_last_offset(header.last_offset());
+    writer.finish()
 }
 
 /// The fields of the header that a rebuilt batch takes over.

@@ -301,8 +301,8 @@ fn batch_that_would_grow_too_much_stays_and_so_do_the_tombstones_after_it() {
     });
     builder.append(NOW, Some(b"deleted"), None, &[]);
     let expired_tombstone = builder.build().unwrap();
-    // The second cleaning no longer has the key in its map.
-    for map in [map(&[("deleted", 2)]), map(&[])] {
+    // Later cleanings no longer have the key in their map. The last would leave only the old value.
+    for map in [map(&[("deleted", 2)]), map(&[]), map(&[("large", 3)])] {
         let (none, mut stats) = (HashMap::new(), FilterStats::default());
         for batch in [&batch, &expired_tombstone] {
             let (header, transactions) = (BatchHeader::parse(batch).unwrap(), &mut Default::default());
