@@ -27,6 +27,7 @@ use crate::log::{TopicPartition, TransactionCheck};
 use crate::metadata::MetadataImage;
 use crate::protocol::ErrorCode;
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
+use crate::record::reader::DECODED_SIZE_MAX;
 use crate::record::{BatchBuilder, BatchOptions, Compression, RECORD_BATCH_OVERHEAD};
 
 /// Receives the result of a write: committed, or the reason why not.
@@ -376,6 +377,11 @@ impl<S: CoordinatorShard> ShardDriver<S> {
 
     fn build_batch(&self, records: &[EncodedRecord], options: BatchOptions) -> Result<Bytes, ErrorCode> {
         let (partition, now_ms) = (&self.topic_partition, self.clock.now_ms());
+        let is_unloadable = |record| size_of_record(record) > DECODED_SIZE_MAX;
+        if options.compression != Compression::None && records.iter().any(is_unloadable) {
+            tracing::error!(%partition, "a record is larger than the {DECODED_SIZE_MAX} bytes that can be loaded");
+            return Err(ErrorCode::RecordListTooLarge);
+        }
         let mut builder = BatchBuilder::new(options);
         for (key, value) in records {
             builder.append(now_ms, Some(key), value.as_deref(), &[]);

@@ -123,14 +123,14 @@ pub(crate) struct MemoryLog {
     /// So many reads panic.
     pub(crate) panics: AtomicI64,
     pub(crate) listeners: Mutex<Vec<Arc<dyn PartitionListener>>>,
-    max_bytes: usize,
+    max_bytes: std::sync::atomic::AtomicUsize,
 }
 
 impl MemoryLog {
     pub(crate) fn new(commits_at_once: bool) -> Arc<MemoryLog> {
         Arc::new(MemoryLog {
             commits_at_once,
-            max_bytes: 1000,
+            max_bytes: 1000.into(),
             ..Default::default()
         })
     }
@@ -231,7 +231,7 @@ impl PartitionLog for MemoryLog {
     }
 
     fn max_message_bytes(&self, _tp: &TopicPartition) -> usize {
-        self.max_bytes
+        self.max_bytes.load(Ordering::SeqCst)
     }
 
     fn add_listener(&self, _tp: &TopicPartition, listener: Arc<dyn PartitionListener>) -> bool {
@@ -453,6 +453,20 @@ fn operation_that_is_small_enough_once_compressed_is_written() {
     let too_large = Err(ErrorCode::RecordListTooLarge);
     assert_eq!(*answered.lock().unwrap(), [("b", too_large), ("a", Ok(()))]);
     assert_eq!(harness.log.sizes(), [20]);
+}
+
+#[test]
+fn record_that_compresses_well_but_could_not_be_loaded_is_refused() {
+    let mut harness = Harness::new(true);
+    harness.context.config.compression = Compression::Zstd;
+    harness.log.max_bytes.store(1 << 20, Ordering::SeqCst);
+    let answered = Answered::default();
+    harness.write(&answered, "a", set(&"0".repeat(DECODED_SIZE_MAX + 1), 1));
+    harness.settle().unwrap();
+    assert_eq!(
+        *answered.lock().unwrap(),
+        [("a", Err(ErrorCode::RecordListTooLarge))]
+    );
 }
 
 #[test]
