@@ -190,9 +190,20 @@ fn needs_cleaning(candidate: &LogToClean) -> bool {
 /// Records that the log is clean up to `offset`, unless it was deleted or truncated meanwhile. Both of those
 /// change the log before the checkpoint, so a check under the checkpoint's lock cannot miss them.
 pub(crate) fn checkpoint_cleaned(log: &UnifiedLog, offset: i64, truncations: u64) -> Result<(), LogError> {
-    log.log_dir().change_cleaned_to(log.topic_partition(), |_| {
+    let dir = log.log_dir();
+    dir.change_cleaned_to(log.topic_partition(), |_| {
         (!log.is_closed() && log.truncations() == truncations).then_some(offset)
-    })
+    })?;
+    // A cleaning can leave a gap between two segments. Only the file tells a start that no
+    // record is lost there.
+    match log
+        .segments()
+        .get(1)
+        .is_some_and(|second| second.base_offset() < offset)
+    {
+        true => dir.update_cleaner_checkpoint(|_| {}),
+        false => Ok(()),
+    }
 }
 
 /// The checkpointed offset if it lies within the log, and otherwise the log start offset.

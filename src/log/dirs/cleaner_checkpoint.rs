@@ -1,7 +1,8 @@
 //! `cleaner-offset-checkpoint`: the offset up to which each compacted log of a directory is clean.
 //!
-//! The file may lag behind the cleanings, which only makes a start after a crash repeat them. It must never
-//! say more than is true, because the cleaner would then drop tombstones whose values it has not seen.
+//! The file may lag behind a cleaning that leaves one segment, which a start after a crash only repeats. It
+//! must never say more than is true, because the cleaner would then drop tombstones whose values it has not
+//! seen.
 
 use super::{LogDir, is_worth_rewriting};
 use crate::log::checkpoint::{CLEANER_CHECKPOINT, PartitionOffsets};

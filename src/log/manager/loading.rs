@@ -178,6 +178,8 @@ impl LogManager {
                     .clock
                     .now_ms()
                     .saturating_add(config.file_delete_delay_ms);
+                // The process may have been killed before it synced the folder's new name.
+                dir.dir.mark_deletion();
                 dir.dir.deferred.delete_at(due_ms, Deletion::Folder(path));
                 return Ok(());
             }

@@ -215,6 +215,20 @@ fn round_of_cleanings_examines_all_logs_once_and_shares_rewrites_of_the_checkpoi
 }
 
 #[test]
+fn cleaning_that_can_leave_a_gap_between_segments_is_checkpointed_at_once() {
+    let (_disk, manager) = many_logs();
+    let (logs, cleaner) = (manager.all_logs(), &manager.cleaner.manager);
+    logs.iter().for_each(|log| cleaner.done(log, Some(2)).unwrap());
+    manager.dirs[0].dir.flush_cleaner_checkpoint().unwrap();
+    let log = &logs[7];
+    log.roll().unwrap();
+    append(log, 2);
+    log.roll().unwrap();
+    cleaner.done(log, Some(4)).unwrap();
+    assert_eq!(on_disk(&manager, CLEANER_CHECKPOINT)[log.topic_partition()], 4);
+}
+
+#[test]
 fn logs_are_found_by_topic_and_counted_by_directory() {
     let disk = Arc::new(SimDisk::new());
     let open = || {

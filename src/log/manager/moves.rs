@@ -234,11 +234,12 @@ impl LogManager {
         };
         self.set_current(topic_partition, Some(&future));
         self.take_future(topic_partition);
-        self.cleaner.manager.resume(topic_partition);
         // The move is done. A later failure concerns the old directory, or only makes the next start slower.
         if let Err(error) = self.finish_replacement(current.as_deref(), &future, cleaned_to) {
             tracing::warn!("{topic_partition}: moved, but the clean-up failed: {error}");
         }
+        // The old log may still be in the cleaner's queue, so it must be closed by now.
+        self.cleaner.manager.resume(topic_partition);
         Ok(future)
     }
 
