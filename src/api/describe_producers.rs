@@ -38,7 +38,7 @@ pub async fn handle(
         for partition in &topic.partition_indexes {
             let described = match &refusal {
                 Some(error) => refused(*partition, error),
-                None => describe(context, &topic.name, *partition),
+                None => describe(context, &topic.name, *partition).await,
             };
             if !seen.insert((&topic.name, *partition)) {
                 repeats.add(described.active_producers.len())?;
@@ -54,16 +54,18 @@ pub async fn handle(
 }
 
 /// A follower may answer, too.
-fn describe(context: &RequestContext, topic: &str, index: i32) -> PartitionResponse {
+async fn describe(context: &RequestContext, topic: &str, index: i32) -> PartitionResponse {
     let topic_partition = TopicPartition::new(topic, index);
     let mut response = PartitionResponse::default();
     response.partition_index = index;
     response.error_message = None;
-    match context.broker.replica_manager.get_partition(&topic_partition) {
-        Ok(partition) => {
-            let producers = partition.log().active_producers();
-            response.active_producers = producers.into_iter().map(producer_state).collect();
-        }
+    match context
+        .broker
+        .replica_manager
+        .active_producers(&topic_partition)
+        .await
+    {
+        Ok(producers) => response.active_producers = producers.into_iter().map(producer_state).collect(),
         Err(error) => response.error_code = replica_error(&error).code(),
     }
     response

@@ -9,7 +9,7 @@
 //! | all slots are taken by work that makes progress | inline, after an async wait for a slot |
 //! | the directory or the slots are stuck, or the work syncs | on the blocking pool |
 //! | a batch is large or inflates much | on the blocking pool, a few at a time |
-//! | a batch needs much memory | on the blocking pool, one at a time |
+//! | a batch needs much memory | on the blocking pool, one at a time in each directory |
 //!
 //! All directories together have one slot fewer than the runtime has workers, so one worker always remains
 //! for requests that need no disk. The gate knows only the data runtime: a stalled disk can still hold the
@@ -92,8 +92,9 @@ struct DirGate {
     path: PathBuf,
     occupancy: Occupancy,
     pooled: Arc<Semaphore>,
-    /// Each directory has its own, because a job keeps its turn while its disk stalls.
+    /// Each directory has its own turns, because a job keeps its turn while its disk stalls.
     long_turns: Arc<Semaphore>,
+    unlimited_turn: Arc<Semaphore>,
 }
 
 pub struct DiskGate {
@@ -103,7 +104,8 @@ pub struct DiskGate {
     slots_max: usize,
     /// Wakes the longest waiter when a slot becomes free. A newcomer can still take the slot first.
     slot_freed: Notify,
-    unlimited_turn: Arc<Semaphore>,
+    /// The one turn for long work in all directories that the gate does not guard.
+    unguarded_turn: Arc<Semaphore>,
 }
 
 impl fmt::Debug for DiskGate {
@@ -164,6 +166,7 @@ impl DiskGate {
             occupancy: Occupancy::default(),
             pooled: Arc::new(Semaphore::new(POOLED_A_DIR_MAX)),
             long_turns: Arc::new(Semaphore::new(long_max)),
+            unlimited_turn: Arc::new(Semaphore::new(1)),
         };
         Self {
             clock,
@@ -171,7 +174,7 @@ impl DiskGate {
             slots: Occupancy::default(),
             slots_max: workers.saturating_sub(1),
             slot_freed: Notify::new(),
-            unlimited_turn: Arc::new(Semaphore::new(1)),
+            unguarded_turn: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -264,11 +267,10 @@ impl DiskGate {
         work: impl Fn(Effort) -> Option<T> + Send + Sync + 'static,
     ) -> Option<T> {
         let work = Arc::new(work);
-        let long = self.dir(log_dir).map(|dir| (Effort::Long, &dir.long_turns));
-        for (effort, turns) in [long, Some((Effort::Unlimited, &self.unlimited_turn))]
-            .into_iter()
-            .flatten()
-        {
+        let dir = self.dir(log_dir);
+        let long = dir.map(|dir| (Effort::Long, &dir.long_turns));
+        let unlimited = dir.map_or(&self.unguarded_turn, |dir| &dir.unlimited_turn);
+        for (effort, turns) in [long, Some((Effort::Unlimited, unlimited))].into_iter().flatten() {
             let (turn, work) = (turns.clone().acquire_owned().await.ok()?, work.clone());
             let timed = move || {
                 let began = Instant::now();

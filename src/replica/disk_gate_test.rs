@@ -375,6 +375,19 @@ impl DiskGate {
     }
 }
 
+#[tokio::test]
+async fn job_that_needs_much_memory_does_not_wait_for_another_directory() {
+    let gate = gate(3).0;
+    let _stalled = gate
+        .dir(Path::new("/slow"))
+        .unwrap()
+        .unlimited_turn
+        .try_acquire()
+        .unwrap();
+    let work = |effort: Effort| (effort == Effort::Unlimited).then_some(());
+    assert_eq!(gate.run_long(Path::new("/fast"), work).await, Some(()));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn long_jobs_run_a_few_at_a_time_and_those_that_need_much_memory_alone() {
     let gate = Arc::new(gate(3).0);

@@ -16,8 +16,8 @@ use uuid::Uuid;
 use crate::io::clock::Clock;
 use crate::io::threads;
 use crate::log::{
-    AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, TopicPartition, TransactionCheck,
-    VerificationGuard, VerificationRequest,
+    AppendOrigin, FetchIsolation, LogConfig, LogError, LogManager, ProducerStateSummary, TopicPartition,
+    TransactionCheck, VerificationGuard, VerificationRequest,
 };
 use crate::metadata::MetadataCache;
 use crate::record::effort::Effort;
@@ -315,6 +315,20 @@ impl ReplicaManager {
             found => found.flatten(),
         };
         found.unwrap_or(Err(ReplicaError::RequestTimedOut))
+    }
+
+    /// It passes the gate, because an append that hangs on its disk holds the lock of the producers.
+    pub(crate) async fn active_producers(
+        &self,
+        topic_partition: &TopicPartition,
+    ) -> Result<Vec<ProducerStateSummary>, ReplicaError> {
+        let log = self.get_partition(topic_partition)?.log();
+        let log_dir = log.parent_dir();
+        let producers = self
+            .gate
+            .run(&log_dir, true, move || log.active_producers())
+            .await;
+        producers.ok_or(ReplicaError::RequestTimedOut)
     }
 
     /// The largest epoch up to `leader_epoch` and its end offset, or `None` if the log does not know it.
