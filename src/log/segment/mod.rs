@@ -33,7 +33,7 @@ use self::offset_index::OffsetIndex;
 use self::time_index::{TimeIndex, TimestampOffset};
 use self::transaction_index::TransactionIndex;
 use super::dirs::open_file_cache::FileHandle;
-use super::dirs::partition_files::{FileKind, PartitionFiles};
+use super::dirs::partition_files::{DELETED_SUFFIX, FileKind, PartitionFiles};
 use super::{LogAppendInfo, LogConfig, LogOffsetMetadata};
 use crate::io::disk::DiskFile;
 use crate::record::BatchHeader;
@@ -392,6 +392,12 @@ impl LogSegment {
 
     pub fn change_suffix(&self, suffix: &'static str) -> io::Result<()> {
         self.handles().try_for_each(|handle| handle.change_suffix(suffix))
+    }
+
+    /// A long truncation renames segments that are still listed. The deletion of an older segment with the
+    /// same name may then take their files.
+    pub(crate) fn is_named_as_deleted(&self) -> bool {
+        self.path().to_string_lossy().ends_with(DELETED_SUFFIX)
     }
 
     pub fn remove_files(&self) -> io::Result<()> {

@@ -76,7 +76,8 @@ impl UnifiedLog {
 
     fn flush_segment(&self, segment: &LogSegment, next: Option<&Arc<LogSegment>>) -> Result<(), LogError> {
         // The files of a segment that was deleted meanwhile may be gone, which is no fault of the disk.
-        let is_deleted = || self.is_closed() || self.end_offset_of(segment).is_none();
+        let is_deleted =
+            || self.is_closed() || self.end_offset_of(segment).is_none() || segment.is_named_as_deleted();
         let unless_deleted = |result: io::Result<()>| match result {
             Err(error) if error.kind() == io::ErrorKind::NotFound && is_deleted() => Ok(()),
             result => result,

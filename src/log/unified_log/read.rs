@@ -183,7 +183,8 @@ impl UnifiedLog {
             ScanError::Damaged(range) => range.offsets,
             ScanError::Io(error) if is_inaccessible(&error) => {
                 // If the segment or the log was deleted during the read, the client only has to retry.
-                let Some(end_offset) = self.end_offset_of(segment).filter(|_| !self.is_closed()) else {
+                let is_deleted = self.is_closed() || segment.is_named_as_deleted();
+                let Some(end_offset) = self.end_offset_of(segment).filter(|_| !is_deleted) else {
                     return self.closed();
                 };
                 let (bytes, offsets) = (0..segment.size(), segment.base_offset()..end_offset);

@@ -81,6 +81,22 @@ impl UnifiedLog {
 
     /// Checks the batches that a read of `max_bytes` from `offset` on covers, in the active segment too.
     pub(crate) fn look_for_damage(&self, offset: i64, max_bytes: usize) -> Result<(), LogError> {
+        let mut is_active_damaged = false;
+        let checked = self.report_damage_from(offset, max_bytes, &mut is_active_damaged);
+        // After a restart only the scrub finds it again, and it skips the active segment. A roll may wait for
+        // a truncation, so it must not hold `reading`.
+        if is_active_damaged {
+            self.roll()?;
+        }
+        checked
+    }
+
+    fn report_damage_from(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        is_active_damaged: &mut bool,
+    ) -> Result<(), LogError> {
         let _reading = self.reading.read();
         let segments = self.segments();
         let mut bytes = 0;
@@ -99,10 +115,7 @@ impl UnifiedLog {
                     Scanned::Sound(_, batch) => bytes += batch.len(),
                     Scanned::Damaged(range) => {
                         self.report_damage(segment, range);
-                        // After a restart only the scrub finds it again, and it skips the active segment.
-                        if Arc::ptr_eq(segment, &self.active_segment()) {
-                            self.roll()?;
-                        }
+                        *is_active_damaged |= Arc::ptr_eq(segment, &self.active_segment());
                     }
                 }
                 if bytes >= max_bytes {
