@@ -44,7 +44,8 @@ pub(in crate::security) fn explain(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => reason.to_string(),
         rustls::Error::NoCertificatesPresented => {
-            "ssl.client.auth is required, but the peer has no certificate from an issuer in the trust store"
+            "ssl.client.auth is required, but the peer has no certificate from an issuer in the trust store, or \
+             none with a permitted key"
                 .to_owned()
         }
         rustls::Error::AlertReceived(alert) => format!("the peer refused it with the alert {alert:?}"),

@@ -239,7 +239,10 @@ impl JvmGuards {
     ) -> Result<Self, ConfigError> {
         let property = |name: &str| SystemProperty::find(system, name);
         if let Some(check) = property("com.sun.net.ssl.checkRevocation").filter(|check| check.is("true")) {
-            return Err(check.refused("kavka would accept revoked certificates"));
+            return Err(check.refused(
+                "kavka would accept revoked certificates; remove the option to accept that, or run this node \
+                 with Apache Kafka",
+            ));
         }
         if let Some(curves) = property("com.sun.net.ssl.enableECC").filter(|curves| curves.is("false")) {
             return Err(curves.refused("each key exchange of kavka uses an elliptic curve"));
