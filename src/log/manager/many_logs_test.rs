@@ -196,7 +196,7 @@ fn truncation_rewrites_only_the_checkpoints_that_overstate_its_log() {
 fn round_of_cleanings_examines_all_logs_once_and_shares_rewrites_of_the_checkpoint() {
     let (_disk, manager) = many_logs();
     let (logs, cleaner) = (manager.all_logs(), &manager.cleaner.manager);
-    logs.iter().for_each(|log| _ = log.roll().unwrap());
+    logs.iter().for_each(|log| log.roll().unwrap());
     let examined = Cell::new(0);
     let clean_next = |_| {
         let counted = logs.iter().inspect(|_| examined.set(examined.get() + 1));
