@@ -11,6 +11,7 @@ use tracing::Level;
 use super::in_process::IN_PROCESS_CONNECTION_ID;
 use super::{ApiError, RequestContext};
 use crate::metadata::ConfigResourceType;
+use crate::metadata::MetadataImage;
 use crate::protocol::{ApiKey, ErrorCode};
 use crate::security::acl::{AclOperation, Authorizer, CLUSTER_NAME, ClientIdentity, Requester, ResourceType};
 
@@ -82,11 +83,39 @@ impl RequestContext {
         self.decide(operation, resource_type, name, Audit::IfAllowed)
     }
 
+    /// Like [`Self::is_authorized`], for a caller that remembers by which image's ACLs it was decided.
+    pub(super) fn is_authorized_by(
+        &self,
+        image: &MetadataImage,
+        operation: AclOperation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> bool {
+        self.decide_by(image, operation, resource_type, name, Audit::Always)
+    }
+
     fn decide(&self, operation: AclOperation, resource_type: ResourceType, name: &str, audit: Audit) -> bool {
+        self.authorizer().is_none()
+            || self.decide_by(
+                &self.broker.metadata.load(),
+                operation,
+                resource_type,
+                name,
+                audit,
+            )
+    }
+
+    fn decide_by(
+        &self,
+        image: &MetadataImage,
+        operation: AclOperation,
+        resource_type: ResourceType,
+        name: &str,
+        audit: Audit,
+    ) -> bool {
         let Some(authorizer) = self.authorizer() else {
             return true;
         };
-        let image = self.broker.metadata.load();
         let (acls, client) = (&image.acls.index, self.client());
         let decision = authorizer.authorize(acls, client, operation, resource_type, name);
         // The macros call these only if the line is written.

@@ -85,7 +85,7 @@ pub async fn handle(
             ..
         } => (SessionOutcome::Incremental { session_id }, partitions),
     };
-    let access = FetchAccess::of(context, &params);
+    let access = FetchAccess::of(context, &image, &params);
     let ResolvedPartitions { known, unknown } = ResolvedPartitions::of(partitions, &image, access);
     let has_parked = session.as_ref().is_some_and(|session| session.has_parked());
     // Kafka checks the level only when there is something to read. The session has advanced by then.
@@ -277,17 +277,23 @@ fn forgotten_partitions(request: &FetchRequest, uses_topic_ids: bool) -> Vec<Ses
 #[derive(Clone, Copy)]
 enum FetchAccess<'a> {
     /// A consumer needs READ on each topic.
-    Consumer(&'a RequestContext),
+    Consumer(&'a RequestContext, &'a MetadataImage),
     /// A follower needs CLUSTER_ACTION, and may then read every topic.
     Follower,
     DeniedFollower,
 }
 
 impl<'a> FetchAccess<'a> {
-    fn of(context: &'a RequestContext, params: &FetchParams) -> Self {
+    /// The session remembers the ACLs of `image`, so newer ones must not decide.
+    fn of(context: &'a RequestContext, image: &'a MetadataImage, params: &FetchParams) -> Self {
         if !params.is_from_follower() {
-            Self::Consumer(context)
-        } else if context.is_authorized(AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME) {
+            Self::Consumer(context, image)
+        } else if context.is_authorized_by(
+            image,
+            AclOperation::ClusterAction,
+            ResourceType::Cluster,
+            CLUSTER_NAME,
+        ) {
             Self::Follower
         } else {
             Self::DeniedFollower
@@ -297,8 +303,9 @@ impl<'a> FetchAccess<'a> {
     /// `None` stands for a topic id that is unknown.
     fn allows(self, topic: Option<&str>) -> bool {
         match self {
-            Self::Consumer(context) => topic
-                .is_none_or(|topic| context.is_authorized(AclOperation::Read, ResourceType::Topic, topic)),
+            Self::Consumer(context, image) => topic.is_none_or(|topic| {
+                context.is_authorized_by(image, AclOperation::Read, ResourceType::Topic, topic)
+            }),
             Self::Follower => true,
             Self::DeniedFollower => false,
         }
