@@ -143,6 +143,8 @@ impl ReplicaManager {
                 may_wait &= self.add_changed(session, &mut partitions);
             }
             pass = self.read_all(params, &mut partitions, PassKind::Estimate).await;
+            // What was urgent is news only once.
+            may_wait &= !pass.is_urgent;
             if pass.lacks_records && (!may_wait || pass.ends_wait(params)) {
                 pass = self.read_all(params, &mut partitions, PassKind::Again).await;
             }

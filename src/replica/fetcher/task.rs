@@ -18,9 +18,9 @@ use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
 const ABANDON_GRACE: Duration = Duration::from_millis(5);
 /// The pause after a failed attempt to get the connection for which a fetch is abandoned.
 const SECOND_CONNECTION_BACKOFF: Duration = Duration::from_secs(1);
-/// How many partitions of a response are synced at once. The other threads of their directory's pool remain
-/// for producers and readers.
-const SYNCS_AT_ONCE_MAX: usize = 8;
+/// How many partitions of a response are synced at once. So even three fetchers leave threads of their
+/// directory's pool to producers and readers.
+const SYNCS_AT_ONCE_MAX: usize = 5;
 
 /// Starts a task for every fetcher that the pool creates. A panic in one of them is passed on.
 pub(in crate::replica) async fn run_fetchers(manager: &Arc<ReplicaManager>, links: &Arc<ClusterLinks>) {

@@ -48,9 +48,9 @@ impl Partition {
     /// A response can arrive late. It counts only if the leader epoch and the offset of its request are still
     /// the partition's, because the leader has checked no other position against its own log.
     pub(crate) fn apply_update(&self, update: &LogUpdate) -> Result<Option<FollowerPosition>, ReplicaError> {
+        let (_role, mut following) = (self.role.read(), self.updating.lock());
         // The check must find a write that hangs.
         self.list_for_check();
-        let (_role, mut following) = (self.role.read(), self.updating.lock());
         if self.checked_state(Some(update.leader_epoch), false)?.is_leader() || self.stopped.get().is_some() {
             return Ok(None);
         }

@@ -6,7 +6,8 @@ use super::Partition;
 use crate::replica::handover::{HandoverAction, ReplicaHealth, SilentFollowers};
 
 impl Partition {
-    /// Makes the next periodic check look at this partition. This has to follow the change that it is for.
+    /// Makes the next periodic check look at this partition. This has to follow the change that it is for,
+    /// or precede it while `role` is held.
     pub(super) fn list_for_check(&self) {
         if !self.is_listed_for_check.swap(true, Ordering::AcqRel) {
             self.context.check_list.add(self.topic_partition().clone());
@@ -17,12 +18,15 @@ impl Partition {
     pub(crate) fn list_unless_at_rest(&self) {
         // The mark goes first, so that a change is either seen here or lists the partition again.
         self.is_listed_for_check.swap(false, Ordering::AcqRel);
+        // Whoever holds the role may be about to write. Once it is free, all that it has changed can be seen.
+        let may_change = self.role.is_locked();
         let log = self.log.load();
         let is_watched = {
             let state = self.state();
             state.has_follower_to_watch(log.log_end_offset()) || state.is_withdrawn(self.context.node_id)
         };
-        if is_watched
+        if may_change
+            || is_watched
             || log.write_in_progress().is_some()
             || log.first_damaged_offset().is_some()
             || !self.handover.lock().is_at_rest()

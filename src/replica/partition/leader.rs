@@ -42,9 +42,9 @@ impl Partition {
         now_ms: i64,
         check: &TransactionCheck,
     ) -> Result<LogAppendInfo, ReplicaError> {
+        let _role = self.role.read();
         // The check must find a write that hangs, and afterwards the followers that lack it.
         self.list_for_check();
-        let _role = self.role.read();
         let (log, origin) = (self.log.load(), batch.origin);
         let sequenced = BatchHeader::parse(&batch.records)
             .ok()

@@ -208,9 +208,9 @@ impl Partition {
         &self,
         registration: &Arc<PartitionRegistration>,
     ) -> Result<(), LogError> {
+        let _role = self.role.write();
         // A new leader writes its epoch, and the check must find that write if it hangs.
         self.list_for_check();
-        let _role = self.role.write();
         if self.stopped.get().is_some() || self.state().is_newer_than(registration) {
             return Ok(());
         }
