@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 use super::super::log_files::StoredBatch;
 use crate::log::{TopicPartition, UnifiedLog};
 use crate::record::records_of;
@@ -25,6 +27,9 @@ pub struct CommittedRecords {
     has_unclean_elections: bool,
     /// After a loss, offsets are used again, and replicas and clients may contradict each other for a while.
     pub has_lost: bool,
+    /// The keys of lost records, each with the offset at which the log went on. Before the loss, compaction
+    /// may have removed the key's older values in favour of the lost one.
+    pub lost_keys: BTreeMap<Bytes, i64>,
 }
 
 impl CommittedRecords {
@@ -36,6 +41,7 @@ impl CommittedRecords {
             excused_from: if has_unclean_elections { 0 } else { i64::MAX },
             has_unclean_elections,
             has_lost: has_unclean_elections,
+            lost_keys: BTreeMap::new(),
         }
     }
 
@@ -71,12 +77,27 @@ impl CommittedRecords {
                  the offsets {lacking:?}"
             );
             note(format_args!("  {name} has lost the offsets {lacking:?}"));
+            self.note_lost_keys(end_offset);
             self.batches
                 .retain(|_, committed| committed.batch.header.next_offset() <= end_offset);
             (self.end_offset, self.has_lost) = (end_offset, true);
         }
         if is_new && !self.has_unclean_elections {
             self.excused_from = i64::MAX;
+        }
+    }
+
+    fn note_lost_keys(&mut self, end_offset: i64) {
+        for went_on_at in self.lost_keys.values_mut() {
+            *went_on_at = end_offset.min(*went_on_at);
+        }
+        for StoredBatch { header, bytes } in self.batches.values().map(|committed| &committed.batch) {
+            if header.next_offset() > end_offset && !header.is_control() && header.records_count > 0 {
+                let keys = records_of(bytes)
+                    .unwrap()
+                    .filter_map(|record| record.unwrap().key);
+                self.lost_keys.extend(keys.map(|key| (key, end_offset)));
+            }
         }
     }
 

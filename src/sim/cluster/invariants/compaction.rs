@@ -55,6 +55,10 @@ pub fn check_final_log(id: i32, name: &TopicPartition, committed: &CommittedReco
     let found = Table::of(log.iter());
     for key in expected.last.keys().chain(found.last.keys()) {
         let (found, expected) = (found.last.get(key), expected.last.get(key));
+        let lost = expected.zip(committed.lost_keys.get(key));
+        if found.is_none() && lost.is_some_and(|(record, went_on_at)| record.offset < *went_on_at) {
+            continue;
+        }
         assert_eq!(
             found, expected,
             "broker {id} has a wrong last value of {key:?} in {name}"
