@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::committed_records::CommittedRecords;
 use crate::log::TopicPartition;
 
-pub fn check(name: &TopicPartition, committed: &CommittedRecords) {
+pub fn check(name: &TopicPartition, committed: &CommittedRecords, deleted_below: i64) {
     let mut last_sequences = BTreeMap::new();
     let headers = committed
         .batches
@@ -15,8 +15,13 @@ pub fn check(name: &TopicPartition, committed: &CommittedRecords) {
     let is_of_client = !crate::protocol::internal_topics::is_internal(&name.topic);
     for header in headers.filter(|header| is_of_client && header.has_sequence()) {
         let producer = (header.producer_id, header.producer_epoch);
-        let last = last_sequences.insert(producer, header.last_sequence());
-        let expected = last.map_or(0, |last| last + 1);
+        let last = last_sequences.insert(producer, (header.last_sequence(), header.last_offset()));
+        let expected = last.map_or(0, |(sequence, _)| sequence + 1);
+        // As in Kafka, a replica that began after deleted records does not know their producers.
+        let is_deleted = last.is_some_and(|(_, offset)| offset < deleted_below);
+        if is_deleted && header.base_sequence < expected {
+            continue;
+        }
         assert_eq!(
             header.base_sequence, expected,
             "{name} has {header:?} out of order"

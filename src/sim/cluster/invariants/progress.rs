@@ -74,7 +74,7 @@ fn check_final_logs(world: &World, partition: &PartitionInvariants) {
         }
     }
     if !committed.has_lost {
-        exactly_once::check(name, committed);
+        exactly_once::check(name, committed, partition.deleted_below);
     }
     let bytes = committed.batches.values().map(|committed| &committed.batch.bytes);
     let checksum = bytes.fold(0, |sum, bytes| crc32c::crc32c_append(sum, bytes));
