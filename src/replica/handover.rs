@@ -21,6 +21,8 @@ const FETCH_PAUSE_MS: i64 = 3_000;
 /// A withdrawal or a repair is given up when it has not advanced for this long.
 const PROGRESS_TIMEOUT_MS: i64 = 60_000;
 const REPAIR_BACKOFF_MS: i64 = 3_600_000;
+/// A disk may be full only briefly. Each repair leaves the ISR, so this doubles up to `REPAIR_BACKOFF_MS`.
+const FIRST_REPAIR_PAUSE_MS: i64 = 10_000;
 /// Two damaged replicas would pass the leadership to and fro. This pause doubles up to `REPAIR_BACKOFF_MS`.
 const FIRST_HANDOVER_PAUSE_MS: i64 = 10_000;
 /// However short the session is, a write that ends within this time was only slow.
@@ -109,6 +111,8 @@ pub struct Handover {
     /// The log's offsets during a write, and when they were first seen.
     write: Option<([i64; 3], i64)>,
     no_repair_before_ms: i64,
+    /// The pause after the last repair that found the disk full.
+    repair_pause_ms: i64,
     no_handover_before_ms: i64,
     handover_pause_ms: i64,
 }
@@ -224,8 +228,14 @@ impl Handover {
         self.end_repair();
     }
 
+    pub fn on_repair_without_space(&mut self, now_ms: i64) {
+        self.repair_pause_ms = (2 * self.repair_pause_ms).clamp(FIRST_REPAIR_PAUSE_MS, REPAIR_BACKOFF_MS);
+        self.no_repair_before_ms = now_ms + self.repair_pause_ms;
+        self.end_repair();
+    }
+
     pub fn on_repaired(&mut self) {
-        self.handover_pause_ms = 0;
+        (self.handover_pause_ms, self.repair_pause_ms) = (0, 0);
         self.end_repair();
     }
 

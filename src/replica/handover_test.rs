@@ -211,3 +211,15 @@ fn silent_followers_count_as_alive_only_after_a_session() {
         );
     }
 }
+
+#[test]
+fn repair_that_found_the_disk_full_is_tried_again_soon_and_ever_more_rarely() {
+    let is_tried = |failures: usize, now_ms: i64| {
+        let mut handover = Handover::default();
+        (0..failures).for_each(|_| handover.on_repair_without_space(0));
+        handover.check(now_ms, &DAMAGED).is_some()
+    };
+    assert!(!is_tried(1, 9_999) && is_tried(1, 10_000));
+    assert!(!is_tried(2, 19_999) && is_tried(2, 20_000));
+    assert!(!is_tried(30, REPAIR_BACKOFF_MS - 1) && is_tried(30, REPAIR_BACKOFF_MS));
+}

@@ -148,7 +148,13 @@ impl Partition {
             self.discard_replacement(following);
             if is_repairing {
                 tracing::warn!(partition = %self.topic_partition(), %error, "the repair of the log is put off");
-                self.handover.lock().on_repair_failed(self.context.now_ms());
+                let (mut handover, now_ms) = (self.handover.lock(), self.context.now_ms());
+                match error {
+                    ReplicaError::Log(error) if error.is_no_space() => {
+                        handover.on_repair_without_space(now_ms)
+                    }
+                    _ => handover.on_repair_failed(now_ms),
+                }
             }
         }
         advanced.and(applied)
