@@ -7,9 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::auto_topic_creation::AutoTopicCreation;
+use super::pipeline::throttling::Charges;
 use super::router::RequestHead;
-use super::throttling::Charges;
+use super::topics::auto_topic_creation::AutoTopicCreation;
 use crate::client::ControllerChannel;
 use crate::config::{CurrentConfig, KafkaConfig};
 use crate::controller::{ControllerContext, ControllerService, HeartbeatConnection};

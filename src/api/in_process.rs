@@ -7,7 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use super::{Answer, ConnectionContext, ListenerScope, Principal, Router, api_versions, table};
+use super::cluster::api_versions;
+use super::{Answer, ConnectionContext, ListenerScope, Principal, Router, table};
 use crate::client::{ClientError, LocalController, LocalResponse};
 use crate::controller::ControllerService;
 use crate::protocol::messages::api_versions_response::ApiVersion;

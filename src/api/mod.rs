@@ -4,106 +4,53 @@
 //! authorizes and validates the request, makes one call to a lower layer and shapes the response. Rules and
 //! state live in the lower layers, and this one never touches a socket or a file.
 
-mod authorization;
-pub mod auto_topic_creation;
-mod before_login;
-pub mod cluster_view;
-mod committed_topics;
-mod config_changes;
-pub mod consumer_group_describe;
-pub mod consumer_group_heartbeat;
+pub(crate) mod cluster;
+pub(crate) mod configs;
 pub mod context;
-pub mod current_leader;
-mod cut_off;
 pub mod error_map;
-pub mod fetch_response;
-mod forwarding;
-pub(crate) mod health;
+pub(crate) mod groups;
 mod in_process;
-mod repeats;
+pub(crate) mod pipeline;
+pub(crate) mod quorum;
+pub(crate) mod records;
 pub mod reply;
-mod request_log;
 pub mod router;
+pub(crate) mod security;
 pub mod table;
-mod throttling;
-mod token_requests;
+pub(crate) mod topics;
+pub(crate) mod transactions;
 
-pub mod add_offsets_to_txn;
-pub mod add_partitions_to_txn;
-mod add_raft_voter;
-pub mod allocate_producer_ids;
-pub mod alter_client_quotas;
-pub mod alter_configs;
-pub mod alter_partition;
-pub mod alter_partition_reassignments;
-pub mod alter_replica_log_dirs;
-mod alter_user_scram_credentials;
-pub mod api_versions;
-pub mod assign_replicas_to_dirs;
-pub mod begin_quorum_epoch;
-pub mod broker_heartbeat;
-pub mod broker_registration;
-mod bulk;
-pub mod controller_registration;
-mod create_acls;
-mod create_delegation_token;
-pub mod create_partitions;
-pub mod create_topics;
-mod delete_acls;
-pub mod delete_groups;
-pub mod delete_records;
-pub mod delete_topics;
-mod describe_acls;
-pub mod describe_client_quotas;
-pub mod describe_cluster;
-pub mod describe_configs;
-mod describe_delegation_token;
-pub mod describe_groups;
-pub mod describe_log_dirs;
-pub mod describe_producers;
-pub mod describe_quorum;
-pub mod describe_topic_partitions;
-pub mod describe_transactions;
-mod describe_user_scram_credentials;
-pub mod elect_leaders;
-pub mod end_quorum_epoch;
-pub mod end_txn;
-pub mod envelope;
-mod expire_delegation_token;
-pub mod fetch;
-pub mod fetch_snapshot;
-pub mod find_coordinator;
-pub mod heartbeat;
-pub mod incremental_alter_configs;
-pub mod init_producer_id;
-pub mod join_group;
-pub mod leave_group;
-pub mod list_config_resources;
-pub mod list_groups;
-pub mod list_offsets;
-pub mod list_partition_reassignments;
-pub mod list_transactions;
-pub mod metadata;
-pub mod metadata_fetch;
-pub mod offset_commit;
-pub mod offset_delete;
-pub mod offset_fetch;
-pub mod offset_for_leader_epoch;
-pub mod produce;
-mod produce_transaction;
-mod quorum_messages;
-mod remove_raft_voter;
-mod renew_delegation_token;
-pub mod sasl_authenticate;
-pub mod sasl_handshake;
-pub mod sync_group;
-pub mod txn_offset_commit;
-pub mod unregister_broker;
-pub mod unregister_controller;
-pub mod update_features;
-mod update_raft_voter;
-pub mod vote;
-pub mod write_txn_markers;
+// Programs know these modules by their paths without the folder.
+pub use cluster::{
+    alter_partition, api_versions, assign_replicas_to_dirs, broker_heartbeat, broker_registration,
+    controller_registration, describe_cluster, envelope, unregister_broker, unregister_controller,
+    update_features,
+};
+pub use configs::{
+    alter_client_quotas, alter_configs, describe_client_quotas, describe_configs, incremental_alter_configs,
+    list_config_resources,
+};
+pub use groups::{
+    consumer_group_describe, consumer_group_heartbeat, delete_groups, describe_groups, find_coordinator,
+    heartbeat, join_group, leave_group, list_groups, offset_commit, offset_delete, offset_fetch, sync_group,
+};
+pub use quorum::{
+    begin_quorum_epoch, describe_quorum, end_quorum_epoch, fetch_snapshot, metadata_fetch, vote,
+};
+pub use records::{
+    current_leader, delete_records, describe_producers, fetch, fetch_response, list_offsets,
+    offset_for_leader_epoch, produce,
+};
+pub use security::{sasl_authenticate, sasl_handshake};
+pub use topics::{
+    alter_partition_reassignments, alter_replica_log_dirs, auto_topic_creation, cluster_view,
+    create_partitions, create_topics, delete_topics, describe_log_dirs, describe_topic_partitions,
+    elect_leaders, list_partition_reassignments, metadata,
+};
+pub use transactions::{
+    add_offsets_to_txn, add_partitions_to_txn, allocate_producer_ids, describe_transactions, end_txn,
+    init_producer_id, list_transactions, txn_offset_commit, write_txn_markers,
+};
 
 pub use crate::protocol::ApiError;
 pub use crate::security::Principal;

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use tokio::runtime::Handle;
 
-use super::bulk::{self, BulkRuntime};
+use super::pipeline::bulk::{self, BulkRuntime};
+use super::pipeline::{forwarding, throttling};
 use super::reply::{EncodeError, ResponseHead};
 use super::{
     Answer, ApiError, Broker, ConnectionContext, ErrorResponse, ListenerScope, Reply, RequestContext,
-    ResponsePart, forwarding, table, throttling,
+    ResponsePart, table,
 };
 use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, StrBytes, WireError, java_text, layout};
 

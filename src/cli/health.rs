@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{CliError, command_config, docker, flag_value};
-use crate::api::health::HealthQuestion;
+use crate::api::cluster::health::HealthQuestion;
 use crate::client::{Address, ClientError, Connector, Peer, api_versions_request};
 use crate::config::listeners::parse_host_port;
 use crate::config::{KafkaConfig, ProcessRole, SecurityProtocol};

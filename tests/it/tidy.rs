@@ -267,6 +267,7 @@ fn no_place_of_ours_is_named() {
 /// a-b`.
 #[test]
 fn api_files_open_with_key_and_versions() {
+    let sources = sources();
     let mut offences = Vec::new();
     for row in kavka::api::table::TABLE {
         let versions = match row.min_version == row.max_version {
@@ -275,10 +276,10 @@ fn api_files_open_with_key_and_versions() {
         };
         let wanted = format!("//! {} (key {}), {versions}", row.key.name(), row.key.code());
         let file = snake_case(row.key.name());
-        let path = root().join("src/api").join(format!("{file}.rs"));
-        let text = fs::read_to_string(&path).unwrap_or_default();
-        if !text.starts_with(&wanted) {
-            offences.push(format!("src/api/{file}.rs does not begin with `{wanted}`"));
+        let is_handler = |name: &str| name.starts_with("src/api/") && name.ends_with(&format!("/{file}.rs"));
+        let found = sources.iter().find(|(name, _)| is_handler(name));
+        if !found.is_some_and(|(_, text)| text.starts_with(&wanted)) {
+            offences.push(format!("no {file}.rs in src/api/ begins with `{wanted}`"));
         }
     }
     fail_with("api files against the router table", offences);

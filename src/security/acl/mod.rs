@@ -8,7 +8,7 @@
 //! entry, host   one ACL, its parts, and the filters of DescribeAcls and DeleteAcls
 //! ```
 //!
-//! `api/authorization.rs` puts the questions of the handlers.
+//! `api/pipeline/authorization.rs` puts the questions of the handlers.
 
 mod authorizer;
 mod entry;

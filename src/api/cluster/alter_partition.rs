@@ -1,0 +1,30 @@
+//! AlterPartition (key 56), versions 2-3: a leader changes the ISR of its partitions (KIP-497).
+//!
+//! - 3: each member of the ISR comes with its broker epoch (KIP-903).
+
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
+use crate::security::acl::AclOperation;
+
+pub async fn handle(
+    context: &RequestContext,
+    request: AlterPartitionRequest,
+) -> Result<Reply<AlterPartitionResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
+    // Kafka answers an empty request without any further check, even on a standby.
+    if request.topics.is_empty() {
+        return Ok(Reply::Value(AlterPartitionResponse::default()));
+    }
+    let caller = context.for_controller(0).without_deadline();
+    let response = context
+        .controller()?
+        .submit(&caller, move |state, _| state.alter_partition(&request))
+        .await?;
+    Ok(Reply::Value(response))
+}
+
+impl ErrorResponse<AlterPartitionRequest> for AlterPartitionResponse {
+    fn error_response(_: &RequestContext, _: &AlterPartitionRequest, error: &ApiError) -> Self {
+        Self::default().with_error_code(error.code.code())
+    }
+}

@@ -1,0 +1,113 @@
+//! Envelope (key 58), version 0: a broker forwards the request of a client to the controller (KIP-590).
+//!
+//! The inner request runs with the principal and the address of the client. If this controller is not the
+//! active one, the envelope itself gets NOT_CONTROLLER, so that the broker retries and the client sees
+//! nothing.
+
+use std::net::IpAddr;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use crate::api::pipeline::throttling;
+use crate::api::router::{self, RequestHead};
+use crate::api::{
+    Answer, ApiError, ErrorResponse, ListenerScope, Principal, Reply, RequestContext, RequestError,
+};
+use crate::protocol::messages::{EnvelopeRequest, EnvelopeResponse};
+use crate::protocol::records::principal::default_principal_data::DefaultPrincipalData;
+use crate::protocol::{Decodable, Encodable, ErrorCode};
+use crate::security::acl::AclOperation;
+
+const PRINCIPAL_DATA_VERSION: i16 = 0;
+
+pub async fn handle(
+    context: &RequestContext,
+    request: EnvelopeRequest,
+) -> Result<Reply<EnvelopeResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
+    let principal = request
+        .request_principal
+        .and_then(decode_principal)
+        .ok_or(ErrorCode::PrincipalDeserializationFailure)?;
+    let client_address = decode_address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
+    let mut frame = request.request_data;
+    let size = frame.len();
+    let head = RequestHead::decode(&mut frame).map_err(error_code)?;
+    if !head.api_key.is_forwardable() {
+        return Err(ErrorCode::InvalidRequest.into());
+    }
+    let (row, version) = router::route(&head, ListenerScope::Controller).map_err(error_code)?;
+    if !context.broker.controller_channel.is_local() {
+        return Err(ErrorCode::NotController.into());
+    }
+    let inner = RequestContext {
+        principal,
+        client_address,
+        is_forwarded: true,
+        ..RequestContext::new(&context.broker, &context.connection, head, version)
+    };
+    let handling = throttling::handle(row, &inner, frame, size);
+    let Answer::Ready(response) = handling.await.map_err(error_code)? else {
+        return Err(ErrorCode::UnknownServerError.into());
+    };
+    Ok(EnvelopeResponse::default()
+        .with_response_data(response.without_size_prefix())
+        .into())
+}
+
+/// Puts a frame into an envelope that names the client of `context`.
+pub(in crate::api) fn wrap(context: &RequestContext, frame: Bytes) -> EnvelopeRequest {
+    let address = match context.client_address.to_canonical() {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    };
+    EnvelopeRequest::default()
+        .with_request_data(frame)
+        .with_request_principal(encode_principal(&context.principal))
+        .with_client_host_address(address.into())
+}
+
+fn error_code(error: RequestError) -> ErrorCode {
+    match error {
+        RequestError::NotController => ErrorCode::NotController,
+        RequestError::Encode(_) => ErrorCode::UnknownServerError,
+        // Kafka takes an inner request that it cannot parse for one of a newer broker. The broker then
+        // closes the connection of its client.
+        _ => ErrorCode::UnsupportedVersion,
+    }
+}
+
+fn encode_principal(principal: &Principal) -> Option<Bytes> {
+    let data = DefaultPrincipalData {
+        _type: principal.principal_type.clone(),
+        name: principal.name.clone(),
+        token_authenticated: principal.is_token_authenticated,
+        ..Default::default()
+    };
+    let mut bytes = BytesMut::new();
+    bytes.put_i16(PRINCIPAL_DATA_VERSION);
+    data.encode(&mut bytes, PRINCIPAL_DATA_VERSION).ok()?;
+    Some(bytes.freeze())
+}
+
+fn decode_principal(mut bytes: Bytes) -> Option<Principal> {
+    let version = bytes.try_get_i16().ok()?;
+    let data = DefaultPrincipalData::decode(&mut bytes, version).ok()?;
+    Some(Principal {
+        principal_type: data._type,
+        name: data.name,
+        is_token_authenticated: data.token_authenticated,
+    })
+}
+
+fn decode_address(bytes: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
+}
+
+impl ErrorResponse<EnvelopeRequest> for EnvelopeResponse {
+    fn error_response(_: &RequestContext, _: &EnvelopeRequest, error: &ApiError) -> Self {
+        Self::default().with_error_code(error.code.code())
+    }
+}

@@ -1,0 +1,14 @@
+//! The requests about the cluster as a whole, and those that nodes send to the active controller.
+
+pub mod alter_partition;
+pub mod api_versions;
+pub mod assign_replicas_to_dirs;
+pub mod broker_heartbeat;
+pub mod broker_registration;
+pub mod controller_registration;
+pub mod describe_cluster;
+pub mod envelope;
+pub(crate) mod health;
+pub mod unregister_broker;
+pub mod unregister_controller;
+pub mod update_features;

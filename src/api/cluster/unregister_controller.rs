@@ -1,0 +1,32 @@
+//! UnregisterController (key 94), version 0: removes the registration of a decommissioned controller.
+
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::StrBytes;
+use crate::protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
+use crate::security::acl::AclOperation;
+
+pub async fn handle(
+    context: &RequestContext,
+    request: UnregisterControllerRequest,
+) -> Result<Reply<UnregisterControllerResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::Alter)?;
+    let caller = context.for_controller(0).without_deadline();
+    let response = context
+        .controller()?
+        .submit(&caller, move |state, _| {
+            let outcome = state.unregister_controller(request.controller_id)?;
+            Ok(outcome.map(|()| UnregisterControllerResponse::default()))
+        })
+        .await?;
+    context.broker.wait_until_published().await;
+    Ok(Reply::Value(response))
+}
+
+impl ErrorResponse<UnregisterControllerRequest> for UnregisterControllerResponse {
+    fn error_response(_: &RequestContext, _: &UnregisterControllerRequest, error: &ApiError) -> Self {
+        let mut response = Self::default();
+        response.error_code = error.code.code();
+        response.error_message = Some(StrBytes::from_string(error.message_or_default().to_owned()));
+        response
+    }
+}

@@ -1,0 +1,32 @@
+//! UpdateFeatures (key 57), versions 0-2: the active controller changes feature levels (KIP-584, KIP-778).
+//!
+//! Version 0 cannot downgrade: its flag is ignored, as in Kafka. Version 1 adds upgrade types and
+//! `validate_only`. Version 2 has one result for the whole request.
+
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::StrBytes;
+use crate::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use crate::security::acl::AclOperation;
+
+pub async fn handle(
+    context: &RequestContext,
+    request: UpdateFeaturesRequest,
+) -> Result<Reply<UpdateFeaturesResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::Alter)?;
+    let asker = context.for_controller(request.timeout_ms);
+    let response = context
+        .controller()?
+        .update_features(&asker.without_deadline(), request)
+        .await?;
+    context.broker.wait_until_published().await;
+    Ok(Reply::Value(response))
+}
+
+impl ErrorResponse<UpdateFeaturesRequest> for UpdateFeaturesResponse {
+    fn error_response(_: &RequestContext, _: &UpdateFeaturesRequest, error: &ApiError) -> Self {
+        let mut response = Self::default();
+        response.error_code = error.code.code();
+        response.error_message = error.message.clone().map(StrBytes::from_string);
+        response
+    }
+}

@@ -1,0 +1,61 @@
+//! AlterClientQuotas (key 49), versions 0-1: the active controller sets and removes quotas (KIP-546).
+
+use std::collections::BTreeSet;
+
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::io::threads;
+use crate::metadata::client_quotas::IP;
+use crate::protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
+use crate::protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use crate::protocol::{ErrorCode, StrBytes};
+use crate::quota::address;
+use crate::security::acl::AclOperation;
+
+pub async fn handle(
+    context: &RequestContext,
+    request: AlterClientQuotasRequest,
+) -> Result<Reply<AlterClientQuotasResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::AlterConfigs)?;
+    let controller = context.controller()?;
+    let unknown_hosts = unknown_hosts(&request).await?;
+    let caller = context.for_controller(0).without_deadline();
+    let response = controller
+        .submit(&caller, move |state, _| {
+            state.alter_client_quotas(&request, &unknown_hosts)
+        })
+        .await?;
+    context.broker.wait_until_published().await;
+    Ok(Reply::Value(response))
+}
+
+/// The names are looked up beforehand, because the controller must not wait for a name server.
+async fn unknown_hosts(request: &AlterClientQuotasRequest) -> Result<BTreeSet<String>, ApiError> {
+    let mut hosts = BTreeSet::new();
+    for part in request.entries.iter().flat_map(|entry| &entry.entity) {
+        if part.entity_type.as_str() == IP {
+            hosts.extend(part.entity_name.as_deref().map(str::to_owned));
+        }
+    }
+    let look_up = threads::spawn_blocking(move || {
+        hosts.retain(|host| address::resolve(host).is_none());
+        hosts
+    });
+    look_up.await.map_err(|_| ErrorCode::UnknownServerError.into())
+}
+
+impl ErrorResponse<AlterClientQuotasRequest> for AlterClientQuotasResponse {
+    fn error_response(_: &RequestContext, request: &AlterClientQuotasRequest, error: &ApiError) -> Self {
+        let entries = request.entries.iter().map(|entry| {
+            let entity = entry.entity.iter().map(|part| {
+                EntityData::default()
+                    .with_entity_type(part.entity_type.clone())
+                    .with_entity_name(part.entity_name.clone())
+            });
+            EntryData::default()
+                .with_error_code(error.code.code())
+                .with_error_message(Some(StrBytes::from_static_str(error.code.message())))
+                .with_entity(entity.collect())
+        });
+        Self::default().with_entries(entries.collect())
+    }
+}

@@ -1,0 +1,52 @@
+//! DeleteGroups (key 42), versions 0-3: deletes empty groups and their offsets.
+//!
+//! Version 3 adds error messages and GROUP_DELETION_FAILED, for which older ones get UNKNOWN_SERVER_ERROR.
+
+use crate::api::pipeline::repeats::each_once;
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
+use crate::protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use crate::security::acl::{AclOperation, ResourceType};
+
+pub async fn handle(
+    context: &RequestContext,
+    request: DeleteGroupsRequest,
+) -> Result<Reply<DeleteGroupsResponse>, ApiError> {
+    let mut group_ids = each_once(&request.groups_names);
+    let denied = context.take_unauthorized(AclOperation::Delete, ResourceType::Group, &mut group_ids, |id| {
+        id.as_str()
+    });
+    let mut results = context.broker.group_coordinator.delete_groups(group_ids).await;
+    results.extend(
+        denied
+            .iter()
+            .map(|id| failed(id, ErrorCode::GroupAuthorizationFailed)),
+    );
+    if context.api_version < 3 {
+        for result in &mut results {
+            if result.error_code == ErrorCode::GroupDeletionFailed.code() {
+                result.error_code = ErrorCode::UnknownServerError.code();
+            }
+        }
+    }
+    Ok(Reply::Value(
+        DeleteGroupsResponse::default().with_results(results),
+    ))
+}
+
+fn failed(group_id: &GroupId, error: ErrorCode) -> DeletableGroupResult {
+    DeletableGroupResult::default()
+        .with_group_id(group_id.clone())
+        .with_error_code(error.code())
+}
+
+impl ErrorResponse<DeleteGroupsRequest> for DeleteGroupsResponse {
+    fn error_response(_context: &RequestContext, request: &DeleteGroupsRequest, error: &ApiError) -> Self {
+        let results = request
+            .groups_names
+            .iter()
+            .map(|group_id| failed(group_id, error.code));
+        Self::default().with_results(results.collect())
+    }
+}

@@ -1,0 +1,39 @@
+//! OffsetCommit (key 8), versions 2-10: stores a group's positions.
+//!
+//! - Versions 2 to 4 can set a retention time.
+//! - Version 6 adds the leader epoch, and 7 adds static members (KIP-345).
+//! - Version 9 adds member epochs and GROUP_ID_NOT_FOUND, and 10 names topics by id (KIP-848).
+
+use super::committed_topics::{CommitResults, CommitTopic};
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use crate::security::acl::{AclOperation, ResourceType};
+
+pub async fn handle(
+    context: &RequestContext,
+    mut request: OffsetCommitRequest,
+) -> Result<Reply<OffsetCommitResponse>, ApiError> {
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    let mut answer = CommitResults::new(context.api_version >= 10);
+    let topics = std::mem::take(&mut request.topics);
+    request.topics = answer.take_valid(context, topics);
+    if !request.topics.is_empty() {
+        let asked = request.topics.clone();
+        let committed = context
+            .broker
+            .group_coordinator
+            .commit_offsets(request, context.api_version >= 9)
+            .await;
+        answer.finish(&asked, committed.map(|committed| committed.topics));
+    }
+    Ok(Reply::Value(
+        OffsetCommitResponse::default().with_topics(answer.topics),
+    ))
+}
+
+impl ErrorResponse<OffsetCommitRequest> for OffsetCommitResponse {
+    fn error_response(_context: &RequestContext, request: &OffsetCommitRequest, error: &ApiError) -> Self {
+        let topics = request.topics.iter().map(|topic| topic.failed(error.code));
+        Self::default().with_topics(topics.collect())
+    }
+}

@@ -1,0 +1,90 @@
+//! Forwards the request of a client to the active controller in an Envelope (Kafka's `ForwardingManager`).
+//!
+//! As in Kafka, a request is sent again when the connection breaks or the controller changes. A client may
+//! therefore get TOPIC_ALREADY_EXISTS for the topic that it has just created.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tokio::time::Instant;
+
+use crate::api::cluster::envelope;
+use crate::api::{ApiError, RequestContext};
+use crate::client::{self, Backoff, ControllerChannel};
+use crate::protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
+use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, Request};
+
+/// Kafka's forwarding channel gives up after the same time.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_BACKOFF: Backoff = Backoff::new(5, 100);
+
+/// Forwards the body as the client sent it and returns the body of the response. Returns `None` if the
+/// controller does not serve this version: the client must connect again and ask for the versions.
+pub(in crate::api) async fn forward_unchanged(
+    context: &RequestContext,
+    body: &[u8],
+) -> Result<Option<Bytes>, ApiError> {
+    let (key, version) = (context.api_key, context.api_version);
+    let mut frame = BytesMut::new();
+    RequestHeader::default()
+        .with_request_api_key(key.code())
+        .with_request_api_version(version)
+        .with_correlation_id(context.correlation_id)
+        .with_client_id(context.client_id.clone())
+        .encode(&mut frame, key.request_header_version(version))
+        .map_err(unexpected)?;
+    frame.extend_from_slice(body);
+    let envelope = envelope::wrap(context, frame.freeze());
+    let mut response = match deliver(&context.broker.controller_channel, envelope).await {
+        Err(error) if error.code == ErrorCode::UnsupportedVersion => return Ok(None),
+        response => response?,
+    };
+    ResponseHeader::decode(&mut response, key.response_header_version(version)).map_err(unexpected)?;
+    Ok(Some(response))
+}
+
+/// Forwards a request that this broker has made on behalf of the client. The future may outlive `context`.
+pub(in crate::api) fn forward<R: Request>(
+    context: &RequestContext,
+    request: &R,
+    version: i16,
+) -> impl Future<Output = Result<R::Response, ApiError>> + use<R> {
+    let correlation_id = context.correlation_id;
+    let frame = client::encode_request(request, version, correlation_id, context.client_id.clone());
+    let envelope = frame
+        .map(|frame| envelope::wrap(context, frame))
+        .map_err(unexpected);
+    let channel = context.broker.controller_channel.clone();
+    async move {
+        let response = deliver(&channel, envelope?).await?;
+        client::decode_response::<R>(response, version, correlation_id).map_err(unexpected)
+    }
+}
+
+async fn deliver(channel: &ControllerChannel, envelope: EnvelopeRequest) -> Result<Bytes, ApiError> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut backoff = RETRY_BACKOFF;
+    while let Some(timeout) = deadline.checked_duration_since(Instant::now()) {
+        match channel.send(timeout, |_| envelope.clone()).await {
+            Ok(response) => match ErrorCode::from_code(response.error_code) {
+                ErrorCode::None => return Ok(response.response_data.unwrap_or_default()),
+                ErrorCode::NotController => {}
+                ErrorCode::UnsupportedVersion => return Err(ErrorCode::UnsupportedVersion.into()),
+                code => {
+                    client::warn_if_denied(ApiKey::Envelope, code.code());
+                    return Err(unexpected(code));
+                }
+            },
+            Err(error) if error.is_retriable() => tracing::debug!(%error, "a request is forwarded again"),
+            Err(error) => return Err(unexpected(error)),
+        }
+        tokio::time::sleep(backoff.next_delay()).await;
+    }
+    Err(ErrorCode::RequestTimedOut.into())
+}
+
+/// The client gets no details, because the fault lies between this broker and the controller.
+fn unexpected(error: impl std::fmt::Display) -> ApiError {
+    tracing::warn!(%error, "a request could not be forwarded to the active controller");
+    ErrorCode::UnknownServerError.into()
+}

@@ -1,0 +1,63 @@
+//! Writes a line for each request when `kafka.request.logger` is at DEBUG. It never shows a secret.
+
+use std::sync::Arc;
+
+use crate::api::table::Handling;
+use crate::api::{Answer, RequestContext};
+use crate::protocol::layout;
+
+/// While the logger is off, this costs one load of an atomic.
+pub(in crate::api) fn is_on() -> bool {
+    tracing::enabled!(tracing::Level::DEBUG)
+}
+
+/// Writes the line when the response is ready. Its beginning and its names are those of Kafka's.
+pub(in crate::api) fn logged<'a>(
+    context: &'a RequestContext,
+    body: &[u8],
+    handling: Handling<'a>,
+) -> Handling<'a> {
+    let header = serde_json::json!({
+        "requestApiKey": context.api_key.code(),
+        "requestApiKeyName": context.api_key.name(),
+        "requestApiVersion": context.requested_version,
+        "correlationId": context.correlation_id,
+        "clientId": context.client_id.as_ref().map(|id| format!("{:.300}", id.as_str())),
+    });
+    let request = format!(
+        "\"isForwarded\":{},\"requestHeader\":{header},\"request\":{},\"connection\":\"{}-{}\",\
+         \"listener\":{:?},\"principal\":{:?}",
+        context.is_forwarded,
+        layout::request_text(context.api_key.code(), context.api_version, body),
+        context.connection.local,
+        context.connection.peer,
+        context.listener_name(),
+        format!("{:.300}", context.principal.to_string()),
+    );
+    let clock = Arc::clone(&context.broker.clock);
+    let began_ms = clock.monotonic_ms();
+    let write = move |response_bytes: usize| {
+        tracing::debug!(
+            "Completed request:{{{request},\"responseBytes\":{response_bytes},\"totalTimeMs\":{}}}",
+            clock.monotonic_ms() - began_ms
+        );
+    };
+    Box::pin(async move {
+        let answer = handling.await;
+        match answer {
+            Ok(Answer::Later(later)) => Ok(Answer::Later(Box::pin(async move {
+                let frame = later.await;
+                write(frame.as_ref().map_or(0, |frame| frame.len()));
+                frame
+            }))),
+            Ok(Answer::Ready(frame)) => {
+                write(frame.len());
+                Ok(Answer::Ready(frame))
+            }
+            other => {
+                write(0);
+                other
+            }
+        }
+    })
+}

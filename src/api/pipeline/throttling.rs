@@ -1,0 +1,204 @@
+//! Charges each request to its client's quotas, puts the throttle time into the response, and orders the
+//! connection to be muted for as long (KIP-219). Only fetches and mutations are charged by their handlers.
+
+use std::future::poll_fn;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+
+use super::request_log;
+use crate::api::table::{ApiRow, Handling};
+use crate::api::{Answer, ListenerScope, RequestContext, RequestError, ResponseFrame, ResponsePart};
+use crate::protocol::{ApiKey, ErrorCode, layout};
+use crate::quota::{MutationQuota, QuotaClient, QuotaType, Throttle};
+use crate::replica::disk_gate::take_long_work_time;
+
+/// What a request has been charged while its handler ran.
+#[derive(Default)]
+pub(in crate::api) struct Charges {
+    fetch: OnceLock<Throttle>,
+    mutations: OnceLock<Arc<MutationQuota>>,
+    /// The error of the whole request, which decides whether it is exempt.
+    pub error: OnceLock<ErrorCode>,
+}
+
+/// Runs the handler of `row`. `request_bytes` includes the header.
+pub(in crate::api) fn handle<'a>(
+    row: &ApiRow,
+    context: &'a RequestContext,
+    body: Bytes,
+    request_bytes: usize,
+) -> Handling<'a> {
+    let handling = match request_log::is_on() {
+        true => request_log::logged(context, &body, (row.handler)(context, body.clone())),
+        false => (row.handler)(context, body),
+    };
+    if context.broker.quotas.is_empty() {
+        return handling;
+    }
+    Box::pin(async move {
+        let (answer, time) = match context.broker.quotas.has(QuotaType::Request) {
+            true => timed(handling).await,
+            false => (handling.await, Duration::ZERO),
+        };
+        let throttle = charge(context, answer.as_ref().ok(), time, request_bytes);
+        answer.map(|answer| throttled(context, answer, throttle))
+    })
+}
+
+/// Adds up the time in which the handler or its long jobs run, and leaves out the time in which it waits.
+async fn timed(mut handling: Handling<'_>) -> (Result<Answer, RequestError>, Duration) {
+    let mut time = Duration::ZERO;
+    poll_fn(|task| {
+        take_long_work_time();
+        let began = Instant::now();
+        let polled = handling.as_mut().poll(task);
+        time += began.elapsed() + take_long_work_time();
+        polled.map(|answer| (answer, time))
+    })
+    .await
+}
+
+fn charge(
+    context: &RequestContext,
+    answer: Option<&Answer>,
+    time: Duration,
+    request_bytes: usize,
+) -> Throttle {
+    let (quotas, client) = (&context.broker.quotas, context.quota_client());
+    let mut throttle = Throttle::NONE;
+    if is_exempt(context) || matches!(answer, Some(Answer::Nothing)) {
+        quotas.record_exempt_time(time);
+    } else {
+        throttle = quotas.record_request_time(client, time);
+    }
+    if context.api_key == ApiKey::Produce {
+        throttle.at_least(quotas.record_produce(client, request_bytes), QuotaType::Produce)
+    } else if let Some(decided) = context.charges.fetch.get() {
+        // The response is built already, so the time of this fetch delays the next request.
+        *decided
+    } else if let Some(mutations) = context.charges.mutations.get() {
+        throttle.at_least(mutations.throttle_time_ms(), QuotaType::ControllerMutation)
+    } else if let Some(Answer::Ready(frame)) = answer
+        && context.api_key.is_forwardable()
+    {
+        let by_controller = throttle_time_ms(frame, context.api_key, context.api_version);
+        throttle.at_least(by_controller.unwrap_or(0), QuotaType::Request)
+    } else {
+        throttle
+    }
+}
+
+/// Replication and the quorum are never throttled. The request in an Envelope is charged on its own.
+fn is_exempt(context: &RequestContext) -> bool {
+    let error = context.charges.error.get();
+    let is_between_nodes = match context.api_key {
+        ApiKey::AllocateProducerIds => error.is_some(),
+        ApiKey::WriteTxnMarkers | ApiKey::AlterPartition | ApiKey::Envelope => true,
+        ApiKey::Fetch if context.connection.is_follower.load(Ordering::Relaxed) => true,
+        ApiKey::Fetch
+        | ApiKey::FetchSnapshot
+        | ApiKey::Vote
+        | ApiKey::BeginQuorumEpoch
+        | ApiKey::EndQuorumEpoch
+        | ApiKey::DescribeQuorum
+        | ApiKey::AddRaftVoter
+        | ApiKey::RemoveRaftVoter
+        | ApiKey::UpdateRaftVoter => context.scope() == ListenerScope::Controller,
+        _ => false,
+    };
+    // A client does not escape its quota by sending the requests of a node.
+    is_between_nodes && error != Some(&ErrorCode::ClusterAuthorizationFailed)
+}
+
+fn throttled(context: &RequestContext, answer: Answer, throttle: Throttle) -> Answer {
+    if throttle.time_ms == 0 {
+        return answer;
+    }
+    // The connection of a forwarded request serves other clients too. Their broker mutes the right one.
+    if !context.is_forwarded {
+        let mute = context.broker.quotas.mute(context.quota_client(), throttle);
+        *context.connection.mute.lock() = Some(mute);
+    }
+    let (key, version) = (context.api_key, context.api_version);
+    let complete = move |frame| with_throttle_time(frame, key, version, throttle.time_ms);
+    match answer {
+        Answer::Ready(frame) => Answer::Ready(complete(frame)),
+        Answer::Later(later) => Answer::Later(Box::pin(async move { later.await.map(complete) })),
+        Answer::Nothing => Answer::Nothing,
+    }
+}
+
+/// Returns the index of the part that holds the throttle time, that part, and the position within it.
+///
+/// The field is found in the encoded response, because fetches and forwarded requests have no other form.
+fn find_throttle_time(frame: &ResponseFrame, key: ApiKey, version: i16) -> Option<(usize, &Bytes, usize)> {
+    // The size and the correlation id are followed by one byte of tagged fields in a flexible header.
+    let header_bytes = 8 + usize::from(key.response_header_version(version) >= 1);
+    let (index, body_start) = match frame.parts.first()?.len() == header_bytes {
+        true => (1, 0),
+        false => (0, header_bytes),
+    };
+    let ResponsePart::Bytes(bytes) = frame.parts.get(index)? else {
+        return None;
+    };
+    let position =
+        layout::response(key.code())?.position_of("ThrottleTimeMs", version, bytes.get(body_start..)?)?;
+    Some((index, bytes, body_start + position))
+}
+
+fn throttle_time_ms(frame: &ResponseFrame, key: ApiKey, version: i16) -> Option<i32> {
+    let (_, bytes, position) = find_throttle_time(frame, key, version)?;
+    Some(i32::from_be_bytes(*bytes[position..].first_chunk()?))
+}
+
+fn with_throttle_time(mut frame: ResponseFrame, key: ApiKey, version: i16, time_ms: i32) -> ResponseFrame {
+    if let Some((index, bytes, position)) = find_throttle_time(&frame, key, version) {
+        let mut copy = BytesMut::from(&bytes[..]);
+        copy[position..position + 4].copy_from_slice(&time_ms.to_be_bytes());
+        frame.parts[index] = ResponsePart::Bytes(copy.freeze());
+    }
+    frame
+}
+
+impl RequestContext {
+    pub(in crate::api) fn quota_client(&self) -> QuotaClient<'_> {
+        QuotaClient {
+            user: &self.principal.name,
+            client_id: self.client_id_or_empty(),
+        }
+    }
+
+    /// Charges a fetch before its session is updated. If this returns true, the response must be empty.
+    pub(in crate::api) fn throttle_fetch(&self, response: impl FnOnce() -> Vec<ResponsePart>) -> bool {
+        let quotas = &self.broker.quotas;
+        if quotas.is_empty() || is_exempt(self) {
+            return false;
+        }
+        let client = self.quota_client();
+        // Kafka counts the size prefix, but not the header.
+        let size = |_| 4 + response().iter().map(ResponsePart::len).sum::<usize>();
+        let bytes = quotas.fetch_bytes_max(client).map_or(0, size);
+        self.charges
+            .fetch
+            .get_or_init(|| quotas.record_fetch(client, bytes))
+            .time_ms
+            > 0
+    }
+
+    pub(in crate::api) fn mutation_quota(&self) -> Option<Arc<MutationQuota>> {
+        let first_strict_version = match self.api_key {
+            ApiKey::CreateTopics => 6,
+            ApiKey::DeleteTopics => 5,
+            ApiKey::CreatePartitions => 3,
+            _ => return None,
+        };
+        let (quotas, is_strict) = (&self.broker.quotas, self.api_version >= first_strict_version);
+        let create = || Arc::new(MutationQuota::new(quotas.clone(), self.quota_client(), is_strict));
+        quotas
+            .has(QuotaType::ControllerMutation)
+            .then(|| self.charges.mutations.get_or_init(create).clone())
+    }
+}

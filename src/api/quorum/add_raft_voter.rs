@@ -1,0 +1,38 @@
+//! AddRaftVoter (key 80), versions 0-1: makes an observer that has caught up a voter (KIP-853).
+//!
+//! - 1: the answer need not wait for the commit. Controllers that join by themselves use that (KIP-1186).
+
+use super::quorum_messages::{change_voters, endpoints};
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::StrBytes;
+use crate::protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use crate::raft::ReplicaKey;
+use crate::raft::rpc::{AddVoter, RaftRequest};
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+
+pub async fn handle(
+    context: &RequestContext,
+    request: AddRaftVoterRequest,
+) -> Result<Reply<AddRaftVoterResponse>, ApiError> {
+    context.authorize(AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)?;
+    let add = AddVoter {
+        cluster_id: request.cluster_id.as_deref().map(str::to_owned),
+        timeout_ms: request.timeout_ms,
+        voter: ReplicaKey::new(request.voter_id, request.voter_directory_id),
+        endpoints: endpoints!(request.listeners),
+        ack_when_committed: request.ack_when_committed,
+    };
+    change_voters(context, RaftRequest::AddVoter(add)).await?;
+    let mut response = AddRaftVoterResponse::default();
+    response.error_message = None;
+    Ok(Reply::Value(response))
+}
+
+impl ErrorResponse<AddRaftVoterRequest> for AddRaftVoterResponse {
+    fn error_response(_: &RequestContext, _: &AddRaftVoterRequest, error: &ApiError) -> Self {
+        let mut response = Self::default();
+        response.error_code = error.code.code();
+        response.error_message = Some(StrBytes::from_string(error.message_or_default().to_owned()));
+        response
+    }
+}

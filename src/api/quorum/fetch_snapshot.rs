@@ -1,0 +1,93 @@
+//! FetchSnapshot (key 59), versions 0-1: reads any slice of a snapshot file of the metadata log (KIP-630).
+//!
+//! - 1: the replica's directory id and the leader's endpoint (KIP-853).
+
+use super::quorum_messages::node_endpoints;
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::fetch_snapshot_response::{self, PartitionSnapshot, TopicSnapshot};
+use crate::protocol::messages::{FetchSnapshotRequest, FetchSnapshotResponse, TopicName};
+use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
+use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, ReplicaKey, metadata_topic_name};
+use crate::security::acl::AclOperation;
+
+pub async fn handle(
+    context: &RequestContext,
+    request: FetchSnapshotRequest,
+) -> Result<Reply<FetchSnapshotResponse>, ApiError> {
+    context.authorize_cluster(AclOperation::ClusterAction)?;
+    let raft = &context.broker.raft;
+    let topic = request.topics.first().ok_or(ErrorCode::InvalidRequest)?;
+    let index = topic
+        .partitions
+        .first()
+        .ok_or(ErrorCode::InvalidRequest)?
+        .partition;
+    let Some(fetch) = snapshot_fetch(&request) else {
+        let partition = PartitionSnapshot::default()
+            .with_index(index)
+            .with_error_code(ErrorCode::UnknownTopicOrPartition.code());
+        return Ok(Reply::Value(response(
+            context,
+            &topic.name,
+            &raft.current_leader(),
+            partition,
+        )));
+    };
+    let answer = raft.handle(RaftRequest::FetchSnapshot(fetch)).await;
+    let RaftResponse::FetchSnapshot { error, leader, slice } = answer else {
+        return Err(answer.error().into());
+    };
+    let mut partition = PartitionSnapshot::default().with_error_code(error.code());
+    partition.current_leader.leader_id = leader.leader_id_or_sentinel().into();
+    partition.current_leader.leader_epoch = leader.epoch;
+    if let Some(slice) = slice {
+        partition.snapshot_id.end_offset = slice.id.offset;
+        partition.snapshot_id.epoch = slice.id.epoch;
+        partition.size = slice.size;
+        partition.position = slice.position;
+        partition.unaligned_records = slice.bytes;
+    }
+    let name = metadata_topic_name();
+    Ok(Reply::Value(response(context, &name, &leader, partition)))
+}
+
+/// Returns `None` if the request does not name the metadata partition.
+fn snapshot_fetch(request: &FetchSnapshotRequest) -> Option<SnapshotFetch> {
+    let topic = request
+        .topics
+        .iter()
+        .find(|topic| topic.name.as_str() == CLUSTER_METADATA_TOPIC_NAME)?;
+    let partition = topic
+        .partitions
+        .iter()
+        .find(|partition| partition.partition == 0)?;
+    Some(SnapshotFetch {
+        cluster_id: request.cluster_id.as_ref().map(|id| id.to_string()),
+        replica: ReplicaKey::new(request.replica_id.0, partition.replica_directory_id),
+        max_bytes: request.max_bytes,
+        current_leader_epoch: partition.current_leader_epoch,
+        snapshot_id: OffsetAndEpoch::new(partition.snapshot_id.end_offset, partition.snapshot_id.epoch),
+        position: partition.position,
+    })
+}
+
+fn response(
+    context: &RequestContext,
+    name: &TopicName,
+    leader: &CurrentLeader,
+    partition: PartitionSnapshot,
+) -> FetchSnapshotResponse {
+    let topic = TopicSnapshot::default()
+        .with_name(name.clone())
+        .with_partitions(vec![partition]);
+    FetchSnapshotResponse::default()
+        .with_topics(vec![topic])
+        .with_node_endpoints(node_endpoints!(fetch_snapshot_response, context, leader, 1))
+}
+
+impl ErrorResponse<FetchSnapshotRequest> for FetchSnapshotResponse {
+    fn error_response(_: &RequestContext, _: &FetchSnapshotRequest, error: &ApiError) -> Self {
+        Self::default().with_error_code(error.code.code())
+    }
+}

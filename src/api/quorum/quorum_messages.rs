@@ -1,0 +1,96 @@
+//! What the handlers of raft's requests share.
+//!
+//! Each message has its own generated types for the same fields, so most of this has to be macros.
+
+use uuid::Uuid;
+
+use crate::api::{ApiError, RequestContext};
+use crate::protocol::messages::BrokerId;
+use crate::protocol::{ErrorCode, StrBytes};
+use crate::raft::ReplicaKey;
+use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, VoterKey};
+
+/// The only partition of a request, or `None` if the request is not about exactly the metadata partition.
+macro_rules! metadata_partition {
+    ($request:ident) => {
+        match $request.topics.as_slice() {
+            [topic] if topic.topic_name == $crate::raft::metadata_topic_name() => {
+                match topic.partitions.as_slice() {
+                    [partition] if partition.partition_index == 0 => Some(partition),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    };
+}
+
+macro_rules! endpoints {
+    ($listeners:expr) => {
+        $listeners
+            .iter()
+            .map(|listener| $crate::raft::Endpoint::new(&listener.name, &listener.host, listener.port))
+            .collect()
+    };
+}
+
+/// The response's field NodeEndpoints, which is filled from `$first_version` on.
+macro_rules! node_endpoints {
+    ($module:ident, $context:ident, $leader:expr, $first_version:expr) => {
+        $crate::api::quorum_messages::leader_address($context, $leader)
+            .filter(|_| $context.api_version >= $first_version)
+            .map(|(id, host, port)| {
+                let node = $module::NodeEndpoint::default().with_node_id(id);
+                vec![node.with_host(host).with_port(port)]
+            })
+            .unwrap_or_default()
+    };
+}
+
+/// Turns raft's answer into a response to Vote, BeginQuorumEpoch or EndQuorumEpoch.
+macro_rules! election_response {
+    ($response:ident, $module:ident, $context:ident, $answer:ident) => {{
+        let (error, leader) = $answer.error_and_leader().ok_or($answer.error())?;
+        let partition = $module::PartitionData::default()
+            .with_error_code(error.code())
+            .with_leader_id(leader.leader_id_or_sentinel().into())
+            .with_leader_epoch(leader.epoch);
+        let topic = $module::TopicData::default()
+            .with_topic_name($crate::raft::metadata_topic_name())
+            .with_partitions(vec![partition]);
+        let nodes = $crate::api::quorum_messages::node_endpoints!($module, $context, leader, 1);
+        $response::default()
+            .with_topics(vec![topic])
+            .with_node_endpoints(nodes)
+    }};
+}
+
+pub(in crate::api) use {election_response, endpoints, metadata_partition, node_endpoints};
+
+/// Where the leader has the listener on which the request arrived.
+pub(super) fn leader_address<Port: From<u16>>(
+    context: &RequestContext,
+    leader: &CurrentLeader,
+) -> Option<(BrokerId, StrBytes, Port)> {
+    let endpoint = leader.endpoint(context.listener_name())?;
+    let host = StrBytes::from_string(endpoint.host.to_string());
+    Some((leader.leader_id?.into(), host, endpoint.port.into()))
+}
+
+pub(super) fn voter_key(id: BrokerId, directory_id: Uuid) -> VoterKey {
+    (id.0 >= 0).then(|| ReplicaKey::new(id.0, directory_id))
+}
+
+/// Runs AddRaftVoter or RemoveRaftVoter.
+pub(super) async fn change_voters(context: &RequestContext, request: RaftRequest) -> Result<(), ApiError> {
+    let given = request.cluster_id().unwrap_or_default().to_owned();
+    match context.broker.raft.handle(request).await {
+        RaftResponse::VoterChange(result) => result,
+        RaftResponse::Failed(code @ ErrorCode::InconsistentClusterId) => {
+            let own = &context.broker.cluster_id;
+            let message = format!("The given id \"{given}\" doesn't match the cluster id \"{own}\"");
+            Err(ApiError::new(code, message))
+        }
+        other => Err(other.error().into()),
+    }
+}

@@ -1,0 +1,32 @@
+//! RemoveRaftVoter (key 81), version 0: makes a voter an observer (KIP-853).
+
+use super::quorum_messages::change_voters;
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::StrBytes;
+use crate::protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use crate::raft::ReplicaKey;
+use crate::raft::rpc::{RaftRequest, RemoveVoter};
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+
+pub async fn handle(
+    context: &RequestContext,
+    request: RemoveRaftVoterRequest,
+) -> Result<Reply<RemoveRaftVoterResponse>, ApiError> {
+    context.authorize(AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)?;
+    let remove = RemoveVoter {
+        cluster_id: request.cluster_id.as_deref().map(str::to_owned),
+        voter: ReplicaKey::new(request.voter_id, request.voter_directory_id),
+    };
+    change_voters(context, RaftRequest::RemoveVoter(remove)).await?;
+    let response = RemoveRaftVoterResponse::default().with_error_message(None);
+    Ok(Reply::Value(response))
+}
+
+impl ErrorResponse<RemoveRaftVoterRequest> for RemoveRaftVoterResponse {
+    fn error_response(_: &RequestContext, _: &RemoveRaftVoterRequest, error: &ApiError) -> Self {
+        let mut response = Self::default();
+        response.error_code = error.code.code();
+        response.error_message = Some(StrBytes::from_string(error.message_or_default().to_owned()));
+        response
+    }
+}

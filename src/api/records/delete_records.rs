@@ -1,0 +1,132 @@
+//! DeleteRecords (key 21), versions 0-2. Version 1 changed only throttling, and version 2 is flexible.
+//!
+//! It raises log start offsets and responds when the live replicas have followed. Clients lose the records at
+//! once, and the next retention pass deletes the segments. The offset -1 stands for the high watermark. It
+//! refuses topics that are only compacted, internal topics, and offsets above the high watermark.
+
+use std::sync::Arc;
+
+use indexmap::IndexMap;
+
+use crate::api::error_map::replica_error;
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::io::threads;
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::TopicName;
+use crate::protocol::messages::delete_records_request::DeleteRecordsRequest;
+use crate::protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
+};
+use crate::security::acl::{AclOperation, ResourceType};
+
+const INVALID_LOW_WATERMARK: i64 = -1;
+
+pub async fn handle(
+    context: &RequestContext,
+    request: DeleteRecordsRequest,
+) -> Result<Reply<DeleteRecordsResponse>, ApiError> {
+    let timeout_ms = request.timeout_ms.max(0) as u64;
+    let image = context.broker.metadata.image();
+    // If a partition is named twice, the last offset counts and it is answered once, as in Kafka.
+    let mut wanted: IndexMap<TopicPartition, i64> = IndexMap::new();
+    for topic in &request.topics {
+        let name: Arc<str> = Arc::from(&**topic.name);
+        for partition in &topic.partitions {
+            let topic = name.clone();
+            let partition_index = partition.partition_index;
+            wanted.insert(
+                TopicPartition {
+                    topic,
+                    partition: partition_index,
+                },
+                partition.offset,
+            );
+        }
+    }
+    let is_known = |partition: &TopicPartition| {
+        let topic = image.topics.by_name(&partition.topic);
+        topic.is_some_and(|topic| topic.partitions.contains_key(&partition.partition))
+    };
+    let mut wanted = Vec::from_iter(wanted);
+    let denied = context.take_unauthorized(
+        AclOperation::Delete,
+        ResourceType::Topic,
+        &mut wanted,
+        |(partition, _)| &*partition.topic,
+    );
+    let (known, unknown): (Vec<_>, Vec<_>) =
+        wanted.into_iter().partition(|(partition, _)| is_known(partition));
+
+    let mut answers = ResultsByTopic::default();
+    if !known.is_empty() {
+        let replicas = context.broker.replica_manager.clone();
+        // This rewrites the leader epoch checkpoints, so it must not run on a worker.
+        let deleted = threads::spawn_blocking(move || replicas.delete_records(known)).await;
+        let deleted =
+            deleted.map_err(|error| ApiError::new(ErrorCode::UnknownServerError, error.to_string()))?;
+        for (partition, result) in deleted.completed(timeout_ms).await {
+            let error = result.error.as_ref().map_or(ErrorCode::None, replica_error);
+            answers.add(&partition, result.low_watermark, error);
+        }
+    }
+    for (partition, _) in denied {
+        answers.add(
+            &partition,
+            INVALID_LOW_WATERMARK,
+            ErrorCode::TopicAuthorizationFailed,
+        );
+    }
+    for (partition, _) in unknown {
+        let error = ErrorCode::UnknownTopicOrPartition;
+        answers.add(&partition, INVALID_LOW_WATERMARK, error);
+    }
+    Ok(Reply::Value(answers.into_response()))
+}
+
+/// The results by topic, in the order of the request.
+#[derive(Default)]
+struct ResultsByTopic(IndexMap<Arc<str>, Vec<DeleteRecordsPartitionResult>>);
+
+impl ResultsByTopic {
+    fn add(&mut self, partition: &TopicPartition, low_watermark: i64, error: ErrorCode) {
+        let mut result = DeleteRecordsPartitionResult::default();
+        result.partition_index = partition.partition;
+        result.low_watermark = low_watermark;
+        result.error_code = error.code();
+        self.0.entry(partition.topic.clone()).or_default().push(result);
+    }
+
+    fn into_response(self) -> DeleteRecordsResponse {
+        let topics = self.0.into_iter().map(|(name, partitions)| {
+            let mut topic = DeleteRecordsTopicResult::default();
+            topic.name = TopicName(name.to_string().into());
+            topic.partitions = partitions;
+            topic
+        });
+        let mut response = DeleteRecordsResponse::default();
+        response.topics = topics.collect();
+        response
+    }
+}
+
+impl ErrorResponse<DeleteRecordsRequest> for DeleteRecordsResponse {
+    fn error_response(_: &RequestContext, request: &DeleteRecordsRequest, error: &ApiError) -> Self {
+        let mut answers = ResultsByTopic::default();
+        for topic in &request.topics {
+            let name: Arc<str> = Arc::from(&**topic.name);
+            for partition in &topic.partitions {
+                let partition = TopicPartition {
+                    topic: name.clone(),
+                    partition: partition.partition_index,
+                };
+                answers.add(&partition, INVALID_LOW_WATERMARK, error.code);
+            }
+        }
+        answers.into_response()
+    }
+}
+
+#[cfg(test)]
+#[path = "delete_records_test.rs"]
+mod delete_records_test;

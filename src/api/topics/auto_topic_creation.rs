@@ -1,0 +1,206 @@
+//! Creates topics on first use (Kafka's `AutoTopicCreationManager`): unknown topics that a Metadata request
+//! names, and the topics of the coordinators.
+//!
+//! The client does not wait for the creation. It gets a retriable error and asks again.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::api::pipeline::forwarding;
+use crate::api::{ApiError, Broker, RequestContext};
+use crate::client::MISSING_PERMISSION_ADVICE;
+use crate::config::KafkaConfig;
+use crate::protocol::internal_topics::{
+    GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, is_internal,
+};
+use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
+use crate::protocol::{ErrorCode, StrBytes};
+
+/// Every KRaft controller serves this version.
+const CREATE_TOPICS_VERSION: i16 = 7;
+/// Names pile up while no controller is active. Those beyond this number wait for the client to ask again.
+const TOPICS_IN_FLIGHT_MAX: usize = 10_000;
+/// Clients ask several times a second, so a failure is logged at most once in this time.
+const WARNING_INTERVAL_MS: i64 = 10_000;
+
+#[derive(Debug, Default)]
+pub struct AutoTopicCreation {
+    in_flight: Mutex<HashSet<String>>,
+    next_warning_ms: Mutex<i64>,
+}
+
+/// Creates topics with the permissions and the quota of the client.
+pub fn create(context: &RequestContext, names: Vec<String>) {
+    start(&context.broker, names, |request| {
+        forwarding::forward(context, &request, CREATE_TOPICS_VERSION)
+    });
+}
+
+/// Creates the topic of a coordinator, for which a client needs no permission.
+pub fn create_as_broker(broker: &Arc<Broker>, name: &str) {
+    let channel = broker.controller_channel.clone();
+    start(broker, vec![name.to_owned()], |request| async move {
+        let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
+        channel.send(timeout, |_| request).await.map_err(ApiError::from)
+    });
+}
+
+/// Starts to create those of `names` that are not being created yet. The names must be valid.
+fn start<Response>(
+    broker: &Arc<Broker>,
+    mut names: Vec<String>,
+    send: impl FnOnce(CreateTopicsRequest) -> Response,
+) where
+    Response: Future<Output = Result<CreateTopicsResponse, ApiError>> + Send + 'static,
+{
+    names.retain(|name| {
+        let mut in_flight = broker.auto_topic_creation.in_flight.lock();
+        in_flight.len() < TOPICS_IN_FLIGHT_MAX && in_flight.insert(name.clone())
+    });
+    if names.is_empty() {
+        return;
+    }
+    let request = CreateTopicsRequest::default()
+        .with_timeout_ms(broker.config.request_timeout_ms)
+        .with_topics(
+            names
+                .iter()
+                .map(|name| creatable_topic(&broker.config, name))
+                .collect(),
+        );
+    let response = send(request);
+    let broker = broker.clone();
+    tokio::spawn(async move {
+        let failure = first_failure(response.await, &names[0]);
+        let creation = &broker.auto_topic_creation;
+        for name in &names {
+            creation.in_flight.lock().remove(name);
+        }
+        let now_ms = broker.clock.monotonic_ms();
+        let mut next_warning_ms = creation.next_warning_ms.lock();
+        if let Some((topic, error)) = failure
+            && now_ms >= *next_warning_ms
+        {
+            *next_warning_ms = now_ms + WARNING_INTERVAL_MS;
+            let advice = match error.code {
+                ErrorCode::InvalidReplicationFactor => {
+                    format!(" Start more brokers or lower {}.", replication_factor_key(&topic))
+                }
+                ErrorCode::TopicAuthorizationFailed if is_internal(&topic) => {
+                    format!(" {MISSING_PERMISSION_ADVICE}")
+                }
+                _ => String::new(),
+            };
+            tracing::warn!("Topic {topic} cannot be created, so its clients wait. {error}{advice}");
+        }
+    });
+}
+
+fn first_failure(
+    response: Result<CreateTopicsResponse, ApiError>,
+    first_name: &str,
+) -> Option<(String, ApiError)> {
+    match response {
+        Err(error) => Some((first_name.to_owned(), error)),
+        Ok(response) => response.topics.into_iter().find_map(|topic| {
+            let code = ErrorCode::from_code(topic.error_code);
+            let message = topic.error_message.map(|message| message.to_string());
+            (code.is_error() && code != ErrorCode::TopicAlreadyExists)
+                .then(|| (topic.name.to_string(), ApiError { code, message }))
+        }),
+    }
+}
+
+fn replication_factor_key(topic: &str) -> &'static str {
+    match topic {
+        GROUP_METADATA_TOPIC => "offsets.topic.replication.factor",
+        TRANSACTION_STATE_TOPIC => "transaction.state.log.replication.factor",
+        SHARE_GROUP_STATE_TOPIC => "share.coordinator.state.topic.replication.factor",
+        _ => "default.replication.factor",
+    }
+}
+
+fn creatable_topic(config: &KafkaConfig, name: &str) -> CreatableTopic {
+    let (partitions, replication_factor, configs) = match name {
+        GROUP_METADATA_TOPIC => (
+            config.offsets_topic_num_partitions,
+            config.offsets_topic_replication_factor,
+            group_metadata_configs(config),
+        ),
+        TRANSACTION_STATE_TOPIC => (
+            config.transaction_state_log_num_partitions,
+            config.transaction_state_log_replication_factor,
+            transaction_state_configs(config),
+        ),
+        SHARE_GROUP_STATE_TOPIC => (
+            config.share_coordinator_state_topic_num_partitions,
+            config.share_coordinator_state_topic_replication_factor,
+            share_group_state_configs(config),
+        ),
+        _ => (
+            config.num_partitions,
+            i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX),
+            Vec::new(),
+        ),
+    };
+    let mut topic = CreatableTopic::default();
+    topic.name = TopicName(StrBytes::from_string(name.to_owned()));
+    topic.num_partitions = partitions;
+    topic.replication_factor = replication_factor;
+    topic.configs = configs
+        .into_iter()
+        .map(|(name, value)| {
+            let mut config = CreatableTopicConfig::default();
+            config.name = StrBytes::from_static_str(name);
+            config.value = Some(StrBytes::from_string(value));
+            config
+        })
+        .collect();
+    topic
+}
+
+type TopicConfigs = Vec<(&'static str, String)>;
+
+fn group_metadata_configs(config: &KafkaConfig) -> TopicConfigs {
+    vec![
+        ("cleanup.policy", "compact".to_owned()),
+        ("compression.type", "producer".to_owned()),
+        ("segment.bytes", config.offsets_topic_segment_bytes.to_string()),
+    ]
+}
+
+fn transaction_state_configs(config: &KafkaConfig) -> TopicConfigs {
+    vec![
+        ("cleanup.policy", "compact".to_owned()),
+        ("compression.type", "uncompressed".to_owned()),
+        (
+            "min.insync.replicas",
+            config.transaction_state_log_min_isr.to_string(),
+        ),
+        (
+            "segment.bytes",
+            config.transaction_state_log_segment_bytes.to_string(),
+        ),
+        ("unclean.leader.election.enable", "false".to_owned()),
+    ]
+}
+
+fn share_group_state_configs(config: &KafkaConfig) -> TopicConfigs {
+    vec![
+        ("cleanup.policy", "delete".to_owned()),
+        ("compression.type", "producer".to_owned()),
+        (
+            "min.insync.replicas",
+            config.share_coordinator_state_topic_min_isr.to_string(),
+        ),
+        ("retention.ms", "-1".to_owned()),
+        (
+            "segment.bytes",
+            config.share_coordinator_state_topic_segment_bytes.to_string(),
+        ),
+    ]
+}

@@ -1,0 +1,67 @@
+//! Sends clients away from a broker that they can reach, but the other nodes cannot.
+//!
+//! Such a broker never learns that its coordinators have moved. It cannot finish a transaction, so an error
+//! that means "try here again" would hold the producer for as long as the cut lasts. And its offsets grow
+//! stale, so a consumer that rewinds to them would process committed input twice. The coordinator itself
+//! confirms stable offsets with its in-sync followers; the timeouts here limit the harm in all other cases.
+
+use std::time::Duration;
+
+use crate::api::RequestContext;
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
+
+/// True if another broker may soon coordinate this group, or does already.
+///
+/// A quorum that is merely down elects nobody. Then the other replicas go on fetching from this broker, and
+/// it goes on serving offsets, as in Kafka.
+pub(in crate::api) fn may_have_lost_group(context: &RequestContext, group_id: &str) -> bool {
+    let broker = &context.broker;
+    let session_ms = i64::from(broker.config.broker_session_timeout_ms);
+    if broker.controller_channel.silence() <= Duration::from_millis(session_ms.unsigned_abs()) / 2 {
+        return false;
+    }
+    let name = TopicPartition::new(
+        GROUP_METADATA_TOPIC,
+        broker.group_coordinator.partition_for(group_id),
+    );
+    let since_ms = broker.clock.monotonic_ms() - session_ms / 4;
+    let partition = broker.replica_manager.get_partition(&name);
+    partition.is_ok_and(|partition| partition.state().has_silent_successor(since_ms))
+}
+
+/// Returns the error that the producer gets in place of its coordinator's `error`.
+pub(in crate::api) fn redirect(context: &RequestContext, error: ErrorCode) -> ErrorCode {
+    let broker = &context.broker;
+    let session = Duration::from_millis(broker.config.broker_session_timeout_ms.unsigned_abs().into());
+    after_silence(error, broker.controller_channel.silence(), session)
+}
+
+fn after_silence(error: ErrorCode, silence: Duration, session: Duration) -> ErrorCode {
+    match error {
+        ErrorCode::ConcurrentTransactions | ErrorCode::CoordinatorLoadInProgress if silence > session => {
+            ErrorCode::CoordinatorNotAvailable
+        }
+        error => error,
+    }
+}
+
+#[cfg(test)]
+mod cut_off_test {
+    use super::*;
+
+    #[test]
+    fn only_errors_that_hold_the_producer_change_and_only_after_the_session() {
+        let after =
+            |error, seconds| after_silence(error, Duration::from_secs(seconds), Duration::from_secs(9));
+        for error in [
+            ErrorCode::ConcurrentTransactions,
+            ErrorCode::CoordinatorLoadInProgress,
+        ] {
+            assert_eq!(after(error, 9), error);
+            assert_eq!(after(error, 10), ErrorCode::CoordinatorNotAvailable);
+        }
+        assert_eq!(after(ErrorCode::ProducerFenced, 10), ErrorCode::ProducerFenced);
+    }
+}

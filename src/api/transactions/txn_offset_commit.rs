@@ -1,0 +1,113 @@
+//! TxnOffsetCommit (key 28), versions 0-6: stores a group's positions as part of a transaction.
+//!
+//! - Version 2 adds the leader epoch, 3 the member and its generation (KIP-447), and 4 TRANSACTION_ABORTABLE.
+//! - Version 5 itself adds the group's partition to the transaction (KIP-890), and 6 names topics by id.
+
+use crate::api::groups::committed_topics::{CommitResults, CommitTopic};
+use crate::api::topics::cut_off;
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::coordinator::runtime::coordinator_error;
+use crate::coordinator::transaction::{SupportedOperation, Transaction};
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
+use crate::protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponseTopic;
+use crate::protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use crate::record::NO_SEQUENCE;
+use crate::security::acl::{AclOperation, ResourceType};
+
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
+
+pub async fn handle(
+    context: &RequestContext,
+    mut request: TxnOffsetCommitRequest,
+) -> Result<Reply<TxnOffsetCommitResponse>, ApiError> {
+    context.authorize(
+        AclOperation::Write,
+        ResourceType::TransactionalId,
+        &request.transactional_id,
+    )?;
+    context.authorize(AclOperation::Read, ResourceType::Group, &request.group_id)?;
+    let mut answer = CommitResults::new(context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS);
+    let topics = std::mem::take(&mut request.topics);
+    request.topics = answer.take_valid(context, topics);
+    if request.topics.is_empty() {
+        return Ok(Reply::Value(response(answer)));
+    }
+    let asked = request.topics.clone();
+    let committed = commit(context, request)
+        .await
+        .map_err(|error| cut_off::redirect(context, error));
+    answer.finish(&asked, committed.map(|committed| committed.topics));
+    Ok(Reply::Value(in_version(context.api_version, response(answer))))
+}
+
+fn response(answer: CommitResults<TxnOffsetCommitResponseTopic>) -> TxnOffsetCommitResponse {
+    TxnOffsetCommitResponse {
+        topics: answer.topics,
+        ..Default::default()
+    }
+}
+
+/// Verifies the group's partition with the transaction coordinator, and then commits the offsets.
+async fn commit(
+    context: &RequestContext,
+    request: TxnOffsetCommitRequest,
+) -> Result<TxnOffsetCommitResponse, ErrorCode> {
+    let broker = &context.broker;
+    if request.group_id.is_empty() {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    let partition = broker.group_coordinator.partition_for(&request.group_id);
+    let partition = TopicPartition::new(GROUP_METADATA_TOPIC, partition);
+    let (producer_id, epoch) = (request.producer_id.0, request.producer_epoch);
+    let transaction = Transaction::new(&request.transactional_id, producer_id, epoch);
+
+    let mut verified = broker
+        .transaction_verifier
+        .verify(
+            transaction,
+            supported_operation(context.api_version),
+            &[(partition.clone(), NO_SEQUENCE)],
+        )
+        .await;
+    if let Some(error) = verified.errors.remove(&partition) {
+        return Err(coordinator_error(error));
+    }
+    let guard = verified.guards.remove(&partition);
+    broker
+        .group_coordinator
+        .commit_transactional_offsets(request, guard, context.api_version >= 6)
+        .await
+}
+
+fn supported_operation(api_version: i16) -> SupportedOperation {
+    match api_version {
+        ..=3 => SupportedOperation::DefaultError,
+        4 => SupportedOperation::GenericError,
+        _ => SupportedOperation::AddPartition,
+    }
+}
+
+/// Producers before Kafka 2.0 can crash on COORDINATOR_LOAD_IN_PROGRESS.
+fn in_version(api_version: i16, mut response: TxnOffsetCommitResponse) -> TxnOffsetCommitResponse {
+    if api_version < 2 {
+        let topics = response.topics.iter_mut();
+        for partition in topics.flat_map(|topic| &mut topic.partitions) {
+            if partition.error_code == ErrorCode::CoordinatorLoadInProgress.code() {
+                partition.error_code = ErrorCode::CoordinatorNotAvailable.code();
+            }
+        }
+    }
+    response
+}
+
+impl ErrorResponse<TxnOffsetCommitRequest> for TxnOffsetCommitResponse {
+    fn error_response(_: &RequestContext, request: &TxnOffsetCommitRequest, error: &ApiError) -> Self {
+        let topics = request.topics.iter();
+        Self {
+            topics: topics.map(|topic| topic.failed(error.code)).collect(),
+            ..Default::default()
+        }
+    }
+}
