@@ -12,42 +12,26 @@
 //!
 //! The image changes only by replaying records, with the same code on active and standby controllers.
 
-pub mod acls;
-pub mod activation;
-mod alter_partition;
-pub mod brokers;
-mod client_quotas;
-pub mod colliding_names;
-pub mod configs;
-pub mod context;
-pub mod controllers;
-pub mod delegation_tokens;
-pub mod directories;
-mod early_fencing;
-mod elect_leaders;
-pub mod elections;
-pub mod features;
-pub mod heartbeats;
-mod liveness;
-mod log_comparison;
-mod log_reports;
-mod metrics;
-pub mod partition_change;
-pub mod placement;
+pub(crate) mod nodes;
+pub(crate) mod partitions;
 pub mod producer_ids;
-mod reassignments;
-mod registration;
-mod scram_credentials;
-pub mod service;
+pub(crate) mod runtime;
+pub(crate) mod security;
+pub(crate) mod settings;
 pub mod state;
-pub mod topic_name;
-pub mod topics;
-mod waiting_partitions;
-pub mod worker;
+pub(crate) mod topic_admin;
 
-pub use context::ControllerContext;
-pub use liveness::HeartbeatConnection;
-pub use service::{ControllerLog, ControllerService, ControllerServiceConfig};
+// Programs know these modules by their paths without the folder.
+pub use nodes::{brokers, controllers, directories, heartbeats};
+pub use partitions::{elections, partition_change};
+pub use runtime::{activation, context, service, worker};
+pub use security::{acls, delegation_tokens};
+pub use settings::{configs, features};
+pub use topic_admin::{colliding_names, placement, topic_name, topics};
+
+pub use nodes::liveness::HeartbeatConnection;
+pub use runtime::context::ControllerContext;
+pub use runtime::service::{ControllerLog, ControllerService, ControllerServiceConfig};
 
 #[cfg(test)]
 mod random_test;

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::colliding_names::CollidingNames;
-use super::heartbeats::{BrokerIdAndEpoch, Heartbeats};
-use super::log_reports::LogReports;
-use super::placement::ControllerRandom;
+use super::nodes::heartbeats::{BrokerIdAndEpoch, Heartbeats};
+use super::partitions::log_reports::LogReports;
+use super::topic_admin::colliding_names::CollidingNames;
+use super::topic_admin::placement::ControllerRandom;
 use crate::config::{KafkaConfig, dynamic_config};
 use crate::metadata::{
     BrokerRegistration, ConfigResource, ConfigResourceType, MetadataDelta, MetadataImage, MetadataProvenance,

@@ -1,7 +1,7 @@
 use super::{ControllerState, Inputs};
 use crate::controller::ControllerContext;
-use crate::controller::colliding_names::CollidingNames;
 use crate::controller::test_support::*;
+use crate::controller::topic_admin::colliding_names::CollidingNames;
 use crate::metadata::{MetadataImage, MetadataProvenance};
 
 fn write_uncommitted(fixture: &mut Fixture, name: &str) {

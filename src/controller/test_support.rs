@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::context::ControllerContext;
+use super::runtime::context::ControllerContext;
 use super::state::{ControllerResult, ControllerState, ControllerStateConfig, Inputs};
 use crate::config::KafkaConfig;
 use crate::metadata::PartitionRegistration;

@@ -392,7 +392,7 @@ fn shard_makes_the_same_image_as_the_loader() {
         assert_eq!(state.committed_offset(), image.offset());
         assert_eq!(
             state.colliding_names(),
-            &crate::controller::colliding_names::CollidingNames::of(&image),
+            &crate::controller::topic_admin::colliding_names::CollidingNames::of(&image),
             "{folder}"
         );
     }

@@ -10,7 +10,7 @@ use super::alter_configs;
 use crate::api::pipeline::forwarding;
 use crate::api::{ApiError, Broker, ListenerScope, RequestContext};
 use crate::config::dynamic_config::{self, ListChange};
-use crate::controller::configs::{
+use crate::controller::settings::configs::{
     AlterOperation, ConfigAlteration, RequestRoute, ResourceAlteration, ResourceChanges,
 };
 use crate::metadata::{ConfigResource, ConfigResourceType};

@@ -9,7 +9,7 @@ use crate::api::pipeline::repeats::Repeats;
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::config::describe::{self, ConfigSource, ConfigSynonym, DescribedConfig};
 use crate::config::{ConfigError, KafkaConfig, client_metrics_config, documentation};
-use crate::controller::topic_name;
+use crate::controller::topic_admin::topic_name;
 use crate::metadata::{ConfigResource, ConfigResourceType, MetadataImage};
 use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
 use crate::protocol::messages::describe_configs_response::{

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use crate::api::error_map::replica_error;
 use crate::api::pipeline::repeats::Repeats;
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::topic_name;
+use crate::controller::topic_admin::topic_name;
 use crate::log::{ProducerStateSummary, TopicPartition};
 use crate::protocol::messages::describe_producers_request::TopicRequest;
 use crate::protocol::messages::describe_producers_response::{

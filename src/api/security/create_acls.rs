@@ -3,7 +3,7 @@
 //! Version 2 is flexible, and 3 adds the resource type User (KIP-373).
 
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::acls::failed_creation;
+use crate::controller::security::acls::failed_creation;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use crate::security::acl::{AclOperation, codes};

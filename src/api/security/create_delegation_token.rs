@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use super::token_requests;
 use crate::api::pipeline::forwarding;
 use crate::api::{ApiError, ErrorResponse, ListenerScope, Principal, Reply, RequestContext};
-use crate::controller::delegation_tokens::TokenCreation;
+use crate::controller::security::delegation_tokens::TokenCreation;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use crate::security::acl::{AclOperation, ResourceType};

@@ -3,7 +3,7 @@
 //! Version 2 is flexible, and 3 adds the resource type User (KIP-373).
 
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::acls::failed_filter;
+use crate::controller::security::acls::failed_filter;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use crate::security::acl::{AclOperation, codes};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::cluster_view::{ClusterView, broker_ids};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::topic_name;
+use crate::controller::topic_admin::topic_name;
 use crate::metadata::{PartitionRegistration, TopicImage};
 use crate::protocol::internal_topics::is_internal;
 use crate::protocol::messages::describe_topic_partitions_request::Cursor as RequestCursor;

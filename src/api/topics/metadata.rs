@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::cluster_view::{BrokerNode, ClusterView, broker_ids};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::controller::topic_name;
+use crate::controller::topic_admin::topic_name;
 use crate::metadata::{PartitionRegistration, TopicImage};
 use crate::protocol::internal_topics::is_internal;
 use crate::protocol::messages::metadata_response::{

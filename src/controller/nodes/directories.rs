@@ -1,0 +1,76 @@
+//! AssignReplicasToDirs: a broker reports which log directory holds each of its replicas (KIP-858).
+//!
+//! Pure. With this, a failed directory affects only its own partitions. A replica that is assigned to an
+//! offline or lost directory leaves the ISR at once, which is how a leader hands a partition over.
+
+use crate::controller::partitions::elections::BrokerChange;
+use crate::controller::state::{ControllerResult, ControllerState};
+use crate::protocol::messages::assign_replicas_to_dirs_response::{DirectoryData, PartitionData, TopicData};
+use crate::protocol::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
+use crate::protocol::{ApiError, ErrorCode};
+
+impl ControllerState {
+    pub fn assign_replicas_to_dirs(
+        &self,
+        request: &AssignReplicasToDirsRequest,
+    ) -> Result<ControllerResult<AssignReplicasToDirsResponse>, ApiError> {
+        if !self.metadata_version().is_directory_assignment_supported() {
+            return Err(ApiError::new(
+                ErrorCode::UnsupportedVersion,
+                "Directory assignment is not supported yet.",
+            ));
+        }
+        let broker = self.check_broker_epoch(request.broker_id.0, request.broker_epoch)?;
+        let mut records = Vec::new();
+        let (mut offline, mut leaderless) = (Vec::new(), Vec::new());
+        let mut assign = |topic_id, index, directory| {
+            let topic = self
+                .image()
+                .topics
+                .by_id(topic_id)
+                .ok_or(ErrorCode::UnknownTopicId)?;
+            let partition = topic
+                .partitions
+                .get(&index)
+                .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            if !partition.replicas.contains(&broker.id) {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
+            let found = (&**topic, index, &**partition);
+            let built = self.change_partition(found, BrokerChange::None, |builder| {
+                builder.directory(broker.id, directory)
+            });
+            records.extend(built.map(|(record, version)| (record.into(), version)));
+            if !broker.has_online_directory(directory) {
+                offline.push(found);
+            } else if !partition.has_leader() {
+                leaderless.push(found);
+            }
+            Ok(())
+        };
+        let mut response = AssignReplicasToDirsResponse::default();
+        for directory in &request.directories {
+            let topics = directory.topics.iter().map(|topic| {
+                let partitions = topic.partitions.iter().map(|partition| {
+                    let error = assign(topic.topic_id, partition.partition_index, directory.id).err();
+                    PartitionData::default()
+                        .with_partition_index(partition.partition_index)
+                        .with_error_code(error.map_or(0, ErrorCode::code))
+                });
+                TopicData::default()
+                    .with_topic_id(topic.topic_id)
+                    .with_partitions(partitions.collect())
+            });
+            let result = DirectoryData::default().with_id(directory.id);
+            response.directories.push(result.with_topics(topics.collect()));
+        }
+        self.leader_and_isr_updates(BrokerChange::Leaves(broker.id), offline, &mut records);
+        // A replica that is back in an online directory may be the only one that can lead.
+        self.leader_and_isr_updates(BrokerChange::None, leaderless, &mut records);
+        Ok(ControllerResult::of(records, response))
+    }
+}
+
+#[cfg(test)]
+#[path = "directories_test.rs"]
+mod directories_test;

@@ -1,0 +1,116 @@
+//! Decides when the evidence of a death ends a session early, and when another process may take an id. Pure.
+//!
+//! Sessions that time out end in the order of the deaths, so the broker that lived longest is trusted last.
+//! Early fencing must keep that order. A follower whose machine has lost power is silent and still unfenced;
+//! if its leader were fenced before it, it would be elected and waited for. So each broker that shares an ISR
+//! or an ELR with a dead one must first show life, or be found dead too.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::heartbeats::{BrokerIdAndEpoch, Death};
+use crate::controller::state::ControllerState;
+use crate::metadata::{BrokerRegistration, incarnation};
+use crate::protocol::messages::BrokerRegistrationRequest;
+
+impl ControllerState {
+    /// True if the incarnation is that of the broker in this process.
+    pub(super) fn is_own_broker(&self, broker_id: i32, incarnation: uuid::Uuid) -> bool {
+        let own = self.config.own_broker_incarnation;
+        broker_id == self.node_id() && own.is_some_and(|own| incarnation::is_same_process(own, incarnation))
+    }
+
+    /// The unfenced brokers in other processes that share an ISR or an ELR with this one.
+    fn peers_of(&self, broker_id: i32) -> BTreeSet<i32> {
+        let shared = self.partitions_where(|it| it.isr.contains(&broker_id) || it.elr.contains(&broker_id));
+        let mut peers = BTreeSet::new();
+        peers.extend(shared.flat_map(|(_, _, partition)| partition.isr.iter().chain(&partition.elr)));
+        peers.retain(|id: &i32| {
+            let peer = self.image().cluster.alive_broker(*id);
+            *id != broker_id && peer.is_some_and(|peer| !self.is_own_broker(*id, peer.incarnation_id))
+        });
+        peers
+    }
+
+    /// Returns true if other brokers now have to show life. Nothing changes if the broker is connected.
+    pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) -> bool {
+        let death = Death {
+            has_refused,
+            silent_peers: self.peers_of(broker.0),
+        };
+        let is_unfenced = self.is_unfenced(broker);
+        let heartbeats = self.heartbeats.as_mut();
+        heartbeats.is_some_and(|heartbeats| heartbeats.note_death(broker, death)) && is_unfenced
+    }
+
+    fn is_unfenced(&self, (id, epoch): BrokerIdAndEpoch) -> bool {
+        let broker = self.image().cluster.alive_broker(id);
+        broker.is_some_and(|broker| broker.epoch == epoch)
+    }
+
+    /// The brokers that were found dead and are not fenced yet, in the order of their last contacts.
+    pub(in crate::controller) fn unfenced_dead(&self) -> Vec<(BrokerIdAndEpoch, &Death)> {
+        let dead = self.heartbeats.iter().flat_map(|heartbeats| heartbeats.dead());
+        dead.filter(|(broker, _)| self.is_unfenced(*broker)).collect()
+    }
+
+    /// The dead broker that may be fenced now.
+    pub(in crate::controller) fn next_dead_broker(&self) -> Option<BrokerIdAndEpoch> {
+        let dead = self.unfenced_dead();
+        (0..dead.len()).find_map(|place| {
+            let (broker, death) = dead[place];
+            let is_settled = |peer: &i32| {
+                self.image().cluster.alive_broker(*peer).is_none()
+                    || dead[place..].iter().any(|((id, _), _)| id == peer)
+            };
+            death.silent_peers.iter().all(is_settled).then_some(broker)
+        })
+    }
+
+    /// The registration that the request could replace early, if its process turns out to be gone.
+    ///
+    /// A known directory id suggests a restart, but proves nothing: a cloned disk has the same one.
+    pub(super) fn restarted_broker(
+        &self,
+        now_ms: i64,
+        request: &BrokerRegistrationRequest,
+    ) -> Option<&Arc<BrokerRegistration>> {
+        let (old, heartbeats) = (
+            self.image().cluster.broker(request.broker_id.0)?,
+            self.heartbeats.as_ref()?,
+        );
+        let looks_like_restart = incarnation::is_signed(request.incarnation_id)
+            && request.log_dirs.iter().any(|id| old.has_online_directory(*id))
+            && !heartbeats.may_be_connected((old.id, old.epoch), now_ms);
+        (looks_like_restart || self.is_own_broker(old.id, request.incarnation_id)).then_some(old)
+    }
+
+    /// True if the request may replace `old` although the session of that registration still runs.
+    pub(super) fn may_replace_early(
+        &self,
+        now_ms: i64,
+        old: &BrokerRegistration,
+        request: &BrokerRegistrationRequest,
+    ) -> bool {
+        if !old.fenced {
+            // The former process of this node is dead, and without peers there is no order to keep.
+            // Only if this node is a clone can the old registration still be connected.
+            let heartbeats = self.heartbeats.as_ref();
+            return self.is_own_broker(old.id, request.incarnation_id)
+                && !heartbeats.is_some_and(|it| it.is_connected((old.id, old.epoch)))
+                && self.peers_of(old.id).is_empty();
+        }
+        let mut dead = self.heartbeats.iter().flat_map(|heartbeats| heartbeats.dead());
+        let has_refused = dead.any(|(broker, death)| broker == (old.id, old.epoch) && death.has_refused);
+        // A process writes its epoch into `.kafka_cleanshutdown` as its last act.
+        let has_shut_down =
+            request.previous_broker_epoch == old.epoch && self.static_config().kavka_fast_failover_enable;
+        has_shut_down
+            || (has_refused && self.restarted_broker(now_ms, request).is_some())
+            || incarnation::is_same_process(old.incarnation_id, request.incarnation_id)
+    }
+}
+
+#[cfg(test)]
+#[path = "early_fencing_test.rs"]
+mod early_fencing_test;

@@ -1,0 +1,315 @@
+//! Tracks the sessions of brokers, their progress in the metadata log, and their controlled shutdowns.
+//!
+//! Pure. None of this is in the log: each new active controller rebuilds it from the registrations.
+//!
+//! | state | heartbeat | next state |
+//! | --- | --- | --- |
+//! | fenced | has caught up and does not want to be fenced | unfenced |
+//! | unfenced | wants to be fenced | fenced |
+//! | unfenced | wants to shut down and leads partitions | controlled shutdown |
+//! | fenced, unfenced | wants to shut down and leads nothing | shut down now |
+//! | controlled shutdown | any, once all active brokers have seen the new leaders | shut down now |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub type BrokerIdAndEpoch = (i32, i64);
+
+/// How long a new active controller waits for a live broker before it lets another process take its place.
+const RECONNECT_GRACE_MS: i64 = 250;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SessionConnection {
+    Open,
+    Closed,
+    /// The broker has sent no heartbeat since this controller became active.
+    NotSeen,
+}
+
+#[derive(Debug, Clone)]
+struct BrokerSession {
+    last_contact_ms: i64,
+    connection: SessionConnection,
+    /// The next heartbeat takes this back.
+    death: Option<Death>,
+}
+
+/// A broker was found dead (`liveness.rs`). Its session still runs, and keeps other processes from its id.
+#[derive(Debug, Clone)]
+pub(super) struct Death {
+    /// Its machine is up and refuses connections, so the process is gone and not just out of reach.
+    pub has_refused: bool,
+    /// The brokers that have to show life before this one is fenced.
+    pub silent_peers: BTreeSet<i32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BrokerControlState {
+    Fenced,
+    Unfenced,
+    ControlledShutdown,
+    ShutdownNow,
+}
+
+impl BrokerControlState {
+    pub fn is_fenced(self) -> bool {
+        matches!(self, Self::Fenced | Self::ShutdownNow)
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct HeartbeatReport {
+    pub current_metadata_offset: i64,
+    pub want_fence: bool,
+    pub want_shut_down: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct BrokerHeartbeatState {
+    fenced: bool,
+    metadata_offset: i64,
+    /// The end of the metadata log when the broker entered controlled shutdown.
+    controlled_shutdown_offset: Option<i64>,
+}
+
+#[derive(Debug, Clone)]
+pub struct Heartbeats {
+    session_timeout_ms: i64,
+    brokers: BTreeMap<i32, BrokerHeartbeatState>,
+    /// The epoch is part of the key, so that an old process cannot keep a newer one's session alive.
+    sessions: BTreeMap<BrokerIdAndEpoch, BrokerSession>,
+}
+
+impl Heartbeats {
+    pub fn new(session_timeout_ms: i64) -> Self {
+        Self {
+            session_timeout_ms,
+            brokers: BTreeMap::new(),
+            sessions: BTreeMap::new(),
+        }
+    }
+
+    pub fn register(&mut self, broker_id: i32, fenced: bool) {
+        let metadata_offset = match self.brokers.get(&broker_id) {
+            Some(broker) if broker.fenced != fenced => broker.metadata_offset,
+            Some(_) | None => -1,
+        };
+        self.touch(broker_id, fenced, metadata_offset);
+    }
+
+    pub fn remove(&mut self, broker_id: i32) {
+        self.brokers.remove(&broker_id);
+        self.sessions
+            .retain(|(id, _), session| *id != broker_id || session.death.is_none());
+    }
+
+    /// Records the result of a heartbeat.
+    pub fn touch(&mut self, broker_id: i32, fenced: bool, metadata_offset: i64) {
+        let broker = self.brokers.entry(broker_id).or_insert(BrokerHeartbeatState {
+            fenced,
+            metadata_offset,
+            controlled_shutdown_offset: None,
+        });
+        broker.fenced = fenced;
+        broker.metadata_offset = metadata_offset;
+        if fenced {
+            // A fenced broker leaves controlled shutdown; its next heartbeat lets it go at once.
+            broker.controlled_shutdown_offset = None;
+        }
+    }
+
+    pub fn fence(&mut self, broker_id: i32) {
+        if let Some(broker) = self.brokers.get_mut(&broker_id) {
+            broker.fenced = true;
+            broker.controlled_shutdown_offset = None;
+        }
+    }
+
+    pub fn maybe_set_controlled_shutdown_offset(&mut self, broker_id: i32, offset: i64) {
+        if let Some(broker) = self.brokers.get_mut(&broker_id)
+            && !broker.fenced
+        {
+            broker.controlled_shutdown_offset.get_or_insert(offset);
+        }
+    }
+
+    pub fn is_shutting_down(&self, broker_id: i32) -> bool {
+        self.brokers
+            .get(&broker_id)
+            .is_some_and(|broker| broker.controlled_shutdown_offset.is_some())
+    }
+
+    pub fn update_contact_time(&mut self, broker_id: i32, broker_epoch: i64, now_ms: i64) {
+        self.set_session((broker_id, broker_epoch), now_ms, SessionConnection::Open);
+        self.note_life(broker_id);
+    }
+
+    /// Counts a fetch of the metadata log as a sign of life. A fetch has no broker epoch, so it may come from
+    /// the next process of a broker whose heartbeats have stopped.
+    pub(in crate::controller) fn note_fetch(&mut self, broker_id: i32) {
+        let mut sessions = self.sessions.range((broker_id, i64::MIN)..=(broker_id, i64::MAX));
+        let latest = sessions.next_back();
+        if latest.is_some_and(|(_, session)| session.connection == SessionConnection::Open) {
+            self.note_life(broker_id);
+        }
+    }
+
+    fn note_life(&mut self, broker_id: i32) {
+        for death in self.sessions.values_mut().filter_map(|it| it.death.as_mut()) {
+            death.silent_peers.remove(&broker_id);
+        }
+    }
+
+    /// Returns true if the death is new and waits for peers.
+    pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, death: Death) -> bool {
+        let session = self.sessions.get_mut(&broker);
+        match session.filter(|session| session.connection != SessionConnection::Open) {
+            Some(BrokerSession {
+                death: Some(known), ..
+            }) => known.has_refused |= death.has_refused,
+            Some(session) => return !session.death.insert(death).silent_peers.is_empty(),
+            None => {}
+        }
+        false
+    }
+
+    /// The brokers that were found dead, in the order of their last contacts.
+    pub(in crate::controller) fn dead(&self) -> impl Iterator<Item = (BrokerIdAndEpoch, &Death)> {
+        let sessions = self.sessions.iter();
+        let found =
+            sessions.filter_map(|(broker, it)| Some((it.last_contact_ms, *broker, it.death.as_ref()?)));
+        let mut dead: Vec<_> = found.collect();
+        dead.sort_by_key(|(last_contact_ms, ..)| *last_contact_ms);
+        dead.into_iter().map(|(_, broker, death)| (broker, death))
+    }
+
+    /// Gives a whole session to a broker that was unfenced under the previous controller.
+    pub fn inherit_session(&mut self, broker: BrokerIdAndEpoch, now_ms: i64) {
+        self.set_session(broker, now_ms, SessionConnection::NotSeen);
+    }
+
+    fn set_session(&mut self, broker: BrokerIdAndEpoch, last_contact_ms: i64, connection: SessionConnection) {
+        let session = BrokerSession {
+            last_contact_ms,
+            connection,
+            death: None,
+        };
+        self.sessions.insert(broker, session);
+    }
+
+    /// Does nothing if a later heartbeat has come over another connection.
+    pub fn note_closed_connection(&mut self, broker: BrokerIdAndEpoch, last_heartbeat_ms: i64) {
+        if let Some(session) = self.sessions.get_mut(&broker)
+            && session.last_contact_ms <= last_heartbeat_ms
+        {
+            session.connection = SessionConnection::Closed;
+        }
+    }
+
+    /// The brokers without an open connection that have not been found dead (see `liveness.rs`).
+    pub fn disconnected(&self) -> impl Iterator<Item = BrokerIdAndEpoch> {
+        self.sessions
+            .iter()
+            .filter(|(_, session)| session.connection != SessionConnection::Open && session.death.is_none())
+            .map(|(broker, _)| *broker)
+    }
+
+    pub(super) fn is_connected(&self, broker: BrokerIdAndEpoch) -> bool {
+        let session = self.sessions.get(&broker);
+        session.is_some_and(|session| session.connection == SessionConnection::Open)
+    }
+
+    /// True if the broker is connected, or has not had the time to connect to this controller yet.
+    pub fn may_be_connected(&self, broker: BrokerIdAndEpoch, now_ms: i64) -> bool {
+        self.sessions
+            .get(&broker)
+            .is_some_and(|session| match session.connection {
+                SessionConnection::Open => true,
+                SessionConnection::Closed => false,
+                SessionConnection::NotSeen => now_ms < session.last_contact_ms + RECONNECT_GRACE_MS,
+            })
+    }
+
+    pub fn has_valid_session(&self, broker_id: i32, broker_epoch: i64, now_ms: i64) -> bool {
+        let session = self.sessions.get(&(broker_id, broker_epoch));
+        session.is_some_and(|session| now_ms <= session.last_contact_ms + self.session_timeout_ms)
+    }
+
+    /// The session that has expired first, so that brokers are fenced in the order of their deaths. A dead
+    /// broker that is still unfenced waits for a silent peer, which must go first even if its last heartbeat
+    /// happened to be the later one.
+    pub fn first_expired(&self, now_ms: i64) -> Option<BrokerIdAndEpoch> {
+        let is_unfenced = |id| self.brokers.get(id).is_some_and(|broker| !broker.fenced);
+        let all = self.sessions.iter();
+        let sessions = all.filter(|((id, _), session)| session.death.is_none() || !is_unfenced(id));
+        let (&(id, epoch), _) = sessions.min_by_key(|(_, session)| session.last_contact_ms)?;
+        (!self.has_valid_session(id, epoch, now_ms)).then_some((id, epoch))
+    }
+
+    pub fn end_session(&mut self, broker: BrokerIdAndEpoch) {
+        self.sessions.remove(&broker);
+    }
+
+    /// The lowest offset that any active broker has read up to.
+    fn lowest_active_offset(&self) -> i64 {
+        self.brokers
+            .values()
+            .filter(|broker| !broker.fenced && broker.controlled_shutdown_offset.is_none())
+            .map(|broker| broker.metadata_offset)
+            .min()
+            .unwrap_or(i64::MAX)
+    }
+
+    fn current_state(broker: &BrokerHeartbeatState) -> BrokerControlState {
+        if broker.controlled_shutdown_offset.is_some() {
+            BrokerControlState::ControlledShutdown
+        } else if broker.fenced {
+            BrokerControlState::Fenced
+        } else {
+            BrokerControlState::Unfenced
+        }
+    }
+
+    /// Returns the current and the next state, or `None` if the broker is unknown.
+    pub fn next_state(
+        &self,
+        broker_id: i32,
+        report: HeartbeatReport,
+        register_broker_record_offset: i64,
+        has_leaderships: bool,
+    ) -> Option<(BrokerControlState, BrokerControlState)> {
+        let broker = self.brokers.get(&broker_id)?;
+        let current = Self::current_state(broker);
+        let next = match current {
+            BrokerControlState::Fenced if report.want_shut_down => BrokerControlState::ShutdownNow,
+            BrokerControlState::Fenced
+                if !report.want_fence && report.current_metadata_offset >= register_broker_record_offset =>
+            {
+                BrokerControlState::Unfenced
+            }
+            BrokerControlState::Fenced => BrokerControlState::Fenced,
+            BrokerControlState::Unfenced => match (report.want_fence, report.want_shut_down) {
+                (true, true) => BrokerControlState::ShutdownNow,
+                (true, false) => BrokerControlState::Fenced,
+                (false, true) if has_leaderships => BrokerControlState::ControlledShutdown,
+                (false, true) => BrokerControlState::ShutdownNow,
+                (false, false) => BrokerControlState::Unfenced,
+            },
+            BrokerControlState::ControlledShutdown => {
+                let reached = broker
+                    .controlled_shutdown_offset
+                    .is_some_and(|offset| offset <= self.lowest_active_offset());
+                if !has_leaderships && reached {
+                    BrokerControlState::ShutdownNow
+                } else {
+                    BrokerControlState::ControlledShutdown
+                }
+            }
+            BrokerControlState::ShutdownNow => BrokerControlState::ShutdownNow,
+        };
+        Some((current, next))
+    }
+}
+
+#[cfg(test)]
+#[path = "heartbeats_test.rs"]
+mod heartbeats_test;

@@ -1,0 +1,299 @@
+//! Gathers the evidence that a broker is dead, long before its session expires.
+//!
+//! One fault at the controller must not look like many deaths, so all of this must hold:
+//!
+//! 1. The broker is *disconnected*: the connection of its last heartbeat has closed, or it has sent no
+//!    heartbeat since this controller became active.
+//! 2. None of its listeners accepts a connection at the address where it once did. Advertised addresses need
+//!    not be reachable from controllers, so every controller, also a standby, tries them when the broker is
+//!    unfenced. If none is reachable, only the session timeout applies.
+//! 3. Another node, if there is one, accepts a connection before and after that probe.
+//!
+//! The registration of a new process takes the place of the third sign, if the old listeners refuse.
+//!
+//! A broker that is found dead may still be alive, and it leaves the ISR earlier than in Apache Kafka. That
+//! is safe only with the comparison of logs, so the broker and all voters must know it. `early_fencing.rs`
+//! decides what follows from the evidence.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use super::heartbeats::BrokerIdAndEpoch;
+use crate::client::{Address, Backoff, Connector, Probe};
+use crate::config::KafkaConfig;
+use crate::controller::runtime::context::ControllerContext;
+use crate::controller::runtime::service::{ControllerService, ControllerStatus};
+use crate::controller::runtime::worker::ControllerEvent;
+use crate::controller::state::ControllerResult;
+use crate::metadata::{BrokerRegistration, MetadataImage, incarnation};
+use crate::protocol::messages::BrokerRegistrationRequest;
+use crate::raft::VoterSet;
+
+/// Once one listener has accepted, the others are tried this often in all.
+const LEARNING_ROUNDS: usize = 8;
+const WITNESSES_MAX: usize = 3;
+/// A registration waits this long for the fencing of the old process. After that, the broker asks again.
+const FENCING_PATIENCE: Duration = Duration::from_millis(500);
+
+/// A connection that carries heartbeats owns this value. Dropping it tells the controller that it closed.
+#[derive(Debug)]
+pub struct HeartbeatConnection {
+    /// The sender and the time of the last heartbeat. A broker that registers again keeps its connection.
+    pub(in crate::controller) last_heartbeat: Mutex<(BrokerIdAndEpoch, i64)>,
+    pub(in crate::controller) events: mpsc::Sender<ControllerEvent>,
+}
+
+impl Drop for HeartbeatConnection {
+    fn drop(&mut self) {
+        let (broker, last_heartbeat_ms) = *self.last_heartbeat.get_mut();
+        // If the queue is full, the session timeout still applies.
+        let _ = self.events.try_send(ControllerEvent::BrokerDisconnected {
+            broker,
+            last_heartbeat_ms,
+        });
+    }
+}
+
+pub(in crate::controller) struct Liveness {
+    config: Arc<KafkaConfig>,
+    connector: Connector,
+    voters: Box<dyn Fn() -> VoterSet + Send + Sync>,
+    /// The numeric addresses at which each registered broker has accepted a connection. The list is empty if
+    /// a broker has long been unfenced and out of reach, so that a refusal says nothing about it.
+    reached: Mutex<BTreeMap<BrokerIdAndEpoch, Vec<Address>>>,
+    /// This node closes the connections itself.
+    is_stopping: AtomicBool,
+}
+
+/// Beside other listeners, one on `localhost` is meant for the clients of a published port. From here it
+/// would lead to this node instead.
+pub(super) fn listeners_of(broker: &BrokerRegistration) -> Vec<Address> {
+    let all = broker.listeners.iter().map(|it| Address::new(&*it.host, it.port));
+    let (local, others): (Vec<_>, Vec<_>) = all.partition(|Address { host, .. }| {
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    });
+    if others.is_empty() { local } else { others }
+}
+
+impl Liveness {
+    fn is_allowed(&self, image: &MetadataImage) -> bool {
+        let knows_the_rules = |id| {
+            let registered = image.cluster.controllers.get(&id);
+            id == self.config.node_id
+                || registered.is_some_and(|it| incarnation::is_signed(it.incarnation_id))
+        };
+        self.config.kavka_fast_failover_enable
+            && !self.is_stopping.load(Ordering::Acquire)
+            && (self.voters)().ids().all(knows_the_rules)
+    }
+
+    pub(in crate::controller) fn addresses_of(&self, broker: BrokerIdAndEpoch) -> Vec<Address> {
+        self.reached.lock().get(&broker).cloned().unwrap_or_default()
+    }
+
+    async fn learn_addresses(&self, broker: &BrokerRegistration) {
+        let key = (broker.id, broker.epoch);
+        let mut untried = listeners_of(broker);
+        // An Apache Kafka broker opens its ports only after it has been unfenced.
+        let mut backoff = Backoff::new(50, 60_000);
+        for round in 1.. {
+            for listener in std::mem::take(&mut untried) {
+                match self.connector.probe(&listener).await {
+                    Probe::Accepted(address) => {
+                        let mut reached = self.reached.lock();
+                        let known = reached.entry(key).or_default();
+                        known.retain(|other| *other != address);
+                        known.push(address);
+                    }
+                    Probe::Refused | Probe::Silent | Probe::Unknown => untried.push(listener),
+                }
+            }
+            let has_tried_enough =
+                round >= LEARNING_ROUNDS && !self.reached.lock().entry(key).or_default().is_empty();
+            if untried.is_empty() || has_tried_enough {
+                return;
+            }
+            sleep(backoff.next_delay()).await;
+        }
+    }
+
+    /// Other brokers are preferred, because only they show that the way to the brokers is open.
+    pub(in crate::controller) fn witnesses(&self, suspect: i32, status: &ControllerStatus) -> Vec<Address> {
+        let brokers = status.image.cluster.brokers.values();
+        let others = brokers.filter(|broker| !broker.fenced && broker.id != suspect);
+        let mut others: Vec<_> = others.map(|broker| (broker.id, broker.epoch)).collect();
+        others.sort_by_key(|key| status.disconnected_brokers.contains(key));
+        let of_brokers = others
+            .into_iter()
+            .filter_map(|key| self.addresses_of(key).into_iter().next());
+        let of_brokers: Vec<_> = of_brokers.take(WITNESSES_MAX).collect();
+        if !of_brokers.is_empty() {
+            return of_brokers;
+        }
+        let voters = (self.voters)();
+        let others = voters
+            .ids()
+            .filter(|id| ![suspect, self.config.node_id].contains(id));
+        let endpoints = others.filter_map(|id| voters.endpoints(id).first());
+        endpoints.map(|it| Address::new(&*it.host, it.port)).collect()
+    }
+
+    fn probe_all(&self, addresses: Vec<Address>) -> JoinSet<Probe> {
+        let probes = addresses.into_iter().map(|address| {
+            let connector = self.connector.clone();
+            async move { connector.probe(&address).await }
+        });
+        probes.collect()
+    }
+
+    async fn does_network_work(&self, witnesses: &[Address]) -> bool {
+        let mut probes = self.probe_all(witnesses.to_vec());
+        while let Some(probe) = probes.join_next().await {
+            if matches!(probe, Ok(Probe::Accepted(_))) {
+                return true;
+            }
+        }
+        witnesses.is_empty()
+    }
+
+    /// Returns `None` unless all addresses fail, and otherwise whether all of them have refused.
+    async fn do_all_fail(&self, addresses: Vec<Address>) -> Option<bool> {
+        let mut have_refused = (!addresses.is_empty()).then_some(true)?;
+        let mut probes = self.probe_all(addresses);
+        while let Some(probe) = probes.join_next().await {
+            match probe.ok()? {
+                Probe::Refused => {}
+                Probe::Silent => have_refused = false,
+                Probe::Accepted(_) | Probe::Unknown => return None,
+            }
+        }
+        Some(have_refused)
+    }
+
+    /// Returns `None` unless the broker is dead, and otherwise whether its listeners have refused.
+    pub(in crate::controller) async fn find_dead(
+        &self,
+        broker: BrokerIdAndEpoch,
+        witnesses: &[Address],
+    ) -> Option<bool> {
+        let addresses = self.addresses_of(broker);
+        if addresses.is_empty() || !self.does_network_work(witnesses).await {
+            return None;
+        }
+        let has_refused = self.do_all_fail(addresses).await?;
+        self.does_network_work(witnesses).await.then_some(has_refused)
+    }
+}
+
+impl ControllerService {
+    /// Returns the task that keeps one watcher for each unfenced broker on another node. It ends with the
+    /// controller. Without it, sessions end only by their timeout.
+    pub(crate) fn watch_brokers(
+        mut self,
+        config: Arc<KafkaConfig>,
+        connector: Connector,
+        voters: impl Fn() -> VoterSet + Send + Sync + 'static,
+    ) -> impl Future<Output = ()> {
+        let liveness = Arc::clone(self.liveness.get_or_init(|| {
+            Arc::new(Liveness {
+                config,
+                connector,
+                voters: Box::new(voters),
+                reached: Mutex::default(),
+                is_stopping: AtomicBool::new(false),
+            })
+        }));
+        self.status.mark_changed();
+        async move {
+            let mut tasks = JoinSet::new();
+            let mut watchers: BTreeMap<BrokerIdAndEpoch, AbortHandle> = BTreeMap::new();
+            while self.status.changed().await.is_ok() {
+                let cluster = self.status.borrow_and_update().image.cluster.clone();
+                let mut previous = std::mem::take(&mut watchers);
+                let brokers = cluster.brokers.values();
+                for broker in brokers.filter(|broker| !broker.fenced && broker.id != liveness.config.node_id)
+                {
+                    let key = (broker.id, broker.epoch);
+                    let start = || tasks.spawn(self.clone().watch_broker(liveness.clone(), broker.clone()));
+                    watchers.insert(key, previous.remove(&key).unwrap_or_else(start));
+                }
+                previous.values().for_each(AbortHandle::abort);
+                while tasks.try_join_next().is_some() {}
+                let mut reached = liveness.reached.lock();
+                reached.retain(|(id, epoch), _| cluster.broker_epoch(*id) == Some(*epoch));
+            }
+        }
+    }
+
+    /// Must be called before this node closes its connections, which would look like deaths.
+    pub(crate) fn stop_watching_brokers(&self) {
+        if let Some(liveness) = self.liveness.get() {
+            liveness.is_stopping.store(true, Ordering::Release);
+        }
+    }
+
+    async fn watch_broker(mut self, liveness: Arc<Liveness>, broker: Arc<BrokerRegistration>) {
+        let key = (broker.id, broker.epoch);
+        let is_suspect =
+            |status: &ControllerStatus| broker.is_signed() && status.disconnected_brokers.contains(&key);
+        let watching = async {
+            while self.status.wait_for(is_suspect).await.is_ok() {
+                // A dying process closes its sockets one by one, so the first attempt may still succeed.
+                let mut backoff = Backoff::new(2, 250);
+                while let Some(status) = Some(self.current_status()).filter(is_suspect) {
+                    let witnesses = liveness.witnesses(broker.id, &status);
+                    if liveness.is_allowed(&status.image)
+                        && let Some(has_refused) = liveness.find_dead(key, &witnesses).await
+                    {
+                        self.tell(move |worker| worker.note_death(key, has_refused)).await;
+                    }
+                    sleep(backoff.next_delay()).await;
+                }
+            }
+        };
+        tokio::join!(biased; liveness.learn_addresses(&broker), watching);
+    }
+
+    fn current_status(&self) -> ControllerStatus {
+        self.status.borrow().clone()
+    }
+
+    /// Tries to end the session that keeps a restarted broker from registering. Returns true if it may have.
+    pub(in crate::controller) async fn end_session_for(&self, request: &BrokerRegistrationRequest) -> bool {
+        let liveness = self.liveness.get();
+        let Some(liveness) = liveness.filter(|it| it.is_allowed(&self.current_status().image)) else {
+            return false;
+        };
+        let (request, context) = (request.clone(), ControllerContext::internal());
+        let found = self.submit(&context, move |state, inputs| {
+            let is_own = state.is_own_broker(request.broker_id.0, request.incarnation_id);
+            let old = state.restarted_broker(inputs.now_ms, &request);
+            Ok(ControllerResult::of(
+                Vec::new(),
+                old.map(|old| (old.clone(), is_own)),
+            ))
+        });
+        let Ok(Some((old, is_own))) = found.await else {
+            return false;
+        };
+        let key = (old.id, old.epoch);
+        // After a restart of the whole cluster, no controller has ever reached the old process.
+        let reached = liveness.reached.lock().get(&key).cloned();
+        let addresses = reached.unwrap_or_else(|| listeners_of(&old));
+        if !is_own && liveness.do_all_fail(addresses).await != Some(true) {
+            return false;
+        }
+        self.tell(move |worker| worker.note_death(key, true)).await;
+        let mut status = self.status.clone();
+        let fenced = status.wait_for(|status| status.image.cluster.alive_broker(old.id).is_none());
+        timeout(FENCING_PATIENCE, fenced).await.is_ok()
+    }
+}

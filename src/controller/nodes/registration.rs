@@ -1,0 +1,38 @@
+//! Registers a standby controller with the active one (KIP-919).
+//!
+//! Tools find controllers through these registrations, and features cannot be raised while one is missing.
+
+use std::time::Duration;
+
+use super::controllers::needs_registration;
+use crate::client::{Backoff, ControllerChannel, warn_if_denied};
+use crate::controller::runtime::service::ControllerService;
+use crate::protocol::ApiKey;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl ControllerService {
+    /// Sends the registration whenever the metadata log lacks it, until the controller shuts down.
+    pub async fn keep_registered(mut self, channel: ControllerChannel) {
+        let Some(request) = self.own_registration.clone() else {
+            return;
+        };
+        let mut backoff = Backoff::new(100, 5000);
+        while self.status.has_changed().is_ok() {
+            if !needs_registration(&self.status.borrow_and_update().image, &request) {
+                backoff.reset();
+                let _ = self.status.changed().await;
+                continue;
+            }
+            let active = channel.active_controller().borrow().clone();
+            if active.is_some_and(|node| node.id != request.controller_id) {
+                let response = channel.send(REQUEST_TIMEOUT, |_| (*request).clone()).await;
+                let error_code = response
+                    .map(|response| response.error_code)
+                    .inspect(|code| warn_if_denied(ApiKey::ControllerRegistration, *code));
+                tracing::debug!(?error_code, "controller: sent this node's registration");
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! ElectLeaders: an administrator asks for preferred or unclean elections (KIP-183, KIP-460).
+//!
+//! Pure. An unclean election that is requested this way does not need `unclean.leader.election.enable`.
+
+use super::partition_change::Election;
+use crate::controller::state::{ControllerResult, ControllerState, check_batch_size};
+use crate::controller::topic_admin::topics::{text, with_default_message};
+use crate::protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use crate::protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
+use crate::protocol::{ApiError, ErrorCode};
+use crate::raft::VersionedRecord;
+
+impl ControllerState {
+    pub fn elect_leaders(
+        &self,
+        request: &ElectLeadersRequest,
+    ) -> Result<ControllerResult<ElectLeadersResponse>, ApiError> {
+        let election = match request.election_type {
+            0 => Election::Preferred,
+            1 => Election::Unclean,
+            other => {
+                return Err(ApiError::new(
+                    ErrorCode::InvalidRequest,
+                    format!("Unknown election type {other}"),
+                ));
+            }
+        };
+        let requested: Vec<(&str, Vec<i32>)> = match &request.topic_partitions {
+            Some(topics) => topics
+                .iter()
+                .map(|topic| (topic.topic.as_str(), topic.partitions.clone()))
+                .collect(),
+            None => {
+                let topics = self.image().topics.sorted_by_name().into_iter();
+                topics
+                    .map(|topic| (&*topic.name, topic.partitions.keys().copied().collect()))
+                    .collect()
+            }
+        };
+        let mut records = Vec::new();
+        let mut response = ElectLeadersResponse::default();
+        for (name, indexes) in requested {
+            let mut results = ReplicaElectionResult::default().with_topic(TopicName(text(name)));
+            for index in indexes {
+                let mut result = PartitionResult::default()
+                    .with_partition_id(index)
+                    .with_error_message(None);
+                match self.elect_leader(name, index, election) {
+                    Ok(record) => records.push(record),
+                    Err(error)
+                        if error.code == ErrorCode::ElectionNotNeeded
+                            && request.topic_partitions.is_none() =>
+                    {
+                        continue;
+                    }
+                    Err(error) => {
+                        result.error_code = error.code.code();
+                        result.error_message = error.message.map(text);
+                    }
+                }
+                check_batch_size(&records)?;
+                results.partition_result.push(result);
+            }
+            response.replica_election_results.push(results);
+        }
+        Ok(ControllerResult::of(records, response))
+    }
+
+    fn elect_leader(&self, name: &str, index: i32, election: Election) -> Result<VersionedRecord, ApiError> {
+        let unknown = |message: String| Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
+        let Some(topic) = self.image().topics.by_name(name) else {
+            return unknown(format!("No such topic as {}", name_in_message(name)));
+        };
+        let Some(partition) = topic.partitions.get(&index) else {
+            return unknown(format!("No such partition as {name}-{index}"));
+        };
+        let (is_satisfied, unavailable) = match election {
+            Election::Preferred => (
+                partition.has_preferred_leader(),
+                ErrorCode::PreferredLeaderNotAvailable,
+            ),
+            Election::Online | Election::Unclean => {
+                (partition.has_leader(), ErrorCode::EligibleLeadersNotAvailable)
+            }
+        };
+        if is_satisfied {
+            return Err(with_default_message(ErrorCode::ElectionNotNeeded));
+        }
+        self.elect((topic, index, partition), election)
+            .ok_or_else(|| with_default_message(unavailable))
+    }
+}
+
+/// Cuts off a name that is too long to be a topic's, because the response repeats it for every partition.
+pub(super) fn name_in_message(name: &str) -> &str {
+    name.char_indices().nth(256).map_or(name, |(end, _)| &name[..end])
+}

@@ -1,0 +1,244 @@
+//! Chooses leaders when a broker is fenced, unfenced, shuts down or restarts, and in the periodic elections.
+//!
+//! Pure. The affected partitions are found by a scan of the image. These events are rare, and a scan is
+//! cheaper than indexes that every controller would have to update with every record.
+
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+use super::partition_change::{Election, PartitionChangeBuilder, PartitionChangeContext};
+use crate::controller::state::ControllerState;
+use crate::metadata::{BrokerRegistration, PartitionRegistration, TopicImage};
+use crate::protocol::records::metadata::{
+    BrokerRegistrationChangeRecord, MetadataRecord, PartitionChangeRecord,
+};
+use crate::raft::VersionedRecord;
+
+/// A topic, the index of one of its partitions, and that partition's state.
+pub(super) type PartitionRef<'a> = (&'a TopicImage, i32, &'a PartitionRegistration);
+
+/// What happens to a broker in the same decision, which the image does not show yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::controller) enum BrokerChange {
+    None,
+    /// No broker changes, and an unclean election does not wait for reports of logs.
+    NoneAndForced,
+    /// The broker may lead again.
+    Returns(i32),
+    /// The broker leaves the ISR, but stays an eligible leader.
+    Leaves(i32),
+    /// The broker may have lost records, so it is not an eligible leader either.
+    LeavesUncleanly(i32),
+}
+
+/// The partitions that a decision has already changed. A second change must build on the first.
+#[derive(Default)]
+pub(super) struct PendingChanges(BTreeMap<(Uuid, i32), PartitionRegistration>);
+
+impl PendingChanges {
+    pub fn current<'a>(&'a self, topic: &'a TopicImage, index: i32) -> Option<&'a PartitionRegistration> {
+        self.0
+            .get(&(topic.id, index))
+            .or_else(|| topic.partitions.get(&index).map(|partition| &**partition))
+    }
+
+    pub fn apply(&mut self, topic: &TopicImage, record: &PartitionChangeRecord) {
+        // A record that cannot be merged fails the whole decision when its batch is prepared.
+        if let Some(Ok(merged)) = self
+            .current(topic, record.partition_id)
+            .map(|current| current.merge(record))
+        {
+            self.0.insert((topic.id, record.partition_id), merged);
+        }
+    }
+}
+
+/// A record that changes nothing yet.
+pub(in crate::controller) fn registration_change(
+    broker: &BrokerRegistration,
+) -> BrokerRegistrationChangeRecord {
+    BrokerRegistrationChangeRecord {
+        broker_id: broker.id,
+        broker_epoch: broker.epoch,
+        ..BrokerRegistrationChangeRecord::default()
+    }
+}
+
+impl ControllerState {
+    /// The smaller of `min.insync.replicas` and the replication factor.
+    fn effective_min_isr(&self, topic: &TopicImage) -> usize {
+        let overrides = self.image().configs.topic_overrides(&topic.name);
+        let configured = overrides
+            .get("min.insync.replicas")
+            .and_then(|value| value.trim().parse().ok())
+            .unwrap_or(self.effective_config().min_insync_replicas);
+        let first = topic.partitions.values().next();
+        let replication_factor = first.map_or(1, |partition| partition.replicas.len());
+        usize::try_from(configured).unwrap_or(0).min(replication_factor)
+    }
+
+    /// The kind of election that the topic's `unclean.leader.election.enable` allows.
+    pub(super) fn allowed_election(&self, topic: &TopicImage) -> Election {
+        let overrides = self.image().configs.topic_overrides(&topic.name);
+        let is_unclean = match overrides.get("unclean.leader.election.enable") {
+            Some(value) => value.trim().eq_ignore_ascii_case("true"),
+            None => self.effective_config().unclean_leader_election_enable,
+        };
+        if is_unclean {
+            Election::Unclean
+        } else {
+            Election::Online
+        }
+    }
+
+    /// Builds the record for the change that `edit` describes. It is `None` if nothing changes.
+    pub(in crate::controller) fn change_partition(
+        &self,
+        (topic, index, partition): PartitionRef<'_>,
+        change: BrokerChange,
+        edit: impl FnOnce(PartitionChangeBuilder<'_>) -> PartitionChangeBuilder<'_>,
+    ) -> Option<(PartitionChangeRecord, i16)> {
+        let is_acceptable_leader = |id: i32| {
+            let replica = self.image().cluster.broker(id).zip(partition.directory_of(id));
+            replica.is_some_and(|(broker, directory)| {
+                change != BrokerChange::Leaves(id)
+                    && change != BrokerChange::LeavesUncleanly(id)
+                    && (broker.is_active() || change == BrokerChange::Returns(id))
+                    && broker.may_serve_from(directory)
+            })
+        };
+        let context = PartitionChangeContext {
+            is_acceptable_leader: &is_acceptable_leader,
+            default_directory: &|id| self.default_directory(id),
+            metadata_version: self.metadata_version(),
+            min_isr: self.effective_min_isr(topic),
+            elr_enabled: self.image().features.is_elr_enabled(),
+        };
+        let is_forced = change == BrokerChange::NoneAndForced;
+        let verdict = self.log_verdict((topic, index, partition), &is_acceptable_leader, is_forced);
+        edit(PartitionChangeBuilder::new(partition, topic.id, index, context).log_verdict(verdict)).build()
+    }
+
+    pub(in crate::controller) fn partitions_where(
+        &self,
+        is_wanted: impl Fn(&PartitionRegistration) -> bool,
+    ) -> impl Iterator<Item = PartitionRef<'_>> {
+        self.image()
+            .topics
+            .partitions()
+            .filter(move |(_, _, partition)| is_wanted(partition))
+    }
+
+    /// Appends what `change` does to `partitions`, on top of the changes that are already in `records`.
+    pub(in crate::controller) fn leader_and_isr_updates<'a>(
+        &self,
+        change: BrokerChange,
+        partitions: impl IntoIterator<Item = PartitionRef<'a>>,
+        records: &mut Vec<VersionedRecord>,
+    ) {
+        let mut changed = PendingChanges::default();
+        for (record, _) in records.iter() {
+            if let MetadataRecord::PartitionChange(record) = record
+                && let Some(topic) = self.image().topics.by_id(record.topic_id)
+            {
+                changed.apply(topic, record);
+            }
+        }
+        let (leaving, unclean) = match change {
+            BrokerChange::None | BrokerChange::NoneAndForced | BrokerChange::Returns(_) => (None, None),
+            BrokerChange::Leaves(id) => (Some(id), None),
+            BrokerChange::LeavesUncleanly(id) => (Some(id), Some(id)),
+        };
+        for (topic, index, partition) in partitions {
+            let partition = changed.0.get(&(topic.id, index)).unwrap_or(partition);
+            let isr = partition.isr.iter().copied().filter(|id| Some(*id) != leaving);
+            let built = self.change_partition((topic, index, partition), change, |builder| {
+                builder
+                    .election(self.allowed_election(topic))
+                    .unclean_shutdown_replicas(unclean.into_iter().collect())
+                    .target_isr(isr.collect())
+            });
+            records.extend(built.map(|(record, version)| (record.into(), version)));
+        }
+    }
+
+    pub(in crate::controller) fn fence_broker(
+        &self,
+        broker: &BrokerRegistration,
+        records: &mut Vec<VersionedRecord>,
+    ) {
+        self.remove_from_isrs(broker.id, records);
+        let mut record = registration_change(broker);
+        record.fenced = 1;
+        records.push((record.into(), 0));
+    }
+
+    pub(in crate::controller) fn unfence_broker(
+        &self,
+        broker: &BrokerRegistration,
+        records: &mut Vec<VersionedRecord>,
+    ) {
+        let mut record = registration_change(broker);
+        record.fenced = -1;
+        records.push((record.into(), 0));
+        let leaderless = self.partitions_where(|partition| !partition.has_leader());
+        self.leader_and_isr_updates(BrokerChange::Returns(broker.id), leaderless, records);
+    }
+
+    pub(in crate::controller) fn begin_controlled_shutdown(
+        &self,
+        broker: &BrokerRegistration,
+        records: &mut Vec<VersionedRecord>,
+    ) {
+        if !broker.in_controlled_shutdown {
+            let mut record = registration_change(broker);
+            record.in_controlled_shutdown = 1;
+            records.push((record.into(), 1));
+        }
+        self.remove_from_isrs(broker.id, records);
+    }
+
+    pub(in crate::controller) fn remove_from_isrs(&self, id: i32, records: &mut Vec<VersionedRecord>) {
+        let partitions = self.partitions_where(|partition| partition.isr.contains(&id));
+        self.leader_and_isr_updates(BrokerChange::Leaves(id), partitions, records);
+    }
+
+    pub(in crate::controller) fn remove_from_isrs_and_elrs(
+        &self,
+        id: i32,
+        records: &mut Vec<VersionedRecord>,
+    ) {
+        let partitions =
+            self.partitions_where(|partition| partition.isr.contains(&id) || partition.elr.contains(&id));
+        self.leader_and_isr_updates(BrokerChange::LeavesUncleanly(id), partitions, records);
+    }
+
+    pub(in crate::controller) fn elect(
+        &self,
+        partition: PartitionRef<'_>,
+        election: Election,
+    ) -> Option<VersionedRecord> {
+        let built = self.change_partition(partition, BrokerChange::NoneAndForced, |builder| {
+            builder.election(election)
+        });
+        built.map(|(record, version)| (record.into(), version))
+    }
+
+    /// Elects the best live replica for the leaderless partitions whose topics allow that.
+    pub(in crate::controller) fn unclean_elections(&self) -> impl Iterator<Item = VersionedRecord> {
+        self.partitions_where(|partition| !partition.has_leader())
+            .filter(|(topic, ..)| self.allowed_election(topic) == Election::Unclean)
+            .filter_map(|partition| self.elect(partition, Election::Unclean))
+    }
+
+    /// Gives partitions back to their preferred replicas, where those are in sync.
+    pub(in crate::controller) fn preferred_elections(&self) -> impl Iterator<Item = VersionedRecord> {
+        self.partitions_where(|partition| !partition.has_preferred_leader())
+            .filter_map(|partition| self.elect(partition, Election::Preferred))
+    }
+}
+
+#[cfg(test)]
+#[path = "elections_test.rs"]
+mod elections_test;

@@ -1,0 +1,197 @@
+//! AlterPartitionReassignments and ListPartitionReassignments: moving replicas between brokers (KIP-455).
+//!
+//! Pure. While a partition moves, it has both its old and its new replicas. The move ends in the partition
+//! change that brings the last new replica into the ISR (see `partition_change.rs`).
+
+use super::elect_leaders::name_in_message;
+use super::elections::{BrokerChange, PartitionRef, PendingChanges};
+use super::partition_change::Election;
+use crate::controller::state::{ControllerResult, ControllerState, MAX_RECORDS_PER_BATCH, batch_too_large};
+use crate::controller::topic_admin::topics::text;
+use crate::metadata::TopicImage;
+use crate::protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
+use crate::protocol::messages::alter_partition_reassignments_response::{
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use crate::protocol::messages::list_partition_reassignments_response::{
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
+use crate::protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
+};
+use crate::protocol::records::metadata::PartitionChangeRecord;
+use crate::protocol::{ApiError, ErrorCode};
+
+/// The record and its version, or `None` if the partition is already as requested.
+type Reassigned = Result<Option<(PartitionChangeRecord, i16)>, ApiError>;
+
+impl ControllerState {
+    pub fn alter_partition_reassignments(
+        &self,
+        request: &AlterPartitionReassignmentsRequest,
+    ) -> ControllerResult<AlterPartitionReassignmentsResponse> {
+        let may_change_factor = request.allow_replication_factor_change;
+        let mut records = Vec::new();
+        let mut changed = PendingChanges::default();
+        let mut alter = |name: &str, requested: &ReassignablePartition| {
+            let index = requested.partition_index;
+            let unknown = |message: String| Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
+            let Some(topic) = self.image().topics.by_name(name) else {
+                return unknown(format!("Unable to find a topic named {}.", name_in_message(name)));
+            };
+            let Some(partition) = changed.current(topic, index) else {
+                return unknown(format!("Unable to find partition {name}:{index}."));
+            };
+            let built = match &requested.replicas {
+                Some(target) => self.reassign((topic, index, partition), target, may_change_factor)?,
+                None => self.cancel_reassignment((topic, index, partition))?,
+            };
+            if let Some((record, version)) = built {
+                if records.len() == MAX_RECORDS_PER_BATCH {
+                    return Err(batch_too_large());
+                }
+                changed.apply(topic, &record);
+                records.push((record.into(), version));
+            }
+            Ok(())
+        };
+        let topics = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|requested| {
+                let error = alter(topic.name.as_str(), requested).err();
+                ReassignablePartitionResponse::default()
+                    .with_partition_index(requested.partition_index)
+                    .with_error_code(error.as_ref().map_or(0, |error| error.code.code()))
+                    .with_error_message(error.and_then(|error| error.message).map(text))
+            });
+            ReassignableTopicResponse::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions.collect())
+        });
+        let response = AlterPartitionReassignmentsResponse::default()
+            .with_error_message(None)
+            .with_allow_replication_factor_change(may_change_factor)
+            .with_responses(topics.collect());
+        ControllerResult::atomic(records, response)
+    }
+
+    fn reassign(
+        &self,
+        (topic, index, partition): PartitionRef<'_>,
+        target: &[BrokerId],
+        may_change_factor: bool,
+    ) -> Reassigned {
+        let target: Vec<i32> = target.iter().map(|id| id.0).collect();
+        self.check_manual_assignment(&target, None)?;
+        let factor = without(&partition.replicas, &partition.removing_replicas).len();
+        if !may_change_factor && factor != target.len() {
+            let message = format!(
+                "The replication factor is changed from {factor} to {}",
+                target.len()
+            );
+            return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
+        }
+        let mut removing = without(&partition.replicas, &target);
+        let mut adding = without(&target, &partition.replicas);
+        if adding.is_empty() {
+            // The target replaces that of a move in progress, whose new replicas still have to catch up.
+            // Kafka also keeps waiting for those that the new target removes, and then never finishes.
+            adding = without(&partition.adding_replicas, &removing);
+        }
+        removing.sort_unstable();
+        adding.sort_unstable();
+        let replicas = [target, removing.clone()].concat();
+        Ok(
+            self.change_partition((topic, index, partition), BrokerChange::None, |builder| {
+                builder.target_assignment(replicas, adding, removing)
+            }),
+        )
+    }
+
+    fn cancel_reassignment(&self, (topic, index, partition): PartitionRef<'_>) -> Reassigned {
+        if !partition.is_reassigning() {
+            return Err(ErrorCode::NoReassignmentInProgress.into());
+        }
+        let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, message));
+        let election = self.allowed_election(topic);
+        let replicas = without(&partition.replicas, &partition.adding_replicas);
+        let mut isr = without(&partition.isr, &partition.adding_replicas);
+        if isr.is_empty() {
+            let Some(first) = replicas.first() else {
+                return invalid("Invalid replica assignment: addingReplicas contains all replicas.");
+            };
+            if election != Election::Unclean {
+                return invalid(&format!(
+                    "Unable to revert partition assignment for {}:{index} because it would require an \
+                     unclean leader election.",
+                    topic.name
+                ));
+            }
+            isr.push(*first);
+        }
+        Ok(
+            self.change_partition((topic, index, partition), BrokerChange::None, |builder| {
+                builder
+                    .election(election)
+                    .target_isr(isr)
+                    .target_assignment(replicas, Vec::new(), Vec::new())
+            }),
+        )
+    }
+
+    /// Unknown topics and partitions are left out without an error.
+    pub fn list_partition_reassignments(
+        &self,
+        request: &ListPartitionReassignmentsRequest,
+    ) -> ControllerResult<ListPartitionReassignmentsResponse> {
+        let topics = &self.image().topics;
+        let ongoing = match &request.topics {
+            None => topics
+                .iter()
+                .filter_map(|topic| ongoing_reassignments(topic, topic.partitions.keys()))
+                .collect(),
+            Some(requested) => requested
+                .iter()
+                .filter_map(|topic| {
+                    ongoing_reassignments(
+                        topics.by_name(topic.name.as_str())?,
+                        topic.partition_indexes.iter(),
+                    )
+                })
+                .collect(),
+        };
+        let response = ListPartitionReassignmentsResponse::default().with_error_message(None);
+        ControllerResult::of(Vec::new(), response.with_topics(ongoing))
+    }
+}
+
+fn ongoing_reassignments<'a>(
+    topic: &TopicImage,
+    indexes: impl Iterator<Item = &'a i32>,
+) -> Option<OngoingTopicReassignment> {
+    let broker_ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect();
+    let partitions: Vec<_> = indexes
+        .filter_map(|index| topic.partitions.get_key_value(index))
+        .filter(|(_, partition)| partition.is_reassigning())
+        .map(|(index, partition)| {
+            OngoingPartitionReassignment::default()
+                .with_partition_index(*index)
+                .with_replicas(broker_ids(&partition.replicas))
+                .with_adding_replicas(broker_ids(&partition.adding_replicas))
+                .with_removing_replicas(broker_ids(&partition.removing_replicas))
+        })
+        .collect();
+    (!partitions.is_empty()).then(|| {
+        OngoingTopicReassignment::default()
+            .with_name(TopicName(text(&*topic.name)))
+            .with_partitions(partitions)
+    })
+}
+
+fn without(ids: &[i32], excluded: &[i32]) -> Vec<i32> {
+    ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
+}
+
+#[cfg(test)]
+#[path = "reassignments_test.rs"]
+mod reassignments_test;

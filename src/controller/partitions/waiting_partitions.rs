@@ -1,0 +1,62 @@
+//! Tells the operator which partitions wait for a replica that may have more records, and for which. Pure.
+
+use std::collections::BTreeSet;
+
+use super::log_reports::is_comparable;
+use crate::controller::state::ControllerState;
+use crate::metadata::{MetadataImage, PartitionRegistration};
+
+/// A wait is named again after this long, and whenever the missing brokers change.
+const REPEAT_MS: i64 = 60_000;
+
+/// True if logs have to be compared, or if a replica runs but only an absent one is eligible.
+pub(in crate::controller) fn is_waiting(image: &MetadataImage, partition: &PartitionRegistration) -> bool {
+    let has_live_replica = || partition.replicas.iter().any(|id| image.cluster.is_active(*id));
+    !partition.has_leader()
+        && (partition.needs_comparison() || has_live_replica())
+        && is_comparable(image, partition)
+}
+
+#[derive(Debug, Default)]
+pub(in crate::controller) struct WaitWarnings {
+    missing: BTreeSet<i32>,
+    repeat_at_ms: i64,
+}
+
+impl WaitWarnings {
+    /// Returns the warning that is due. While no replica is back, the fenced brokers say enough.
+    pub fn next(&mut self, now_ms: i64, state: &ControllerState) -> Option<String> {
+        let (mut missing, mut count, mut example) = (BTreeSet::new(), 0, None);
+        if !state.log_reports.is_empty() {
+            for found @ (topic, index, partition) in
+                state.partitions_where(|it| is_waiting(state.image(), it))
+            {
+                match partition.needs_comparison() {
+                    true => missing.extend(state.awaited_replicas(found)),
+                    false => missing.extend(partition.isr.iter().chain(&partition.elr)),
+                }
+                count += 1;
+                example.get_or_insert_with(|| format!("{}-{index}", topic.name));
+            }
+        }
+        let is_due = missing != self.missing || now_ms >= self.repeat_at_ms;
+        self.missing = missing;
+        let example = example.filter(|_| is_due && !self.missing.is_empty())?;
+        self.repeat_at_ms = now_ms + REPEAT_MS;
+        let missing = Vec::from_iter(self.missing.iter().copied());
+        let is_running = |id: &&i32| state.image().cluster.alive_broker(**id).is_some();
+        let advice = match missing.iter().find(is_running) {
+            Some(id) => format!(
+                "Broker {id} runs, so its log directory is offline or stalled, or the other brokers may not \
+                 ask it for its logs"
+            ),
+            None => "Start these brokers, if need be with empty disks".to_owned(),
+        };
+        Some(format!(
+            "{count} partition(s), such as {example}, wait for the logs of the brokers {missing:?}, which \
+             may hold the last copies of acknowledged records. {advice}. To go on without their records, \
+             unregister them or run kafka-leader-election.sh --election-type unclean \
+             --all-topic-partitions"
+        ))
+    }
+}

@@ -1,0 +1,136 @@
+//! The controller's metrics, under the names of Kafka's MBeans.
+//!
+//! The gauges are counted from the committed image when a page is requested, so standbys report them too.
+
+use super::service::ControllerService;
+use crate::controller::partitions::log_reports::is_comparable;
+use crate::controller::partitions::waiting_partitions::is_waiting;
+use crate::controller::state::ControllerState;
+use crate::metadata::{BrokerRegistration, PartitionRegistration};
+use crate::metrics::Page;
+use crate::protocol::records::metadata::MetadataRecord;
+use crate::raft::VersionedRecord;
+
+/// The values that cannot be read from the image.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ControllerCounters {
+    pub new_active_controllers: i64,
+    pub operations_started: i64,
+    pub operations_timed_out: i64,
+    pub last_record_timestamp: i64,
+    unclean_elections: i64,
+    elections_from_elr: i64,
+}
+
+impl ControllerCounters {
+    /// Counts the leaders that `records` elect from outside the ISR. `state` is that before them.
+    pub fn count_elections(&mut self, state: &ControllerState, records: &[VersionedRecord]) {
+        let image = state.image();
+        for (record, _) in records {
+            if let MetadataRecord::PartitionChange(change) = record
+                && change.leader >= 0
+                && let Some(topic) = image.topics.by_id(change.topic_id)
+                && let Some(before) = topic.partitions.get(&change.partition_id)
+                && !before.isr.contains(&change.leader)
+            {
+                // A new replica can join the ISR and take over in the record that completes a reassignment.
+                let completes_move =
+                    before.has_leader() && before.is_reassigning() && change.replicas.is_some();
+                if before.elr.contains(&change.leader) {
+                    self.elections_from_elr += 1;
+                } else if !completes_move {
+                    self.unclean_elections += 1;
+                    // A sole replica is elected this way after every crash, and no other could have more.
+                    // After a complete comparison, the new leader has all records that are left.
+                    let was_compared = before.needs_comparison()
+                        && is_comparable(image, before)
+                        && state
+                            .awaited_replicas((topic, change.partition_id, before))
+                            .is_empty();
+                    if before.replicas.len() > 1 && !was_compared {
+                        tracing::warn!(
+                            topic = &*topic.name,
+                            partition = change.partition_id,
+                            leader = change.leader,
+                            "controller: unclean leader election; the new leader may lack records"
+                        );
+                    }
+                }
+            }
+        }
+    }
+}
+
+impl ControllerService {
+    pub fn collect_metrics(&self, page: &mut Page) {
+        let status = self.status.borrow().clone();
+        let (image, counters) = (&status.image, status.counters);
+        let brokers = |is_counted: fn(&BrokerRegistration) -> bool| {
+            image
+                .cluster
+                .brokers
+                .values()
+                .filter(|broker| is_counted(broker))
+                .count() as i64
+        };
+        let partitions = |is_counted: fn(&PartitionRegistration) -> bool| {
+            image
+                .topics
+                .partitions()
+                .filter(|(_, _, partition)| is_counted(partition))
+                .count() as i64
+        };
+        for (name, value) in [
+            ("ActiveControllerCount", i64::from(self.is_active())),
+            ("ActiveBrokerCount", brokers(BrokerRegistration::is_active)),
+            ("FencedBrokerCount", brokers(|broker| broker.fenced)),
+            (
+                "ControlledShutdownBrokerCount",
+                brokers(|broker| broker.in_controlled_shutdown && !broker.fenced),
+            ),
+            ("GlobalTopicCount", image.topics.len() as i64),
+            ("GlobalPartitionCount", partitions(|_| true)),
+            (
+                "OfflinePartitionsCount",
+                partitions(|partition| !partition.has_leader()),
+            ),
+            (
+                "PreferredReplicaImbalanceCount",
+                partitions(|partition| !partition.has_preferred_leader()),
+            ),
+            ("LastAppliedRecordOffset", status.latest_offset),
+            ("LastCommittedRecordOffset", status.committed_offset),
+            ("LastAppliedRecordTimestamp", counters.last_record_timestamp),
+            (
+                "LastAppliedRecordLagMs",
+                self.clock.now_ms() - counters.last_record_timestamp,
+            ),
+            ("NewActiveControllersCount", counters.new_active_controllers),
+            ("EventQueueOperationsStartedCount", counters.operations_started),
+            ("EventQueueOperationsTimedOutCount", counters.operations_timed_out),
+        ] {
+            page.gauge(
+                ("kafka.controller", "KafkaController", name),
+                [(&[][..], value as f64)],
+            );
+        }
+        let all = image.topics.partitions();
+        let waiting = all.filter(|(_, _, partition)| is_waiting(image, partition));
+        page.gauge(
+            ("kavka.controller", "Partitions", "AwaitingLogs"),
+            [(&[][..], waiting.count() as f64)],
+        );
+        for (name, value) in [
+            ("UncleanLeaderElectionsPerSec", counters.unclean_elections),
+            (
+                "ElectionFromEligibleLeaderReplicasPerSec",
+                counters.elections_from_elr,
+            ),
+        ] {
+            page.counter(
+                ("kafka.controller", "ControllerStats", name),
+                [(&[][..], value as f64)],
+            );
+        }
+    }
+}

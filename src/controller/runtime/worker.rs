@@ -1,0 +1,558 @@
+//! Runs the controller's state over raft, one event a turn. It has no thread: the service's task or a
+//! simulation calls [`ControllerWorker::turn`].
+//!
+//! ```text
+//! standby --this node leads--> active     writes the activation records and its registration, starts timers
+//! active  --another epoch----> standby    answers NOT_CONTROLLER to all that wait, drops uncommitted state
+//! ```
+//!
+//! A response waits until every record that its decision could see is committed, even if it wrote none.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use super::metrics::ControllerCounters;
+use super::service::{ControllerLog, ControllerServiceConfig};
+use crate::controller::nodes::heartbeats::BrokerIdAndEpoch;
+use crate::controller::partitions::waiting_partitions::WaitWarnings;
+use crate::controller::state::{
+    ControllerEffect, ControllerResult, ControllerState, ControllerStateConfig, Inputs, MAX_RECORDS_PER_BATCH,
+};
+use crate::controller::topic_admin::placement::ControllerRandom;
+use crate::io::clock::Clock;
+use crate::metadata::log_report::LogReport;
+use crate::metadata::{MetadataDelta, MetadataProvenance};
+use crate::protocol::records::metadata::NoOpRecord;
+use crate::protocol::{ApiError, ErrorCode};
+use crate::raft::{CommittedBatch, LeaderAndEpoch, RaftError, SnapshotContents, VersionedRecord};
+
+/// Periodic elections come in rounds of this size, so that brokers are not flooded with leader changes.
+const ELECTIONS_PER_ROUND_MAX: usize = 1000;
+const ELECTION_ROUND_PAUSE_MS: i64 = 10;
+const WAIT_CHECK_INTERVAL_MS: i64 = 5_000;
+
+pub enum ControllerEvent {
+    Commit(Vec<CommittedBatch>),
+    Snapshot(SnapshotContents),
+    LeaderChange(LeaderAndEpoch),
+    Fatal(String),
+    Request(ControllerOperation),
+    /// The connection that carried the broker's heartbeat of that time has closed.
+    BrokerDisconnected {
+        broker: BrokerIdAndEpoch,
+        last_heartbeat_ms: i64,
+    },
+    /// The listeners of the broker that used to accept connections no longer answer.
+    BrokerUnreachable(BrokerIdAndEpoch),
+    /// The deadline that the last turn returned has come.
+    Tick,
+}
+
+/// Sends a response that was already decided, or the error that kept its records from being committed.
+type Respond = Box<dyn FnOnce(Result<(), ApiError>) + Send>;
+type Decide = Box<
+    dyn FnOnce(Result<(&ControllerState, &mut Inputs<'_>), ApiError>) -> Option<ControllerResult<Respond>>
+        + Send,
+>;
+
+/// A request of any type.
+pub struct ControllerOperation(Work);
+
+enum Work {
+    Request {
+        deadline_ms: Option<i64>,
+        decide: Decide,
+    },
+    /// This node has learned something that is not in the metadata log. Nobody waits for a response.
+    News(Box<dyn FnOnce(&mut ControllerWorker) + Send>),
+}
+
+impl ControllerOperation {
+    pub(super) fn news(tell: impl FnOnce(&mut ControllerWorker) + Send + 'static) -> Self {
+        Self(Work::News(Box::new(tell)))
+    }
+
+    pub fn new<T: Send + 'static>(
+        deadline_ms: Option<i64>,
+        decide: impl FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<ControllerResult<T>, ApiError>
+        + Send
+        + 'static,
+        respond: impl FnOnce(Result<T, ApiError>) + Send + 'static,
+    ) -> Self {
+        let decide: Decide =
+            Box::new(
+                move |state| match state.and_then(|(state, inputs)| decide(state, inputs)) {
+                    Ok(outcome) => Some(outcome.map(|response| -> Respond {
+                        Box::new(move |committed| respond(committed.map(|()| response)))
+                    })),
+                    Err(error) => {
+                        respond(Err(error));
+                        None
+                    }
+                },
+            );
+        Self(Work::Request { deadline_ms, decide })
+    }
+}
+
+/// What the active controller does without being asked.
+#[derive(Debug, Clone, Copy)]
+enum PeriodicTask {
+    WriteNoOp,
+    FenceExpiredBrokers,
+    UncleanElections,
+    PreferredElections,
+    RemoveExpiredTokens,
+    WarnOfWaits,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum FencingReason {
+    SessionExpired,
+    FoundDead,
+}
+
+pub struct ControllerWorker {
+    state: ControllerState,
+    config: ControllerServiceConfig,
+    log: Arc<dyn ControllerLog>,
+    clock: Arc<dyn Clock>,
+    random: fastrand::Rng,
+    /// The epoch in which this node is the active controller.
+    epoch: Option<i32>,
+    leader: LeaderAndEpoch,
+    /// Responses with the offset that must be committed first, in ascending order.
+    deferred: VecDeque<(i64, Respond)>,
+    /// Each task with the monotonic time at which it is due. A standby has none.
+    timers: Vec<(i64, PeriodicTask)>,
+    pub(super) counters: ControllerCounters,
+    wait_warnings: WaitWarnings,
+    has_failed: bool,
+}
+
+impl ControllerWorker {
+    pub fn new(
+        config: ControllerServiceConfig,
+        log: Arc<dyn ControllerLog>,
+        clock: Arc<dyn Clock>,
+        seed: u64,
+    ) -> Self {
+        Self {
+            state: ControllerState::new(ControllerStateConfig {
+                config: config.config.clone(),
+                cluster_id: config.cluster_id.clone(),
+                own_broker_incarnation: config.own_broker_incarnation,
+            }),
+            config,
+            log,
+            clock,
+            random: fastrand::Rng::with_seed(seed),
+            epoch: None,
+            leader: LeaderAndEpoch::UNKNOWN,
+            deferred: VecDeque::new(),
+            timers: Vec::new(),
+            counters: ControllerCounters::default(),
+            wait_warnings: WaitWarnings::default(),
+            has_failed: false,
+        }
+    }
+
+    pub fn state(&self) -> &ControllerState {
+        &self.state
+    }
+
+    pub fn active_epoch(&self) -> Option<i32> {
+        self.epoch
+    }
+
+    /// Extends a session. The caller reports each heartbeat here when it arrives, apart from its request.
+    pub fn note_heartbeat(&mut self, (broker_id, broker_epoch): BrokerIdAndEpoch, at_ms: i64) {
+        self.state.note_heartbeat(at_ms, broker_id, broker_epoch);
+    }
+
+    pub(in crate::controller) fn note_fetch(&mut self, broker_id: i32) {
+        if let Some(heartbeats) = &mut self.state.heartbeats {
+            heartbeats.note_fetch(broker_id);
+        }
+    }
+
+    pub(in crate::controller) fn note_death(&mut self, broker: BrokerIdAndEpoch, has_refused: bool) {
+        if self.state.note_death(broker, has_refused) {
+            // Any record answers the waiting fetches, and a live broker then sends its next one.
+            let _ = self.write(ControllerResult::of(vec![(NoOpRecord::default().into(), 0)], ()));
+        }
+    }
+
+    pub(in crate::controller) fn take_log_reports(
+        &mut self,
+        sender: BrokerIdAndEpoch,
+        reports: Vec<LogReport>,
+    ) {
+        let now_ms = self.clock.monotonic_ms();
+        let records = self.state.take_log_reports(now_ms, sender, reports);
+        if !records.is_empty() {
+            let partitions = records.len();
+            tracing::info!(partitions, "controller: electing the replicas with the best logs");
+        }
+        // If the append is refused, the next heartbeat repeats the reports.
+        let _ = self.write(ControllerResult::of(records, ()));
+    }
+
+    /// Handles one event and returns the monotonic time at which a [`ControllerEvent::Tick`] is due.
+    pub fn turn(&mut self, event: ControllerEvent) -> Option<i64> {
+        match event {
+            ControllerEvent::Commit(batches) => self.handle_commit(&batches),
+            ControllerEvent::Snapshot(snapshot) => self.load_snapshot(snapshot),
+            ControllerEvent::LeaderChange(leader) => self.change_leader(leader),
+            ControllerEvent::Fatal(reason) => self.fail(&reason),
+            ControllerEvent::Request(operation) => match operation.0 {
+                Work::Request { deadline_ms, decide } => self.handle_request(deadline_ms, decide),
+                Work::News(tell) => tell(self),
+            },
+            ControllerEvent::BrokerDisconnected {
+                broker,
+                last_heartbeat_ms,
+            } => {
+                if let Some(heartbeats) = &mut self.state.heartbeats {
+                    heartbeats.note_closed_connection(broker, last_heartbeat_ms);
+                }
+            }
+            ControllerEvent::BrokerUnreachable(broker) => self.note_death(broker, false),
+            ControllerEvent::Tick => self.run_due_task(),
+        }
+        while let Some(broker) = self.state.next_dead_broker()
+            && self.fence(broker, FencingReason::FoundDead)
+        {}
+        self.timers.iter().map(|(due_ms, _)| *due_ms).min()
+    }
+
+    fn fail(&mut self, reason: &str) {
+        self.resign();
+        self.stop_node(reason);
+    }
+
+    /// Does not touch the state, so it is safe after a panic.
+    pub(super) fn stop_node(&mut self, reason: &str) {
+        if !std::mem::replace(&mut self.has_failed, true) {
+            tracing::error!("controller: {reason}");
+            (self.config.on_fatal)(reason);
+        }
+    }
+
+    fn resign(&mut self) {
+        if let Some(epoch) = self.epoch {
+            self.deactivate();
+            self.log.resign(epoch);
+        }
+    }
+
+    fn handle_commit(&mut self, batches: &[CommittedBatch]) {
+        let own_count = batches.partition_point(|batch| self.epoch.is_some_and(|epoch| batch.epoch <= epoch));
+        let (own, foreign) = batches.split_at(own_count);
+        for batch in own {
+            let offset = batch.last_offset;
+            if !batch.records.is_empty() && offset > self.state.latest_offset() {
+                return self.fail(&format!(
+                    "the active controller did not write committed offset {offset}"
+                ));
+            }
+            self.state.commit(offset);
+            let count = self.deferred.partition_point(|(awaited, _)| *awaited <= offset);
+            for (_, respond) in self.deferred.drain(..count) {
+                respond(Ok(()));
+            }
+        }
+        if let Some(first) = foreign.first() {
+            // A batch of a later epoch may have the offsets of records that this node wrote and lost.
+            self.deactivate();
+            if let Err(error) = self.state.replay_committed(foreign) {
+                let offset = first.base_offset;
+                self.fail(&format!(
+                    "the batches from offset {offset} cannot be applied: {error}"
+                ));
+            }
+        }
+        if let Some(last) = batches.last() {
+            self.counters.last_record_timestamp = last.append_timestamp;
+        }
+    }
+
+    fn load_snapshot(&mut self, snapshot: SnapshotContents) {
+        self.resign();
+        let id = snapshot.snapshot_id;
+        let provenance = MetadataProvenance::of_snapshot(&snapshot);
+        let mut delta = MetadataDelta::new(Arc::default()).without_partition_changes();
+        for batch in snapshot {
+            let replayed = match batch {
+                Ok(batch) => batch.records.iter().try_for_each(|record| delta.replay(record)),
+                Err(error) => return self.fail(&format!("snapshot {id} cannot be read: {error}")),
+            };
+            if let Err(error) = replayed {
+                return self.fail(&format!("snapshot {id} cannot be applied: {error}"));
+            }
+        }
+        self.counters.last_record_timestamp = provenance.last_contained_log_time_ms;
+        self.state.load_snapshot(delta.apply(provenance));
+    }
+
+    fn change_leader(&mut self, leader: LeaderAndEpoch) {
+        if std::mem::replace(&mut self.leader, leader) == leader {
+            return;
+        }
+        self.counters.new_active_controllers += i64::from(leader.leader_id.is_some());
+        self.deactivate();
+        if leader.is_leader(self.state.node_id()) && !self.has_failed {
+            self.activate(leader.epoch);
+        }
+    }
+
+    fn activate(&mut self, epoch: i32) {
+        use PeriodicTask::{
+            FenceExpiredBrokers, PreferredElections, RemoveExpiredTokens, UncleanElections, WarnOfWaits,
+            WriteNoOp,
+        };
+        tracing::info!(epoch, "controller: this node is the active controller");
+        let now_ms = self.clock.monotonic_ms();
+        self.state.activate(now_ms);
+        self.epoch = Some(epoch);
+        self.timers = [
+            WriteNoOp,
+            FenceExpiredBrokers,
+            UncleanElections,
+            PreferredElections,
+            RemoveExpiredTokens,
+            WarnOfWaits,
+        ]
+        .map(|task| (now_ms.saturating_add(self.interval_ms(task)), task))
+        .to_vec();
+        let activation = match self.state.activation_records(&self.config.bootstrap_records) {
+            Ok(activation) => activation,
+            Err(error) => return self.fail(&error.to_string()),
+        };
+        match self.write(activation) {
+            Ok(()) => self.register_self(),
+            Err(error) if error.code == ErrorCode::NotController => self.resign(),
+            Err(_) => self.fail("the bootstrap records cannot be written to the metadata log"),
+        }
+    }
+
+    /// The active controller writes its own registration. A standby sends a request (`registration.rs`).
+    fn register_self(&mut self) {
+        if let Some(registration) = &self.config.own_registration
+            && crate::controller::nodes::controllers::needs_registration(self.state.image(), registration)
+            && let Ok(outcome) = self.state.register_controller(registration)
+        {
+            // If the append is refused, it is tried again after the next request.
+            let _ = self.write(outcome.map(drop));
+        }
+    }
+
+    fn deactivate(&mut self) {
+        if self.epoch.take().is_none() {
+            return;
+        }
+        tracing::info!("controller: this node is not the active controller any more");
+        self.state.deactivate();
+        self.timers.clear();
+        for (_, respond) in std::mem::take(&mut self.deferred) {
+            respond(Err(self.not_controller()));
+        }
+    }
+
+    fn not_controller(&self) -> ApiError {
+        let message = match self.leader.leader_id {
+            Some(id) if id != self.state.node_id() => {
+                format!("The active controller appears to be node {id}.")
+            }
+            Some(_) | None => "No controller appears to be active.".to_owned(),
+        };
+        ApiError::new(ErrorCode::NotController, message)
+    }
+
+    fn handle_request(&mut self, deadline_ms: Option<i64>, decide: Decide) {
+        let now_ms = self.clock.monotonic_ms();
+        if deadline_ms.is_some_and(|deadline_ms| deadline_ms < now_ms) {
+            self.counters.operations_timed_out += 1;
+            decide(Err(ErrorCode::RequestTimedOut.into()));
+            return;
+        }
+        self.counters.operations_started += 1;
+        let Some(epoch) = self.epoch else {
+            decide(Err(self.not_controller()));
+            return;
+        };
+        let mut inputs = Inputs {
+            now_ms,
+            next_write_offset: self.next_write_offset(),
+            kraft_version: self.log.kraft_version(),
+            upgrade_kraft_version: &|level, validate_only| {
+                self.log.upgrade_kraft_version(epoch, level, validate_only)
+            },
+            random: &mut self.random,
+        };
+        let Some(outcome) = decide(Ok((&self.state, &mut inputs))) else {
+            return;
+        };
+        let (outcome, respond) = outcome.split();
+        match self.write(outcome) {
+            Ok(()) if self.state.has_uncommitted_records() => {
+                self.deferred.push_back((self.state.latest_offset(), respond))
+            }
+            result => respond(result),
+        }
+        // The request may have raised metadata.version to a level with controller registrations.
+        self.register_self();
+    }
+
+    /// Raft also writes control records of its own, which the state learns of only when they are committed.
+    fn next_write_offset(&self) -> i64 {
+        self.log.log_end_offset().max(self.state.latest_offset() + 1)
+    }
+
+    /// Appends the records of a decision and applies its effects. An error may have ended the leadership.
+    fn write(&mut self, outcome: ControllerResult<()>) -> Result<(), ApiError> {
+        let batch_size = if outcome.is_atomic {
+            usize::MAX
+        } else {
+            MAX_RECORDS_PER_BATCH
+        };
+        for batch in outcome.records.chunks(batch_size) {
+            self.append_batch(batch)?;
+        }
+        self.state
+            .apply_effects(outcome.effects, self.state.latest_offset());
+        Ok(())
+    }
+
+    fn append_batch(&mut self, records: &[VersionedRecord]) -> Result<(), ApiError> {
+        let epoch = self.epoch.ok_or_else(|| self.not_controller())?;
+        let prepare = |state: &ControllerState, base_offset| {
+            state.prepare(base_offset, records).map_err(|error| {
+                tracing::error!("controller: dropping records that cannot be applied: {error}");
+                ApiError::from(ErrorCode::UnknownServerError)
+            })
+        };
+        let expected_offset = self.next_write_offset();
+        let mut prepared = prepare(&self.state, expected_offset)?;
+        let appended = self.log.append(epoch, records.to_vec());
+        let base_offset =
+            appended.map_err(|error| self.handle_append_error(&error))? + 1 - records.len() as i64;
+        if base_offset != expected_offset {
+            // A control record came in between. Whether records apply does not depend on their offsets.
+            prepared = prepare(&self.state, base_offset)?;
+        }
+        self.counters.count_elections(&self.state, records);
+        self.state.advance(prepared);
+        Ok(())
+    }
+
+    fn handle_append_error(&mut self, error: &RaftError) -> ApiError {
+        if matches!(error, RaftError::NotLeader { .. } | RaftError::ShutDown) {
+            self.deactivate();
+            return self.not_controller();
+        }
+        tracing::error!("controller: cannot append to the metadata log: {error}");
+        match error {
+            // No other controller could write it either. Kafka gives the same answer, but resigns.
+            RaftError::RecordBatchTooLarge { .. } => return ErrorCode::UnknownServerError.into(),
+            // The disk is full or slow. The client retries.
+            RaftError::BufferFull { .. } => {}
+            _ => self.resign(),
+        }
+        self.not_controller()
+    }
+
+    /// The interval of a task that is switched off is `i64::MAX`.
+    fn interval_ms(&self, task: PeriodicTask) -> i64 {
+        let config = &self.config.config;
+        match task {
+            PeriodicTask::WriteNoOp if config.metadata_max_idle_interval_ms == 0 => i64::MAX,
+            PeriodicTask::WriteNoOp => config.metadata_max_idle_interval_ms.into(),
+            PeriodicTask::FenceExpiredBrokers => i64::from(config.broker_session_timeout_ms / 8).max(1),
+            PeriodicTask::UncleanElections => config.unclean_leader_election_interval_ms,
+            PeriodicTask::PreferredElections if !config.auto_leader_rebalance_enable => i64::MAX,
+            PeriodicTask::PreferredElections => config
+                .leader_imbalance_check_interval_seconds
+                .saturating_mul(1000),
+            PeriodicTask::RemoveExpiredTokens => config.delegation_token_expiry_check_interval_ms,
+            PeriodicTask::WarnOfWaits => WAIT_CHECK_INTERVAL_MS,
+        }
+    }
+
+    /// Runs one task only, so that heartbeats that arrive meanwhile are noted before the next one.
+    fn run_due_task(&mut self) {
+        let now_ms = self.clock.monotonic_ms();
+        self.timers.sort_by_key(|(due_ms, _)| *due_ms);
+        let Some(&(_, task)) = self.timers.first().filter(|(due_ms, _)| *due_ms <= now_ms) else {
+            return;
+        };
+        let mut delay_ms = self.interval_ms(task);
+        let mut records = Vec::new();
+        match task {
+            PeriodicTask::WriteNoOp if self.state.has_uncommitted_records() => {}
+            PeriodicTask::WriteNoOp => records.push((NoOpRecord::default().into(), 0)),
+            PeriodicTask::FenceExpiredBrokers => {
+                if let Some(broker) = self.state.expired_broker(now_ms)
+                    && self.fence(broker, FencingReason::SessionExpired)
+                {
+                    delay_ms = 0;
+                }
+            }
+            PeriodicTask::UncleanElections => {
+                records.extend(self.state.unclean_elections().take(ELECTIONS_PER_ROUND_MAX))
+            }
+            PeriodicTask::PreferredElections => {
+                records.extend(self.state.preferred_elections().take(ELECTIONS_PER_ROUND_MAX))
+            }
+            PeriodicTask::RemoveExpiredTokens => {
+                records.extend(self.state.expired_token_removals(self.clock.now_ms()))
+            }
+            PeriodicTask::WarnOfWaits => {
+                self.state.forget_outdated_log_reports();
+                if let Some(warning) = self.wait_warnings.next(now_ms, &self.state) {
+                    tracing::warn!("controller: {warning}");
+                }
+            }
+        }
+        let is_full_round = records.len() == ELECTIONS_PER_ROUND_MAX;
+        if self.write(ControllerResult::of(records, ())).is_ok() && is_full_round {
+            delay_ms = ELECTION_ROUND_PAUSE_MS;
+        }
+        if let Some((due_ms, _)) = self.timers.first_mut() {
+            *due_ms = self.clock.monotonic_ms().saturating_add(delay_ms);
+        }
+    }
+
+    /// Returns false if the append was refused; the session then stays for the next check.
+    fn fence(&mut self, (broker_id, broker_epoch): BrokerIdAndEpoch, reason: FencingReason) -> bool {
+        let mut outcome = self.state.fence_stale_broker(broker_id, broker_epoch);
+        let reason = match reason {
+            FencingReason::SessionExpired => "its session has expired",
+            FencingReason::FoundDead => {
+                // The rest of the session keeps a copy of the broker from taking its id.
+                outcome
+                    .effects
+                    .retain(|effect| !matches!(effect, ControllerEffect::EndSession(_)));
+                "it has no connection to the controller and its listeners are gone"
+            }
+        };
+        if !outcome.records.is_empty() {
+            tracing::info!(
+                broker_id,
+                broker_epoch,
+                "controller: fencing a broker because {reason}"
+            );
+        }
+        self.write(outcome).is_ok()
+    }
+}
+
+impl ControllerRandom for fastrand::Rng {
+    fn next_below(&mut self, bound: usize) -> usize {
+        self.usize(0..bound)
+    }
+
+    fn next_u128(&mut self) -> u128 {
+        self.u128(..)
+    }
+}

@@ -1,0 +1,123 @@
+//! AlterUserScramCredentials: decides which SCRAM credentials are stored or removed. Pure.
+
+use indexmap::IndexMap;
+
+use crate::config::java_order::sort_as_java_hash_map;
+use crate::controller::state::{ControllerResult, ControllerState, check_batch_size};
+use crate::protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use crate::protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use crate::protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use crate::protocol::records::metadata::{MetadataRecord, RemoveUserScramCredentialRecord};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
+
+impl ControllerState {
+    pub fn alter_user_scram_credentials(
+        &self,
+        request: &AlterUserScramCredentialsRequest,
+    ) -> Result<ControllerResult<AlterUserScramCredentialsResponse>, ApiError> {
+        let deletions = request
+            .deletions
+            .iter()
+            .map(|deletion| (&deletion.name, self.delete_credential(deletion)));
+        let upsertions = request
+            .upsertions
+            .iter()
+            .map(|upsertion| (&upsertion.name, self.upsert_credential(upsertion)));
+        let mut by_user: IndexMap<&StrBytes, Result<MetadataRecord, ApiError>> = IndexMap::new();
+        for (name, change) in deletions.chain(upsertions) {
+            let change = match by_user.get(name) {
+                None => change,
+                Some(Err(_)) => continue,
+                Some(Ok(_)) => Err(ApiError::new(
+                    ErrorCode::DuplicateResource,
+                    "A user credential cannot be altered twice in the same request",
+                )),
+            };
+            by_user.insert(name, change);
+        }
+        // Kafka lists deletions, upsertions and errors, each in the order of a map.
+        let mut changes: Vec<_> = by_user.into_iter().collect();
+        sort_as_java_hash_map(&mut changes, |(name, _)| name.as_str());
+        changes.sort_by_key(|(_, change)| {
+            (
+                change.is_err(),
+                matches!(change, Ok(MetadataRecord::UserScramCredential(_))),
+            )
+        });
+        let (mut records, mut response) = (Vec::new(), AlterUserScramCredentialsResponse::default());
+        for (name, change) in changes {
+            let mut result = AlterUserScramCredentialsResult::default()
+                .with_user(name.clone())
+                .with_error_message(None);
+            match change {
+                Ok(record) => records.push((record, 0)),
+                Err(error) => {
+                    result.error_code = error.code.code();
+                    result.error_message = error.message.map(StrBytes::from_string);
+                }
+            }
+            response.results.push(result);
+        }
+        check_batch_size(&records)?;
+        Ok(ControllerResult::atomic(records, response))
+    }
+
+    fn delete_credential(&self, deletion: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
+        let mechanism = self.check_user_and_mechanism(&deletion.name, deletion.mechanism)?;
+        if self.image().scram.credential(mechanism, &deletion.name).is_none() {
+            return Err(ApiError::new(
+                ErrorCode::ResourceNotFound,
+                "Attempt to delete a user credential that does not exist",
+            ));
+        }
+        let record = RemoveUserScramCredentialRecord {
+            name: deletion.name.clone(),
+            mechanism: deletion.mechanism,
+            ..Default::default()
+        };
+        Ok(record.into())
+    }
+
+    fn upsert_credential(&self, upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, ApiError> {
+        let mechanism = self.check_user_and_mechanism(&upsertion.name, upsertion.mechanism)?;
+        if upsertion.iterations < MIN_ITERATIONS {
+            return Err(ApiError::new(
+                ErrorCode::UnacceptableCredential,
+                "Too few iterations",
+            ));
+        }
+        if upsertion.iterations > MAX_ITERATIONS {
+            return Err(ApiError::new(
+                ErrorCode::UnacceptableCredential,
+                "Too many iterations",
+            ));
+        }
+        // Java refuses an empty key for an HMAC.
+        if upsertion.salted_password.is_empty() {
+            return Err(ErrorCode::UnknownServerError.into());
+        }
+        let credential =
+            mechanism.credential(&upsertion.salted_password, &upsertion.salt, upsertion.iterations);
+        Ok(credential.into_record(upsertion.name.clone(), mechanism).into())
+    }
+
+    fn check_user_and_mechanism(&self, name: &str, mechanism: i8) -> Result<ScramMechanism, ApiError> {
+        if !self.metadata_version().is_scram_supported() {
+            return Err(ApiError::new(
+                ErrorCode::UnsupportedVersion,
+                "The current metadata.version does not support SCRAM",
+            ));
+        }
+        if name.is_empty() {
+            return Err(ApiError::new(
+                ErrorCode::UnacceptableCredential,
+                "Username must not be empty",
+            ));
+        }
+        ScramMechanism::from_code(mechanism)
+            .ok_or_else(|| ApiError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))
+    }
+}
