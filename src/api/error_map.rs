@@ -8,7 +8,7 @@ use crate::log::LogError;
 use crate::log::validator::ValidationError;
 use crate::protocol::ErrorCode;
 use crate::replica::ReplicaError;
-use crate::replica::fetch_session::SessionError;
+use crate::replica::sessions::fetch_session::SessionError;
 
 pub fn replica_error(error: &ReplicaError) -> ErrorCode {
     error.code().unwrap_or_else(log_error)

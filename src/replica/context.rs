@@ -11,11 +11,11 @@ use crate::io::clock::Clock;
 use crate::log::{LogManager, TopicPartition};
 use crate::metadata::log_report_board::LogReportBoard;
 use crate::metadata::{ConfigResource, MetadataCache};
-use crate::replica::alter_partition::AlterPartitionQueue;
-use crate::replica::check_list::CheckList;
 use crate::replica::fetcher::{FetcherConfig, FetcherPool};
+use crate::replica::isr::alter_partition::AlterPartitionQueue;
+use crate::replica::isr::check_list::CheckList;
+use crate::replica::isr::replica_state::IsrProposal;
 use crate::replica::metrics::ReplicaCounters;
-use crate::replica::replica_state::IsrProposal;
 use crate::replica::throttle::ReplicationThrottle;
 use crate::replica::{PartitionKey, ReplicaError, ReplicaManagerConfig};
 

@@ -15,67 +15,54 @@
 //! | log directories | `disk_gate`, `alter_log_dirs`, `directory_assignments` |
 //! | producer ids from the controller | `producer_ids` |
 
-pub mod alter_log_dirs;
-mod alter_partition;
-mod check_list;
 mod context;
-pub mod delayed_delete_records;
-pub mod delayed_fetch;
-pub mod delayed_produce;
-pub mod directory_assignments;
-pub mod disk_gate;
 pub mod error;
 pub mod fetch;
-pub mod fetch_session;
-pub mod fetch_session_cache;
-#[cfg(test)]
-mod fetch_session_model_test;
 pub mod fetcher;
-mod foreign_logs;
-mod handover;
-mod idle_fetches;
-mod idle_partitions;
-mod log_inquiry;
-mod log_placement;
-mod log_reports;
+pub(crate) mod hosting;
+pub(crate) mod isr;
+pub(crate) mod leaderless;
+pub(crate) mod log_dirs;
 mod metrics;
 pub mod partition;
 pub mod producer_ids;
-pub mod purgatory;
-mod reconcile;
-mod reconcile_queues;
-pub mod replica_manager;
-pub mod replica_state;
 mod replication;
+pub(crate) mod sessions;
 #[cfg(test)]
 pub(crate) mod test_brokers;
 #[cfg(test)]
-mod test_session;
-#[cfg(test)]
 pub(crate) mod test_support;
 mod throttle;
+pub(crate) mod waiting;
 
-pub use alter_log_dirs::AlterLogDirError;
+// Programs know these modules by their paths without the folder.
+pub use hosting::replica_manager;
+pub use isr::replica_state;
+pub use log_dirs::{alter_log_dirs, directory_assignments, disk_gate};
+pub use sessions::{fetch_session, fetch_session_cache};
+pub use waiting::{delayed_delete_records, delayed_fetch, delayed_produce, purgatory};
+
 pub(crate) use context::RACK_AWARE_SELECTOR;
 pub use context::ReplicationConfig;
-pub use delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
-pub use delayed_produce::{AppendResult, Appended, RefusedRecord, VerificationGuards};
-pub use directory_assignments::{DirectoryAssigner, DirectoryAssignments};
-pub use disk_gate::{DiskGate, Pass};
 pub use error::ReplicaError;
 pub use fetch::{
     AbortedTransaction, DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData,
     FetchResult, OffsetResult, OffsetSpec,
 };
-pub use fetch_session_cache::FetchSessionCache;
-pub use idle_partitions::IdlePartitions;
-pub(crate) use idle_partitions::{SessionFetch, SessionRequest};
+pub use hosting::replica_manager::{ReplicaManager, ReplicaManagerConfig, TopicLogConfig};
+pub use log_dirs::alter_log_dirs::AlterLogDirError;
+pub use log_dirs::directory_assignments::{DirectoryAssigner, DirectoryAssignments};
+pub use log_dirs::disk_gate::{DiskGate, Pass};
 pub use partition::{LeaderOffsets, Partition, PartitionListener};
 pub use producer_ids::{
     ControllerProducerIdAllocator, ProducerIdAllocator, ProducerIdBlock, ProducerIdManager,
 };
-pub use replica_manager::{ReplicaManager, ReplicaManagerConfig, TopicLogConfig};
 pub use replication::ClusterLinks;
+pub use sessions::fetch_session_cache::FetchSessionCache;
+pub use sessions::idle_partitions::IdlePartitions;
+pub(crate) use sessions::idle_partitions::{SessionFetch, SessionRequest};
+pub use waiting::delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
+pub use waiting::delayed_produce::{AppendResult, Appended, RefusedRecord, VerificationGuards};
 
 use std::fmt;
 use uuid::Uuid;

@@ -19,8 +19,9 @@ use crate::protocol::ApiKey;
 use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use crate::replica::fetcher::FetcherPool;
 use crate::replica::fetcher::task::run_fetchers;
-use crate::replica::handover::{HandoverAction, SilentFollowers};
-use crate::replica::{Partition, ReplicaManager, alter_partition};
+use crate::replica::isr::alter_partition;
+use crate::replica::isr::handover::{HandoverAction, SilentFollowers};
+use crate::replica::{Partition, ReplicaManager};
 
 const ALTER_PARTITION_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);

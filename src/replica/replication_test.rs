@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::io::stalling_disk::StallingCall;
 use crate::protocol::records::metadata::{PartitionChangeRecord, RegisterBrokerRecord};
-use crate::replica::reconcile_queues::QueueId;
+use crate::replica::hosting::reconcile_queues::QueueId;
 use crate::replica::test_brokers::{BROKER_EPOCH, Brokers};
 use crate::replica::test_support::*;
 

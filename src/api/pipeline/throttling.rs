@@ -13,7 +13,7 @@ use crate::api::table::{ApiRow, Handling};
 use crate::api::{Answer, ListenerScope, RequestContext, RequestError, ResponseFrame, ResponsePart};
 use crate::protocol::{ApiKey, ErrorCode, layout};
 use crate::quota::{MutationQuota, QuotaClient, QuotaType, Throttle};
-use crate::replica::disk_gate::take_long_work_time;
+use crate::replica::log_dirs::disk_gate::take_long_work_time;
 
 /// What a request has been charged while its handler ran.
 #[derive(Default)]

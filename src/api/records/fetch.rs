@@ -31,7 +31,7 @@ use crate::metadata::MetadataImage;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch_request::{self, FetchRequest};
 use crate::protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
-use crate::replica::fetch_session::{
+use crate::replica::sessions::fetch_session::{
     FetchContext, FetchMetadata, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
 };
 use crate::replica::{

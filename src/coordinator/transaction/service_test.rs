@@ -19,7 +19,7 @@ use crate::coordinator::transaction::{PartitionErrors, TransactionState};
 use crate::log::TransactionCheck;
 use crate::metadata::MetadataProvenance;
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord};
-use crate::replica::disk_gate::POOLED_A_DIR_MAX;
+use crate::replica::log_dirs::disk_gate::POOLED_A_DIR_MAX;
 use crate::replica::test_support::{broker, change};
 use crate::replica::{
     DiskGate, LeaderOffsets, PartitionListener, Pass, ProducerIdAllocator, ProducerIdBlock, ReplicaError,

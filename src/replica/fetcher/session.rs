@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::messages::fetch_request::{self, FetchRequest, FetchTopic, ForgottenTopic};
-use crate::replica::fetch_session::{INITIAL_EPOCH, INVALID_SESSION_ID, next_epoch};
+use crate::replica::sessions::fetch_session::{INITIAL_EPOCH, INVALID_SESSION_ID, next_epoch};
 use crate::replica::{FetchPartition, PartitionKey};
 
 #[derive(Debug, Default)]

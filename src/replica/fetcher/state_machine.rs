@@ -21,7 +21,7 @@ use crate::protocol::messages::{
     BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
 };
 use crate::protocol::{ErrorCode, StrBytes};
-use crate::replica::fetch_session::INVALID_SESSION_ID;
+use crate::replica::sessions::fetch_session::INVALID_SESSION_ID;
 use crate::replica::{DivergingEpoch, FetchPartition, PartitionKey, TopicIdPartition};
 
 /// The first pause after an error. It doubles up to `replica.fetch.backoff.ms`. It is short because the usual

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::Partition;
-use crate::replica::handover::{HandoverAction, ReplicaHealth, SilentFollowers};
+use crate::replica::isr::handover::{HandoverAction, ReplicaHealth, SilentFollowers};
 
 impl Partition {
     /// Makes the next periodic check look at this partition. This has to follow the change that it is for,

@@ -9,8 +9,8 @@ use crate::log::{
 };
 use crate::record::BatchHeader;
 use crate::record::effort::Allowance;
-use crate::replica::purgatory::NewBytes;
-use crate::replica::replica_state::{IsrDecision, IsrProposal, PartitionState};
+use crate::replica::isr::replica_state::{IsrDecision, IsrProposal, PartitionState};
+use crate::replica::waiting::purgatory::NewBytes;
 use crate::replica::{ACKS_ALL, ReplicaError};
 
 /// `DeleteRecordsRequest.HIGH_WATERMARK`.

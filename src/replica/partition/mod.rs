@@ -53,10 +53,10 @@ use crate::log::{LogConfig, LogError, TopicPartition, UnifiedLog};
 use crate::metadata::partition::directory_id;
 use crate::metadata::{LeaderRecoveryState, PartitionRegistration};
 use crate::replica::context::ReplicationContext;
-use crate::replica::handover::Handover;
+use crate::replica::isr::handover::Handover;
+use crate::replica::isr::replica_state::PartitionState;
 use crate::replica::metrics::ClientTraffic;
-use crate::replica::purgatory::WaitList;
-use crate::replica::replica_state::PartitionState;
+use crate::replica::waiting::purgatory::WaitList;
 use crate::replica::{ReplicaError, TopicIdPartition, throttle};
 
 /// Receives a partition's events in order, on the thread that causes them. The coordinators implement it.

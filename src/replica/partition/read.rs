@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use super::Partition;
 use crate::log::{FetchDataInfo, LogError, UnifiedLog};
-use crate::replica::idle_fetches::{IdleFetchesGuard, LastRequestTime};
-use crate::replica::replica_state::{PartitionState, UNKNOWN_BROKER_EPOCH};
+use crate::replica::isr::replica_state::{PartitionState, UNKNOWN_BROKER_EPOCH};
+use crate::replica::sessions::idle_fetches::{IdleFetchesGuard, LastRequestTime};
 use crate::replica::{
     DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError,
 };

@@ -31,7 +31,7 @@ pub const SHARD_PARTITIONS_MAX: usize = 250_000;
 const NAME_MAX: usize = 249;
 
 /// A partition's place in the order of its session. No two partitions of a session ever get the same.
-pub(super) type Turn = u64;
+pub(in crate::replica) type Turn = u64;
 
 /// Session id and epoch of a request (`FetchMetadata`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +70,7 @@ pub struct SessionPartition {
 }
 
 impl SessionPartition {
-    pub(super) fn of(id: TopicIdPartition) -> Self {
+    pub(in crate::replica) fn of(id: TopicIdPartition) -> Self {
         Self {
             topic_id: id.topic_id,
             topic: Some(id.topic_partition.topic),
@@ -79,7 +79,7 @@ impl SessionPartition {
     }
 
     /// `None` while the topic id is unknown.
-    pub(super) fn resolved(&self) -> Option<TopicIdPartition> {
+    pub(in crate::replica) fn resolved(&self) -> Option<TopicIdPartition> {
         let topic = self.topic.clone()?;
         Some(TopicIdPartition::new(self.topic_id, topic, self.partition))
     }
@@ -381,7 +381,11 @@ impl FetchSessionShard {
     }
 
     /// Succeeds if an incremental request is the one that its session expects.
-    pub(super) fn check(&self, metadata: FetchMetadata, uses_topic_ids: bool) -> Result<(), SessionError> {
+    pub(in crate::replica) fn check(
+        &self,
+        metadata: FetchMetadata,
+        uses_topic_ids: bool,
+    ) -> Result<(), SessionError> {
         match self.sessions.get(&metadata.session_id) {
             None => Err(SessionError::IdNotFound),
             Some(session) if session.epoch != metadata.epoch => Err(SessionError::InvalidEpoch),
@@ -559,7 +563,7 @@ impl FetchSessionShard {
         }
     }
 
-    pub(super) fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
+    pub(in crate::replica) fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
         Some(self.sessions.get(&session_id)?.idle.as_ref()?.0.clone())
     }
 

@@ -25,11 +25,11 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use crate::metadata::{BrokerRegistration, MetadataImage};
-use crate::replica::fetch_session::{
+use crate::replica::sessions::fetch_session::{
     FetchContext, FetchMetadata, INITIAL_EPOCH, SessionError, SessionPartition, SessionResponse, Turn,
 };
-use crate::replica::idle_fetches::{IdleFetchesGuard, LastRequestTime};
-use crate::replica::purgatory::{ChangedPartitions, ForwardingGuard, Waiter, WatchGuard};
+use crate::replica::sessions::idle_fetches::{IdleFetchesGuard, LastRequestTime};
+use crate::replica::waiting::purgatory::{ChangedPartitions, ForwardingGuard, Waiter, WatchGuard};
 use crate::replica::{FetchParams, FetchPartition, ReplicaError, ReplicaManager};
 use crate::security::Principal;
 use crate::security::acl::AccessControlEntry;
@@ -112,7 +112,7 @@ pub struct IdlePartitions {
 }
 
 impl IdlePartitions {
-    pub(super) fn new(session_id: i32, params: &FetchParams) -> Self {
+    pub(in crate::replica) fn new(session_id: i32, params: &FetchParams) -> Self {
         let parked = ParkedPartitions {
             by_turn: HashMap::new(),
             epoch: INITIAL_EPOCH,
@@ -300,20 +300,23 @@ impl SessionFetch {
     }
 
     /// Lets the parked partitions wake `waiter`. Returns `None` if the fetch must call `unpark` first.
-    pub(super) fn watch(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
+    pub(in crate::replica) fn watch(&self, waiter: &Arc<Waiter>) -> Option<ForwardingGuard<'_>> {
         let parked = self.idle.parked.lock();
         (parked.epoch == self.epoch).then(|| self.idle.changed.forward_to(waiter))?
     }
 
     /// Returns the partitions that have had an event since the request arrived, in the session's order.
     /// `None` means that waiting is of no use, because the session has been closed or has moved on.
-    pub(super) fn unpark(&self, manager: &ReplicaManager) -> Option<Vec<(SessionPartition, FetchPartition)>> {
+    pub(in crate::replica) fn unpark(
+        &self,
+        manager: &ReplicaManager,
+    ) -> Option<Vec<(SessionPartition, FetchPartition)>> {
         let mut parked = self.idle.parked.lock();
         (parked.epoch == self.epoch).then(|| self.idle.unpark_changed(&mut parked, manager))?
     }
 
     /// Puts `items` into the session's order.
-    pub(super) fn sort<T>(
+    pub(in crate::replica) fn sort<T>(
         &self,
         manager: &ReplicaManager,
         items: &mut [T],

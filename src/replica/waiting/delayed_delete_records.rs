@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::log::TopicPartition;
 use crate::protocol::internal_topics;
-use crate::replica::purgatory::{Watermark, wait_for_all};
+use crate::replica::waiting::purgatory::{Watermark, wait_for_all};
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 /// One partition's part of a DeleteRecords response. After any error but a timeout the low watermark is -1.

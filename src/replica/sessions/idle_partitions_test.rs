@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::protocol::records::metadata::AccessControlEntryRecord;
-use crate::replica::test_session::TestSession;
+use crate::replica::sessions::test_session::TestSession;
 use crate::replica::test_support::*;
 
 const TOPICS: usize = 50;

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::replica::FetchParams;
-use crate::replica::fetch_session::{
+use crate::replica::sessions::fetch_session::{
     FetchSessionShard, INVALID_SESSION_ID, SHARDS, SessionResponse, shard_of,
 };
-use crate::replica::idle_partitions::IdlePartitions;
+use crate::replica::sessions::idle_partitions::IdlePartitions;
 
 pub struct FetchSessionCache {
     shards: Vec<Mutex<FetchSessionShard>>,

@@ -7,9 +7,10 @@ use uuid::Uuid;
 use super::*;
 use crate::log::TopicPartition;
 use crate::record::BatchOptions;
+use crate::replica::PartitionListener;
 use crate::replica::fetcher::{LogChange, LogUpdate};
+use crate::replica::hosting::replica_manager::ReplicaManager;
 use crate::replica::test_support::*;
-use crate::replica::{PartitionListener, replica_manager::ReplicaManager};
 
 fn alone() -> Fixture {
     let fixture = Fixture::new();

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::log_inquiry::{EpochAnswer, LogInquiry};
-use super::{ClusterLinks, PartitionKey, ReplicaManager};
 use crate::client::{Address, ClientError, Peer, warn_if_denied};
 use crate::metadata::MetadataImage;
 use crate::metadata::log_report::LogReport;
@@ -15,6 +14,7 @@ use crate::protocol::messages::{
     BrokerId, FetchRequest, ListOffsetsRequest, TopicName, fetch_request, list_offsets_request,
 };
 use crate::protocol::{ApiKey, ErrorCode, StrBytes};
+use crate::replica::{ClusterLinks, PartitionKey, ReplicaManager};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,7 +34,7 @@ fn name_of(image: &MetadataImage, report: &LogReport) -> TopicName {
 }
 
 impl ReplicaManager {
-    pub(super) async fn report_foreign_logs(&self, links: &ClusterLinks) {
+    pub(in crate::replica) async fn report_foreign_logs(&self, links: &ClusterLinks) {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let image = self.metadata.image();

@@ -46,7 +46,7 @@ impl ReplicaManager {
 
     /// Must run after the logs are loaded and before empty ones take the place of those that are gone. The
     /// metadata knows more than the checkpoints, which may have been removed with the logs.
-    pub(super) fn note_missing_logs(&self, image: &MetadataImage) {
+    pub(in crate::replica) fn note_missing_logs(&self, image: &MetadataImage) {
         let node_id = self.config.node_id;
         for (topic, index, partition) in image.topics.partitions() {
             let is_relied_on = partition.isr.contains(&node_id)

@@ -18,7 +18,7 @@ use crate::io::threads;
 use crate::log::TopicPartition;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum QueueId {
+pub(in crate::replica) enum QueueId {
     Roles { log_dir: Arc<Path> },
     CreationAndDeletion,
 }

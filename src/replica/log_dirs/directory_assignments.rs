@@ -84,7 +84,7 @@ impl DirectoryAssignments {
     }
 
     /// True if the metadata assigns the replica to the directory in which this log lies.
-    pub(super) fn is_assigned(&self, image: &MetadataImage, log: &UnifiedLog) -> bool {
+    pub(in crate::replica) fn is_assigned(&self, image: &MetadataImage, log: &UnifiedLog) -> bool {
         let partition = log.topic_partition().partition;
         let registration = log
             .topic_id()
@@ -109,7 +109,7 @@ impl DirectoryAssignments {
     }
 
     #[cfg(test)]
-    pub(super) fn pending_directory(&self, topic_id: Uuid, partition: i32) -> Option<Uuid> {
+    pub(in crate::replica) fn pending_directory(&self, topic_id: Uuid, partition: i32) -> Option<Uuid> {
         self.waiting
             .lock()
             .get(&(topic_id, partition))

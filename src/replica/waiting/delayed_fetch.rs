@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 use crate::log::{LogError, TopicPartition};
 use crate::replica::fetch::{FetchParams, FetchPartition, FetchPartitionData, FetchResult};
-use crate::replica::fetch_session::{SessionPartition, SessionResponse};
 use crate::replica::partition::{PartitionRead, ReadLimits};
-use crate::replica::purgatory::{Waiter, WatchGuard};
+use crate::replica::sessions::fetch_session::{SessionPartition, SessionResponse};
+use crate::replica::waiting::purgatory::{Waiter, WatchGuard};
 use crate::replica::{Partition, ReplicaError, ReplicaManager, SessionFetch, TopicIdPartition};
 
 /// A successful read of one partition.

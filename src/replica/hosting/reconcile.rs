@@ -19,8 +19,8 @@ use crate::log::{LogConfig, LogError, TopicPartition};
 use crate::metadata::{
     ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher, PartitionRegistration,
 };
-use crate::replica::reconcile_queues::QueueId;
-use crate::replica::replica_manager::HostedPartition;
+use crate::replica::hosting::reconcile_queues::QueueId;
+use crate::replica::hosting::replica_manager::HostedPartition;
 use crate::replica::{Partition, ReplicaManager};
 
 /// Publishing leaves a disk behind that takes longer than this for one partition.

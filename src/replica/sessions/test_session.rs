@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::replica::fetch_session::{
+use crate::replica::sessions::fetch_session::{
     FetchContext, FetchMetadata, INITIAL_EPOCH, INVALID_SESSION_ID, SessionError, SessionPartition,
     SessionResponse, next_epoch,
 };

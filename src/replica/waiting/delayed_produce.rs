@@ -18,7 +18,7 @@ use crate::log::{
 use crate::protocol::internal_topics;
 use crate::record::BatchHeader;
 use crate::record::effort::{BRIEF_WORK_MAX, Effort};
-use crate::replica::purgatory::{Watermark, wait_for_all};
+use crate::replica::waiting::purgatory::{Watermark, wait_for_all};
 use crate::replica::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
 
 /// One record that made its batch fail (KIP-467).

@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
 
-use crate::replica::replica_manager::HostedPartition;
+use crate::replica::hosting::replica_manager::HostedPartition;
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 /// The default of `replica.fetch.backoff.ms`.
@@ -208,7 +208,7 @@ impl ReplicaManager {
         }
     }
 
-    pub(super) fn delete_copy(&self, topic_partition: &TopicPartition) {
+    pub(in crate::replica) fn delete_copy(&self, topic_partition: &TopicPartition) {
         if let Err(error) = self.log_manager().delete_future(topic_partition) {
             tracing::warn!(partition = %topic_partition, %error, "could not delete the copy of a cancelled move");
         }
@@ -264,7 +264,7 @@ impl ReplicaManager {
 
     /// Tells the controller the replica's directory. A move that has announced its target will not do so
     /// again, so that target counts. The lock keeps this assignment in order with those of the move.
-    pub(super) fn announce_directory(&self, partition: &Partition) {
+    pub(in crate::replica) fn announce_directory(&self, partition: &Partition) {
         let (state, name) = (self.moves.state.lock(), partition.topic_partition());
         let moving = state.moves.get(name);
         let target = moving.and_then(|moving| moving.announced_target.get().copied());

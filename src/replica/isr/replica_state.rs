@@ -21,7 +21,7 @@ use crate::log::LogOffsetMetadata;
 use crate::metadata::partition::directory_id;
 use crate::metadata::{ClusterImage, NO_LEADER, PartitionRegistration};
 use crate::replica::ReplicaError;
-use crate::replica::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTime};
+use crate::replica::sessions::idle_fetches::{IdleFetches, IdleFetchesGuard, LastRequestTime};
 
 /// Fetch requests before version 15 do not carry the follower's broker epoch.
 pub const UNKNOWN_BROKER_EPOCH: i64 = -1;

@@ -21,10 +21,10 @@ use crate::log::{
 };
 use crate::metadata::MetadataCache;
 use crate::record::effort::Effort;
-use crate::replica::alter_log_dirs::Moves;
 use crate::replica::context::ReplicationContext;
+use crate::replica::hosting::reconcile_queues::ReconcileQueues;
+use crate::replica::log_dirs::alter_log_dirs::Moves;
 use crate::replica::partition::EarlyBatches;
-use crate::replica::reconcile_queues::ReconcileQueues;
 use crate::replica::{
     ACKS_ALL, DirectoryAssignments, DiskGate, FetchSessionCache, OffsetResult, OffsetSpec, Partition,
     PartitionKey, PartitionListener, ReplicaError, ReplicationConfig, TopicIdPartition,
@@ -53,7 +53,7 @@ pub struct ReplicaManagerConfig {
 }
 
 #[derive(Clone)]
-pub(super) enum HostedPartition {
+pub(in crate::replica) enum HostedPartition {
     Online(Arc<Partition>),
     /// The log of the topic with this id is in an offline log directory.
     Offline(Uuid),
@@ -82,25 +82,25 @@ pub struct ReplicaManager {
     pub(crate) clock: Arc<dyn Clock>,
     log_manager: Arc<LogManager>,
     pub(crate) metadata: MetadataCache,
-    pub(super) metadata_log: std::sync::OnceLock<crate::raft::RaftClient>,
+    pub(in crate::replica) metadata_log: std::sync::OnceLock<crate::raft::RaftClient>,
     pub(crate) directories: Arc<DirectoryAssignments>,
     pub(crate) moves: Moves,
     pub(crate) weak: Weak<Self>,
-    pub(super) context: Arc<ReplicationContext>,
-    pub(super) topic_log_config: TopicLogConfig,
+    pub(in crate::replica) context: Arc<ReplicationContext>,
+    pub(in crate::replica) topic_log_config: TopicLogConfig,
     hosted: RwLock<HashMap<Arc<str>, BTreeMap<i32, HostedPartition>>>,
     /// Held while a partition enters `hosted`, so that no refusal gets lost in between.
-    pub(super) early_batches: Mutex<EarlyBatches>,
-    pub(super) reconcile_queues: ReconcileQueues,
+    pub(in crate::replica) early_batches: Mutex<EarlyBatches>,
+    pub(in crate::replica) reconcile_queues: ReconcileQueues,
     /// Counts the changes of log configs and is held during one, so that a log being created misses none.
     pub(super) config_changes: Mutex<u64>,
     pub(super) is_waiting_for_space: AtomicBool,
-    pub(super) shutdown_requested: Notify,
+    pub(in crate::replica) shutdown_requested: Notify,
     verifies_transactions: AtomicBool,
     fetch_sessions: FetchSessionCache,
     pub(crate) gate: DiskGate,
     /// `None` until the first metadata image has been applied.
-    pub(super) started: watch::Sender<Option<Result<(), LogError>>>,
+    pub(in crate::replica) started: watch::Sender<Option<Result<(), LogError>>>,
 }
 
 impl ReplicaManager {
@@ -217,7 +217,10 @@ impl ReplicaManager {
         Ok(partition)
     }
 
-    pub(super) fn partition_by_key(&self, (topic_id, index): PartitionKey) -> Option<Arc<Partition>> {
+    pub(in crate::replica) fn partition_by_key(
+        &self,
+        (topic_id, index): PartitionKey,
+    ) -> Option<Arc<Partition>> {
         let id = TopicIdPartition::new(topic_id, self.metadata.load().topics.name_of(topic_id)?, index);
         self.partition_of_topic(&id, ReplicaError::UnknownTopicId).ok()
     }
@@ -242,7 +245,7 @@ impl ReplicaManager {
             .collect()
     }
 
-    pub(super) fn offline_partition_count(&self) -> usize {
+    pub(in crate::replica) fn offline_partition_count(&self) -> usize {
         self.hosted
             .read()
             .values()
@@ -263,7 +266,7 @@ impl ReplicaManager {
         waiting
     }
 
-    pub(super) fn hosted_partition(&self, name: &TopicPartition) -> Option<HostedPartition> {
+    pub(in crate::replica) fn hosted_partition(&self, name: &TopicPartition) -> Option<HostedPartition> {
         self.hosted.read().get(&name.topic)?.get(&name.partition).cloned()
     }
 

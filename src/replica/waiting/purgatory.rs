@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::log::{FetchIsolation, OffsetListener};
-use crate::replica::fetch_session::Turn;
+use crate::replica::sessions::fetch_session::Turn;
 
 /// A countdown that wakes a request at zero. A fetch counts bytes; other requests count partitions.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl Waiter {
         self.notify.notify_one();
     }
 
-    pub(super) async fn wait(&self) {
+    pub(in crate::replica) async fn wait(&self) {
         self.notify.notified().await;
     }
 
@@ -58,7 +58,7 @@ impl Waiter {
 
 /// The parked partitions of a session that have had an event. Each watch adds at most one.
 #[derive(Debug, Default)]
-pub(super) struct ChangedPartitions(Mutex<Changes>);
+pub(in crate::replica) struct ChangedPartitions(Mutex<Changes>);
 
 #[derive(Debug, Default)]
 struct Changes {
@@ -89,7 +89,7 @@ impl ChangedPartitions {
 }
 
 /// The events of a session's parked partitions reach a waiter until this is dropped.
-pub(super) struct ForwardingGuard<'a>(&'a ChangedPartitions, Arc<Waiter>);
+pub(in crate::replica) struct ForwardingGuard<'a>(&'a ChangedPartitions, Arc<Waiter>);
 
 impl Drop for ForwardingGuard<'_> {
     fn drop(&mut self) {
@@ -233,7 +233,7 @@ impl WaitList {
     }
 
     /// A read may give another answer now, but no request has to stop waiting for it.
-    pub(super) fn on_minor_change(&self) {
+    pub(in crate::replica) fn on_minor_change(&self) {
         self.dispatch(|_, _| {}, |_| false);
     }
 
@@ -271,7 +271,7 @@ impl WaitList {
         self.register(&mut self.watches.lock(), Watch::Offset(waiter.clone(), watermark))
     }
 
-    pub(super) fn watch_idle(
+    pub(in crate::replica) fn watch_idle(
         self: &Arc<Self>,
         changed: &Arc<ChangedPartitions>,
         turn: Turn,

@@ -16,7 +16,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use crate::protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, BrokerId};
 use crate::replica::PartitionKey;
-use crate::replica::replica_state::{IsrDecision, IsrProposal};
+use crate::replica::isr::replica_state::{IsrDecision, IsrProposal};
 
 /// The pause after a failure. It also follows a refusal, or each fetch would repeat the refused proposal.
 const RETRY_BACKOFF_MS: i64 = 50;
