@@ -17,50 +17,33 @@
 //! - A listener sees every committed batch once, in order, and nothing else.
 //! - A disk error ends the raft thread, and every listener is told.
 
-mod appends;
-mod client;
-mod committed_offset_file;
 mod config;
-mod control;
-mod delivery;
-mod driver;
-mod election;
 mod error;
-mod follower;
-mod leader;
-mod leading;
+mod files;
 mod listener;
-mod metadata_log;
-mod node;
-mod outbox;
-mod quorum_state_file;
-mod records;
-pub mod rpc;
-mod snapshot;
-mod state;
-mod status;
-pub mod storage;
-mod timings;
-mod transport;
+mod machine;
+mod network;
+mod runtime;
 mod types;
-mod voter_changes;
-mod voters;
-mod wire;
 
-pub use client::RaftClient;
+// Programs know these modules by their paths without the folder.
+pub use files::storage;
+pub use machine::rpc;
+
 #[cfg(test)]
 pub use config::PlantedBug;
 pub use config::{RaftConfig, metadata_log_config};
-pub use driver::RaftDriver;
 pub use error::RaftError;
+pub use files::quorum_state_file::QUORUM_STATE_FILE_NAME;
 pub use listener::{CommittedBatch, RaftListener, SnapshotContents};
-pub use quorum_state_file::QUORUM_STATE_FILE_NAME;
-pub(crate) use status::QuorumContact;
+pub use machine::voters::{ReplicaKey, VoterNode, VoterSet};
+pub use network::wire::metadata_topic_name;
+pub use runtime::client::RaftClient;
+pub use runtime::driver::RaftDriver;
+pub(crate) use runtime::status::QuorumContact;
 pub use types::{
     BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, Endpoint, LeaderAndEpoch,
     MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, VersionedRecord,
 };
-pub use voters::{ReplicaKey, VoterNode, VoterSet};
-pub use wire::metadata_topic_name;
 
 pub use crate::protocol::records::metadata::MetadataRecord;

@@ -8,7 +8,7 @@ use crate::api::{ApiError, RequestContext};
 use crate::protocol::messages::BrokerId;
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::raft::ReplicaKey;
-use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, VoterKey};
+use crate::raft::machine::rpc::{CurrentLeader, RaftRequest, RaftResponse, VoterKey};
 
 /// The only partition of a request, or `None` if the request is not about exactly the metadata partition.
 macro_rules! metadata_partition {

@@ -1,0 +1,514 @@
+//! The log of `__cluster_metadata-0` and the snapshots beside it.
+//!
+//! ```text
+//! log start <= earliest snapshot <= latest snapshot <= high watermark <= log end
+//! ```
+//! A snapshot is deleted only if a later one exists, and the log then starts where the next one ends. Only
+//! the raft thread changes the log. One other thread may write snapshots.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::records::{self, DecodedBatch, MAX_BATCH_SIZE_BYTES};
+use super::snapshot::{SnapshotFileName, SnapshotReader, deleted_path, snapshot_path};
+use crate::io::disk::{Disk, OpenMode, is_no_space};
+use crate::log::{FetchIsolation, LogError, UnifiedLog};
+use crate::protocol::ErrorCode;
+use crate::raft::machine::node::LogView;
+use crate::raft::machine::rpc::{SnapshotFetch, SnapshotSlice};
+use crate::raft::machine::voters::QuorumHistory;
+use crate::raft::{
+    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CommittedBatch, OffsetAndEpoch, RaftError,
+    SnapshotContents,
+};
+use crate::record::{BatchHeader, Batches, RecordError};
+
+/// Kafka's `file.delete.delay.ms`.
+const FILE_DELETE_DELAY_MS: i64 = 60_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Retention {
+    /// `metadata.max.retention.bytes`. A negative value means no limit.
+    pub max_bytes: i64,
+    /// `metadata.max.retention.ms`. A negative value means no limit.
+    pub max_ms: i64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct SnapshotFile {
+    size: u64,
+    last_contained_log_timestamp: i64,
+}
+
+pub struct MetadataLog {
+    log: Arc<UnifiedLog>,
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    snapshots: Mutex<BTreeMap<OffsetAndEpoch, SnapshotFile>>,
+    /// The `.deleted` files, each with the time of its removal.
+    forgotten: Mutex<Vec<(PathBuf, i64)>>,
+}
+
+fn log_error(error: LogError) -> RaftError {
+    if error.is_no_space() {
+        RaftError::NoSpace(error.to_string())
+    } else {
+        RaftError::Log(error.to_string())
+    }
+}
+
+impl MetadataLog {
+    /// Finds the snapshots and removes unfinished ones. Empties the log if a crash came between the download
+    /// of a snapshot and the replacement of the log.
+    pub fn open(log: Arc<UnifiedLog>, disk: Arc<dyn Disk>) -> Result<Self, RaftError> {
+        log.assign_topic_id(CLUSTER_METADATA_TOPIC_ID)
+            .map_err(log_error)?;
+        let dir = log.dir();
+        // A killed process may have renamed `quorum-state` or a snapshot without syncing the name.
+        disk.sync_dir(&dir)
+            .map_err(|error| RaftError::io("syncing", &dir, error))?;
+        let metadata_log = Self {
+            log,
+            disk,
+            dir,
+            snapshots: Mutex::new(BTreeMap::new()),
+            forgotten: Mutex::new(Vec::new()),
+        };
+        metadata_log.recover_snapshots()?;
+        metadata_log.truncate_to_latest_snapshot()?;
+        Ok(metadata_log)
+    }
+
+    fn recover_snapshots(&self) -> Result<(), RaftError> {
+        let start = self.log.log_start_offset();
+        let names = self
+            .disk
+            .list(&self.dir)
+            .map_err(|error| RaftError::io("listing", &self.dir, error))?;
+        let mut unneeded = Vec::new();
+        for (name, _) in names {
+            let Some(file) = name.to_str().and_then(SnapshotFileName::parse) else {
+                continue;
+            };
+            if file.partial || file.deleted || file.id.offset < start {
+                unneeded.push(self.dir.join(&name));
+            } else {
+                self.note_snapshot(file.id)?;
+            }
+        }
+        let latest = self.latest_snapshot_id();
+        if start > 0 && latest.is_none_or(|latest| latest.offset < start) {
+            return Err(RaftError::corrupt(
+                &self.dir,
+                format!("the log starts at offset {start}, but no snapshot holds what came before"),
+            ));
+        }
+        for path in unneeded {
+            self.disk
+                .remove_file(&path)
+                .map_err(|error| RaftError::io("removing", &path, error))?;
+        }
+        Ok(())
+    }
+
+    fn truncate_to_latest_snapshot(&self) -> Result<(), RaftError> {
+        let Some(latest) = self.latest_snapshot_id() else {
+            return Ok(());
+        };
+        let (start, last_offset) = (self.log.log_start_offset(), latest.offset - 1);
+        let is_continued = self.log.log_end_offset() >= latest.offset
+            && (last_offset < start || self.header_at(last_offset)?.partition_leader_epoch == latest.epoch);
+        // A crash in the middle of `restart_at_snapshot` can leave an empty log with the old log's epoch.
+        let has_stale_epoch = start == latest.offset
+            && self.log.log_end_offset() == start
+            && self.log.latest_epoch().is_some_and(|epoch| epoch != latest.epoch);
+        if is_continued && !has_stale_epoch {
+            Ok(())
+        } else {
+            self.restart_at_snapshot(latest)
+        }
+    }
+
+    fn header_at(&self, offset: i64) -> Result<BatchHeader, RaftError> {
+        BatchHeader::parse(&self.read(offset, 1)?).map_err(|error| self.corrupt(error))
+    }
+
+    /// Empties the log, so that it starts where the snapshot ends.
+    pub fn restart_at_snapshot(&self, id: OffsetAndEpoch) -> Result<(), RaftError> {
+        self.forget_snapshots_before(id, i64::MIN)?;
+        self.log
+            .truncate_fully_and_start_at(id.offset, None)
+            .map_err(log_error)
+    }
+
+    /// Fails if the leader demands the removal of committed records. That happens only if a majority of the
+    /// voters has lost data, and this node's copy may then be the last one.
+    pub fn check_uncommitted_from(&self, offset: i64, high_watermark: Option<i64>) -> Result<(), RaftError> {
+        match high_watermark.max(self.latest_snapshot_id().map(|id| id.offset)) {
+            Some(committed) if offset < committed => {
+                Err(RaftError::CommittedRecordsDiverge { offset, committed })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub fn truncate_to(&self, end_offset: i64) -> Result<(), RaftError> {
+        self.log.truncate_to(end_offset).map(drop).map_err(log_error)
+    }
+
+    /// Registers a snapshot file that has its final name.
+    pub fn note_snapshot(&self, id: OffsetAndEpoch) -> Result<(), RaftError> {
+        let path = snapshot_path(&self.dir, id);
+        let size = self
+            .disk
+            .open(&path, OpenMode::Read)
+            .and_then(|file| file.len())
+            .map_err(|error| RaftError::io("sizing", &path, error))?;
+        let contents = SnapshotReader::open(&*self.disk, &path, id)?.into_contents()?;
+        let file = SnapshotFile {
+            size,
+            last_contained_log_timestamp: contents.last_contained_log_timestamp,
+        };
+        self.snapshots.lock().insert(id, file);
+        Ok(())
+    }
+
+    /// Takes the log directory offline if raft has ended over one of its own files, as a log would.
+    pub fn report_to_log_dir(&self, error: &RaftError) {
+        if let RaftError::Io {
+            operation,
+            path,
+            source,
+        } = error
+            && !error.is_no_space()
+        {
+            let source = std::io::Error::new(source.kind(), source.clone());
+            self.log.log_dir().fail(path, operation, source);
+        }
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    pub fn disk(&self) -> &Arc<dyn Disk> {
+        &self.disk
+    }
+
+    pub fn contains_snapshot(&self, id: OffsetAndEpoch) -> bool {
+        self.snapshots.lock().contains_key(&id)
+    }
+
+    /// The bootstrap checkpoint does not count as a snapshot here.
+    pub fn open_latest_snapshot(&self) -> Result<Option<SnapshotContents>, RaftError> {
+        match self.latest_snapshot_id() {
+            Some(id) if id != BOOTSTRAP_SNAPSHOT_ID => {
+                let path = snapshot_path(&self.dir, id);
+                SnapshotReader::open(&*self.disk, &path, id)?
+                    .into_contents()
+                    .map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The bootstrap checkpoint is never served: the first leader writes its content to the log.
+    pub fn read_snapshot(&self, fetch: &SnapshotFetch) -> Result<SnapshotSlice, ErrorCode> {
+        let (id, position) = (fetch.snapshot_id, fetch.position);
+        let size = self.snapshots.lock().get(&id).map(|file| file.size as i64);
+        let size = size
+            .filter(|_| id != BOOTSTRAP_SNAPSHOT_ID)
+            .ok_or(ErrorCode::SnapshotNotFound)?;
+        if !(0..size).contains(&position) {
+            return Err(ErrorCode::PositionOutOfRange);
+        }
+        let mut bytes = vec![0; response_limit(fetch.max_bytes).min((size - position) as usize)];
+        let read = self
+            .disk
+            .open(&snapshot_path(&self.dir, id), OpenMode::Read)
+            .and_then(|file| file.read_at(&mut bytes, position.unsigned_abs()))
+            .map_err(|error| {
+                tracing::error!(%error, %id, "a snapshot of the metadata log cannot be read");
+                ErrorCode::UnknownServerError
+            })?;
+        bytes.truncate(read);
+        Ok(SnapshotSlice {
+            id,
+            size,
+            position,
+            bytes: bytes.into(),
+        })
+    }
+
+    /// Reads the voter sets and kraft.version from the latest snapshot and the log after it.
+    pub fn load_quorum_history(&self, history: &mut QuorumHistory) -> Result<(), RaftError> {
+        let mut next_offset = self.log.log_start_offset();
+        if let Some(id) = self.latest_snapshot_id() {
+            let path = snapshot_path(&self.dir, id);
+            let mut reader = SnapshotReader::open(&*self.disk, &path, id)?;
+            if let Some(header) = reader.next_batch()? {
+                history.restart_from_snapshot(id, header.control_records);
+            }
+            next_offset = id.offset;
+        }
+        while next_offset < self.log.log_end_offset() {
+            let bytes = self.read(next_offset, READ_CHUNK_BYTES)?;
+            for (header, batch) in self.whole_batches(&bytes, next_offset)? {
+                for (offset, record) in
+                    records::control_records(&batch).map_err(|reason| self.corrupt(reason))?
+                {
+                    history.apply(offset, record);
+                }
+                next_offset = header.next_offset();
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the chunk's batches from `offset` on, without a last one that is cut off. Fails if there is
+    /// none.
+    fn whole_batches(&self, chunk: &Bytes, offset: i64) -> Result<Vec<(BatchHeader, Bytes)>, RaftError> {
+        let mut whole = Vec::new();
+        let mut next_offset = offset;
+        for batch in Batches::of_bytes(chunk) {
+            match batch {
+                Ok((header, _)) if header.base_offset < offset => {}
+                Ok((header, _)) if header.base_offset != next_offset => {
+                    let last_offset = header.base_offset - 1;
+                    return Err(
+                        self.corrupt(format!("the offsets {next_offset} to {last_offset} are missing"))
+                    );
+                }
+                Ok((header, batch)) => {
+                    next_offset = header.next_offset();
+                    whole.push((header, batch));
+                }
+                Err(RecordError::Torn { .. }) if !whole.is_empty() => break,
+                Err(error) => return Err(self.corrupt(error)),
+            }
+        }
+        if whole.is_empty() {
+            return Err(self.corrupt(format!("nothing can be read at offset {offset}")));
+        }
+        Ok(whole)
+    }
+
+    fn corrupt(&self, reason: impl std::fmt::Display) -> RaftError {
+        RaftError::corrupt(&self.dir, reason.to_string())
+    }
+
+    /// Reads from the batch that holds `offset`. The first batch is whole even if it exceeds `max_bytes`.
+    pub fn read(&self, offset: i64, max_bytes: usize) -> Result<Bytes, RaftError> {
+        self.log
+            .read_bytes(offset, max_bytes, FetchIsolation::LogEnd, true)
+            .map_err(log_error)
+    }
+
+    /// Decodes one chunk of the batches between `offset` and `end`.
+    pub fn read_batches(&self, offset: i64, end: i64) -> Result<Vec<CommittedBatch>, RaftError> {
+        if offset >= end {
+            return Ok(Vec::new());
+        }
+        let bytes = self.read(offset, READ_CHUNK_BYTES)?;
+        self.whole_batches(&bytes, offset)?
+            .into_iter()
+            .take_while(|(header, _)| header.base_offset < end)
+            .map(|(header, batch)| {
+                records::decode_batch(header, &batch)
+                    .map(DecodedBatch::into_committed)
+                    .map_err(|reason| self.corrupt(reason))
+            })
+            .collect()
+    }
+
+    /// The batches are durable after [`MetadataLog::flush`]. On a full disk the reserve file is deleted to
+    /// make room.
+    pub fn append(&self, batches: &Bytes) -> Result<(), RaftError> {
+        let appended = match self.log.append_prepared(batches) {
+            Err(error) if error.is_no_space() && self.log.give_up_reserve() => {
+                self.log.append_prepared(batches)
+            }
+            appended => appended,
+        };
+        appended.map(drop).map_err(log_error)
+    }
+
+    /// Returns false if there is no reserve file left.
+    pub fn give_up_reserve(&self) -> bool {
+        self.log.give_up_reserve()
+    }
+
+    pub fn flush(&self) -> Result<(), RaftError> {
+        self.log.flush().map_err(log_error)
+    }
+
+    pub fn update_high_watermark(&self, high_watermark: i64) {
+        self.log.update_high_watermark(high_watermark);
+    }
+
+    /// Returns false if the snapshot exists already or lies below the log start.
+    pub fn validate_new_snapshot(
+        &self,
+        id: OffsetAndEpoch,
+        high_watermark: Option<i64>,
+    ) -> Result<bool, RaftError> {
+        if id.offset < self.log.log_start_offset() || self.contains_snapshot(id) {
+            return Ok(false);
+        }
+        let invalid = |reason: String| RaftError::InvalidSnapshot { id, reason };
+        if high_watermark.is_none_or(|high_watermark| id.offset > high_watermark) {
+            return Err(invalid(format!(
+                "it is above the high watermark {high_watermark:?}"
+            )));
+        }
+        let end = self.end_offset_for_epoch(id.epoch);
+        if end.epoch != id.epoch || end.offset < id.offset {
+            return Err(invalid(format!("the log has {end}")));
+        }
+        if id.offset < self.log.log_end_offset() && self.header_at(id.offset)?.base_offset != id.offset {
+            return Err(invalid("it ends within a batch".to_owned()));
+        }
+        Ok(true)
+    }
+
+    /// While a retention limit is exceeded, deletes the oldest snapshot and the log up to the next one. The
+    /// latest snapshot always stays. Returns whether anything was deleted.
+    pub fn clean(&self, now_ms: i64, retention: Retention) -> Result<bool, RaftError> {
+        self.remove_forgotten(now_ms)?;
+        let mut cleaned = false;
+        loop {
+            let snapshots: Vec<(OffsetAndEpoch, SnapshotFile)> = self
+                .snapshots
+                .lock()
+                .iter()
+                .map(|(id, file)| (*id, *file))
+                .collect();
+            let [(_, oldest), (next, _), ..] = snapshots.as_slice() else {
+                return Ok(cleaned);
+            };
+            let total = self.log.size_in_bytes() + snapshots.iter().map(|(_, file)| file.size).sum::<u64>();
+            let too_large = u64::try_from(retention.max_bytes).is_ok_and(|max_bytes| total > max_bytes);
+            let too_old =
+                retention.max_ms >= 0 && now_ms - oldest.last_contained_log_timestamp > retention.max_ms;
+            if !(too_large || too_old) || !self.delete_before_snapshot(*next, now_ms)? {
+                return Ok(cleaned);
+            }
+            cleaned = true;
+        }
+    }
+
+    /// Starts the log at a snapshot and forgets those before it.
+    fn delete_before_snapshot(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<bool, RaftError> {
+        // After a restart the log's high watermark may be below a snapshot until the leader has answered.
+        if id.offset > self.log.high_watermark() {
+            return Ok(false);
+        }
+        // The snapshots go first: `end_offset_for_epoch` needs the epochs from the earliest one on.
+        self.forget_snapshots_before(id, now_ms)?;
+        self.log
+            .maybe_increment_log_start_offset(id.offset)
+            .map_err(log_error)?;
+        self.log.delete_old_segments(now_ms).map_err(log_error)?;
+        Ok(true)
+    }
+
+    fn forget_snapshots_before(&self, id: OffsetAndEpoch, now_ms: i64) -> Result<(), RaftError> {
+        let mut snapshots = self.snapshots.lock();
+        let kept = snapshots.split_off(&id);
+        let old = std::mem::replace(&mut *snapshots, kept);
+        drop(snapshots);
+        for old in old.into_keys() {
+            let (from, to) = (snapshot_path(&self.dir, old), deleted_path(&self.dir, old));
+            match self.disk.rename(&from, &to) {
+                Ok(()) => {}
+                // Even a rename can need room. Removing the file is safe, because its readers have it open.
+                Err(error) if is_no_space(&error) => {
+                    self.disk
+                        .remove_file(&from)
+                        .map_err(|error| RaftError::io("removing", &from, error))?;
+                    continue;
+                }
+                Err(error) => return Err(RaftError::io("renaming", &from, error)),
+            }
+            self.forgotten
+                .lock()
+                .push((to, now_ms.saturating_add(FILE_DELETE_DELAY_MS)));
+        }
+        self.disk
+            .sync_dir(&self.dir)
+            .map_err(|error| RaftError::io("syncing", &self.dir, error))
+    }
+
+    fn remove_forgotten(&self, now_ms: i64) -> Result<(), RaftError> {
+        let due: Vec<PathBuf> = self
+            .forgotten
+            .lock()
+            .extract_if(.., |(_, due_ms)| *due_ms <= now_ms)
+            .map(|(path, _)| path)
+            .collect();
+        for path in due {
+            self.disk
+                .remove_file(&path)
+                .map_err(|error| RaftError::io("removing", &path, error))?;
+        }
+        Ok(())
+    }
+}
+
+/// How much of the log a listener gets at a time. Tests use a small size so that chunks end inside batches.
+const READ_CHUNK_BYTES: usize = if cfg!(test) { 700 } else { 1024 * 1024 };
+
+/// The most bytes that a Fetch or FetchSnapshot with this limit gets.
+pub fn response_limit(max_bytes: i32) -> usize {
+    usize::try_from(max_bytes).unwrap_or(0).min(MAX_BATCH_SIZE_BYTES)
+}
+
+impl LogView for MetadataLog {
+    fn log_start_offset(&self) -> i64 {
+        self.log.log_start_offset()
+    }
+
+    fn end_offset(&self) -> OffsetAndEpoch {
+        let offset = self.log.log_end_offset();
+        let snapshot = self.latest_snapshot_id().filter(|id| id.offset == offset);
+        snapshot.unwrap_or_else(|| OffsetAndEpoch::new(offset, self.log.latest_epoch().unwrap_or(0)))
+    }
+
+    fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch {
+        match (self.log.end_offset_for_epoch(epoch), self.earliest_snapshot_id()) {
+            // The epoch is older than every epoch in the log, so the earliest snapshot says where it ends.
+            (Some((found, offset)), Some(earliest)) if offset == earliest.offset && found == epoch => {
+                earliest
+            }
+            (Some((found, offset)), _) => OffsetAndEpoch::new(offset, found),
+            (None, _) => self.end_offset(),
+        }
+    }
+
+    fn latest_snapshot_id(&self) -> Option<OffsetAndEpoch> {
+        self.snapshots.lock().last_key_value().map(|(id, _)| *id)
+    }
+
+    fn earliest_snapshot_id(&self) -> Option<OffsetAndEpoch> {
+        // A snapshot that was being written during a download lies below the log start.
+        let start = self.log.log_start_offset();
+        self.snapshots
+            .lock()
+            .keys()
+            .copied()
+            .find(|id| id.offset >= start)
+    }
+}
+
+impl std::fmt::Debug for MetadataLog {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_struct("MetadataLog")
+            .field("dir", &self.dir)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,196 @@
+//! The fetch loop of followers and observers: finding the leader, appending, truncating, and downloading a
+//! snapshot. Pure.
+//!
+//! One fetch is in flight at a time, and only its answer changes the log. So an answer always continues the
+//! log as it was when the fetch was sent.
+
+use std::sync::Arc;
+
+use super::node::{LogView, Output, RaftNode};
+use super::outbox::RequestPurpose;
+use super::roles::{LeaderContact, QuorumRole};
+use super::rpc::{
+    FetchContent, MetadataFetch, RaftRequest, RaftResponse, SendFailure, SendResult, SnapshotFetch,
+};
+use crate::protocol::ErrorCode;
+use crate::raft::OffsetAndEpoch;
+use crate::raft::files::control::ControlRecord;
+
+/// How long the leader may hold a fetch for which it has nothing new. Kafka uses the same constant.
+const FETCH_MAX_WAIT_MS: i64 = 500;
+/// After a reset, a voter waits this long for its new connection. The address of a container that has ended
+/// may be silent instead of refusing.
+const RECONNECT_PATIENCE_MS: i64 = 250;
+const NO_REPLICA_ID: i32 = -1;
+
+impl RaftNode {
+    /// Asks all bootstrap servers and voters at once, so that a silent one delays nothing.
+    pub(super) fn look_for_leader(&mut self, log: &dyn LogView) {
+        let mut endpoints = self.config.bootstrap_servers.clone();
+        endpoints.extend(self.other_voters().into_iter().map(|(_, endpoint)| endpoint));
+        endpoints.retain(|endpoint| {
+            !self.config.listeners.contains(endpoint) && !self.leader_endpoints.contains(endpoint)
+        });
+        for endpoint in endpoints {
+            self.send(RequestPurpose::FindLeader, endpoint, |node| {
+                let mut fetch = node.fetch(0, log);
+                // The records of this answer are not used. So a leader that is reached only in this way
+                // must not count this node as a follower, or it would never resign.
+                if !matches!(node.role, QuorumRole::Unattached) {
+                    fetch.replica.id = NO_REPLICA_ID;
+                }
+                RaftRequest::Fetch(fetch)
+            });
+        }
+    }
+
+    pub(super) fn fetch_from_leader(&mut self, log: &dyn LogView) {
+        let (QuorumRole::Follower(state), Some(endpoint)) = (&self.role, self.leader_endpoint()) else {
+            return;
+        };
+        let (contact, download) = (state.contact, state.download);
+        self.send(RequestPurpose::Replicate, endpoint, |node| match download {
+            Some((snapshot_id, position)) => RaftRequest::FetchSnapshot(SnapshotFetch {
+                cluster_id: node.cluster_id(),
+                replica: node.local,
+                max_bytes: node.config.fetch_snapshot_max_bytes,
+                current_leader_epoch: node.epoch,
+                snapshot_id,
+                position,
+            }),
+            None if contact == LeaderContact::Alive => {
+                RaftRequest::Fetch(node.fetch(node.fetch_max_wait_ms(), log))
+            }
+            // This node grants pre-votes until a fetch has succeeded, so it wants the answer at once.
+            None => RaftRequest::Fetch(node.fetch(0, log)),
+        });
+        if contact == LeaderContact::Lost {
+            self.look_for_leader(log);
+        }
+    }
+
+    fn fetch_max_wait_ms(&self) -> i64 {
+        FETCH_MAX_WAIT_MS
+            .min(self.config.fetch_timeout_ms.min(self.config.request_timeout_ms) / 4)
+            .max(1)
+    }
+
+    fn fetch(&self, max_wait_ms: i64, log: &dyn LogView) -> MetadataFetch {
+        let end = log.end_offset();
+        MetadataFetch {
+            cluster_id: self.cluster_id(),
+            replica: self.local,
+            max_wait_ms: max_wait_ms as i32,
+            max_bytes: self.config.fetch_max_bytes,
+            current_leader_epoch: self.epoch,
+            fetch_offset: end.offset,
+            last_fetched_epoch: end.epoch,
+            high_watermark: self.high_watermark.unwrap_or(-1),
+        }
+    }
+
+    pub(super) fn on_fetch_failed(&mut self, result: &SendResult) {
+        let QuorumRole::Follower(state) = &mut self.role else {
+            return;
+        };
+        let error = result.as_ref().ok().map(RaftResponse::error);
+        if matches!(
+            error,
+            Some(ErrorCode::SnapshotNotFound | ErrorCode::PositionOutOfRange)
+        ) {
+            state.download = None;
+            return;
+        }
+        if state.contact == LeaderContact::Alive && matches!(result, Err(SendFailure::PeerGone)) {
+            // A proxy or a firewall resets connections too. Only a dead leader also refuses the next one.
+            state.contact = LeaderContact::Untried;
+            self.outbox.forget(RequestPurpose::Replicate);
+            return self.stand_early_after(RECONNECT_PATIENCE_MS);
+        }
+        let was_lost = std::mem::replace(&mut state.contact, LeaderContact::Lost) == LeaderContact::Lost;
+        let is_leader_gone = matches!(result, Err(SendFailure::PeerGone))
+            || matches!(
+                error,
+                Some(ErrorCode::NotLeaderOrFollower | ErrorCode::BrokerNotAvailable)
+            );
+        if is_leader_gone && !was_lost {
+            self.stand_early();
+        }
+    }
+
+    pub(super) fn on_fetched(&mut self, response: RaftResponse, log: &dyn LogView) {
+        self.role_deadline_ms = self.fetch_deadline_ms();
+        self.regular_election_ms = self.role_deadline_ms;
+        self.lost_rounds = 0;
+        self.outbox.forget(RequestPurpose::Replicate);
+        self.outbox.forget(RequestPurpose::FindLeader);
+        let QuorumRole::Follower(state) = &mut self.role else {
+            return;
+        };
+        state.contact = LeaderContact::Alive;
+        state.is_caught_up = false;
+        match response {
+            RaftResponse::Fetch(answer) => match answer.content {
+                FetchContent::Records(batches) => self.output(Output::AppendFetched {
+                    batches,
+                    leader_high_watermark: answer.high_watermark,
+                }),
+                FetchContent::Diverging(leader_end) => self.truncate(leader_end, log),
+                FetchContent::Snapshot(id) if id.epoch <= self.epoch => state.download = Some((id, 0)),
+                _ => self.on_replication_failed(),
+            },
+            RaftResponse::FetchSnapshot {
+                slice: Some(slice), ..
+            } if state.download == Some((slice.id, slice.position))
+                && !slice.bytes.is_empty()
+                && slice.end() <= slice.size =>
+            {
+                state.download = (slice.end() < slice.size).then_some((slice.id, slice.end()));
+                self.output(Output::WriteSnapshotSlice(slice));
+            }
+            _ => self.on_replication_failed(),
+        }
+    }
+
+    /// If this log lacks the leader's epoch, it is cut to the end of the epoch before, and the next fetch
+    /// checks again.
+    fn truncate(&mut self, leader_end: OffsetAndEpoch, log: &dyn LogView) {
+        let local_end = log.end_offset_for_epoch(leader_end.epoch);
+        let end_offset = if leader_end.epoch == 0 {
+            leader_end.offset.min(log.end_offset().offset)
+        } else if local_end.epoch == leader_end.epoch {
+            leader_end.offset.min(local_end.offset)
+        } else {
+            local_end.offset
+        };
+        Arc::make_mut(&mut self.quorum).truncate_to(end_offset);
+        self.output(Output::Truncate { end_offset });
+    }
+
+    pub(super) fn on_replicated(&mut self, leader_high_watermark: i64, log: &dyn LogView) {
+        // A controller may become a voter at any moment. The copy of a mere broker never counts for a commit.
+        if self.config.is_controller {
+            self.output(Output::Flush);
+        }
+        if let (QuorumRole::Follower(state), 0..) = (&mut self.role, leader_high_watermark) {
+            let end_offset = log.end_offset().offset;
+            state.is_caught_up = end_offset >= leader_high_watermark;
+            self.advance_high_watermark(leader_high_watermark.min(end_offset));
+        }
+    }
+
+    pub(super) fn on_snapshot_downloaded(&mut self, id: OffsetAndEpoch, header: Vec<ControlRecord>) {
+        Arc::make_mut(&mut self.quorum).restart_from_snapshot(id, header);
+        self.output(Output::RestartAtSnapshot(id));
+        self.advance_high_watermark(id.offset);
+    }
+
+    pub(super) fn on_replication_failed(&mut self) {
+        if let (Some(endpoint), QuorumRole::Follower(state)) = (self.leader_endpoint(), &mut self.role) {
+            state.download = None;
+            let retry_ms = self.now.monotonic_ms + self.fetch_max_wait_ms();
+            self.outbox
+                .pause_until(&(RequestPurpose::Replicate, endpoint), retry_ms);
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! The state machine of one replica, without I/O, clock or threads. `node` is its entry.
+
+pub(super) mod election;
+pub(super) mod follower;
+pub(super) mod leader;
+pub(super) mod node;
+pub(super) mod outbox;
+pub(super) mod replica_progress;
+pub(super) mod roles;
+pub mod rpc;
+pub(super) mod voter_changes;
+pub(super) mod voters;

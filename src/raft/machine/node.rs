@@ -1,0 +1,454 @@
+//! The raft state machine of one replica: `step(now, input) -> outputs`. Pure.
+//!
+//! It reads the log through [`LogView`] and changes nothing but itself. The driver executes the outputs in
+//! order, each only after the previous one has succeeded. This file holds the state and dispatches the
+//! inputs; the rules are in `election.rs`, `follower.rs`, `leading.rs` and `voter_changes.rs`.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::leader::ParkedFetch;
+use super::outbox::{Outbox, RequestPurpose};
+use super::roles::{ElectionState, QuorumRole};
+use super::rpc::{
+    CurrentLeader, OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendFailure, SendResult,
+    SnapshotSlice,
+};
+use super::voter_changes::VoterChange;
+use super::voters::{QuorumHistory, ReplicaKey, VoterNode};
+use crate::protocol::ErrorCode;
+use crate::raft::files::control::ControlRecord;
+use crate::raft::{
+    Endpoint, LeaderAndEpoch, MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftConfig,
+};
+
+/// Both clocks at the moment of a step.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Now {
+    pub monotonic_ms: i64,
+    pub wall_ms: i64,
+}
+
+/// Identifies a received request until it is answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct ResponseToken(pub u64);
+
+/// What the state machine reads of the log and its snapshots.
+pub trait LogView {
+    fn log_start_offset(&self) -> i64;
+    /// The log end offset and the epoch of the last record, which may be in a snapshot.
+    fn end_offset(&self) -> OffsetAndEpoch;
+    /// Where the largest epoch at or below `epoch` ends.
+    fn end_offset_for_epoch(&self, epoch: i32) -> OffsetAndEpoch;
+    fn latest_snapshot_id(&self) -> Option<OffsetAndEpoch>;
+    fn earliest_snapshot_id(&self) -> Option<OffsetAndEpoch>;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Input {
+    /// The first input, with the content of `quorum-state`.
+    Start(ElectionState),
+    /// A deadline may have passed.
+    Tick,
+    /// The only input that yields `Output::Send`. The driver gives it after it has executed every `Flush`,
+    /// because a fetch from offset n tells the leader that everything below n is on disk.
+    SendRequests,
+    Request(ResponseToken, RaftRequest),
+    Answered(RequestId, SendResult),
+    /// These records were written at these offsets. `Appended` or `Replicated` follows.
+    ControlRecordsWritten(Vec<(i64, ControlRecord)>),
+    /// Batches of this leader are in the log, but not yet on disk.
+    Appended {
+        end_offset: i64,
+    },
+    /// Everything below this offset is on disk.
+    Flushed {
+        end_offset: i64,
+    },
+    /// `Output::AppendFetched` has succeeded.
+    Replicated {
+        leader_high_watermark: i64,
+    },
+    /// A download is complete, verified and on disk.
+    SnapshotDownloaded {
+        id: OffsetAndEpoch,
+        header: Vec<ControlRecord>,
+    },
+    /// Fetched data was invalid, or the disk was full.
+    ReplicationFailed,
+    Resign {
+        epoch: i32,
+    },
+    Shutdown,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Output {
+    /// Write and sync `quorum-state`.
+    Persist(ElectionState),
+    /// Write the first batch of this node's epoch, then accept appends.
+    OpenEpoch {
+        epoch: i32,
+        base_offset: i64,
+        records: Vec<ControlRecord>,
+    },
+    /// Queue a control batch behind the appends that are already accepted.
+    AppendControl(ControlRecord),
+    /// Refuse appends, and drop those that are not written yet.
+    CloseEpoch,
+    AppendFetched {
+        batches: Bytes,
+        leader_high_watermark: i64,
+    },
+    Truncate {
+        end_offset: i64,
+    },
+    /// Add a slice to the download. `Input::SnapshotDownloaded` follows the last one.
+    WriteSnapshotSlice(SnapshotSlice),
+    /// Empty the log, so that it starts where this snapshot ends.
+    RestartAtSnapshot(OffsetAndEpoch),
+    /// Sync the log before the next `Input::SendRequests`.
+    Flush,
+    HighWatermark(i64),
+    /// Tell the listeners. If this node leads, they must first have read up to `epoch_start_offset`.
+    LeaderChanged {
+        leader: LeaderAndEpoch,
+        epoch_start_offset: Option<i64>,
+    },
+    Answer(ResponseToken, RaftResponse),
+    Send(OutgoingRequest),
+}
+
+#[derive(Debug)]
+pub struct RaftNode {
+    pub(in crate::raft) config: RaftConfig,
+    pub(in crate::raft) local: ReplicaKey,
+    pub(in crate::raft) quorum: Arc<QuorumHistory>,
+    /// The time of the current step.
+    pub(in crate::raft) now: Now,
+    pub(in crate::raft) epoch: i32,
+    pub(in crate::raft) voted: Option<ReplicaKey>,
+    /// The leader of `epoch`, even if it has resigned or cannot be reached.
+    pub(in crate::raft) leader_id: Option<i32>,
+    pub(in crate::raft) leader_endpoints: Vec<Endpoint>,
+    pub(in crate::raft) role: QuorumRole,
+    /// When the fetch timer or the election timer of the role expires.
+    pub(super) role_deadline_ms: i64,
+    /// An election before this time is early: Kafka's timeouts would not have started it yet.
+    pub(super) regular_election_ms: i64,
+    /// The rounds of votes that this node has lost since it last had a working leader.
+    pub(super) lost_rounds: u32,
+    /// The highest known in any epoch since the start.
+    pub(in crate::raft) high_watermark: Option<i64>,
+    pub(super) parked: Vec<ParkedFetch>,
+    pub(in crate::raft) voter_change: Option<VoterChange>,
+    pub(in crate::raft) outbox: Outbox,
+    pub(super) shutting_down: bool,
+    outputs: Vec<Output>,
+    announced: LeaderAndEpoch,
+    random: u64,
+}
+
+impl RaftNode {
+    pub fn new(config: RaftConfig, quorum: QuorumHistory) -> Self {
+        Self {
+            local: ReplicaKey::new(config.node_id, config.directory_id),
+            random: config.seed | 1,
+            config,
+            quorum: Arc::new(quorum),
+            now: Now::default(),
+            epoch: 0,
+            voted: None,
+            leader_id: None,
+            leader_endpoints: Vec::new(),
+            role: QuorumRole::Unattached,
+            role_deadline_ms: i64::MAX,
+            regular_election_ms: 0,
+            lost_rounds: 0,
+            high_watermark: None,
+            parked: Vec::new(),
+            voter_change: None,
+            outbox: Outbox::default(),
+            shutting_down: false,
+            outputs: Vec::new(),
+            announced: LeaderAndEpoch::UNKNOWN,
+        }
+    }
+
+    pub fn step(&mut self, now: Now, input: Input, log: &dyn LogView) -> Vec<Output> {
+        self.now = now;
+        match input {
+            Input::Start(stored) => self.start(stored, log),
+            Input::Tick => self.tick(log),
+            Input::SendRequests => self.send_requests(log),
+            Input::Request(token, request) => self.on_request(token, request, log),
+            Input::Answered(id, result) => self.on_answer(id, result, log),
+            Input::ControlRecordsWritten(records) => self.on_control_records_written(records),
+            Input::Appended { end_offset } => self.on_appended(end_offset, log),
+            Input::Flushed { end_offset } => self.on_flushed(end_offset, log),
+            Input::Replicated {
+                leader_high_watermark,
+            } => self.on_replicated(leader_high_watermark, log),
+            Input::SnapshotDownloaded { id, header } => self.on_snapshot_downloaded(id, header),
+            Input::ReplicationFailed => self.on_replication_failed(),
+            Input::Resign { epoch } if epoch == self.epoch => self.resign(log),
+            Input::Resign { .. } => {}
+            Input::Shutdown => {
+                self.shutting_down = true;
+                if !self.is_only_voter() {
+                    self.resign(log);
+                }
+            }
+        }
+        self.announce_leader();
+        std::mem::take(&mut self.outputs)
+    }
+
+    /// When the next `Tick` and `SendRequests` are due.
+    pub fn next_deadline_ms(&self) -> i64 {
+        let parked = self.parked.iter().map(|fetch| fetch.deadline_ms);
+        let voter_change = self.voter_change.as_ref().map(|change| change.deadline_ms);
+        parked
+            .chain(voter_change)
+            .fold(self.role_timer_ms().min(self.outbox.next_deadline_ms()), i64::min)
+    }
+
+    fn tick(&mut self, log: &dyn LogView) {
+        let now_ms = self.now.monotonic_ms;
+        self.answer_parked_fetches(|fetch| fetch.deadline_ms <= now_ms, log);
+        for id in self.outbox.timed_out(now_ms) {
+            self.on_answer(id, Err(SendFailure::NoAnswer), log);
+        }
+        self.expire_voter_change();
+        if now_ms >= self.role_timer_ms() {
+            self.on_role_timer(log);
+        }
+    }
+
+    fn send_requests(&mut self, log: &dyn LogView) {
+        self.outbox.begin_round();
+        self.send_end_quorum_epoch();
+        if self.shutting_down {
+            return;
+        }
+        match self.role {
+            QuorumRole::Unattached | QuorumRole::Resigned { .. } => self.look_for_leader(log),
+            QuorumRole::Follower(_) => {
+                self.fetch_from_leader(log);
+                self.send_own_voter_change();
+            }
+            QuorumRole::Prospective(_) => {
+                self.request_votes(log);
+                // The voters that this node knows may all have been replaced while it was away.
+                self.look_for_leader(log);
+            }
+            QuorumRole::Candidate(_) => self.request_votes(log),
+            QuorumRole::Leader(_) => {
+                self.send_begin_quorum_epoch();
+                self.ask_new_voter_for_versions();
+            }
+        }
+    }
+
+    fn on_request(&mut self, token: ResponseToken, request: RaftRequest, log: &dyn LogView) {
+        if request
+            .cluster_id()
+            .is_some_and(|id| id != self.config.cluster_id)
+        {
+            return self.answer(token, RaftResponse::Failed(ErrorCode::InconsistentClusterId));
+        }
+        let response = match request {
+            RaftRequest::Fetch(request) => return self.on_fetch(token, request, log),
+            RaftRequest::AddVoter(request) => return self.on_add_voter(token, request),
+            RaftRequest::RemoveVoter(request) => return self.on_remove_voter(token, &request),
+            RaftRequest::UpdateVoter(request) => self.on_update_voter(request),
+            RaftRequest::FetchSnapshot(request) => self.on_fetch_snapshot(&request),
+            RaftRequest::DescribeQuorum => self.on_describe_quorum(),
+            RaftRequest::Vote(request) => self.on_vote(&request, log),
+            RaftRequest::BeginQuorumEpoch(request) => self.on_begin_quorum_epoch(request, log),
+            RaftRequest::EndQuorumEpoch(request) => self.on_end_quorum_epoch(request, log),
+            RaftRequest::KraftVersions => RaftResponse::KraftVersions(MIN_KRAFT_VERSION..=MAX_KRAFT_VERSION),
+        };
+        self.answer(token, response);
+    }
+
+    fn on_answer(&mut self, id: RequestId, result: SendResult, log: &dyn LogView) {
+        let Some(lane) = self.outbox.complete(id) else {
+            return;
+        };
+        let leader = result.as_ref().ok().and_then(RaftResponse::error_and_leader);
+        if leader.is_some_and(|(_, leader)| self.adopt_leader(leader.clone(), log)) {
+            return;
+        }
+        let succeeded =
+            leader.is_some_and(|(error, leader)| error == ErrorCode::None && leader.epoch == self.epoch);
+        let now_ms = self.now.monotonic_ms;
+        if !succeeded || lane.0 == RequestPurpose::FindLeader {
+            self.outbox.back_off(&lane, now_ms, self.config.retry_backoff_ms);
+        }
+        match (lane.0, result) {
+            (RequestPurpose::Replicate, Ok(response)) if succeeded => self.on_fetched(response, log),
+            (RequestPurpose::Replicate, result) => self.on_fetch_failed(&result),
+            (RequestPurpose::FindLeader, Ok(RaftResponse::Fetch(answer))) => {
+                self.correct_leader_endpoints(&answer.leader)
+            }
+            (RequestPurpose::FindLeader, _) => {}
+            (RequestPurpose::Vote { voter_id }, result) => self.on_vote_answer(voter_id, &result, log),
+            (RequestPurpose::BeginEpoch, Ok(_)) => self
+                .outbox
+                .pause_until(&lane, now_ms + self.begin_quorum_epoch_period_ms()),
+            (RequestPurpose::BeginEpoch, Err(_)) => {}
+            (RequestPurpose::EndEpoch { voter_id }, _) => {
+                if let QuorumRole::Resigned { uninformed, .. } = &mut self.role {
+                    uninformed.retain(|id| *id != voter_id);
+                }
+            }
+            (RequestPurpose::ChangeOwnVoter, result) => self.on_own_voter_change_answer(&lane, &result),
+            (RequestPurpose::CheckNewVoter, result) => self.on_new_voter_versions(&result),
+        }
+    }
+
+    /// The leader as listeners see it. A resigned leader counts as none, although answers still name it.
+    pub fn leader_and_epoch(&self) -> LeaderAndEpoch {
+        LeaderAndEpoch {
+            leader_id: self
+                .leader_id
+                .filter(|_| !matches!(self.role, QuorumRole::Resigned { .. })),
+            epoch: self.epoch,
+        }
+    }
+
+    pub(in crate::raft) fn current_leader(&self) -> CurrentLeader {
+        CurrentLeader {
+            leader_id: self.leader_id,
+            epoch: self.epoch,
+            endpoints: self.leader_endpoints.clone(),
+        }
+    }
+
+    pub(in crate::raft) fn leader_endpoint(&self) -> Option<Endpoint> {
+        self.quorum_endpoint(&self.leader_endpoints)
+    }
+
+    /// Chooses the listener by which this node reaches another one.
+    pub(super) fn quorum_endpoint(&self, endpoints: &[Endpoint]) -> Option<Endpoint> {
+        let named = endpoints
+            .iter()
+            .find(|endpoint| endpoint.name == self.config.listener_name);
+        named.or(endpoints.first()).cloned()
+    }
+
+    pub(super) fn other_voters(&self) -> Vec<(ReplicaKey, Endpoint)> {
+        let others = self
+            .quorum
+            .last_voters()
+            .nodes()
+            .filter(|voter| voter.key.id != self.local.id);
+        others
+            .filter_map(|voter| Some((voter.key, self.quorum_endpoint(&voter.endpoints)?)))
+            .collect()
+    }
+
+    pub(in crate::raft) fn is_voter(&self) -> bool {
+        self.config.is_controller && self.quorum.last_voters().is_voter(&self.local)
+    }
+
+    pub(in crate::raft) fn is_only_voter(&self) -> bool {
+        self.is_voter() && self.quorum.last_voters().len() == 1
+    }
+
+    /// The entry that this node should have in the voter set.
+    pub(super) fn local_voter(&self) -> VoterNode {
+        VoterNode {
+            key: self.local,
+            endpoints: self.config.listeners.clone(),
+            min_kraft_version: MIN_KRAFT_VERSION,
+            max_kraft_version: MAX_KRAFT_VERSION,
+        }
+    }
+
+    pub(in crate::raft) fn cluster_id(&self) -> Option<String> {
+        Some(self.config.cluster_id.clone())
+    }
+
+    pub(in crate::raft) fn output(&mut self, output: Output) {
+        self.outputs.push(output);
+    }
+
+    pub(in crate::raft) fn answer(&mut self, token: ResponseToken, response: RaftResponse) {
+        self.output(Output::Answer(token, response));
+    }
+
+    /// Sends a request, unless one for the same purpose is in flight to that endpoint or has just failed.
+    pub(in crate::raft) fn send(
+        &mut self,
+        purpose: RequestPurpose,
+        to: Endpoint,
+        build: impl FnOnce(&Self) -> RaftRequest,
+    ) {
+        let lane = (purpose, to);
+        if let Some(id) = self
+            .outbox
+            .try_send(&lane, self.now.monotonic_ms, self.config.request_timeout_ms)
+        {
+            let request = build(self);
+            self.output(Output::Send(OutgoingRequest {
+                id,
+                to: lane.1,
+                request,
+            }));
+        }
+    }
+
+    /// Two persists in a row become one, since no other node can have heard of the state between them.
+    pub(super) fn persist(&mut self) {
+        if let Some(Output::Persist(_)) = self.outputs.last() {
+            self.outputs.pop();
+        }
+        let voted = self.voted;
+        #[cfg(test)]
+        let voted =
+            voted.filter(|_| self.config.planted_bug != Some(crate::raft::PlantedBug::VoteIsNotPersisted));
+        self.output(Output::Persist(ElectionState {
+            epoch: self.epoch,
+            leader_id: self.leader_id,
+            voted,
+        }));
+    }
+
+    pub(super) fn advance_high_watermark(&mut self, high_watermark: i64) {
+        if Some(high_watermark) > self.high_watermark {
+            self.high_watermark = Some(high_watermark);
+            self.output(Output::HighWatermark(high_watermark));
+        }
+    }
+
+    fn announce_leader(&mut self) {
+        let leader = self.leader_and_epoch();
+        if leader == self.announced {
+            return;
+        }
+        self.announced = leader;
+        let epoch_start_offset = match &self.role {
+            QuorumRole::Leader(state) => Some(state.epoch_start_offset),
+            _ => None,
+        };
+        self.output(Output::LeaderChanged {
+            leader,
+            epoch_start_offset,
+        });
+    }
+
+    /// The generator is xorshift64*, which is enough to keep two voters apart.
+    pub(super) fn random_below(&mut self, limit: i64) -> i64 {
+        self.random ^= self.random >> 12;
+        self.random ^= self.random << 25;
+        self.random ^= self.random >> 27;
+        (self.random.wrapping_mul(0x2545_F491_4F6C_DD1D) >> 33) as i64 % limit.max(1)
+    }
+}
+
+#[cfg(test)]
+#[path = "node_test.rs"]
+mod node_test;

@@ -1,0 +1,378 @@
+//! The handle to raft that the rest of the node holds. It is cheap to clone, and any thread may call it.
+//!
+//! [`RaftClient::append`] assigns offsets and encodes on the calling thread. The raft thread writes, syncs
+//! and commits. The locks are never held together or during I/O.
+
+use std::sync::Arc;
+use std::sync::mpsc::{SendError, SyncSender};
+
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+
+use super::appends::AppendQueue;
+use super::driver::{RaftCommand, RaftDriver};
+use super::status::{QuorumContact, QuorumStatus};
+use super::timings::QuorumTimings;
+use crate::client::{Connector, ControllerNode};
+use crate::io::clock::Clock;
+use crate::io::disk::Disk;
+use crate::io::threads::{self, Thread};
+use crate::log::UnifiedLog;
+use crate::metrics::Page;
+use crate::protocol::{ApiError, ErrorCode};
+use crate::raft::files::control::ControlRecord;
+use crate::raft::files::metadata_log::MetadataLog;
+use crate::raft::files::snapshot::{RECORDS_PER_BATCH, SnapshotWriter};
+use crate::raft::machine::node::LogView;
+use crate::raft::machine::rpc::{CurrentLeader, RaftRequest, RaftResponse, RequestId, SendResult};
+use crate::raft::machine::voters::{QuorumHistory, VoterSet};
+use crate::raft::network::transport::RaftTransport;
+use crate::raft::{
+    BOOTSTRAP_SNAPSHOT_ID, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftConfig, RaftError,
+    RaftListener, VersionedRecord,
+};
+
+/// What the handles and the driver share.
+pub(in crate::raft) struct RaftShared {
+    pub(in crate::raft) node_id: i32,
+    pub(in crate::raft) log: Arc<MetadataLog>,
+    pub(in crate::raft) clock: Arc<dyn Clock>,
+    pub(in crate::raft) commands: SyncSender<RaftCommand>,
+    pub(in crate::raft) appends: Mutex<AppendQueue>,
+    pub(in crate::raft) status: Mutex<QuorumStatus>,
+    pub(in crate::raft) timings: Mutex<QuorumTimings>,
+    pub(super) active_controller: watch::Sender<Option<ControllerNode>>,
+}
+
+/// Stops the driver when the last handle is dropped.
+struct RaftThread {
+    commands: SyncSender<RaftCommand>,
+    handle: Mutex<Option<Thread>>,
+}
+
+impl Drop for RaftThread {
+    fn drop(&mut self) {
+        let _ = self.commands.try_send(RaftCommand::Shutdown);
+    }
+}
+
+#[derive(Clone)]
+pub struct RaftClient {
+    shared: Arc<RaftShared>,
+    thread: Arc<RaftThread>,
+}
+
+impl RaftClient {
+    pub(in crate::raft) fn new(shared: Arc<RaftShared>) -> Self {
+        let thread = Arc::new(RaftThread {
+            commands: shared.commands.clone(),
+            handle: Mutex::new(None),
+        });
+        Self { shared, thread }
+    }
+
+    /// Loads the files on the calling thread, then starts the raft thread. Requests to other nodes run on
+    /// `runtime`.
+    pub fn start(
+        config: RaftConfig,
+        log: Arc<UnifiedLog>,
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+        connector: &Connector,
+        runtime: &Handle,
+    ) -> Result<Self, RaftError> {
+        let transport = Arc::new(RaftTransport::new(&config, connector, runtime));
+        let (client, driver) = RaftDriver::open(config, log, disk, clock)?;
+        let shared = Arc::clone(&client.shared);
+        let worker = driver.into_worker(move |request| transport.send(request, &shared));
+        let handle = threads::spawn_worker("raft", worker)
+            .map_err(|error| RaftError::io("starting", "the raft thread", error))?;
+        *client.thread.handle.lock() = Some(handle);
+        Ok(client)
+    }
+
+    pub fn node_id(&self) -> i32 {
+        self.shared.node_id
+    }
+
+    /// Visits the latest snapshot, or else the bootstrap records, and then the log, committed or not. It
+    /// can fail if a leader truncates the log meanwhile.
+    pub fn visit_records_on_disk(&self, visit: &mut dyn FnMut(&MetadataRecord)) -> Result<(), RaftError> {
+        let log = &self.shared.log;
+        let (mut offset, end) = (log.log_start_offset(), log.end_offset().offset);
+        if let Some(snapshot) = log.open_latest_snapshot()? {
+            offset = snapshot.snapshot_id.offset;
+            for batch in snapshot {
+                batch?.records.iter().for_each(&mut *visit);
+            }
+        } else if let Some(metadata_log_dir) = log.dir().parent() {
+            let bootstrap =
+                crate::raft::files::storage::read_bootstrap_records(&**log.disk(), metadata_log_dir)?;
+            bootstrap.iter().flatten().for_each(|(record, _)| visit(record));
+        }
+        self.visit_log(offset, end, visit)
+    }
+
+    /// Visits the records below `end` that the log still has, also those that a snapshot covers.
+    pub(crate) fn visit_log_below(
+        &self,
+        end: i64,
+        visit: &mut dyn FnMut(&MetadataRecord),
+    ) -> Result<(), RaftError> {
+        self.visit_log(self.shared.log.log_start_offset(), end, visit)
+    }
+
+    fn visit_log(
+        &self,
+        mut offset: i64,
+        end: i64,
+        visit: &mut dyn FnMut(&MetadataRecord),
+    ) -> Result<(), RaftError> {
+        while offset < end {
+            for batch in self.shared.log.read_batches(offset, end)? {
+                batch.records.iter().for_each(&mut *visit);
+                offset = batch.last_offset + 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Queues one atomic batch and returns the offset of its last record, without waiting for the disk. The
+    /// batch is committed when a listener gets it. If the leadership ends first, it may be lost.
+    pub fn append(&self, epoch: i32, records: Vec<VersionedRecord>) -> Result<i64, RaftError> {
+        let mut appends = self.shared.appends.lock();
+        let was_empty = appends.is_empty();
+        let last_offset = appends.push_data(epoch, self.shared.clock.now_ms(), &records)?;
+        drop(appends);
+        if was_empty {
+            self.try_send(RaftCommand::Wake);
+        }
+        Ok(last_offset)
+    }
+
+    /// Turns a static quorum into a dynamic one. The upgrade is committed when a later append is.
+    pub fn upgrade_kraft_version(
+        &self,
+        epoch: i32,
+        version: i16,
+        validate_only: bool,
+    ) -> Result<(), ApiError> {
+        let status = self.shared.status.lock().clone();
+        let voters = status
+            .reported_voters
+            .filter(|_| status.leader.epoch == epoch)
+            .ok_or(ErrorCode::NotController)?;
+        let current = status.quorum.last_kraft_version();
+        let invalid = |reason| {
+            Err(ApiError::new(
+                ErrorCode::InvalidUpdateVersion,
+                format!("Invalid upgrade of kraft.version {reason}"),
+            ))
+        };
+        if version == current {
+            return Ok(());
+        }
+        if version < current {
+            return invalid(format!(
+                "from version {current} to {version} because the new version is a downgrade"
+            ));
+        }
+        if !voters
+            .nodes()
+            .all(|voter| voter.supports(version) && voter.key.directory_id.is_some())
+        {
+            return invalid(format!(
+                "to KRAFT_VERSION_{version} because not all of the voters support it"
+            ));
+        }
+        let mut appends = self.shared.appends.lock();
+        if !validate_only && !appends.has_upgraded {
+            let records = [
+                ControlRecord::KRaftVersion(version),
+                ControlRecord::KRaftVoters(VoterSet::clone(&voters)),
+            ];
+            appends
+                .push_control(epoch, self.shared.clock.now_ms(), &records)
+                .map_err(|_| ErrorCode::NotController)?;
+            appends.has_upgraded = true;
+            self.try_send(RaftCommand::Wake);
+        }
+        Ok(())
+    }
+
+    pub fn active_controller(&self) -> watch::Receiver<Option<ControllerNode>> {
+        self.shared.active_controller.subscribe()
+    }
+
+    pub fn leader_and_epoch(&self) -> LeaderAndEpoch {
+        self.shared.status.lock().leader
+    }
+
+    pub(crate) fn quorum_contact(&self) -> QuorumContact {
+        self.shared.status.lock().contact
+    }
+
+    /// The leader as the responses to raft's requests name it.
+    pub fn current_leader(&self) -> CurrentLeader {
+        self.shared.status.lock().named_leader.clone()
+    }
+
+    /// It is `None` from the start until a leader has committed a record of its epoch.
+    pub fn high_watermark(&self) -> Option<i64> {
+        self.shared.status.lock().high_watermark
+    }
+
+    /// On the leader this includes the batches that are accepted but not yet written, because the controller
+    /// derives broker epochs from it.
+    pub fn log_end_offset(&self) -> i64 {
+        let next_offset = self.shared.appends.lock().next_offset;
+        next_offset.unwrap_or_else(|| self.shared.log.end_offset().offset)
+    }
+
+    /// The snapshot that this node is downloading, and how many of its bytes have arrived.
+    pub fn snapshot_download(&self) -> Option<(OffsetAndEpoch, i64)> {
+        self.shared.status.lock().download
+    }
+
+    pub fn write_metrics(&self, page: &mut Page) {
+        let status = self.shared.status.lock().clone();
+        let timings = self
+            .shared
+            .timings
+            .lock()
+            .gauges(self.shared.clock.monotonic_ms());
+        status.write_metrics(self.shared.log.end_offset(), &timings, page);
+    }
+
+    pub fn kraft_version(&self) -> i16 {
+        self.quorum().last_kraft_version()
+    }
+
+    /// False for a controller with a new disk, until its directory id is among the voters.
+    pub(crate) fn is_voter(&self) -> bool {
+        self.shared.status.lock().is_voter
+    }
+
+    /// The latest voters, committed or not.
+    pub fn voters(&self) -> VoterSet {
+        self.quorum().last_voters().clone()
+    }
+
+    fn quorum(&self) -> Arc<QuorumHistory> {
+        Arc::clone(&self.shared.status.lock().quorum)
+    }
+
+    pub fn latest_snapshot_id(&self) -> Option<OffsetAndEpoch> {
+        self.shared
+            .log
+            .latest_snapshot_id()
+            .filter(|id| *id != BOOTSTRAP_SNAPSHOT_ID)
+    }
+
+    /// The listener first gets the latest snapshot and every committed batch after it.
+    pub fn register(&self, listener: Box<dyn RaftListener>) {
+        let sent = self.shared.commands.send(RaftCommand::Register(listener));
+        if let Err(SendError(RaftCommand::Register(mut listener))) = sent {
+            let ended = self.shared.appends.lock().ended.clone();
+            listener.handle_fatal_error(&ended.unwrap_or(RaftError::ShutDown));
+        }
+    }
+
+    /// Writes a snapshot on the calling thread. Returns false if it exists already or lies below the log
+    /// start.
+    pub fn create_snapshot(
+        &self,
+        id: OffsetAndEpoch,
+        last_contained_log_timestamp: i64,
+        records: &mut dyn Iterator<Item = VersionedRecord>,
+    ) -> Result<bool, RaftError> {
+        let log = &self.shared.log;
+        if !log.validate_new_snapshot(id, self.high_watermark())? {
+            return Ok(false);
+        }
+        let quorum = self.quorum();
+        let last_offset = id.offset - 1;
+        let now_ms = || self.shared.clock.now_ms();
+        let mut writer = SnapshotWriter::create(
+            Arc::clone(log.disk()),
+            log.dir(),
+            id,
+            last_contained_log_timestamp,
+            quorum.kraft_version_at(last_offset),
+            quorum.voters_at(last_offset),
+            now_ms(),
+        )?;
+        let mut list = Vec::with_capacity(RECORDS_PER_BATCH);
+        loop {
+            list.clear();
+            list.extend(records.take(RECORDS_PER_BATCH));
+            if list.is_empty() {
+                break;
+            }
+            writer.append(&list, now_ms())?;
+        }
+        writer.freeze(now_ms())?;
+        log.note_snapshot(id)?;
+        Ok(true)
+    }
+
+    /// Gives up the leadership of `epoch` (nothing happens if it is over already).
+    pub fn resign(&self, epoch: i32) {
+        let _ = self.shared.commands.send(RaftCommand::Resign { epoch });
+    }
+
+    /// Stops the raft thread and waits for it. A sole voter first commits the accepted batches, and a leader
+    /// with other voters resigns.
+    pub fn shutdown(&self) {
+        let _ = self.shared.commands.send(RaftCommand::Shutdown);
+        if let Some(handle) = self.thread.handle.lock().take() {
+            handle.join();
+        }
+    }
+
+    /// Like [`Self::shutdown`], but tasks can run on this thread meanwhile.
+    pub(crate) async fn stop(&self) {
+        let _ = self.shared.commands.send(RaftCommand::Shutdown);
+        let handle = self.thread.handle.lock().take();
+        if let Some(handle) = handle {
+            handle.ended().await;
+        }
+    }
+
+    /// Answers a request of another node or a tool.
+    pub async fn handle(&self, request: RaftRequest) -> RaftResponse {
+        self.submit(request)
+            .await
+            .unwrap_or(RaftResponse::Failed(ErrorCode::BrokerNotAvailable))
+    }
+
+    /// The receiver fails if raft has stopped, or if its queue is full because the disk stalls.
+    pub fn submit(&self, request: RaftRequest) -> oneshot::Receiver<RaftResponse> {
+        let (sender, receiver) = oneshot::channel();
+        self.try_send(RaftCommand::Request(request, sender));
+        receiver
+    }
+
+    /// Reports the outcome of a request that [`RaftDriver::turn`] has sent.
+    pub fn answered(&self, id: RequestId, result: SendResult) {
+        self.try_send(RaftCommand::Answered(id, result));
+    }
+
+    fn try_send(&self, command: RaftCommand) {
+        let _ = self.shared.commands.try_send(command);
+    }
+}
+
+impl std::fmt::Debug for RaftClient {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter
+            .debug_struct("RaftClient")
+            .field("node_id", &self.shared.node_id)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+#[path = "client_test.rs"]
+mod client_test;

@@ -1,0 +1,122 @@
+//! Hands snapshots, committed batches and leader changes to the listeners, each at its own pace.
+
+use crate::raft::files::metadata_log::MetadataLog;
+use crate::raft::machine::node::LogView;
+use crate::raft::{CommittedBatch, LeaderAndEpoch, RaftError, RaftListener};
+
+/// This must stay well below the length of the listeners' queues. The loader stands still while the broker
+/// recovers its logs, and a raft thread that waited for it would neither vote nor replicate.
+const BACKLOG_MAX: usize = 64;
+const BACKLOG_POLL_MS: i64 = 10;
+
+struct Subscriber {
+    listener: Box<dyn RaftListener>,
+    /// `None` until the first delivery.
+    next_offset: Option<i64>,
+    known_leader: LeaderAndEpoch,
+}
+
+pub(super) struct CommitDelivery {
+    subscribers: Vec<Subscriber>,
+    leader: LeaderAndEpoch,
+    /// Set while this node leads.
+    epoch_start_offset: Option<i64>,
+    has_left_out_listener: bool,
+}
+
+impl CommitDelivery {
+    pub(in crate::raft) fn new() -> Self {
+        Self {
+            subscribers: Vec::new(),
+            leader: LeaderAndEpoch::UNKNOWN,
+            epoch_start_offset: None,
+            has_left_out_listener: false,
+        }
+    }
+
+    pub(super) fn register(&mut self, listener: Box<dyn RaftListener>) {
+        self.subscribers.push(Subscriber {
+            listener,
+            next_offset: None,
+            known_leader: LeaderAndEpoch::UNKNOWN,
+        });
+    }
+
+    pub(super) fn set_leader(&mut self, leader: LeaderAndEpoch, epoch_start_offset: Option<i64>) {
+        self.leader = leader;
+        self.epoch_start_offset = epoch_start_offset;
+    }
+
+    pub(in crate::raft) fn end(&mut self, result: &Result<(), RaftError>) {
+        for mut subscriber in self.subscribers.drain(..) {
+            match result {
+                Ok(()) => subscriber.listener.begin_shutdown(),
+                Err(error) => subscriber.listener.handle_fatal_error(error),
+            }
+        }
+    }
+
+    /// When to look again at the listeners that were left out because of their backlog.
+    pub(in crate::raft) fn retry_ms(&self, now_ms: i64) -> Option<i64> {
+        self.has_left_out_listener.then_some(now_ms + BACKLOG_POLL_MS)
+    }
+
+    /// Gives one chunk of batches to each listener that is behind. Returns true if one is still behind.
+    pub(in crate::raft) fn advance(
+        &mut self,
+        log: &MetadataLog,
+        high_watermark: Option<i64>,
+    ) -> Result<bool, RaftError> {
+        // Listeners are usually at the same offset, so the chunk is decoded once.
+        let mut chunk: Vec<CommittedBatch> = Vec::new();
+        let mut is_behind = false;
+        self.has_left_out_listener = false;
+        let count = self.subscribers.len();
+        for (index, subscriber) in self.subscribers.iter_mut().enumerate() {
+            if subscriber.listener.backlog() >= BACKLOG_MAX {
+                self.has_left_out_listener = true;
+                continue;
+            }
+            if let Some(high_watermark) = high_watermark {
+                let offset = subscriber.load_snapshot_if_needed(log)?;
+                if chunk.first().is_none_or(|batch| batch.base_offset != offset) {
+                    chunk = log.read_batches(offset, high_watermark)?;
+                }
+                if let Some(last) = chunk.last() {
+                    subscriber.next_offset = Some(last.last_offset + 1);
+                    is_behind |= last.last_offset + 1 < high_watermark;
+                    let batches = if index + 1 == count {
+                        std::mem::take(&mut chunk)
+                    } else {
+                        chunk.clone()
+                    };
+                    subscriber.listener.handle_commit(batches);
+                }
+            }
+            let has_caught_up = self
+                .epoch_start_offset
+                .is_none_or(|start| subscriber.next_offset > Some(start));
+            if subscriber.known_leader != self.leader && has_caught_up {
+                subscriber.known_leader = self.leader;
+                subscriber.listener.handle_leader_change(self.leader);
+            }
+        }
+        Ok(is_behind)
+    }
+}
+
+impl Subscriber {
+    /// A new listener, or one that is below the log start, gets the latest snapshot. Returns its next offset.
+    fn load_snapshot_if_needed(&mut self, log: &MetadataLog) -> Result<i64, RaftError> {
+        let mut offset = log.log_start_offset();
+        if let Some(next_offset) = self.next_offset.filter(|next_offset| *next_offset >= offset) {
+            return Ok(next_offset);
+        }
+        if let Some(contents) = log.open_latest_snapshot()? {
+            offset = contents.snapshot_id.offset;
+            self.listener.handle_load_snapshot(contents);
+        }
+        self.next_offset = Some(offset);
+        Ok(offset)
+    }
+}

@@ -1,0 +1,328 @@
+//! Feeds the state machine and executes its outputs on the metadata log. The raft thread calls
+//! [`RaftDriver::turn`] in a loop, and a simulation calls it without a thread.
+//!
+//! One turn: commands -> timers -> write -> one fsync -> requests to other nodes -> listeners. Appends that
+//! arrive during an fsync share the next one, so nothing needs to linger.
+
+mod outputs;
+
+use std::collections::{HashMap, VecDeque};
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
+
+use super::client::RaftShared;
+use super::delivery::CommitDelivery;
+use super::status::{QuorumContact, QuorumStatus};
+use crate::client::{Address, ControllerNode};
+use crate::io::clock::Clock;
+use crate::io::disk::Disk;
+use crate::io::threads::Worker;
+use crate::log::UnifiedLog;
+use crate::raft::files::committed_offset_file::CommittedOffsetFile;
+use crate::raft::files::metadata_log::{MetadataLog, Retention};
+use crate::raft::files::quorum_state_file::QuorumStateFile;
+use crate::raft::files::snapshot::PartialSnapshot;
+use crate::raft::machine::node::{Input, LogView, Now, Output, RaftNode, ResponseToken};
+use crate::raft::machine::roles::ElectionState;
+use crate::raft::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult};
+use crate::raft::machine::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
+use crate::raft::{Endpoint, RaftClient, RaftConfig, RaftError, RaftListener};
+
+const COMMANDS_MAX: usize = 1024;
+const COMMANDS_PER_TURN: usize = 256;
+/// How long a leader that shuts down waits for the answers to EndQuorumEpoch.
+const HAND_OVER_MAX_MS: i64 = 500;
+
+/// What other threads ask of the driver.
+pub(in crate::raft) enum RaftCommand {
+    /// A batch was queued.
+    Wake,
+    Register(Box<dyn RaftListener>),
+    Resign {
+        epoch: i32,
+    },
+    Request(RaftRequest, oneshot::Sender<RaftResponse>),
+    Answered(RequestId, SendResult),
+    Shutdown,
+}
+
+pub struct RaftDriver {
+    shared: Arc<RaftShared>,
+    commands: Receiver<RaftCommand>,
+    node: RaftNode,
+    quorum_state: QuorumStateFile,
+    committed: CommittedOffsetFile,
+    /// The content of `quorum-state`, until the first turn.
+    stored: Option<ElectionState>,
+    delivery: CommitDelivery,
+    unanswered: HashMap<ResponseToken, (RaftRequest, oneshot::Sender<RaftResponse>)>,
+    next_token: u64,
+    outgoing: Vec<OutgoingRequest>,
+    download: Option<PartialSnapshot>,
+    /// The batches that a full disk has refused, and when they are tried again.
+    unwritten: VecDeque<(Bytes, i64)>,
+    retry_ms: Option<i64>,
+    /// The output that a full disk has refused, and those after it.
+    blocked: VecDeque<Output>,
+    blocked_since_ms: Option<i64>,
+    replication_failing_since_ms: Option<i64>,
+    is_flush_needed: bool,
+    next_retention_ms: i64,
+    shutdown_deadline_ms: Option<i64>,
+}
+
+impl RaftDriver {
+    /// Loads `quorum-state`, the snapshots and the log. Nothing else happens before the first turn.
+    pub fn open(
+        config: RaftConfig,
+        log: Arc<UnifiedLog>,
+        disk: Arc<dyn Disk>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<(RaftClient, Self), RaftError> {
+        let log = Arc::new(MetadataLog::open(log, Arc::clone(&disk))?);
+        let mut quorum = QuorumHistory::new(static_voters(&config.static_voters));
+        log.load_quorum_history(&mut quorum)?;
+        let committed = CommittedOffsetFile::open(Arc::clone(&disk), log.dir(), log.end_offset().offset)?;
+        let mut quorum_state = QuorumStateFile::new(disk, log.dir());
+        let stored = quorum_state.read()?.unwrap_or_default();
+        let next_retention_ms = clock.monotonic_ms() + config.retention_check_interval_ms;
+        let node = RaftNode::new(config, quorum);
+        let (sender, commands) = sync_channel(COMMANDS_MAX);
+        let shared = Arc::new(RaftShared {
+            node_id: node.local.id,
+            log,
+            clock,
+            commands: sender,
+            appends: Mutex::default(),
+            timings: Mutex::default(),
+            status: Mutex::new(QuorumStatus::of(&node)),
+            active_controller: watch::Sender::new(None),
+        });
+        let driver = Self {
+            shared: Arc::clone(&shared),
+            commands,
+            node,
+            quorum_state,
+            committed,
+            stored: Some(stored),
+            delivery: CommitDelivery::new(),
+            unanswered: HashMap::new(),
+            next_token: 0,
+            outgoing: Vec::new(),
+            download: None,
+            unwritten: VecDeque::new(),
+            retry_ms: None,
+            blocked: VecDeque::new(),
+            blocked_since_ms: None,
+            replication_failing_since_ms: None,
+            // A process that was killed may have left records that are not synced.
+            is_flush_needed: true,
+            next_retention_ms,
+            shutdown_deadline_ms: None,
+        };
+        Ok((RaftClient::new(shared), driver))
+    }
+
+    pub(super) fn into_worker(self, send: impl FnMut(OutgoingRequest) + Send + 'static) -> impl Worker {
+        RaftWorker {
+            driver: Some(self),
+            send,
+            arrived: None,
+        }
+    }
+
+    /// Tells the listeners of the shutdown or the fatal error.
+    fn end(mut self, result: Result<(), RaftError>) {
+        if let Err(error) = &result {
+            tracing::error!(%error, "raft has stopped, so this node can no longer follow the metadata");
+            self.shared.log.report_to_log_dir(error);
+            self.shared.appends.lock().ended = Some(error.clone());
+            self.publish_no_leader();
+        }
+        for command in self.commands.try_iter() {
+            if let RaftCommand::Register(listener) = command {
+                self.delivery.register(listener);
+            }
+        }
+        // From here on `RaftClient::register` tells a listener itself.
+        drop(self.commands);
+        self.delivery.end(&result);
+    }
+
+    /// Does all work that is due. Returns the monotonic time of the next turn, or `None` when a shutdown is
+    /// complete. Every call to the [`RaftClient`] makes a turn due at once. An error is fatal.
+    pub fn turn(&mut self, send: &mut dyn FnMut(OutgoingRequest)) -> Result<Option<i64>, RaftError> {
+        if let Some(stored) = self.stored.take() {
+            self.step(Input::Start(stored))?;
+        }
+        self.retry_blocked_outputs()?;
+        let mut handled = 0;
+        while handled < COMMANDS_PER_TURN
+            && let Ok(command) = self.commands.try_recv()
+        {
+            self.handle_command(command)?;
+            handled += 1;
+        }
+        self.step(Input::Tick)?;
+        if !self.blocked.is_empty() {
+            return self.wait_for_room();
+        }
+        self.write_queued_batches()?;
+        if std::mem::take(&mut self.is_flush_needed) {
+            let end_offset = self.shared.log.end_offset().offset;
+            self.shared.log.flush()?;
+            self.step(Input::Flushed { end_offset })?;
+        }
+        self.step(Input::SendRequests)?;
+        self.outgoing.drain(..).for_each(send);
+        self.publish();
+        let is_listener_behind = self
+            .delivery
+            .advance(&self.shared.log, self.node.high_watermark)?;
+        let now = self.node.now;
+        self.apply_retention(now)?;
+        if is_listener_behind || handled == COMMANDS_PER_TURN {
+            return Ok(Some(now.monotonic_ms));
+        }
+        if self
+            .shutdown_deadline_ms
+            .is_some_and(|ms| ms <= now.monotonic_ms || !self.node.is_handing_over())
+        {
+            self.committed.sync()?;
+            return Ok(None);
+        }
+        let deadlines = [self.node.next_deadline_ms(), self.next_retention_ms].into_iter();
+        Ok(deadlines
+            .chain(self.retry_ms)
+            .chain(self.delivery.retry_ms(now.monotonic_ms))
+            .chain(self.shutdown_deadline_ms)
+            .min())
+    }
+
+    fn apply_retention(&mut self, now: Now) -> Result<(), RaftError> {
+        if now.monotonic_ms < self.next_retention_ms {
+            return Ok(());
+        }
+        self.committed.sync()?;
+        let config = &self.node.config;
+        self.next_retention_ms = now.monotonic_ms + config.retention_check_interval_ms;
+        let retention = Retention {
+            max_bytes: config.metadata_max_retention_bytes,
+            max_ms: config.metadata_max_retention_ms,
+        };
+        match self.shared.log.clean(now.wall_ms, retention) {
+            Err(error) if error.is_no_space() => {
+                tracing::warn!(%error, "old metadata cannot be deleted while the disk is full");
+                Ok(())
+            }
+            result => result.map(drop),
+        }
+    }
+
+    fn handle_command(&mut self, command: RaftCommand) -> Result<(), RaftError> {
+        match command {
+            RaftCommand::Wake => {}
+            RaftCommand::Register(listener) => self.delivery.register(listener),
+            RaftCommand::Resign { epoch } => self.step(Input::Resign { epoch })?,
+            RaftCommand::Request(request, sender) => {
+                self.next_token += 1;
+                let token = ResponseToken(self.next_token);
+                self.unanswered.insert(token, (request.clone(), sender));
+                self.step(Input::Request(token, request))?;
+            }
+            RaftCommand::Answered(id, result) => self.step(Input::Answered(id, result))?,
+            RaftCommand::Shutdown => {
+                self.shutdown_deadline_ms
+                    .get_or_insert(self.shared.clock.monotonic_ms() + HAND_OVER_MAX_MS);
+                self.shared.appends.lock().ended = Some(RaftError::ShutDown);
+                self.step(Input::Shutdown)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn publish_no_leader(&self) {
+        let mut status = self.shared.status.lock();
+        (status.leader.leader_id, status.contact) = (None, QuorumContact::None);
+        drop(status);
+        self.shared
+            .active_controller
+            .send_if_modified(|known| known.take().is_some());
+    }
+
+    fn publish(&self) {
+        self.shared.timings.lock().note_turn(&self.node);
+        *self.shared.status.lock() = QuorumStatus::of(&self.node);
+        // A broker that cannot store metadata must stop its heartbeats and be fenced. Otherwise the
+        // controller would make it the leader of partitions, and it would never learn of that.
+        let stale_ms = self.node.now.monotonic_ms - self.node.config.fetch_timeout_ms;
+        let is_stale =
+            !self.node.role.is_leader() && self.replication_failing_since_ms.is_some_and(|ms| ms < stale_ms);
+        let leader_id = self.node.leader_and_epoch().leader_id.filter(|_| !is_stale);
+        let active = leader_id.map(|id| ControllerNode {
+            id,
+            address: self
+                .node
+                .leader_endpoint()
+                .map(|endpoint| Address::new(&*endpoint.host, endpoint.port)),
+        });
+        self.shared
+            .active_controller
+            .send_if_modified(|known| std::mem::replace(known, active) != *known);
+    }
+}
+
+/// The body of the raft thread. It ends after a shutdown or a fatal error.
+struct RaftWorker<Transport> {
+    driver: Option<RaftDriver>,
+    send: Transport,
+    /// The command that has ended the wait.
+    arrived: Option<RaftCommand>,
+}
+
+impl<Transport: FnMut(OutgoingRequest) + Send + 'static> Worker for RaftWorker<Transport> {
+    fn turn(&mut self) -> Option<Duration> {
+        let driver = self.driver.as_mut()?;
+        let turn = AssertUnwindSafe(|| {
+            if let Some(command) = self.arrived.take() {
+                driver.handle_command(command)?;
+            }
+            driver.turn(&mut self.send)
+        });
+        let panicked = |_| Err(RaftError::Log("the raft thread panicked".to_owned()));
+        match std::panic::catch_unwind(turn).unwrap_or_else(panicked) {
+            Ok(Some(deadline_ms)) => {
+                let wait_ms = (deadline_ms - driver.shared.clock.monotonic_ms()).max(0);
+                Some(Duration::from_millis(wait_ms.unsigned_abs()))
+            }
+            result => {
+                self.driver.take()?.end(result.map(drop));
+                None
+            }
+        }
+    }
+
+    fn wait(&mut self, timeout: Duration) -> bool {
+        let driver = self.driver.as_ref();
+        self.arrived = driver.and_then(|driver| driver.commands.recv_timeout(timeout).ok());
+        self.arrived.is_some()
+    }
+}
+
+fn static_voters(voters: &[(i32, Endpoint)]) -> VoterSet {
+    VoterSet::new(voters.iter().map(|(id, endpoint)| VoterNode {
+        key: ReplicaKey {
+            id: *id,
+            directory_id: None,
+        },
+        endpoints: vec![endpoint.clone()],
+        min_kraft_version: 0,
+        max_kraft_version: 0,
+    }))
+}

@@ -1,0 +1,354 @@
+//! Executes the state machine's outputs on the disk, in order.
+//!
+//! After a disk error nothing is written or committed any more, because a failed fsync may have lost pages
+//! that a later one would report as saved. A full disk is not such an error:
+//!
+//! | what finds no room | what the driver does |
+//! | --- | --- |
+//! | a sole voter's batches | keeps them, and leads on |
+//! | the batches of a leader with other voters | resigns |
+//! | fetched batches or snapshot slices | fetches them again later |
+//! | `quorum-state`, an epoch's first batch, a truncation | takes no input until that write has succeeded |
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+
+use super::RaftDriver;
+use crate::protocol::ErrorCode;
+use crate::raft::RaftError;
+use crate::raft::files::control::ControlRecord;
+use crate::raft::files::metadata_log::response_limit;
+use crate::raft::files::records::{self, MAX_BATCH_SIZE_BYTES};
+use crate::raft::files::snapshot::PartialSnapshot;
+use crate::raft::machine::node::{Input, LogView, Now, Output, ResponseToken};
+use crate::raft::machine::rpc::{FetchContent, RaftRequest, RaftResponse, SnapshotSlice};
+
+const NO_SPACE_RETRY_MS: i64 = 200;
+/// A sole voter that cannot elect itself for this long at its start ends, because it can serve nothing.
+const SOLE_VOTER_BLOCKED_MAX_MS: i64 = 3000;
+
+impl RaftDriver {
+    pub(super) fn step(&mut self, input: Input) -> Result<(), RaftError> {
+        if !self.blocked.is_empty() {
+            // The state machine is ahead of the disk. To it, a dropped input is a lost message.
+            return Ok(());
+        }
+        let now = Now {
+            monotonic_ms: self.shared.clock.monotonic_ms(),
+            wall_ms: self.shared.clock.now_ms(),
+        };
+        let outputs = self.node.step(now, input, &*self.shared.log);
+        self.execute_in_order(outputs)
+    }
+
+    fn execute_in_order(&mut self, outputs: impl IntoIterator<Item = Output>) -> Result<(), RaftError> {
+        for output in outputs {
+            let must_succeed = matches!(
+                output,
+                Output::Persist(_)
+                    | Output::OpenEpoch { .. }
+                    | Output::Truncate { .. }
+                    | Output::RestartAtSnapshot(_)
+            );
+            if !self.blocked.is_empty() {
+                self.blocked.push_back(output);
+            } else if must_succeed {
+                self.execute_or_block(output)?;
+            } else {
+                self.execute(output)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn execute_or_block(&mut self, output: Output) -> Result<(), RaftError> {
+        let error = loop {
+            match self.execute(output.clone()) {
+                Err(error) if error.is_no_space() && self.shared.log.give_up_reserve() => {}
+                Err(error) if error.is_no_space() => break error,
+                result => return result,
+            }
+        };
+        let now_ms = self.shared.clock.monotonic_ms();
+        let since_ms = *self.blocked_since_ms.get_or_insert_with(|| {
+            tracing::error!(%error, "this node takes no part in the quorum until its disk has room");
+            now_ms
+        });
+        if self.node.is_only_voter()
+            && self.node.high_watermark.is_none()
+            && now_ms - since_ms >= SOLE_VOTER_BLOCKED_MAX_MS
+        {
+            return Err(error);
+        }
+        self.blocked.push_back(output);
+        Ok(())
+    }
+
+    pub(super) fn retry_blocked_outputs(&mut self) -> Result<(), RaftError> {
+        let outputs = std::mem::take(&mut self.blocked);
+        self.execute_in_order(outputs)?;
+        if self.blocked.is_empty() && self.blocked_since_ms.take().is_some() {
+            tracing::info!("the disk has room again, and this node returns to the quorum");
+        }
+        Ok(())
+    }
+
+    /// Ends a turn in which an output is blocked. Until there is room, this node knows no leader and refuses
+    /// all requests.
+    pub(super) fn wait_for_room(&mut self) -> Result<Option<i64>, RaftError> {
+        self.unanswered.clear();
+        self.publish_no_leader();
+        if self
+            .blocked
+            .iter()
+            .any(|output| matches!(output, Output::LeaderChanged { .. }))
+        {
+            self.delivery.set_leader(self.shared.status.lock().leader, None);
+        }
+        self.delivery.advance(&self.shared.log, None)?;
+        let retry_ms = self.shared.clock.monotonic_ms() + NO_SPACE_RETRY_MS;
+        Ok(self.shutdown_deadline_ms.is_none().then_some(retry_ms))
+    }
+
+    fn execute(&mut self, output: Output) -> Result<(), RaftError> {
+        let (log, node) = (&self.shared.log, &self.node);
+        match output {
+            Output::Persist(state) => {
+                let voter_ids: Vec<i32> = node.quorum.last_voters().ids().collect();
+                let version = node.quorum.last_kraft_version();
+                self.quorum_state.write(&state, version, &voter_ids)?;
+            }
+            Output::OpenEpoch {
+                epoch,
+                base_offset,
+                records,
+            } => {
+                let batch = records::encode_control_batch(base_offset, epoch, node.now.wall_ms, &records)
+                    .map_err(RaftError::Log)?;
+                log.append(&batch)?;
+                let end_offset = base_offset + records.len() as i64;
+                self.shared.appends.lock().reset(epoch, Some(end_offset));
+                self.step(Input::Appended { end_offset })?;
+            }
+            Output::AppendControl(record) => {
+                self.shared
+                    .appends
+                    .lock()
+                    .push_control(node.epoch, node.now.wall_ms, &[record])?
+            }
+            Output::CloseEpoch => {
+                self.unwritten.clear();
+                self.retry_ms = None;
+                self.shared.appends.lock().reset(node.epoch, None);
+            }
+            Output::AppendFetched {
+                batches,
+                leader_high_watermark,
+            } => {
+                let result = self.append_fetched(&batches, leader_high_watermark);
+                self.note_replication(result)?;
+            }
+            Output::WriteSnapshotSlice(slice) => {
+                let result = self.write_snapshot_slice(&slice);
+                self.note_replication(result)?;
+            }
+            Output::Truncate { end_offset } => {
+                log.check_uncommitted_from(end_offset, self.committed.offset())?;
+                log.truncate_to(end_offset)?;
+            }
+            Output::RestartAtSnapshot(id) => log.restart_at_snapshot(id)?,
+            Output::Flush => self.is_flush_needed = true,
+            Output::HighWatermark(high_watermark) => {
+                log.update_high_watermark(high_watermark);
+                self.committed.advance(high_watermark)?;
+            }
+            Output::LeaderChanged {
+                leader,
+                epoch_start_offset,
+            } => {
+                match leader.leader_id {
+                    Some(id) => tracing::info!(epoch = leader.epoch, "node {id} leads the controller quorum"),
+                    None => tracing::info!(epoch = leader.epoch, "the controller quorum has no known leader"),
+                }
+                self.download = None;
+                self.delivery.set_leader(leader, epoch_start_offset);
+            }
+            Output::Answer(token, response) => self.answer(token, response),
+            Output::Send(request) => self.outgoing.push(request),
+        }
+        Ok(())
+    }
+
+    /// Reads the bytes in the same step in which the state machine has checked the fetch. After a truncation
+    /// in between, the follower would get a tail that does not continue its log, and no later check would
+    /// notice.
+    fn answer(&mut self, token: ResponseToken, mut response: RaftResponse) {
+        let Some((request, sender)) = self.unanswered.remove(&token) else {
+            return;
+        };
+        match (&request, &mut response) {
+            (RaftRequest::Fetch(fetch), RaftResponse::Fetch(answer)) => {
+                if let FetchContent::RecordsFrom(offset) = answer.content {
+                    answer.content = match self.shared.log.read(offset, response_limit(fetch.max_bytes)) {
+                        Ok(batches) => FetchContent::Records(batches),
+                        Err(error) => {
+                            tracing::error!(%error, offset, "the metadata log cannot be read for a fetch");
+                            answer.error = ErrorCode::UnknownServerError;
+                            answer.high_watermark = -1;
+                            FetchContent::Nothing
+                        }
+                    };
+                }
+            }
+            (RaftRequest::FetchSnapshot(fetch), RaftResponse::FetchSnapshot { error, slice, .. })
+                if !error.is_error() =>
+            {
+                match self.shared.log.read_snapshot(fetch) {
+                    Ok(read) => *slice = Some(read),
+                    Err(code) => *error = code,
+                }
+            }
+            _ => {}
+        }
+        // The other node may have closed its connection meanwhile.
+        let _ = sender.send(response);
+    }
+
+    fn append_fetched(&mut self, fetched: &Bytes, leader_high_watermark: i64) -> Result<(), RaftError> {
+        let batches = records::appendable_prefix(fetched, self.shared.log.end_offset(), self.node.epoch)
+            .map_err(RaftError::InvalidFetchedData)?;
+        if !batches.is_empty() {
+            let control = records::control_records(&batches).map_err(RaftError::InvalidFetchedData)?;
+            self.write(&batches, control)?;
+        }
+        self.step(Input::Replicated {
+            leader_high_watermark,
+        })
+    }
+
+    fn write(&mut self, batches: &Bytes, control: Vec<(i64, ControlRecord)>) -> Result<(), RaftError> {
+        let base_offset = self.shared.log.end_offset().offset;
+        self.shared.log.append(batches)?;
+        let end_offset = self.shared.log.end_offset().offset;
+        self.shared
+            .timings
+            .lock()
+            .note_write(&self.node, base_offset, end_offset);
+        if !control.is_empty() {
+            self.step(Input::ControlRecordsWritten(control))?;
+        }
+        Ok(())
+    }
+
+    fn write_snapshot_slice(&mut self, slice: &SnapshotSlice) -> Result<(), RaftError> {
+        let (log, id) = (&self.shared.log, slice.id);
+        log.check_uncommitted_from(id.offset, self.committed.offset())?;
+        let mut download = match self.download.take().filter(|_| slice.position > 0) {
+            Some(download) => download,
+            None => PartialSnapshot::create(Arc::clone(log.disk()), log.dir(), id, 0)?,
+        };
+        download.write(&slice.bytes)?;
+        if slice.end() < slice.size {
+            self.download = Some(download);
+            return Ok(());
+        }
+        let header = download
+            .verify()
+            .map_err(|error| RaftError::InvalidFetchedData(error.to_string()))?;
+        download.publish()?;
+        log.note_snapshot(id)?;
+        tracing::info!(
+            offset = id.offset,
+            bytes = slice.size,
+            "the leader's snapshot replaces the metadata log"
+        );
+        self.step(Input::SnapshotDownloaded { id, header })
+    }
+
+    /// After invalid data or on a full disk, the follower fetches again. Every other error is fatal.
+    fn note_replication(&mut self, result: Result<(), RaftError>) -> Result<(), RaftError> {
+        let failing_since_ms = self.replication_failing_since_ms.take();
+        match result {
+            Err(error) if error.is_no_space() || matches!(error, RaftError::InvalidFetchedData(_)) => {
+                self.replication_failing_since_ms = failing_since_ms.or(Some(self.node.now.monotonic_ms));
+                if failing_since_ms.is_none() {
+                    tracing::error!(%error, "fetched metadata was not stored and will be fetched again");
+                }
+                self.step(Input::ReplicationFailed)
+            }
+            result => result,
+        }
+    }
+
+    pub(super) fn write_queued_batches(&mut self) -> Result<(), RaftError> {
+        if self
+            .retry_ms
+            .is_some_and(|retry_ms| retry_ms > self.node.now.monotonic_ms)
+        {
+            return Ok(());
+        }
+        self.write_unwritten()?;
+        if self.unwritten.is_empty() {
+            let queued = self.shared.appends.lock().take();
+            self.unwritten = grouped(queued, MAX_BATCH_SIZE_BYTES).into();
+            self.write_unwritten()?;
+        }
+        Ok(())
+    }
+
+    fn write_unwritten(&mut self) -> Result<(), RaftError> {
+        while let Some((batches, end_offset)) = self.unwritten.pop_front() {
+            match self.write(
+                &batches,
+                records::control_records(&batches).map_err(RaftError::Log)?,
+            ) {
+                Ok(()) => {
+                    self.retry_ms = None;
+                    self.step(Input::Appended { end_offset })?;
+                }
+                Err(error) if !error.is_no_space() => return Err(error),
+                Err(error) if self.node.is_only_voter() => {
+                    if self.retry_ms.is_none() {
+                        tracing::error!(%error, "changes of the metadata wait for room");
+                    }
+                    self.retry_ms = Some(self.node.now.monotonic_ms + NO_SPACE_RETRY_MS);
+                    self.unwritten.push_front((batches, end_offset));
+                    break;
+                }
+                Err(error) => {
+                    tracing::error!(%error, "this node resigns as the quorum's leader, because its disk is full");
+                    self.step(Input::Resign {
+                        epoch: self.node.epoch,
+                    })?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Joins batches into as few writes as possible, each of at most `max_bytes`.
+fn grouped(pending: Vec<(Bytes, i64)>, max_bytes: usize) -> Vec<(Bytes, i64)> {
+    let mut groups: Vec<(Bytes, i64)> = Vec::new();
+    let mut joined = BytesMut::new();
+    let mut batches = pending.into_iter().peekable();
+    while let Some((batch, end_offset)) = batches.next() {
+        let next_fits = batches
+            .peek()
+            .is_some_and(|(next, _)| joined.len() + batch.len() + next.len() <= max_bytes);
+        if joined.is_empty() && !next_fits {
+            groups.push((batch, end_offset));
+        } else {
+            joined.extend_from_slice(&batch);
+            if !next_fits {
+                groups.push((joined.split().freeze(), end_offset));
+            }
+        }
+    }
+    groups
+}
+
+#[cfg(test)]
+#[path = "outputs_test.rs"]
+mod outputs_test;

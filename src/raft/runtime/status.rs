@@ -1,0 +1,100 @@
+//! What the raft thread publishes for other threads after each turn, and the metrics made from it.
+
+use std::sync::Arc;
+
+use crate::metrics::Page;
+use crate::raft::machine::node::RaftNode;
+use crate::raft::machine::roles::{LeaderContact, QuorumRole};
+use crate::raft::machine::rpc::CurrentLeader;
+use crate::raft::machine::voters::{QuorumHistory, VoterSet};
+use crate::raft::{LeaderAndEpoch, OffsetAndEpoch};
+
+/// Whether this node takes part in a working quorum. The id of the leader does not say so: as in Kafka, a
+/// node keeps it until the next election is won.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QuorumContact {
+    None,
+    CatchingUp,
+    CaughtUp,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct QuorumStatus {
+    pub(in crate::raft) contact: QuorumContact,
+    pub(in crate::raft) leader: LeaderAndEpoch,
+    /// The leader as responses name it, even if it has resigned.
+    pub(in crate::raft) named_leader: CurrentLeader,
+    pub(in crate::raft) high_watermark: Option<i64>,
+    pub(in crate::raft) quorum: Arc<QuorumHistory>,
+    /// On the leader: the voters that an upgrade of kraft.version would write.
+    pub(in crate::raft) reported_voters: Option<Arc<VoterSet>>,
+    pub(in crate::raft) download: Option<(OffsetAndEpoch, i64)>,
+    pub(in crate::raft) is_voter: bool,
+    state: &'static str,
+    voted_id: Option<i32>,
+    /// Only the leader knows it.
+    observer_count: Option<usize>,
+    has_uncommitted_voters: bool,
+}
+
+impl QuorumStatus {
+    pub(in crate::raft) fn of(node: &RaftNode) -> Self {
+        let leading = match &node.role {
+            QuorumRole::Leader(state) => Some(state),
+            _ => None,
+        };
+        Self {
+            contact: match &node.role {
+                QuorumRole::Leader(state) if state.high_watermark.is_some() => QuorumContact::CaughtUp,
+                QuorumRole::Follower(state) if state.contact != LeaderContact::Alive => QuorumContact::None,
+                QuorumRole::Follower(state) if state.is_caught_up => QuorumContact::CaughtUp,
+                QuorumRole::Follower(_) | QuorumRole::Leader(_) => QuorumContact::CatchingUp,
+                _ => QuorumContact::None,
+            },
+            leader: node.leader_and_epoch(),
+            named_leader: node.current_leader(),
+            high_watermark: node.high_watermark,
+            quorum: Arc::clone(&node.quorum),
+            reported_voters: leading.map(|state| Arc::clone(&state.reported_voters)),
+            download: match &node.role {
+                QuorumRole::Follower(state) => state.download,
+                _ => None,
+            },
+            is_voter: node.is_voter(),
+            state: match (&node.role, node.voted) {
+                (QuorumRole::Follower(_), _) if !node.is_voter() => "observer",
+                (QuorumRole::Unattached, Some(_)) => "unattached-voted",
+                (QuorumRole::Prospective(_), Some(_)) => "prospective-voted",
+                (role, _) => role.name(),
+            },
+            voted_id: leading.map(|_| node.local).or(node.voted).map(|key| key.id),
+            observer_count: leading.map(|state| state.observer_count()),
+            has_uncommitted_voters: node.voter_change.is_some() || !node.are_voters_committed(),
+        }
+    }
+
+    pub(super) fn write_metrics(
+        &self,
+        log_end: OffsetAndEpoch,
+        timings: &[(&'static str, f64)],
+        page: &mut Page,
+    ) {
+        let mbean = |name: &'static str| ("kafka.server", "raft-metrics", name);
+        page.gauge(mbean("current-state"), [(&[("state", self.state)][..], 1.0)]);
+        for (name, value) in timings {
+            page.gauge(mbean(name), [(&[][..], *value)]);
+        }
+        let mut gauge = |name, value: i64| page.gauge(mbean(name), [(&[][..], value as f64)]);
+        gauge("current-leader", self.named_leader.leader_id_or_sentinel().into());
+        gauge("current-vote", self.voted_id.unwrap_or(-1).into());
+        gauge("current-epoch", self.leader.epoch.into());
+        gauge("high-watermark", self.high_watermark.unwrap_or(-1));
+        gauge("log-end-offset", log_end.offset);
+        gauge("log-end-epoch", log_end.epoch.into());
+        gauge("number-of-voters", self.quorum.last_voters().len() as i64);
+        if let Some(count) = self.observer_count {
+            gauge("number-of-observers", count as i64);
+            gauge("uncommitted-voter-change", self.has_uncommitted_voters.into());
+        }
+    }
+}
