@@ -355,7 +355,7 @@ impl Fixture {
 
 /// The registration of a broker that knows the comparison of logs. [`registration`] is Apache Kafka's.
 pub fn kavka_registration(broker_id: i32, start: u128) -> BrokerRegistrationRequest {
-    let incarnation = crate::metadata::incarnation::signed(Uuid::from_u128(start << 1));
+    let incarnation = crate::metadata::lifecycle::incarnation::signed(Uuid::from_u128(start << 1));
     registration(broker_id, incarnation.as_u128())
 }
 

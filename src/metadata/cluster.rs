@@ -101,7 +101,7 @@ impl ClusterImage {
 impl BrokerRegistration {
     /// True if the broker is a kavka that knows the comparison of logs.
     pub(crate) fn is_signed(&self) -> bool {
-        super::incarnation::is_signed(self.incarnation_id)
+        super::lifecycle::incarnation::is_signed(self.incarnation_id)
     }
 
     /// Whether a log directory may take new replicas (KIP-1066).

@@ -8,8 +8,6 @@
 
 pub mod acls;
 pub mod batch_loader;
-pub mod broker_lifecycle;
-pub mod broker_lifecycle_manager;
 pub mod cache;
 pub mod client_quotas;
 pub mod cluster;
@@ -19,13 +17,10 @@ pub mod delegation_tokens;
 pub mod delta;
 pub mod feature_table;
 pub mod features;
-pub mod heartbeat_channel;
 pub mod image;
 pub mod image_records;
-pub(crate) mod incarnation;
+pub(crate) mod lifecycle;
 pub mod loader;
-pub(crate) mod log_report;
-pub(crate) mod log_report_board;
 pub mod metadata_version;
 pub mod partition;
 pub mod producer_ids;
@@ -37,14 +32,17 @@ pub mod shared_map {
 }
 pub mod topics;
 
-pub use broker_lifecycle::{BrokerLifecycleConfig, BrokerState};
-pub use broker_lifecycle_manager::{BrokerLifecycleManager, LifecycleChannel};
+// Programs know these modules by their paths without the folder.
+pub use lifecycle::{broker_lifecycle, broker_lifecycle_manager, heartbeat_channel};
+
 pub use cache::MetadataCache;
 pub use cluster::{BrokerRegistration, ClusterImage, ControllerRegistration, Endpoint, VersionRange};
 pub use configs::{ConfigResource, ConfigResourceType, ConfigsImage};
 pub use delta::{LocalReplicaChanges, MetadataDelta, PartitionInfo, TopicsDelta};
 pub use features::FeaturesImage;
 pub use image::{MetadataImage, MetadataProvenance, ReplayError};
+pub use lifecycle::broker_lifecycle::{BrokerLifecycleConfig, BrokerState};
+pub use lifecycle::broker_lifecycle_manager::{BrokerLifecycleManager, LifecycleChannel};
 pub use loader::{MetadataLoader, MetadataLoaderConfig};
 pub use metadata_version::MetadataVersion;
 pub use partition::{LeaderRecoveryState, NO_LEADER, PartitionRegistration};

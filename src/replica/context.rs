@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use crate::config::KafkaConfig;
 use crate::io::clock::Clock;
 use crate::log::{LogManager, TopicPartition};
-use crate::metadata::log_report_board::LogReportBoard;
+use crate::metadata::lifecycle::log_report_board::LogReportBoard;
 use crate::metadata::{ConfigResource, MetadataCache};
 use crate::replica::fetcher::{FetcherConfig, FetcherPool};
 use crate::replica::isr::alter_partition::AlterPartitionQueue;

@@ -263,7 +263,7 @@ pub fn broker(broker_id: i32, broker_epoch: i64) -> MetadataRecord {
     RegisterBrokerRecord {
         broker_id,
         broker_epoch,
-        incarnation_id: crate::metadata::incarnation::signed(Uuid::nil()),
+        incarnation_id: crate::metadata::lifecycle::incarnation::signed(Uuid::nil()),
         fenced: false,
         ..Default::default()
     }

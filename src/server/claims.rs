@@ -9,9 +9,10 @@ use uuid::Uuid;
 use super::fatal::Fatal;
 use crate::io::threads;
 use crate::log::LogManager;
+use crate::metadata::lifecycle::incarnation;
 use crate::metadata::{
     BrokerLifecycleManager, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher,
-    PartitionRegistration, incarnation,
+    PartitionRegistration,
 };
 
 /// Logs are loaded after the registration. If records turn out to be missing, a claim of a clean shutdown is

@@ -9,7 +9,8 @@ use super::{NodeEnvironment, ServerError, cluster_checks, millis, registration};
 use crate::client::ControllerChannel;
 use crate::config::{Endpoint, KafkaConfig};
 use crate::controller::{ControllerService, ControllerServiceConfig};
-use crate::metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig, incarnation};
+use crate::metadata::lifecycle::incarnation;
+use crate::metadata::{MetadataCache, MetadataLoader, MetadataLoaderConfig};
 use crate::raft::{self, RaftClient, RaftConfig, ReplicaKey};
 
 pub(super) struct ControlPlane {

@@ -26,8 +26,9 @@ use super::{
 use crate::api::{Broker, InProcessController, Router};
 use crate::client::LocalController;
 use crate::config::authorizer_config;
-use crate::metadata::heartbeat_channel::HeartbeatChannel;
-use crate::metadata::{BrokerLifecycleManager, MetadataPublisher, incarnation};
+use crate::metadata::lifecycle::heartbeat_channel::HeartbeatChannel;
+use crate::metadata::lifecycle::incarnation;
+use crate::metadata::{BrokerLifecycleManager, MetadataPublisher};
 use crate::metrics::{MetricsServer, Registry};
 use crate::network::{NetworkConfig, SocketServer, login};
 use crate::replica::ClusterLinks;

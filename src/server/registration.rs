@@ -5,8 +5,8 @@ use uuid::Uuid;
 use crate::config::{Endpoint, KafkaConfig, listeners};
 use crate::log::meta_properties::LogDirIdentities;
 use crate::metadata::MetadataImage;
-use crate::metadata::broker_lifecycle::BrokerLifecycleConfig;
 use crate::metadata::features::SUPPORTED_FEATURES;
+use crate::metadata::lifecycle::broker_lifecycle::BrokerLifecycleConfig;
 use crate::network::BoundListener;
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{

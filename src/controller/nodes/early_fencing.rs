@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use super::heartbeats::{BrokerIdAndEpoch, Death};
 use crate::controller::state::ControllerState;
-use crate::metadata::{BrokerRegistration, incarnation};
+use crate::metadata::BrokerRegistration;
+use crate::metadata::lifecycle::incarnation;
 use crate::protocol::messages::BrokerRegistrationRequest;
 
 impl ControllerState {

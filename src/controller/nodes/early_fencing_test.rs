@@ -1,6 +1,6 @@
 use crate::controller::nodes::liveness::listeners_of;
 use crate::controller::test_support::*;
-use crate::metadata::incarnation;
+use crate::metadata::lifecycle::incarnation;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::BrokerRegistrationRequest;
 use crate::protocol::messages::broker_registration_request::Listener;

@@ -33,7 +33,8 @@ use crate::controller::runtime::context::ControllerContext;
 use crate::controller::runtime::service::{ControllerService, ControllerStatus};
 use crate::controller::runtime::worker::ControllerEvent;
 use crate::controller::state::ControllerResult;
-use crate::metadata::{BrokerRegistration, MetadataImage, incarnation};
+use crate::metadata::lifecycle::incarnation;
+use crate::metadata::{BrokerRegistration, MetadataImage};
 use crate::protocol::messages::BrokerRegistrationRequest;
 use crate::raft::VoterSet;
 

@@ -6,7 +6,7 @@
 //! would beat older ones that were committed after it.
 
 use crate::io::switches::{Rule, is_off};
-use crate::metadata::log_report::LogReport;
+use crate::metadata::lifecycle::log_report::LogReport;
 
 /// Returns the brokers whose logs are equally best, in the order of `logs`. An unknown log of the last leader
 /// counts as empty.

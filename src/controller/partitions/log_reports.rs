@@ -16,7 +16,7 @@ use super::log_comparison::best_logs;
 use crate::controller::nodes::heartbeats::BrokerIdAndEpoch;
 use crate::controller::state::{ControllerState, MAX_RECORDS_PER_BATCH};
 use crate::io::switches::{Rule, is_off};
-use crate::metadata::log_report::LogReport;
+use crate::metadata::lifecycle::log_report::LogReport;
 use crate::metadata::{MetadataImage, PartitionRegistration};
 use crate::protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 use crate::raft::VersionedRecord;

@@ -5,7 +5,7 @@ use crate::controller::partitions::partition_change::Election;
 use crate::controller::partitions::waiting_partitions::WaitWarnings;
 use crate::controller::settings::configs::{ResourceAlteration, ResourceChanges};
 use crate::controller::test_support::*;
-use crate::metadata::log_report::LogReport;
+use crate::metadata::lifecycle::log_report::LogReport;
 use crate::metadata::{ConfigResource, LeaderRecoveryState};
 
 fn cluster(has_elr: bool, configs: &[(&str, &str)]) -> Fixture {

@@ -22,7 +22,7 @@ use crate::controller::settings::configs::{RequestRoute, ResourceAlteration};
 use crate::controller::state::{ControllerResult, ControllerState, Inputs};
 use crate::io::clock::Clock;
 use crate::metadata::MetadataImage;
-use crate::metadata::log_report::LogReport;
+use crate::metadata::lifecycle::log_report::LogReport;
 use crate::protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, AssignReplicasToDirsRequest,
     AssignReplicasToDirsResponse, BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,

@@ -14,8 +14,8 @@ use crate::controller::runtime::context::ControllerContext;
 use crate::controller::state::{ControllerResult, ControllerState, Inputs};
 use crate::controller::test_support::*;
 use crate::io::clock::SystemClock;
-use crate::metadata::broker_lifecycle_manager::BrokerLifecycleManager;
-use crate::metadata::broker_lifecycle_manager::ChannelFuture;
+use crate::metadata::lifecycle::broker_lifecycle_manager::BrokerLifecycleManager;
+use crate::metadata::lifecycle::broker_lifecycle_manager::ChannelFuture;
 use crate::metadata::{
     BrokerLifecycleConfig, BrokerState, MetadataCache, MetadataLoader, MetadataLoaderConfig,
 };

@@ -20,7 +20,7 @@ use crate::controller::state::{
 };
 use crate::controller::topic_admin::placement::ControllerRandom;
 use crate::io::clock::Clock;
-use crate::metadata::log_report::LogReport;
+use crate::metadata::lifecycle::log_report::LogReport;
 use crate::metadata::{MetadataDelta, MetadataProvenance};
 use crate::protocol::records::metadata::NoOpRecord;
 use crate::protocol::{ApiError, ErrorCode};

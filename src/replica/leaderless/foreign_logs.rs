@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::log_inquiry::{EpochAnswer, LogInquiry};
 use crate::client::{Address, ClientError, Peer, warn_if_denied};
 use crate::metadata::MetadataImage;
-use crate::metadata::log_report::LogReport;
+use crate::metadata::lifecycle::log_report::LogReport;
 use crate::protocol::messages::{
     BrokerId, FetchRequest, ListOffsetsRequest, TopicName, fetch_request, list_offsets_request,
 };

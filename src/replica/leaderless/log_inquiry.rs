@@ -5,7 +5,7 @@
 //! the log has not reached that epoch. So a binary search finds the last epoch, and the end of each earlier
 //! one is the start of the next.
 
-use crate::metadata::log_report::{LogReport, REPORTED_EPOCHS_MAX};
+use crate::metadata::lifecycle::log_report::{LogReport, REPORTED_EPOCHS_MAX};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum InquiryPhase {

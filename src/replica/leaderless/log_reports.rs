@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use crate::log::{TopicPartition, UnifiedLog};
-use crate::metadata::log_report::LogReport;
-use crate::metadata::log_report_board::LogReportBoard;
+use crate::metadata::lifecycle::log_report::LogReport;
+use crate::metadata::lifecycle::log_report_board::LogReportBoard;
 use crate::metadata::{MetadataImage, PartitionRegistration};
 use crate::replica::context::ReplicationContext;
 use crate::replica::{PartitionKey, ReplicaManager};

@@ -11,8 +11,9 @@
 
 use uuid::Uuid;
 
-use super::cluster::sorted_directories;
-use super::{MetadataImage, incarnation};
+use super::incarnation;
+use crate::metadata::MetadataImage;
+use crate::metadata::cluster::sorted_directories;
 use crate::protocol::messages::broker_registration_request::{Feature, Listener};
 use crate::protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerId, BrokerRegistrationRequest,

@@ -11,9 +11,9 @@ use uuid::Uuid;
 
 use super::broker_lifecycle::{Action, BrokerLifecycle, BrokerLifecycleConfig, BrokerState};
 use super::log_report_board::LogReportBoard;
-use super::{MetadataDelta, MetadataImage, MetadataPublisher};
 use crate::client::warn_if_denied;
 use crate::io::clock::Clock;
+use crate::metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
 use crate::protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
