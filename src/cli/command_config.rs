@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::CliError;
 use crate::client::Connector;
-use crate::config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol, jvm_options, properties};
+use crate::config::java::jvm_options;
+use crate::config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol, properties};
 use crate::security::sasl::SaslClient;
 use crate::security::tls::TlsClient;
 

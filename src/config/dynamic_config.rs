@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::definition::{ConfigDefinition, ConfigKey, ConfigType, UpdateMode};
-use super::java_order::sort_as_java_hash_map;
+use super::java::java_order::sort_as_java_hash_map;
 use super::listener_changes::{LISTENERS, PROTOCOL_MAP};
 use super::listeners::LISTENER_LIMITS;
 use super::value::{self, ConfigValue};

@@ -4,7 +4,6 @@
 //! [`KafkaConfig`]. `support` says which keys kavka acts on. `dynamic_config` applies the changes that are
 //! stored in the metadata log, and `describe` reports the result.
 
-mod account;
 pub mod authorizer_config;
 pub mod client_metrics_config;
 pub mod current_config;
@@ -14,11 +13,7 @@ pub mod documentation;
 pub mod dynamic_config;
 pub mod error;
 pub mod group_config;
-pub mod java_order;
-pub(crate) mod java_pattern;
-pub(crate) mod java_security;
-pub mod jvm_options;
-mod jvm_words;
+pub(crate) mod java;
 pub mod kafka_config;
 mod kafka_config_checks;
 pub(crate) mod listener_changes;
@@ -29,6 +24,9 @@ pub mod providers;
 pub mod support;
 pub mod topic_config;
 pub mod value;
+
+// Programs know these modules by their paths without the folder.
+pub use java::{java_order, jvm_options};
 
 pub use current_config::CurrentConfig;
 pub use definition::{ConfigDefinition, ConfigType};

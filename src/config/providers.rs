@@ -9,7 +9,8 @@ use std::path::Path;
 
 use regex::bytes::Regex;
 
-use super::{ConfigError, java_pattern, properties, support, value};
+use super::java::java_pattern;
+use super::{ConfigError, properties, support, value};
 
 pub const KEY: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";

@@ -2,7 +2,7 @@
 
 use regex::bytes::{Captures, Regex};
 
-use crate::config::java_pattern;
+use crate::config::java::java_pattern;
 
 #[derive(Debug)]
 pub struct JavaRegex {

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::sasl::gssapi;
 use super::tls;
-use crate::config::{KafkaConfig, java_pattern, value};
+use crate::config::java::java_pattern;
+use crate::config::{KafkaConfig, value};
 
 /// Returns each warning once, however many listeners share its pattern.
 pub(crate) fn of(config: &KafkaConfig) -> BTreeSet<String> {

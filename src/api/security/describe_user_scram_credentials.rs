@@ -3,7 +3,7 @@
 use indexmap::IndexMap;
 
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::config::java_order::sort_as_java_hash_map;
+use crate::config::java::java_order::sort_as_java_hash_map;
 use crate::metadata::scram::ScramImage;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_user_scram_credentials_response::{

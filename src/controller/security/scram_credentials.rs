@@ -2,7 +2,7 @@
 
 use indexmap::IndexMap;
 
-use crate::config::java_order::sort_as_java_hash_map;
+use crate::config::java::java_order::sort_as_java_hash_map;
 use crate::controller::state::{ControllerResult, ControllerState, check_batch_size};
 use crate::protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::config::java_order::sort_as_java_hash_map;
+use crate::config::java::java_order::sort_as_java_hash_map;
 use crate::controller::state::{ControllerResult, ControllerState, Inputs};
 use crate::metadata::feature_table::Feature;
 use crate::metadata::features::SUPPORTED_FEATURES;

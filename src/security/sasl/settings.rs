@@ -8,7 +8,7 @@ use super::password::PasswordLogin;
 use super::plain::{PlainClient, PlainServer};
 use super::scram::{CredentialStore, ScramClient, ScramMechanism, ScramServer, random_nonce};
 use super::{gssapi, jaas, oauthbearer};
-use crate::config::java_order::sort_as_java_hash_map;
+use crate::config::java::java_order::sort_as_java_hash_map;
 use crate::config::{ConfigError, KafkaConfig, ListenerSettings, support, value};
 
 pub const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";

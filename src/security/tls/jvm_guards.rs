@@ -15,8 +15,8 @@ use super::session::TLS13_KEY_BYTES_MAX;
 use super::signature::{HashFunction, SignatureMethod};
 use super::trust::PeerRole;
 use crate::config::ConfigError;
-use crate::config::java_security::security_property;
-use crate::config::jvm_options::{system_property, variable_of};
+use crate::config::java::java_security::security_property;
+use crate::config::java::jvm_options::{system_property, variable_of};
 
 /// The defaults of `jdk.tls.maxCertificateChainLength` and `jdk.tls.maxHandshakeMessageSize`.
 const CHAIN_LENGTH_MAX: usize = 10;

@@ -7,7 +7,7 @@ use super::der;
 use super::distinguished_name::{canonical, rfc2253};
 use super::host_name::{address_of, alternative_names};
 use super::store::Stores;
-use crate::config::java_order::java_hash;
+use crate::config::java::java_order::java_hash;
 use crate::config::{ConfigError, ListenerSettings};
 
 #[derive(Debug, Clone, Copy)]

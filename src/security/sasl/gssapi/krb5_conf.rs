@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use crate::config::ConfigError;
-use crate::config::jvm_options::system_property;
+use crate::config::java::jvm_options::system_property;
 
 const PROPERTY: &str = "java.security.krb5.conf";
 const VARIABLE: &str = "KRB5_CONFIG";

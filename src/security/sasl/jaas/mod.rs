@@ -6,7 +6,7 @@ mod tokenizer;
 pub use parser::{JaasError, parse_file, parse_line};
 
 use super::mechanism::LoginModule;
-use crate::config::jvm_options::{file_of_property, system_property};
+use crate::config::java::jvm_options::{file_of_property, system_property};
 use crate::config::{ConfigError, ListenerSettings};
 
 const JAAS_KEY: &str = "sasl.jaas.config";

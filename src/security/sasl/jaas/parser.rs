@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::tokenizer::JaasToken::{Symbol, Text};
 use super::tokenizer::{JaasToken, JaasTokenizer};
-use crate::config::jvm_options::expand_properties;
+use crate::config::java::jvm_options::expand_properties;
 use crate::security::sasl::mechanism::LoginModule;
 
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];

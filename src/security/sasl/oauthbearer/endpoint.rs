@@ -13,7 +13,7 @@ use ureq::{Agent, Body};
 
 use super::https;
 use super::jwt::TokenError;
-use crate::config::jvm_options::{system_property, variable_of};
+use crate::config::java::jvm_options::{system_property, variable_of};
 use crate::config::{ConfigError, ListenerSettings};
 use crate::security::sasl::module_options::{ModuleOptions, non_blank, path_of_file_url};
 

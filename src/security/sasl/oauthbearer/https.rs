@@ -17,7 +17,7 @@ use ureq::unversioned::transport::{
 };
 use ureq::{Agent, Error, Proxy};
 
-use crate::config::jvm_options::system_property;
+use crate::config::java::jvm_options::system_property;
 use crate::config::{ConfigError, KafkaConfig, ListenerSettings};
 use crate::security::sasl::module_options::ModuleOptions;
 use crate::security::tls::TlsClient;

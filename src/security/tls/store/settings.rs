@@ -7,7 +7,7 @@ use std::{fs, io};
 use rustls::sign::CertifiedKey;
 
 use super::{StoreAccess, StoreEntry, StoreError, der, private_key};
-use crate::config::jvm_options::system_property;
+use crate::config::java::jvm_options::system_property;
 use crate::config::{ConfigError, ListenerSettings};
 use crate::security::tls::distinguished_name::rfc2253;
 use crate::security::tls::signature::{KeyType, SUPPORTED_KEYS, SubjectKey};

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use super::{ConfigError, account, jvm_words};
+use super::{account, jvm_words};
+use crate::config::ConfigError;
 
 /// The program that splits a variable into options.
 #[derive(Clone, Copy, PartialEq, Eq)]

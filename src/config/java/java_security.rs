@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::jvm_options::{file_of_property, system_property, variable_of};
-use super::{ConfigError, properties};
+use crate::config::{ConfigError, properties};
 
 const FILE_PROPERTY: &str = "java.security.properties";
 

@@ -1,0 +1,8 @@
+//! What Apache Kafka takes from its JVM: options, properties, patterns and the order of a hash map.
+
+pub(super) mod account;
+pub mod java_order;
+pub(crate) mod java_pattern;
+pub(crate) mod java_security;
+pub mod jvm_options;
+pub(super) mod jvm_words;
