@@ -1,8 +1,8 @@
 //! The names of loggers, kavka's and Apache Kafka's, and the modules whose lines each of them governs.
 
 pub(super) const WHOLE_PROGRAM: &str = "kavka";
-pub(super) const AUTHORIZER: &str = "kavka::api::authorization";
-pub(super) const REQUEST_LOG: &str = "kavka::api::request_log";
+pub(super) const AUTHORIZER: &str = "kavka::api::pipeline::authorization";
+pub(super) const REQUEST_LOG: &str = "kavka::api::pipeline::request_log";
 const CLEANER: &str = "kavka::log::cleaner";
 
 /// Kafka's default file gives the loggers of these modules their own levels, so that its other loggers do not
@@ -13,7 +13,7 @@ pub(super) const WITH_OWN_LEVEL: [&str; 6] = [
     CLEANER,
     "kavka::controller",
     "kavka::replica::partition",
-    "kavka::replica::reconcile",
+    "kavka::replica::hosting::reconcile",
 ];
 
 /// The modules that write log lines. The logger of each has its name, with dots.
@@ -74,7 +74,7 @@ const OF_KAFKA: &[(&str, &[&str])] = &[
     ),
     (
         "state.change.logger",
-        &["kavka::replica::partition", "kavka::replica::reconcile"],
+        &["kavka::replica::partition", "kavka::replica::hosting::reconcile"],
     ),
 ];
 
