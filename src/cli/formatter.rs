@@ -20,7 +20,7 @@ use crate::metadata::feature_table::{FEATURES, Feature};
 use crate::metadata::metadata_version::KRAFT_VERSION;
 use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
-use crate::raft::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 
 use super::{CliError, misplaced_data, scram};
 

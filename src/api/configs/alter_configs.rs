@@ -46,7 +46,7 @@ pub async fn handle(
     Ok(Reply::Value(response(responses)))
 }
 
-pub(in crate::api) async fn forward(
+pub(super) async fn forward(
     context: &RequestContext,
     changes: ConfigChanges,
 ) -> Result<Vec<ResourceResponse>, ApiError> {

@@ -57,7 +57,7 @@ fn invalid_config(message: impl Into<String>) -> ApiError {
 }
 
 /// Makes the changes and returns one response for each resource, in the order of the request.
-pub(in crate::api) async fn alter(
+pub(super) async fn alter(
     context: &RequestContext,
     asked: ConfigChanges,
 ) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {

@@ -37,7 +37,7 @@ pub(in crate::api) trait CommitTopic: Clone {
     fn failed(&self, error: ErrorCode) -> Self::Response;
 }
 
-pub(super) trait ResponseTopic {
+pub(in crate::api) trait ResponseTopic {
     fn topic_id(&self) -> Uuid;
     fn name(&self) -> &TopicName;
     fn append(&mut self, other: Self);

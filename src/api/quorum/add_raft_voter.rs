@@ -7,7 +7,7 @@ use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use crate::raft::ReplicaKey;
-use crate::raft::machine::rpc::{AddVoter, RaftRequest};
+use crate::raft::rpc::{AddVoter, RaftRequest};
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(

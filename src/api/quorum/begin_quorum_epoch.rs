@@ -8,7 +8,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse, begin_quorum_epoch_response,
 };
-use crate::raft::machine::rpc::{BeginEpoch, RaftRequest};
+use crate::raft::rpc::{BeginEpoch, RaftRequest};
 use crate::security::acl::AclOperation;
 
 pub async fn handle(

@@ -10,7 +10,7 @@ use crate::protocol::messages::describe_quorum_response::{
 };
 use crate::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
-use crate::raft::machine::rpc::{QuorumDescription, RaftRequest, RaftResponse, ReplicaStatus};
+use crate::raft::rpc::{QuorumDescription, RaftRequest, RaftResponse, ReplicaStatus};
 use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, Endpoint};
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 

@@ -9,7 +9,7 @@ use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{EndQuorumEpochRequest, EndQuorumEpochResponse, end_quorum_epoch_response};
 use crate::raft::ReplicaKey;
-use crate::raft::machine::rpc::{EndEpoch, RaftRequest};
+use crate::raft::rpc::{EndEpoch, RaftRequest};
 use crate::security::acl::AclOperation;
 
 pub async fn handle(

@@ -7,7 +7,7 @@ use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch_snapshot_response::{self, PartitionSnapshot, TopicSnapshot};
 use crate::protocol::messages::{FetchSnapshotRequest, FetchSnapshotResponse, TopicName};
-use crate::raft::machine::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
+use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, SnapshotFetch};
 use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, ReplicaKey, metadata_topic_name};
 use crate::security::acl::AclOperation;
 

@@ -15,7 +15,7 @@ use crate::protocol::messages::fetch_response::{
     self, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData, SnapshotId,
 };
 use crate::protocol::messages::{FetchRequest, FetchResponse};
-use crate::raft::machine::rpc::{FetchAnswer, FetchContent, MetadataFetch, RaftRequest, RaftResponse};
+use crate::raft::rpc::{FetchAnswer, FetchContent, MetadataFetch, RaftRequest, RaftResponse};
 use crate::raft::{CLUSTER_METADATA_TOPIC_ID, ReplicaKey, metadata_topic_name};
 use crate::security::acl::AclOperation;
 

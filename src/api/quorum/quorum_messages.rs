@@ -8,7 +8,7 @@ use crate::api::{ApiError, RequestContext};
 use crate::protocol::messages::BrokerId;
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::raft::ReplicaKey;
-use crate::raft::machine::rpc::{CurrentLeader, RaftRequest, RaftResponse, VoterKey};
+use crate::raft::rpc::{CurrentLeader, RaftRequest, RaftResponse, VoterKey};
 
 /// The only partition of a request, or `None` if the request is not about exactly the metadata partition.
 macro_rules! metadata_partition {
@@ -37,7 +37,7 @@ macro_rules! endpoints {
 /// The response's field NodeEndpoints, which is filled from `$first_version` on.
 macro_rules! node_endpoints {
     ($module:ident, $context:ident, $leader:expr, $first_version:expr) => {
-        $crate::api::quorum_messages::leader_address($context, $leader)
+        $crate::api::quorum::quorum_messages::leader_address($context, $leader)
             .filter(|_| $context.api_version >= $first_version)
             .map(|(id, host, port)| {
                 let node = $module::NodeEndpoint::default().with_node_id(id);
@@ -58,7 +58,7 @@ macro_rules! election_response {
         let topic = $module::TopicData::default()
             .with_topic_name($crate::raft::metadata_topic_name())
             .with_partitions(vec![partition]);
-        let nodes = $crate::api::quorum_messages::node_endpoints!($module, $context, leader, 1);
+        let nodes = $crate::api::quorum::quorum_messages::node_endpoints!($module, $context, leader, 1);
         $response::default()
             .with_topics(vec![topic])
             .with_node_endpoints(nodes)

@@ -5,7 +5,7 @@ use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::StrBytes;
 use crate::protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use crate::raft::ReplicaKey;
-use crate::raft::machine::rpc::{RaftRequest, RemoveVoter};
+use crate::raft::rpc::{RaftRequest, RemoveVoter};
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(

@@ -4,7 +4,7 @@
 use super::quorum_messages::{endpoints, leader_address};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
-use crate::raft::machine::rpc::{RaftRequest, UpdateVoter};
+use crate::raft::rpc::{RaftRequest, UpdateVoter};
 use crate::raft::{ReplicaKey, VoterNode};
 use crate::security::acl::AclOperation;
 

@@ -7,7 +7,7 @@ use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{VoteRequest, VoteResponse, vote_response};
 use crate::raft::ReplicaKey;
-use crate::raft::machine::rpc::{Candidacy, RaftRequest, RaftResponse};
+use crate::raft::rpc::{Candidacy, RaftRequest, RaftResponse};
 use crate::security::acl::AclOperation;
 
 pub async fn handle(context: &RequestContext, request: VoteRequest) -> Result<Reply<VoteResponse>, ApiError> {

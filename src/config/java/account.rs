@@ -15,7 +15,7 @@ pub(super) struct Account {
 }
 
 /// Returns `None` if the user id has no account, as is usual in a container.
-pub(in crate::config) fn current() -> Option<Account> {
+pub(super) fn current() -> Option<Account> {
     let mut buffer: Vec<c_char> = vec![0; RECORD_BYTES_MAX];
     let (mut record, mut found) = (MaybeUninit::<libc::passwd>::uninit(), std::ptr::null_mut());
     // SAFETY: all pointers are to locals, and the buffer has the given length. Afterwards `found` is null, or

@@ -35,7 +35,7 @@ struct BrokerSession {
 
 /// A broker was found dead (`liveness.rs`). Its session still runs, and keeps other processes from its id.
 #[derive(Debug, Clone)]
-pub(super) struct Death {
+pub(in crate::controller) struct Death {
     /// Its machine is up and refuses connections, so the process is gone and not just out of reach.
     pub has_refused: bool,
     /// The brokers that have to show life before this one is fenced.

@@ -13,7 +13,7 @@ use crate::raft::VersionedRecord;
 
 /// The values that cannot be read from the image.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ControllerCounters {
+pub(in crate::controller) struct ControllerCounters {
     pub new_active_controllers: i64,
     pub operations_started: i64,
     pub operations_timed_out: i64,

@@ -746,7 +746,7 @@ impl RealNode {
     ) -> Self {
         use crate::io::disk::{Disk, SystemDisk};
         use crate::log::{LogConfig, LogManager, LogManagerConfig};
-        use crate::raft::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+        use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
         let disk: Arc<dyn Disk> = Arc::new(SystemDisk);
         let clock: Arc<dyn crate::io::clock::Clock> = Arc::new(SystemClock::new());
         let directory_id = directory_of(NODE);

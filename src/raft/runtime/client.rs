@@ -39,9 +39,9 @@ pub(in crate::raft) struct RaftShared {
     pub(in crate::raft) log: Arc<MetadataLog>,
     pub(in crate::raft) clock: Arc<dyn Clock>,
     pub(in crate::raft) commands: SyncSender<RaftCommand>,
-    pub(in crate::raft) appends: Mutex<AppendQueue>,
-    pub(in crate::raft) status: Mutex<QuorumStatus>,
-    pub(in crate::raft) timings: Mutex<QuorumTimings>,
+    pub(super) appends: Mutex<AppendQueue>,
+    pub(super) status: Mutex<QuorumStatus>,
+    pub(super) timings: Mutex<QuorumTimings>,
     pub(super) active_controller: watch::Sender<Option<ControllerNode>>,
 }
 

@@ -29,7 +29,7 @@ struct ReconcileQueue {
 }
 
 #[derive(Default)]
-pub(super) struct ReconcileQueues {
+pub(in crate::replica) struct ReconcileQueues {
     /// A queue exists exactly as long as it has a worker.
     queues: Mutex<BTreeMap<QueueId, ReconcileQueue>>,
     worker_ended: Condvar,

@@ -14,7 +14,7 @@ use crate::io::sim_network::SimHost;
 use crate::log::meta_properties::{self, META_PROPERTIES_NAME, MetaProperties};
 use crate::metadata::MetadataVersion;
 use crate::raft::Endpoint;
-use crate::raft::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 
 pub const DATA_DIR: &str = "/data";
 pub const METADATA_DIR: &str = "/metadata";

@@ -12,10 +12,10 @@ use super::replica::{RaftProcess, SimReplica, directory_id, endpoint, record_of}
 use crate::io::sim_disk::SimOperation;
 use crate::protocol::ErrorCode;
 use crate::raft::RaftConfig;
-use crate::raft::files::storage::{BootstrapCheckpoint, BootstrapVoter};
-use crate::raft::machine::rpc::{
+use crate::raft::rpc::{
     AddVoter, RaftRequest, RaftResponse, RemoveVoter, RequestId, SendFailure, SendResult,
 };
+use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter};
 use crate::sim::clock::DriftingClock;
 use crate::sim::network::SimNetwork;
 use crate::sim::scheduler::Scheduler;

@@ -15,8 +15,8 @@ use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
 use crate::log::{LogConfig, LogManager, LogManagerConfig, UnifiedLog};
 use crate::protocol::records::metadata::ProducerIdsRecord;
-use crate::raft::files::storage::{BootstrapCheckpoint, write_bootstrap_checkpoint};
-use crate::raft::machine::rpc::RaftResponse;
+use crate::raft::rpc::RaftResponse;
+use crate::raft::storage::{BootstrapCheckpoint, write_bootstrap_checkpoint};
 use crate::raft::{
     CommittedBatch, Endpoint, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftClient, RaftConfig,
     RaftDriver, RaftError, RaftListener, ReplicaKey, SnapshotContents, VersionedRecord,

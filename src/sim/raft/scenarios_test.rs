@@ -8,7 +8,7 @@ use super::replica::{SimReplica, directory_id, endpoint};
 use crate::io::sim_disk::SimOperation;
 use crate::metrics::Page;
 use crate::protocol::ErrorCode;
-use crate::raft::files::storage::BootstrapCheckpoint;
+use crate::raft::storage::BootstrapCheckpoint;
 use crate::raft::{Endpoint, RaftClient};
 use crate::sim::clock::DriftingClock;
 
