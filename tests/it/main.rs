@@ -22,6 +22,7 @@ mod last_copy;
 mod listeners;
 mod log_dirs;
 mod lost_metadata;
+mod manual;
 mod many_connections;
 mod metrics;
 mod odd_requests;
