@@ -2,8 +2,10 @@
 //!
 //! Each group id and transactional id belongs to one partition of an internal topic (`partition_for`), and
 //! the leader of that partition is its coordinator. `group/` and `transaction/` hold the rules. `runtime/`
-//! loads their state, writes their records and waits for replication.
+//! loads their state, writes their records and waits for replication. `broker_channel/` sends their requests
+//! to other brokers.
 
+pub(crate) mod broker_channel;
 pub(crate) mod futures;
 pub mod group;
 pub mod partition_for;

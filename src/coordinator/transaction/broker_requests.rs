@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::broker_channel::RequestEntry;
 use super::{PartitionErrors, Transaction, by_topic, same_error};
 use crate::client::{ClientError, Peer, warn_if_denied};
+use crate::coordinator::broker_channel::{BrokerChannel, RequestEntry};
 use crate::coordinator::runtime::TransactionEnd;
 use crate::log::TopicPartition;
 use crate::protocol::messages::add_partitions_to_txn_request::{
@@ -16,6 +16,24 @@ use crate::protocol::messages::{
     AddPartitionsToTxnRequest, ProducerId, TopicName, TransactionalId, WriteTxnMarkersRequest,
 };
 use crate::protocol::{ApiKey, ErrorCode, StrBytes};
+
+/// One transaction's part of a request, which is answered for each partition.
+pub(super) trait PartitionsEntry: RequestEntry<Answer = PartitionErrors> {
+    fn partitions(&self) -> &[TopicPartition];
+
+    /// Returns a code for every partition. It is NETWORK_EXCEPTION if the queue is full, if the request
+    /// fails, or if the response leaves the partition out.
+    async fn send_to(self, channel: &BrokerChannel<Self>, broker_id: i32) -> PartitionErrors {
+        let partitions = self.partitions().to_vec();
+        let answered = channel.send(broker_id, self).await.unwrap_or_default();
+        let answered: HashMap<_, _> = answered.into_iter().collect();
+        let with_code = |partition| {
+            let code = answered.get(&partition).copied();
+            (partition, code.unwrap_or(ErrorCode::NetworkException))
+        };
+        partitions.into_iter().map(with_code).collect()
+    }
+}
 
 fn partition_error(topic: &str, partition: i32, code: i16) -> (TopicPartition, ErrorCode) {
     (TopicPartition::new(topic, partition), ErrorCode::from_code(code))
@@ -50,15 +68,18 @@ impl MarkerEntry {
     }
 }
 
+impl PartitionsEntry for MarkerEntry {
+    fn partitions(&self) -> &[TopicPartition] {
+        &self.partitions
+    }
+}
+
 impl RequestEntry for MarkerEntry {
     type Key = i64;
+    type Answer = PartitionErrors;
 
     fn key(&self) -> i64 {
         self.end.producer.producer_id
-    }
-
-    fn partitions(&self) -> &[TopicPartition] {
-        &self.partitions
     }
 
     async fn send(
@@ -108,15 +129,18 @@ impl VerificationEntry {
     }
 }
 
+impl PartitionsEntry for VerificationEntry {
+    fn partitions(&self) -> &[TopicPartition] {
+        &self.partitions
+    }
+}
+
 impl RequestEntry for VerificationEntry {
     type Key = StrBytes;
+    type Answer = PartitionErrors;
 
     fn key(&self) -> StrBytes {
         self.transaction.transactional_id.clone()
-    }
-
-    fn partitions(&self) -> &[TopicPartition] {
-        &self.partitions
     }
 
     async fn send(

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use super::PartitionErrors;
-use super::broker_channel::{BrokerChannel, BrokerDirectory};
-use super::broker_requests::MarkerEntry;
+use super::broker_requests::{MarkerEntry, PartitionsEntry};
 use super::marker_sender::{BoxedFuture, MarkerWriter};
+use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
 use crate::coordinator::futures::join_all;
 use crate::coordinator::group::GroupCoordinatorService;
 use crate::coordinator::runtime::TransactionEnd;
@@ -101,7 +101,7 @@ impl MarkerWriter for MarkerRouter {
     ) -> BoxedFuture<'_, PartitionErrors> {
         match leader == self.remote.brokers.node_id {
             true => Box::pin(self.local.write_here(end, partitions)),
-            false => Box::pin(self.remote.send(leader, MarkerEntry { end, partitions })),
+            false => Box::pin(MarkerEntry { end, partitions }.send_to(&self.remote, leader)),
         }
     }
 }

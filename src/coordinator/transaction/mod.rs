@@ -9,23 +9,21 @@
 //! | `marker_sender` | retries the markers of a decided transaction until all are written |
 //! | `marker_writer` | writes a marker here, or sends it to another broker |
 //! | `verifier` | on a partition leader: asks the coordinator whether a producer may write |
-//! | `broker_channel`, `request_queue`, `broker_requests` | batched requests to other brokers |
+//! | `broker_requests` | the requests that brokers send each other about transactions |
 //! | `records`, `config` | the record format and the settings |
 
-mod broker_channel;
 mod broker_requests;
 pub mod config;
 mod marker_sender;
 mod marker_writer;
 pub mod records;
-mod request_queue;
 pub mod service;
 pub mod shard;
 mod succession;
 pub mod transaction_state;
 pub mod verifier;
 
-pub use broker_channel::BrokerDirectory;
+pub use super::broker_channel::BrokerDirectory;
 pub use config::TransactionConfig;
 pub use marker_writer::{LocalMarkerWriter, MarkerRouter};
 pub use records::TransactionRecord;

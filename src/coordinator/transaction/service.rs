@@ -10,13 +10,13 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::broker_channel::{BrokerChannel, BrokerDirectory};
-use super::broker_requests::VerificationEntry;
+use super::broker_requests::{PartitionsEntry, VerificationEntry};
 use super::marker_sender::{EndingTransactions, MarkerSender, MarkerWriter, ShardMarkerSink};
 use super::shard::{Attempt, TransactionOutcome, TransactionShard, TransactionShardConfig};
 use super::succession::Succession;
 use super::transaction_state::{ProducerIdAndEpoch, TransactionMetadata, TransactionVersion};
 use super::{TRANSACTION_STATE_TOPIC, TransactionConfig};
+use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
 use crate::coordinator::runtime::driver::AppendConfig;
 use crate::coordinator::runtime::{
     CoordinatorRuntime, OperationContext, PartitionLog, RuntimeConfig, coordinator_error,
@@ -248,7 +248,8 @@ impl TransactionCoordinatorService {
             partitions: partitions.iter().cloned().collect(),
         };
         let patience = Duration::from_millis(predecessor.wait_until_ms.abs_diff(now_ms));
-        let answers = tokio::time::timeout(patience, channel.send(predecessor.broker_id, question)).await;
+        let asked = question.send_to(channel, predecessor.broker_id);
+        let answers = tokio::time::timeout(patience, asked).await;
         let has_resigned = answers.is_ok_and(|answers| {
             answers
                 .iter()
@@ -395,13 +396,13 @@ impl MetadataPublisher for TransactionCoordinatorService {
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
-        self.succession.lock().on_metadata_update(
-            self.node_id,
+        let changes = delta.topics_delta().local_changes(self.node_id);
+        self.succession.lock().on_elected(
+            &changes.elected_leaders,
             delta.previous(),
             image,
             self.clock.monotonic_ms(),
         );
-        let changes = delta.topics_delta().local_changes(self.node_id);
         self.runtime.on_local_changes(&changes);
     }
 }

@@ -648,11 +648,9 @@ async fn broker_adds_no_partition_while_the_former_coordinator_may_still_answer(
                 .replay(&change(Uuid::from_u128(1), Some(leader), None))
                 .unwrap();
             image = Arc::new(delta.apply(MetadataProvenance::EMPTY));
-            fixture
-                .service
-                .succession
-                .lock()
-                .on_metadata_update(1, delta.previous(), &image, 0);
+            let elected = delta.topics_delta().local_changes(1).elected_leaders;
+            let mut succession = fixture.service.succession.lock();
+            succession.on_elected(&elected, delta.previous(), &image, 0);
         }
         assert_eq!(fixture.add(producer(0)).await, expected);
         fixture.clock.0.store(1000, Ordering::SeqCst);

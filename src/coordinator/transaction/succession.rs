@@ -11,7 +11,7 @@
 use std::collections::HashMap;
 
 use super::TRANSACTION_STATE_TOPIC;
-use crate::metadata::MetadataImage;
+use crate::metadata::{MetadataImage, PartitionInfo};
 
 /// The longest wait for a former coordinator that does not answer, or that never hears of its successor.
 /// Apache Kafka takes tens of milliseconds to resign from a hundred partitions.
@@ -30,28 +30,27 @@ pub(super) struct Succession {
 }
 
 impl Succession {
-    pub(super) fn on_metadata_update(
+    pub(super) fn on_elected(
         &mut self,
-        node_id: i32,
+        elected_leaders: &[PartitionInfo],
         previous: &MetadataImage,
         image: &MetadataImage,
         now_ms: i64,
     ) {
-        let Some(topic) = previous.topics.by_name(TRANSACTION_STATE_TOPIC) else {
-            return;
-        };
-        for (index, before) in &topic.partitions {
-            let after = image.topics.partition(topic.id, *index);
+        let of_the_topic = |elected: &&PartitionInfo| &*elected.topic == TRANSACTION_STATE_TOPIC;
+        for elected in elected_leaders.iter().filter(of_the_topic) {
+            let Some(before) = previous.topics.partition(elected.topic_id, elected.partition) else {
+                continue;
+            };
             // A fenced broker is not waited for, because that would delay every fail-over after a crash.
-            if after.is_some_and(|after| after.leader == node_id)
-                && before.leader != node_id
+            if before.leader != elected.registration.leader
                 && image.cluster.alive_broker(before.leader).is_some()
             {
                 let predecessor = Predecessor {
                     broker_id: before.leader,
                     wait_until_ms: now_ms + RESIGNATION_MS,
                 };
-                self.predecessors.insert(*index, predecessor);
+                self.predecessors.insert(elected.partition, predecessor);
             }
         }
     }

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::broker_channel::{BrokerChannel, BrokerDirectory};
-use super::broker_requests::VerificationEntry;
+use super::broker_requests::{PartitionsEntry, VerificationEntry};
 use super::service::{Transaction, TransactionCoordinatorService};
 use super::transaction_state::TransactionVersion;
 use super::{PartitionErrors, TRANSACTION_STATE_TOPIC, leader_of, same_error};
 use crate::config::KafkaConfig;
+use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
 use crate::log::{LogError, TopicPartition, VerificationRequest};
 use crate::metadata::NO_LEADER;
 use crate::protocol::ErrorCode;
@@ -179,7 +179,7 @@ impl TransactionVerifier {
                 verify_only,
                 partitions,
             };
-            return self.remote.send(leader, entry).await;
+            return entry.send_to(&self.remote, leader).await;
         }
         let asked = partitions.iter().cloned().collect();
         if verify_only {

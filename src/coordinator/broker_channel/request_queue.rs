@@ -1,7 +1,7 @@
 //! The entries that wait for the next request to one broker. Pure.
 //!
-//! A response identifies its parts by a key: the producer id or the transactional id. A request therefore
-//! carries each key once, and a second entry with that key waits for the next request.
+//! A response identifies its parts by a key, such as the producer id. A request therefore carries each key
+//! once, and a second entry with that key waits for the next request.
 
 use std::collections::{HashSet, VecDeque};
 use std::hash::Hash;

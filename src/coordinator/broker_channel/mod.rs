@@ -1,8 +1,10 @@
-//! Sends one kind of request to other brokers, with many transactions in each request.
+//! Sends one kind of request to other brokers, with the entries of many callers in each request.
 //!
 //! Every broker has its own queue and connection, so a slow broker delays no other. One request is in flight
 //! at a time, and the entries that arrive meanwhile form the next. Nothing is retried here, because the
 //! caller has to look up the leader again first.
+
+mod request_queue;
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -12,36 +14,34 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::PartitionErrors;
-use super::request_queue::RequestQueue;
+use self::request_queue::RequestQueue;
 use crate::client::{Address, ClientError, Connector, Peer};
 use crate::config::KafkaConfig;
-use crate::log::TopicPartition;
 use crate::metadata::MetadataCache;
-use crate::protocol::ErrorCode;
 
 /// How often a request in flight checks whether its broker has been fenced.
 const FENCING_POLL: Duration = Duration::from_millis(100);
 
-/// One transaction's part of a request.
-pub(super) trait RequestEntry: Sized + Send + Sync + 'static {
+/// One caller's part of a request.
+pub(crate) trait RequestEntry: Sized + Send + Sync + 'static {
     /// Identifies the entry in the response.
     type Key: Hash + Eq + Send;
+    /// The entry's part of the response.
+    type Answer: Send + 'static;
 
     fn key(&self) -> Self::Key;
-    fn partitions(&self) -> &[TopicPartition];
     fn send(
         peer: &mut Peer,
         timeout: Duration,
         entries: &[Self],
-    ) -> impl Future<Output = Result<HashMap<Self::Key, PartitionErrors>, ClientError>> + Send;
+    ) -> impl Future<Output = Result<HashMap<Self::Key, Self::Answer>, ClientError>> + Send;
 }
 
 /// Finds other brokers and connects to them.
 #[derive(Clone)]
 pub struct BrokerDirectory {
-    pub(super) node_id: i32,
-    pub(super) metadata: MetadataCache,
+    pub(crate) node_id: i32,
+    pub(crate) metadata: MetadataCache,
     listener_name: String,
     request_timeout: Duration,
     connector: Connector,
@@ -78,13 +78,13 @@ impl BrokerDirectory {
     }
 }
 
-struct Destination<E> {
-    queue: RequestQueue<(E, oneshot::Sender<PartitionErrors>)>,
+struct Destination<E: RequestEntry> {
+    queue: RequestQueue<(E, oneshot::Sender<E::Answer>)>,
     has_sending_task: bool,
     idle_connection: Option<Peer>,
 }
 
-pub(super) struct BrokerChannel<E> {
+pub(crate) struct BrokerChannel<E: RequestEntry> {
     pub brokers: Arc<BrokerDirectory>,
     destinations: Mutex<HashMap<i32, Arc<Mutex<Destination<E>>>>>,
 }
@@ -97,20 +97,12 @@ impl<E: RequestEntry> BrokerChannel<E> {
         }
     }
 
-    /// Returns a code for every partition of the entry. It is NETWORK_EXCEPTION if the queue is full, if the
-    /// request fails, or if the response leaves the partition out.
-    pub async fn send(&self, broker_id: i32, entry: E) -> PartitionErrors {
-        let partitions = entry.partitions().to_vec();
-        let answered = self.enqueue(broker_id, entry).await.unwrap_or_default();
-        let answered: HashMap<_, _> = answered.into_iter().collect();
-        let with_code = |partition| {
-            let code = answered.get(&partition).copied();
-            (partition, code.unwrap_or(ErrorCode::NetworkException))
-        };
-        partitions.into_iter().map(with_code).collect()
+    /// Returns `None` if the queue is full, if the request fails, or if the response leaves the entry out.
+    pub async fn send(&self, broker_id: i32, entry: E) -> Option<E::Answer> {
+        self.enqueue(broker_id, entry).await.ok()
     }
 
-    fn enqueue(&self, broker_id: i32, entry: E) -> oneshot::Receiver<PartitionErrors> {
+    fn enqueue(&self, broker_id: i32, entry: E) -> oneshot::Receiver<E::Answer> {
         let mut destinations = self.destinations.lock();
         let shared = destinations.entry(broker_id).or_insert_with(|| {
             Arc::new(Mutex::new(Destination {
@@ -164,10 +156,12 @@ async fn send_until_empty<E: RequestEntry>(
         match response {
             Ok(mut results) => {
                 for (entry, caller) in entries.iter().zip(callers) {
-                    let _ = caller.send(results.remove(&entry.key()).unwrap_or_default());
+                    if let Some(answer) = results.remove(&entry.key()) {
+                        let _ = caller.send(answer);
+                    }
                 }
             }
-            Err(error) => tracing::debug!(broker_id, %error, "a request about transactions failed"),
+            Err(error) => tracing::debug!(broker_id, %error, "a request to another broker failed"),
         }
     }
 }
