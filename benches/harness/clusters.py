@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 
 from cluster import KINDS, Cluster, Node
-from harness.systems import KAFKA_JVM_FLAGS, System, memory_bytes
+from harness.systems import KAFKA_JVM_FLAGS, System, generator_command, memory_bytes, run_generator
 
 # A cluster of JVMs takes long to start and to warm up, so one round takes several samples.
 SAMPLES = 3
@@ -25,6 +25,15 @@ def running_cluster(system: System, roles: list[str], properties: Mapping[str, o
             yield cluster
         except Exception as error:
             raise RuntimeError(f"{error}\n{cluster.log_tail()}") from error
+
+
+def create_replicated(
+    system: System, cluster: Cluster, topic: str, partitions: int, replicas: list[list[int]] | None = None
+) -> None:
+    cluster.create_topic(topic, partitions, replicas)
+    # For a topic that exists, this only waits until every leader serves its partitions.
+    options = {"address": cluster[1].address, "topic": topic, "partitions": partitions}
+    run_generator(generator_command([system.load_binary, "create"], options), [])
 
 
 def seconds_until(what: str, action: Callable[[], object], is_done: Callable[[], bool]) -> float:

@@ -7,7 +7,7 @@ import wire
 from cluster import BROKER, CONTROLLER, Cluster
 from harness import warm_up
 from harness.benches import GB, MB, Round, bench
-from harness.clusters import SAMPLES, resident_mib, running_cluster, seconds_until
+from harness.clusters import SAMPLES, create_replicated, resident_mib, running_cluster, seconds_until
 from harness.systems import Report, System, generator_command, run_generator
 
 PARTITIONS = 6
@@ -38,18 +38,12 @@ def load(round: Round, cluster: Cluster, command: str, topic: str, **options: ob
     )
 
 
-def create_topic(round: Round, cluster: Cluster, topic: str, replicas: list[list[int]] | None = None) -> None:
-    cluster.create_topic(topic, PARTITIONS, replicas)
-    # For a topic that exists, this only waits until every leader serves its partitions.
-    load(round, cluster, "create", topic)
-
-
 def produce(round: Round, cluster: Cluster, topic: str, **options: object) -> Report:
     return load(round, cluster, "run", topic, find_leaders="true", acks=-1, producers=4, **options)
 
 
 def throughput(round: Round, cluster: Cluster) -> None:
-    create_topic(round, cluster, "throughput")
+    create_replicated(round.system, cluster, "throughput", PARTITIONS)
     step = partial(produce, round, cluster, "throughput", bytes=round.bytes(300))
     warm_up.until_steady(round.system.kind, broker_pids(cluster), step, round.scale)
     for _ in range(SAMPLES):
@@ -62,7 +56,7 @@ def throughput(round: Round, cluster: Cluster) -> None:
 
 
 def latency(round: Round, cluster: Cluster) -> None:
-    create_topic(round, cluster, "latency")
+    create_replicated(round.system, cluster, "latency", PARTITIONS)
     step = partial(
         produce,
         round,
@@ -83,7 +77,7 @@ def latency(round: Round, cluster: Cluster) -> None:
 def catch_up(round: Round, cluster: Cluster, topic: str) -> None:
     """A reassignment adds the empty follower, so that no start of a JVM is measured."""
     replicas = [[1, 2], [2, 1]] * (PARTITIONS // 2)
-    create_topic(round, cluster, topic, replicas)
+    create_replicated(round.system, cluster, topic, PARTITIONS, replicas)
     size = produce(round, cluster, topic, bytes=round.bytes(600))["produced_bytes"]
     os.sync()
     moves = [{"partitionIndex": index, "replicas": [*old, 3]} for index, old in enumerate(replicas)]

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from cluster import KINDS, Cluster, Node
 from harness.benches import Round, bench
-from harness.clusters import SAMPLES, running_cluster
+from harness.clusters import SAMPLES, create_replicated, running_cluster
 from harness.systems import (
     System,
     generator_command,
@@ -45,26 +45,19 @@ def three_nodes(round: Round, system: System) -> None:
     many, idle = (max(FEW, int(count * round.scale)) for count in (MANY, IDLE))
     roles, properties = ["broker,controller"] * 3, {"min.insync.replicas": 2}
     with running_cluster(system, roles, properties) as cluster:
-        create_replicated(round, cluster, "few", FEW)
+        create_replicated(round.system, cluster, "few", FEW)
         alone = steady_load(round, cluster, "few", FEW, f"{FEW} partitions")
         for index, first in enumerate(range(0, idle, PARTITIONS_OF_TOPIC)):
-            create_replicated(round, cluster, f"idle-{index}", min(PARTITIONS_OF_TOPIC, idle - first))
+            create_replicated(round.system, cluster, f"idle-{index}", min(PARTITIONS_OF_TOPIC, idle - first))
         beside = steady_load(round, cluster, "few", FEW, f"{FEW} beside {idle:,} idle ones")
         for figure in ("CPU", "p99"):
             round.lower(f"beside idle ones / alone: {figure}", "ratio", beside[figure] / alone[figure])
         no_load(round, cluster, idle)
     with running_cluster(system, roles, properties) as cluster:
-        create_replicated(round, cluster, "many", many)
+        create_replicated(round.system, cluster, "many", many)
         spread = steady_load(round, cluster, "many", many, f"{many:,} partitions")
         for figure in ("CPU", "median"):
             round.lower(f"{many:,} / {FEW} partitions: {figure}", "ratio", spread[figure] / alone[figure])
-
-
-def create_replicated(round: Round, cluster: Cluster, topic: str, partitions: int) -> None:
-    cluster.create_topic(topic, partitions)
-    # For a topic that exists, this only waits until every leader serves its partitions.
-    options = {"address": cluster[1].address, "topic": topic, "partitions": partitions}
-    run_generator(generator_command([round.system.load_binary, "create"], options), [])
 
 
 def cpu_seconds(cluster: Cluster) -> list[float]:

@@ -6,8 +6,8 @@ from functools import partial
 from cluster import COMBINED, KAVKA, Cluster, wait_for
 from harness import warm_up
 from harness.benches import Round, bench
-from harness.clusters import SAMPLES, resident_mib, running_cluster
-from harness.replication import LATENCY_RATE, broker_pids, create_topic, load, produce
+from harness.clusters import SAMPLES, create_replicated, resident_mib, running_cluster
+from harness.replication import LATENCY_RATE, PARTITIONS, broker_pids, load, produce
 from harness.systems import Report, System
 
 NODES = 3
@@ -22,7 +22,7 @@ def takeover(round: Round, system: System) -> None:
     """CPU, memory and p99 of one load before a takeover (column Kafka) and after each node (column kavka)."""
     properties = {"min.insync.replicas": 2, "kavka.unserved.features.allowed": "true"}
     with running_cluster(system, [COMBINED] * NODES, properties) as cluster:
-        create_topic(round, cluster, TOPIC)
+        create_replicated(round.system, cluster, TOPIC, PARTITIONS)
         options = {"consumers": 1, "batch_records": 4, "rate": LATENCY_RATE, "skip_ms": 500}
         step = partial(produce, round, cluster, TOPIC, seconds=round.seconds(4), **options)
         warm_up.until_steady("apache", broker_pids(cluster), step, round.scale)
