@@ -52,9 +52,11 @@ class Kind:
     """The software that a node runs: Apache Kafka if it has a version, otherwise kavka."""
 
     apache_version: str | None = None
+    # Another build of kavka than the one under test.
+    kavka_binary: Path | None = None
 
     def __str__(self) -> str:
-        return f"apache {self.apache_version}" if self.apache_version else "kavka"
+        return f"apache {self.apache_version}" if self.apache_version else str(self.kavka_binary or "kavka")
 
 
 def apache(version: str) -> Kind:
@@ -276,7 +278,7 @@ class Cluster:
                         tools[version] = stack.enter_context(contextlib.closing(jvm.Tools(version)))
                     code, printed = tools[version].run("kafka.tools.StorageTool", *arguments)
                 else:
-                    command = [servers.kavka_binary(), *arguments]
+                    command = [node.kind.kavka_binary or servers.kavka_binary(), *arguments]
                     done = subprocess.run(command, capture_output=True, text=True, check=False)
                     code, printed = done.returncode, done.stdout + done.stderr
                 if code != 0:
@@ -296,7 +298,7 @@ class Cluster:
                 )
                 command[1:1] = options
             else:
-                command = [str(servers.kavka_binary()), str(node.config_path)]
+                command = [str(node.kind.kavka_binary or servers.kavka_binary()), str(node.config_path)]
                 environment["KAFKA_OPTS"] = " ".join(options)
             with node.log_path.open("ab") as log:
                 node.process = subprocess.Popen(

@@ -1,21 +1,24 @@
 """Starts this kavka on data that a released one left behind, and compares what clients see.
 
-Each folder here is named after a release. It holds a node that was stopped (clean), one that was killed
-(killed), and what clients saw of both (expected.json). To add a release:
+Each folder here is named after a release. It holds the data after a stop (clean) and after a kill (killed),
+and what clients saw of both (expected.json). The data of ab45b5c is one node's, with two log directories.
+Later data is a cluster's, with a dynamic quorum, ACLs and a SCRAM user. To add a release:
 
     KAVKA_BIN=path/to/released/kavka python released_test.py make NAME
 """
 
+import contextlib
+import fcntl
 import functools
 import hashlib
 import json
 import os
 import pathlib
 import shutil
-import signal
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from typing import Any
 
 from confluent_kafka import (
@@ -27,27 +30,46 @@ from confluent_kafka import (
     TopicPartition,
 )
 from confluent_kafka.admin import (
+    AclBinding,
+    AclBindingFilter,
+    AclOperation,
+    AclPermissionType,
     AdminClient,
     AlterConfigOpType,
     ConfigEntry,
     ConfigResource,
     NewTopic,
     OffsetSpec,
+    ResourcePatternType,
+    ResourceType,
+    ScramCredentialInfo,
+    ScramMechanism,
+    UserScramCredentialUpsertion,
 )
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
+from cluster import KINDS, Cluster, Node
 from results import check, expect, finish
 from servers import Server
 
 HERE = pathlib.Path(__file__).resolve().parent
-PROPERTIES = """\
-log.dirs={data}/a,{data}/b
-offsets.topic.num.partitions=3
-transaction.state.log.num.partitions=2
-log.retention.ms=-1
-log.cleaner.backoff.ms=500
-log.cleaner.min.cleanable.ratio=0.01
-"""
+AGAINST = "apache" if os.environ.get("COMPAT_AGAINST") == "apache" else "kavka"
+PROPERTIES = {
+    "offsets.topic.num.partitions": 3,
+    "transaction.state.log.num.partitions": 2,
+    "log.retention.ms": -1,
+    "log.cleaner.backoff.ms": 500,
+    "log.cleaner.min.cleanable.ratio": 0.01,
+}
+CLUSTER_PROPERTIES = {
+    **PROPERTIES,
+    "group.initial.rebalance.delay.ms": 0,
+    "min.insync.replicas": 2,
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
+# The metadata log of a dynamic quorum holds the voters' addresses, so these ports cannot be chosen freely.
+CONTROLLER_PORTS = {1: 57093, 2: 57103, 3: 57113}
 START = 1_760_000_000_000  # the timestamp of the first record
 
 
@@ -105,24 +127,24 @@ def fill(bootstrap: str) -> None:
     admin = AdminClient({"bootstrap.servers": bootstrap})
     small = {"segment.bytes": str(1 << 20), "index.interval.bytes": "0"}
     topics = [
-        NewTopic("plain", 2, 1, config=small),
-        NewTopic("transactional", 1, 1),
-        NewTopic("idempotent", 1, 1),
-        NewTopic("empty", 2, 1),
+        NewTopic("plain", 2, 3, config=small),
+        NewTopic("transactional", 1, 3),
+        NewTopic("idempotent", 1, 3),
+        NewTopic("empty", 2, 3),
         NewTopic(
             "compacted",
             1,
-            1,
+            3,
             config={"cleanup.policy": "compact", "segment.ms": "60000", "max.compaction.lag.ms": "1000"},
         ),
-        NewTopic("head-deleted", 1, 1),
+        NewTopic("head-deleted", 1, 3),
         NewTopic(
             "append-time",
             1,
-            1,
+            3,
             config={"message.timestamp.type": "LogAppendTime", "compression.type": "zstd"},
         ),
-        *(NewTopic(f"codec-{codec}", 1, 1) for codec in ("gzip", "snappy", "lz4", "zstd")),
+        *(NewTopic(f"codec-{codec}", 1, 3) for codec in ("gzip", "snappy", "lz4", "zstd")),
     ]
     for future in admin.create_topics(topics).values():
         future.result()
@@ -237,29 +259,103 @@ def observe(bootstrap: str) -> dict[str, Any]:
     return answer
 
 
+def add_acls_and_user(bootstrap: str) -> None:
+    admin = AdminClient({"bootstrap.servers": bootstrap})
+    topic = (ResourceType.TOPIC, "plain", ResourcePatternType.LITERAL)
+    groups = (ResourceType.GROUP, "group-", ResourcePatternType.PREFIXED)
+    acls = [
+        AclBinding(*topic, "User:reader", "*", AclOperation.READ, AclPermissionType.ALLOW),
+        AclBinding(*groups, "User:reader", "127.0.0.2", AclOperation.ALL, AclPermissionType.DENY),
+    ]
+    credential = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_512, 8192)
+    user = UserScramCredentialUpsertion("reader", credential, b"made-up")
+    for future in [*admin.create_acls(acls).values(), *admin.alter_user_scram_credentials([user]).values()]:
+        future.result()
+
+
+def observe_cluster(cluster: Cluster) -> dict[str, Any]:
+    """What `observe` sees, and the ACLs and users."""
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    anything = AclBindingFilter(
+        ResourceType.ANY, None, ResourcePatternType.ANY, None, None, AclOperation.ANY, AclPermissionType.ANY
+    )
+    acls = [
+        [acl.restype.name, acl.name, acl.resource_pattern_type.name]
+        + [acl.principal, acl.host, acl.operation.name, acl.permission_type.name]
+        for acl in admin.describe_acls(anything).result()
+    ]
+    users = {
+        name: [[each.mechanism.name, each.iterations] for each in user.scram_credential_infos]
+        for name, user in admin.describe_user_scram_credentials().result().items()
+    }
+    return observe(cluster.bootstrap) | {"acls": sorted(acls), "users": users}
+
+
+@contextlib.contextmanager
+def running_cluster(data: pathlib.Path) -> Iterator[Cluster]:
+    """Runs three nodes on the folders in `data`, which it formats if there are none, and kills them."""
+    nodes = [
+        Node(each, KINDS[AGAINST], properties={"log.dirs": data / f"node-{each}"}, controller_port=port)
+        for each, port in CONTROLLER_PORTS.items()
+    ]
+    with (
+        open(pathlib.Path(tempfile.gettempdir()) / f"kavka-released-ports-{os.getuid()}", "a") as ports,
+        contextlib.closing(Cluster(nodes, properties=CLUSTER_PROPERTIES)) as cluster,
+    ):
+        fcntl.flock(ports, fcntl.LOCK_EX)
+        try:
+            if not data.exists():
+                cluster.format()
+            cluster.start()
+            cluster.wait_for_metadata()
+            for topic in cluster[1].ask("Metadata", 12, topics=None)["topics"]:
+                cluster.wait_for_full_isr(topic["name"])
+            yield cluster
+        except Exception:
+            print(cluster.log_tail())
+            raise
+
+
 def make(release: pathlib.Path) -> None:
     expected = {}
-    with Server("kavka", extra_properties=PROPERTIES.format(data=release / "clean")) as node:
-        fill(node.bootstrap)
-        expected["clean"] = observe(node.bootstrap)
+    with running_cluster(release / "clean") as cluster:
+        add_acls_and_user(cluster.bootstrap)
+        fill(cluster.bootstrap)
+        expected["clean"] = observe_cluster(cluster)
+        for node in cluster.brokers:
+            assert node.process
+            # Stopped one at a time, the last node would wait for a quorum.
+            node.process.terminate()
+        cluster.stop()
     shutil.copytree(release / "clean", release / "killed")
-    with Server("kavka", extra_properties=PROPERTIES.format(data=release / "killed")) as node:
-        send(node.bootstrap, "plain", 37, first=400)
-        transactions(node.bootstrap, 100)
-        expected["killed"] = observe(node.bootstrap)
-        node.stop(signal.SIGKILL)
+    with running_cluster(release / "killed") as cluster:
+        send(cluster.bootstrap, "plain", 37, first=400)
+        transactions(cluster.bootstrap, 100)
+        expected["killed"] = observe_cluster(cluster)
+    # These files only hold space, and git cannot compress their random bytes.
+    for reserve in release.glob("*/*/.kavka_reserve"):
+        reserve.write_bytes(bytes(reserve.stat().st_size))
     (release / "expected.json").write_text(json.dumps(expected, indent=1))
 
 
+def observe_single_node(data: pathlib.Path) -> dict[str, Any]:
+    properties = PROPERTIES | {"log.dirs": f"{data}/a,{data}/b"}
+    node = Server(AGAINST, data.parent, "".join(f"{name}={each}\n" for name, each in properties.items()))
+    try:
+        return observe(node.start().bootstrap)
+    finally:
+        node.stop()
+
+
 def opens_whole(data: pathlib.Path, expected: dict[str, Any]) -> None:
-    kind = "apache" if os.environ.get("COMPAT_AGAINST") == "apache" else "kavka"
     with tempfile.TemporaryDirectory() as folder:
-        copy = shutil.copytree(data, f"{folder}/data", copy_function=shutil.copyfile)
-        node = Server(kind, folder, PROPERTIES.format(data=copy))
-        try:
-            found = observe(node.start().bootstrap)
-        finally:
-            node.stop()
+        copy = pathlib.Path(folder) / "data"
+        shutil.copytree(data, copy, copy_function=shutil.copyfile)
+        if (copy / "node-1").exists():
+            with running_cluster(copy) as cluster:
+                found = observe_cluster(cluster)
+        else:
+            found = observe_single_node(copy)
     for name in sorted(expected.keys() | found.keys()):
         expect(found.get(name), expected.get(name), name)
 

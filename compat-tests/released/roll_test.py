@@ -1,0 +1,91 @@
+"""Rolls a running cluster from the last release to this kavka and back, under the load of a takeover.
+
+KAVKA_RELEASED_BIN names the release's binary. Without it, the release is built from git's history.
+"""
+
+import contextlib
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import replicas
+import servers
+from clients import Clients
+from cluster import KAVKA, TEST_PROPERTIES, Cluster, Kind, Node
+from history import history_binary
+from results import check, finish
+
+RELEASE = "34c8b1d"
+PROPERTIES = {
+    **TEST_PROPERTIES,
+    "leader.imbalance.check.interval.seconds": 1,
+    "log.cleaner.backoff.ms": 1000,
+    # Each version then starts from snapshots that the other has written.
+    "metadata.log.max.snapshot.interval.ms": 5000,
+    "min.insync.replicas": 2,
+}
+
+
+def released_binary() -> Path:
+    if given := os.environ.get("KAVKA_RELEASED_BIN"):
+        return Path(given)
+    binary = servers.CACHE / f"kavka-{RELEASE}"
+    if not binary.exists():
+        servers.CACHE.mkdir(parents=True, exist_ok=True)
+        # The cache may lie inside this workspace, where Cargo would not build another.
+        with tempfile.TemporaryDirectory() as source:
+            archive = subprocess.check_output(["git", "archive", RELEASE], cwd=servers.ROOT)
+            subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+            build = "cargo build --release --locked --quiet --bin kavka --target-dir target"
+            subprocess.run(build.split(), cwd=source, check=True)
+            shutil.copy(f"{source}/target/release/kavka", binary.with_suffix(".partial"))
+        binary.with_suffix(".partial").rename(binary)
+    return binary
+
+
+def roll(cluster: Cluster, clients: Clients, kind: Kind, name: str) -> None:
+    """The last node is killed instead of stopped, so that the other version has to recover its logs."""
+    for node in cluster.brokers:
+        is_killed = node is cluster.brokers[-1]
+        clients.begin_step(f"node {node.id} to {name}", kills=is_killed)
+        if is_killed:
+            cluster.kill(node.id)
+        cluster.exchange(node.id, kind)
+        cluster.wait_for_metadata()
+        for topic in node.ask("Metadata", 12, topics=None)["topics"]:
+            if topic["name"].startswith(("load-", "__")):
+                cluster.wait_for_full_isr(topic["name"])
+        cluster.wait_for_partitions(
+            "load-none",
+            "to have its preferred leaders",
+            lambda each: each["leaderId"] == each["replicaNodes"][0],
+        )
+        clients.wait_for_progress()
+
+
+def there_and_back() -> None:
+    released = Kind(kavka_binary=released_binary())
+    history_binary()
+    with Cluster([Node(node_id, released) for node_id in (1, 2, 3)], properties=PROPERTIES) as cluster:
+        try:
+            with contextlib.closing(Clients(cluster, ["classic", "consumer"])) as clients:
+                clients.wait_for_progress()
+                roll(cluster, clients, KAVKA, "this version")
+                roll(cluster, clients, released, RELEASE)
+                report = clients.judge()
+            replicas.compare_topics(cluster)
+            replicas.compare_metadata_logs(cluster)
+            for node in cluster.brokers:
+                assert "panicked" not in node.log(), f"node {node.id} has panicked"
+        except Exception:
+            print(f"The cluster in {cluster.directory}:\n{cluster.log_tail()}")
+            raise
+    for line in [f"from {RELEASE} and back: nothing is lost, doubled or reordered", *report]:
+        print(f"REPORT\t{line}", flush=True)
+
+
+if __name__ == "__main__":
+    check("released", f"roll from {RELEASE} and back", there_and_back)
+    finish()
