@@ -22,7 +22,6 @@ from collections.abc import Iterator
 from typing import Any
 
 from confluent_kafka import (
-    OFFSET_BEGINNING,
     Consumer,
     ConsumerGroupTopicPartitions,
     Producer,
@@ -212,10 +211,12 @@ def observe(bootstrap: str) -> dict[str, Any]:
                         "isolation.level": isolation,
                         "enable.partition.eof": True,
                         "check.crcs": True,
+                        # The end of a partition is reported only by a fetch that comes back empty.
+                        "fetch.wait.max.ms": 10,
                         "enable.auto.commit": False,
                     }
                 )
-                reader.assign([TopicPartition(name, partition, OFFSET_BEGINNING)])
+                reader.assign([TopicPartition(name, partition, offsets["earliest"])])
                 digest, count, last = hashlib.sha256(), 0, {}
                 while True:
                     message = reader.poll(10)
