@@ -52,6 +52,9 @@ pub struct HeartbeatConnection {
     pub(in crate::controller) events: mpsc::Sender<ControllerEvent>,
 }
 
+// The released type has this trait. The lock's value is only ever replaced whole, so a panic cannot tear it.
+impl std::panic::RefUnwindSafe for HeartbeatConnection {}
+
 impl Drop for HeartbeatConnection {
     fn drop(&mut self) {
         let (broker, last_heartbeat_ms) = *self.last_heartbeat.get_mut();

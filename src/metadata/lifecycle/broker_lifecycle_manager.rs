@@ -71,6 +71,10 @@ pub struct BrokerLifecycleManager {
     cordoned_log_dirs: Arc<Mutex<Vec<Uuid>>>,
 }
 
+// The released type has these traits. The locked list is only ever replaced whole, so a panic cannot tear it.
+impl std::panic::UnwindSafe for BrokerLifecycleManager {}
+impl std::panic::RefUnwindSafe for BrokerLifecycleManager {}
+
 impl BrokerLifecycleManager {
     /// Starts to register. `published_offset` comes from the metadata loader.
     pub fn start(
