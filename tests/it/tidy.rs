@@ -11,6 +11,7 @@ const PURE_CORES: &[&str] = &[
     "src/record/",
     "src/coordinator/group/assignor/",
     "src/coordinator/group/classic/",
+    "src/coordinator/group/membership/",
     "src/coordinator/group/migration/",
     "src/coordinator/group/offsets/",
     "src/coordinator/group/shard/",

@@ -100,7 +100,7 @@ pub struct GroupConfig {
     pub offsets_topic_compression: Compression,
 }
 
-/// The settings that one consumer group can override with its own configs.
+/// The settings that one group can override with its own configs.
 #[derive(Debug, Clone, Copy)]
 pub struct GroupSettings {
     pub session_timeout_ms: i64,
@@ -109,12 +109,22 @@ pub struct GroupSettings {
     pub assignment_interval_ms: i64,
 }
 
+/// Returns a function that looks up a key among the configs that are set for one group.
+pub fn configs_of_group<'a>(
+    group_id: &str,
+    image: &'a MetadataImage,
+) -> impl Fn(&str) -> Option<&'a String> + use<'a> {
+    let own = image
+        .configs
+        .get(&ConfigResource::new(ConfigResourceType::Group, group_id));
+    move |key| own?.get(key)
+}
+
 impl GroupConfig {
+    /// The settings of a consumer group.
     pub fn of_group(&self, group_id: &str, image: &MetadataImage) -> GroupSettings {
-        let resource = ConfigResource::new(ConfigResourceType::Group, group_id);
-        let own = image.configs.get(&resource);
-        let get =
-            |setting: BoundedSetting, key: &str| setting.with_override(own.and_then(|own| own.get(key)));
+        let own = configs_of_group(group_id, image);
+        let get = |setting: BoundedSetting, key: &str| setting.with_override(own(key));
         GroupSettings {
             session_timeout_ms: get(self.consumer_group_session_timeout, "consumer.session.timeout.ms"),
             heartbeat_interval_ms: get(

@@ -198,7 +198,7 @@ impl Fixture {
         let live = self.shard.groups.get("group".as_bytes());
         match (replayed, live) {
             (Some(Group::Consumer(replayed)), Some(Group::Consumer(live))) => {
-                let mut live = (**live).clone();
+                let live = (**live).clone();
                 live.request_metadata_refresh();
                 replayed.request_metadata_refresh();
                 assert_eq!(**replayed, live);

@@ -3,7 +3,10 @@
 //! | module | job |
 //! | --- | --- |
 //! | `service` | the async entry: finds a group's partition and runs an operation on its shard |
+//! | `offloading` | runs large assignments outside the shard's turn |
 //! | `shard/` | the state of one partition: its groups, replay, undo, timers; listing and deleting |
+//! | `kind` | the interface between the shard and each kind of group |
+//! | `membership/` | epochs, targets and deadlines, which all kinds but the classic one have |
 //! | `classic/` | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | `consumer/` | the consumer protocol (KIP-848): ConsumerGroupHeartbeat |
 //! | `assignor/` | the assignors of the consumer protocol |
@@ -18,7 +21,10 @@ mod assignor;
 mod classic;
 mod config;
 mod consumer;
+mod kind;
+mod membership;
 mod migration;
+mod offloading;
 mod offsets;
 mod records;
 mod service;

@@ -28,6 +28,14 @@ const OFFSET_COMMIT_VALUE_VERSION: i16 = 4;
 const OFFSET_COMMIT_VALUE_VERSION_WITH_EXPIRY: i16 = 1;
 
 impl GroupRecord {
+    /// For the records that have only version 0, which are all but those of classic groups and of offsets.
+    pub fn new(key: impl Into<GroupRecordKey>, value: impl Into<GroupRecordValue>) -> Self {
+        Self {
+            key: key.into(),
+            value: Some((value.into(), 0)),
+        }
+    }
+
     pub fn tombstone(key: impl Into<GroupRecordKey>) -> Self {
         Self {
             key: key.into(),
@@ -95,18 +103,10 @@ impl GroupRecord {
     }
 }
 
-/// The consumer group that a record belongs to.
-pub fn consumer_group_of(key: &GroupRecordKey) -> Option<&StrBytes> {
-    match key {
-        GroupRecordKey::ConsumerGroupMetadata(key) => Some(&key.group_id),
-        GroupRecordKey::ConsumerGroupPartitionMetadata(key) => Some(&key.group_id),
-        GroupRecordKey::ConsumerGroupMemberMetadata(key) => Some(&key.group_id),
-        GroupRecordKey::ConsumerGroupTargetAssignmentMetadata(key) => Some(&key.group_id),
-        GroupRecordKey::ConsumerGroupTargetAssignmentMember(key) => Some(&key.group_id),
-        GroupRecordKey::ConsumerGroupCurrentMemberAssignment(key) => Some(&key.group_id),
-        GroupRecordKey::ConsumerGroupRegularExpression(key) => Some(&key.group_id),
-        _ => None,
-    }
+/// True for the records of share groups and streams groups. The early access releases of these groups wrote
+/// other fields under the same version, so a value that cannot be read is skipped.
+pub fn had_early_access(key: &GroupRecordKey) -> bool {
+    matches!(key.record_type(), 10..=15 | 17..=23)
 }
 
 fn group_metadata_key(group_id: &StrBytes) -> GroupMetadataKey {

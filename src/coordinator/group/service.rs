@@ -12,6 +12,7 @@ use uuid::Uuid;
 use super::classic::join::{JoiningClient, ParkedJoin};
 use super::classic::session::leave_each;
 use super::config::GroupConfig;
+use super::offloading::AssignorLines;
 use super::offsets::DeletedTopic;
 use super::shard::groups::MemberClaim;
 use super::shard::{GroupOutcome, GroupReply, GroupShard};
@@ -43,6 +44,7 @@ pub struct GroupCoordinatorService {
     pub(super) metadata: MetadataCache,
     partitions: CoordinatorPartitions,
     pub(super) runtime: Arc<CoordinatorRuntime<GroupShard>>,
+    assignor_lines: AssignorLines,
     executor: Handle,
 }
 
@@ -87,6 +89,7 @@ impl GroupCoordinatorService {
             config,
             metadata,
             runtime: Arc::new(runtime),
+            assignor_lines: AssignorLines::default(),
             executor,
         })
     }
@@ -117,6 +120,26 @@ impl GroupCoordinatorService {
         written.await.map_err(|error| coordinator_error(error.code))
     }
 
+    /// Like `runtime.write`, for an operation that may run an assignor. It is repeated if that runs outside
+    /// the shard's turn.
+    pub(super) async fn write_assigning<T: Send + 'static>(
+        &self,
+        group_id: &StrBytes,
+        operation: impl Fn(&mut GroupShard, &OperationContext) -> Result<GroupOutcome<T>, ApiError>
+        + Send
+        + Sync
+        + 'static,
+    ) -> Result<T, ApiError> {
+        let (partition, operation) = (self.partition_for(group_id), Arc::new(operation));
+        let written = self.assignor_lines.run(group_id, |attempt| {
+            let operation = operation.clone();
+            self.runtime.write(partition, move |shard, context| {
+                attempt.run(shard, |shard| operation(shard, context))
+            })
+        });
+        written.await
+    }
+
     pub async fn join_group(&self, client: JoiningClient, request: JoinGroupRequest) -> JoinGroupResponse {
         let error = |error: ErrorCode| {
             JoinGroupResponse::default()
@@ -131,18 +154,21 @@ impl GroupCoordinatorService {
             return error(ErrorCode::InvalidSessionTimeout);
         }
         let partition = self.partition_for(&request.group_id);
-        let joined = self
-            .runtime
-            .write_parked(partition, move |shard, context, token| {
-                shard.join_group(
-                    context,
-                    ParkedJoin {
-                        client: &client,
-                        request: &request,
+        let join = Arc::new((client, request));
+        // A member of the classic protocol may join a consumer group, whose assignor then runs.
+        let joined = self.assignor_lines.run(&join.1.group_id, |attempt| {
+            let join = join.clone();
+            self.runtime
+                .write_parked(partition, move |shard, context, token| {
+                    let (client, request) = &*join;
+                    let join = ParkedJoin {
+                        client,
+                        request,
                         token,
-                    },
-                )
-            });
+                    };
+                    attempt.run(shard, |shard| shard.join_group(context, join))
+                })
+        });
         let error = match joined.await {
             Ok(GroupReply::Join(response)) => return response,
             Ok(GroupReply::Sync(_)) => ErrorCode::UnknownServerError,

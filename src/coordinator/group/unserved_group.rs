@@ -7,68 +7,30 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::config::GroupConfig;
+use super::kind::{Committer, GroupKind, PartitionCheck, ReplayedKind};
 use super::records::GroupRecord;
-use super::shard::GroupEffect;
+use super::shard::groups::GroupVariant;
 use super::shard::timers::MemberDeadline;
-use crate::coordinator::runtime::TimerEvent;
+use super::shard::{GroupEffect, GroupOutcome, GroupShard};
+use crate::coordinator::runtime::{OperationContext, TimerEvent};
+use crate::metadata::MetadataImage;
 use crate::protocol::records::group::{
     GroupRecordKey, GroupRecordValue, ShareGroupTargetAssignmentMetadataValue,
     StreamsGroupTargetAssignmentMetadataValue,
 };
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UnservedKind {
-    Share,
-    Streams,
-}
-
-impl UnservedKind {
-    /// Both the group type and the protocol type in ListGroups.
-    pub fn name(self) -> &'static str {
-        match self {
-            UnservedKind::Share => "share",
-            UnservedKind::Streams => "streams",
-        }
-    }
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct UnservedMember {
-    epoch: i32,
-    state: i8,
-}
+pub type ShareGroup = UnservedGroup<true>;
+pub type StreamsGroup = UnservedGroup<false>;
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct UnservedGroup {
-    kind: UnservedKind,
-    group_epoch: i32,
-    assignment_epoch: i32,
-    members: BTreeMap<StrBytes, UnservedMember>,
-    /// The keys of the group's records, by deletion rank and encoded key.
-    live: BTreeMap<(u8, Bytes), GroupRecordKey>,
-    /// The record that has the group's epoch.
-    metadata: Option<GroupRecord>,
-}
-
-/// Returns the kind and the id of the share or streams group that a record belongs to.
-pub fn unserved_group_of(key: &GroupRecordKey) -> Option<(UnservedKind, &StrBytes)> {
-    use UnservedKind::{Share, Streams};
-    Some(match key {
-        GroupRecordKey::ShareGroupMetadata(key) => (Share, &key.group_id),
-        GroupRecordKey::ShareGroupMemberMetadata(key) => (Share, &key.group_id),
-        GroupRecordKey::ShareGroupTargetAssignmentMetadata(key) => (Share, &key.group_id),
-        GroupRecordKey::ShareGroupTargetAssignmentMember(key) => (Share, &key.group_id),
-        GroupRecordKey::ShareGroupCurrentMemberAssignment(key) => (Share, &key.group_id),
-        GroupRecordKey::ShareGroupStatePartitionMetadata(key) => (Share, &key.group_id),
-        GroupRecordKey::StreamsGroupMetadata(key) => (Streams, &key.group_id),
-        GroupRecordKey::StreamsGroupMemberMetadata(key) => (Streams, &key.group_id),
-        GroupRecordKey::StreamsGroupTargetAssignmentMetadata(key) => (Streams, &key.group_id),
-        GroupRecordKey::StreamsGroupTargetAssignmentMember(key) => (Streams, &key.group_id),
-        GroupRecordKey::StreamsGroupCurrentMemberAssignment(key) => (Streams, &key.group_id),
-        GroupRecordKey::StreamsGroupTopology(key) => (Streams, &key.group_id),
-        _ => return None,
-    })
+pub struct UnservedGroup<const IS_SHARE: bool> {
+    group_id: StrBytes,
+    /// The group's records, by deletion rank and encoded key.
+    live: BTreeMap<(u8, Bytes), GroupRecord>,
+    /// The epoch and the state of each member.
+    members: BTreeMap<StrBytes, (i32, i8)>,
 }
 
 const ASSIGNMENT_RANK: u8 = 1;
@@ -104,93 +66,30 @@ fn deletion_rank(key: &GroupRecordKey) -> u8 {
     }
 }
 
-impl UnservedGroup {
-    pub fn new(kind: UnservedKind) -> Self {
-        Self {
-            kind,
-            group_epoch: 0,
-            assignment_epoch: 0,
-            members: BTreeMap::new(),
-            live: BTreeMap::new(),
-            metadata: None,
-        }
+impl<const IS_SHARE: bool> UnservedGroup<IS_SHARE> {
+    fn record_of_rank(&self, rank: u8) -> Option<&GroupRecord> {
+        let mut found = self.live.range((rank, Bytes::new())..(rank + 1, Bytes::new()));
+        found.next().map(|(_, record)| record)
     }
 
-    pub fn kind(&self) -> UnservedKind {
-        self.kind
-    }
-
-    pub fn is_gone(&self) -> bool {
-        self.live.is_empty()
-    }
-
-    pub fn has_members(&self) -> bool {
-        !self.members.is_empty()
-    }
-
-    pub fn state(&self) -> &'static str {
-        if self.members.is_empty() {
-            return "Empty";
-        }
-        if self.kind == UnservedKind::Share {
-            return "Stable";
-        }
-        const STABLE: i8 = 1;
-        let reconciled =
-            |member: &UnservedMember| member.state == STABLE && member.epoch == self.assignment_epoch;
-        if self.group_epoch > self.assignment_epoch {
-            "Assigning"
-        } else if self.members.values().all(reconciled) {
-            "Stable"
-        } else {
-            "Reconciling"
-        }
-    }
-
-    pub fn replay(&mut self, record: GroupRecord) {
-        let Ok(bytes) = record.key.encode() else { return };
-        let (rank, member) = (deletion_rank(&record.key), member_of(&record.key));
-        if rank == GROUP_RANK {
-            self.metadata = Some(record.clone());
-        }
-        let Some((value, _)) = record.value else {
-            self.live.remove(&(rank, bytes));
-            if let Some((MemberRecord::Metadata, member_id)) = member {
-                self.members.remove(member_id);
+    fn epoch_of_rank(&self, rank: u8) -> i32 {
+        match self.record_of_rank(rank).and_then(|record| record.value.as_ref()) {
+            Some((GroupRecordValue::StreamsGroupMetadata(value), _)) => value.epoch,
+            Some((GroupRecordValue::StreamsGroupTargetAssignmentMetadata(value), _)) => {
+                value.assignment_epoch
             }
-            return;
-        };
-        let member = member.filter(|(kind, _)| *kind != MemberRecord::Target);
-        let member = member.map(|(_, member_id)| self.members.entry(member_id.clone()).or_default());
-        // A share group with members is always stable, so only a streams group needs its epochs.
-        match (value, member) {
-            (GroupRecordValue::StreamsGroupMetadata(value), _) => self.group_epoch = value.epoch,
-            (GroupRecordValue::StreamsGroupTargetAssignmentMetadata(value), _) => {
-                self.assignment_epoch = value.assignment_epoch
-            }
-            (GroupRecordValue::StreamsGroupCurrentMemberAssignment(value), Some(member)) => {
-                (member.epoch, member.state) = (value.member_epoch, value.state);
-            }
-            _ => {}
+            _ => 0,
         }
-        self.live.insert((rank, bytes), record.key);
     }
 
-    /// Returns a session timer for each member. All will expire, because their heartbeats are not served.
-    pub fn session_timers(&self, group_id: &StrBytes) -> Vec<GroupEffect> {
-        const KAFKA_DEFAULT_MS: i32 = 45_000;
-        let timer = |id| MemberDeadline::Session.of(group_id, id).after(KAFKA_DEFAULT_MS);
-        self.members.keys().map(timer).collect()
+    fn keys(&self) -> impl Iterator<Item = &GroupRecordKey> {
+        self.live.values().map(|record| &record.key)
     }
 
     /// Returns the records that remove a member and raise the group epoch.
-    pub fn fence(&self, member_id: &StrBytes) -> Vec<GroupRecord> {
-        if !self.members.contains_key(member_id) {
-            return Vec::new();
-        }
+    fn fence(&self, member_id: &StrBytes) -> Vec<GroupRecord> {
         let mut keys: Vec<(MemberRecord, &GroupRecordKey)> = self
-            .live
-            .values()
+            .keys()
             .filter_map(|key| Some((member_of(key)?, key)))
             .filter(|((_, owner), _)| *owner == member_id)
             .map(|((order, _), key)| (order, key))
@@ -205,7 +104,7 @@ impl UnservedGroup {
     /// Returns the record of the next group epoch. An empty group also gets a target assignment for that
     /// epoch.
     fn next_epoch(&self, is_empty: bool) -> Vec<GroupRecord> {
-        let Some(mut record) = self.metadata.clone() else {
+        let Some(mut record) = self.record_of_rank(GROUP_RANK).cloned() else {
             return Vec::new();
         };
         let assignment = match &mut record.value {
@@ -233,33 +132,185 @@ impl UnservedGroup {
     }
 
     fn assignment_record(&self, value: GroupRecordValue) -> Option<GroupRecord> {
-        let key = self
-            .live
+        let key = self.record_of_rank(ASSIGNMENT_RANK)?.key.clone();
+        Some(GroupRecord::new(key, value))
+    }
+
+    fn validate_member(&self, member_id: &StrBytes, member_epoch: i32) -> Result<(), ErrorCode> {
+        match self.members.get(member_id) {
+            None => Err(ErrorCode::UnknownMemberId),
+            Some((epoch, _)) if *epoch != member_epoch => Err(ErrorCode::StaleMemberEpoch),
+            Some(_) => Ok(()),
+        }
+    }
+}
+
+impl<const IS_SHARE: bool> GroupKind for UnservedGroup<IS_SHARE> {
+    fn type_name(&self) -> &'static str {
+        if IS_SHARE { "share" } else { "streams" }
+    }
+
+    fn state_name(&self) -> &'static str {
+        const STABLE: i8 = 1;
+        let assignment_epoch = self.epoch_of_rank(ASSIGNMENT_RANK);
+        if self.members.is_empty() {
+            "Empty"
+        } else if IS_SHARE {
+            "Stable"
+        } else if self.epoch_of_rank(GROUP_RANK) > assignment_epoch {
+            "Assigning"
+        } else if self
+            .members
             .values()
-            .find(|key| deletion_rank(key) == ASSIGNMENT_RANK)?;
-        Some(GroupRecord {
-            key: key.clone(),
-            value: Some((value, 0)),
+            .all(|member| *member == (assignment_epoch, STABLE))
+        {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    /// An empty share group still has state in `__share_group_state`.
+    fn is_unused(&self) -> bool {
+        !IS_SHARE && self.members.is_empty()
+    }
+
+    /// The subscriptions are unknown, so any topic may be in use.
+    fn is_subscribed_to(&self, _: &StrBytes) -> bool {
+        !self.members.is_empty()
+    }
+
+    fn tombstones(&self) -> Vec<GroupRecord> {
+        self.keys().cloned().map(GroupRecord::tombstone).collect()
+    }
+
+    fn validate_deletion(&self) -> Result<(), ErrorCode> {
+        let is_state =
+            |key: &GroupRecordKey| matches!(key, GroupRecordKey::ShareGroupStatePartitionMetadata(_));
+        if !self.members.is_empty() {
+            Err(ErrorCode::NonEmptyGroup)
+        } else if self.keys().any(is_state) {
+            // Its state in `__share_group_state` would have to be deleted first.
+            Err(ErrorCode::GroupDeletionFailed)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn validate_commit(
+        &self,
+        Committer { sender, .. }: Committer,
+    ) -> Result<Option<PartitionCheck>, ErrorCode> {
+        if IS_SHARE {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
+        if sender.epoch >= 0 || !self.members.is_empty() {
+            self.validate_member(sender.member_id, sender.epoch)?;
+        }
+        Ok(None)
+    }
+
+    fn validate_fetch(&self, member_id: Option<&StrBytes>, epoch: i32) -> Result<(), ApiError> {
+        match member_id {
+            _ if IS_SHARE => Ok(()),
+            None if epoch < 0 => Ok(()),
+            None => Err(ErrorCode::UnknownMemberId.into()),
+            Some(member_id) => Ok(self.validate_member(member_id, epoch)?),
+        }
+    }
+
+    fn has_offsets(&self) -> bool {
+        !IS_SHARE
+    }
+
+    /// All sessions will expire, because the heartbeats are not served.
+    fn on_loaded(&mut self, _: &OperationContext, _: &GroupConfig, _: &MetadataImage) -> Vec<GroupEffect> {
+        const KAFKA_DEFAULT_MS: i32 = 45_000;
+        let timer = |id| {
+            MemberDeadline::Session
+                .of(&self.group_id, id)
+                .after(KAFKA_DEFAULT_MS)
+        };
+        self.members.keys().map(timer).collect()
+    }
+}
+
+impl<const IS_SHARE: bool> ReplayedKind for UnservedGroup<IS_SHARE>
+where
+    Self: GroupVariant,
+{
+    type Change = GroupRecord;
+
+    fn group_id_of(key: &GroupRecordKey) -> Option<&StrBytes> {
+        Some(match (IS_SHARE, key) {
+            (true, GroupRecordKey::ShareGroupMetadata(key)) => &key.group_id,
+            (true, GroupRecordKey::ShareGroupMemberMetadata(key)) => &key.group_id,
+            (true, GroupRecordKey::ShareGroupTargetAssignmentMetadata(key)) => &key.group_id,
+            (true, GroupRecordKey::ShareGroupTargetAssignmentMember(key)) => &key.group_id,
+            (true, GroupRecordKey::ShareGroupCurrentMemberAssignment(key)) => &key.group_id,
+            (true, GroupRecordKey::ShareGroupStatePartitionMetadata(key)) => &key.group_id,
+            (false, GroupRecordKey::StreamsGroupMetadata(key)) => &key.group_id,
+            (false, GroupRecordKey::StreamsGroupMemberMetadata(key)) => &key.group_id,
+            (false, GroupRecordKey::StreamsGroupTargetAssignmentMetadata(key)) => &key.group_id,
+            (false, GroupRecordKey::StreamsGroupTargetAssignmentMember(key)) => &key.group_id,
+            (false, GroupRecordKey::StreamsGroupCurrentMemberAssignment(key)) => &key.group_id,
+            (false, GroupRecordKey::StreamsGroupTopology(key)) => &key.group_id,
+            _ => return None,
         })
     }
 
-    pub fn tombstones(&self) -> Vec<GroupRecord> {
-        let keys = self.live.values().cloned();
-        keys.map(|key| GroupRecord { key, value: None }).collect()
+    fn is_group_key(key: &GroupRecordKey) -> bool {
+        deletion_rank(key) == GROUP_RANK
     }
 
-    pub fn has_share_state(&self) -> bool {
-        let mut keys = self.live.values();
-        keys.any(|key| matches!(key, GroupRecordKey::ShareGroupStatePartitionMetadata(_)))
-    }
-
-    /// Checks the sender of an offset request. A share group has no offsets of this kind.
-    pub fn validate_member(&self, member_id: &StrBytes, member_epoch: i32) -> Result<(), ErrorCode> {
-        match self.members.get(member_id) {
-            _ if self.kind == UnservedKind::Share => Err(ErrorCode::GroupIdNotFound),
-            None => Err(ErrorCode::UnknownMemberId),
-            Some(member) if member.epoch != member_epoch => Err(ErrorCode::StaleMemberEpoch),
-            Some(_) => Ok(()),
+    fn new(group_id: StrBytes) -> Self {
+        Self {
+            group_id,
+            live: BTreeMap::new(),
+            members: BTreeMap::new(),
         }
+    }
+
+    fn change_of(&self, key: &GroupRecordKey, value: Option<&GroupRecordValue>) -> Option<GroupRecord> {
+        let (key, value) = (key.clone(), value.map(|value| (value.clone(), 0)));
+        Some(GroupRecord { key, value })
+    }
+
+    fn apply(&mut self, record: GroupRecord) -> GroupRecord {
+        let Ok(bytes) = record.key.encode() else {
+            return record;
+        };
+        match (member_of(&record.key), &record.value) {
+            (Some((MemberRecord::Metadata, id)), None) => {
+                self.members.remove(id);
+            }
+            (Some((_, id)), Some((GroupRecordValue::StreamsGroupCurrentMemberAssignment(value), _))) => {
+                self.members.insert(id.clone(), (value.member_epoch, value.state));
+            }
+            (Some((MemberRecord::Metadata | MemberRecord::Current, id)), Some(_)) => {
+                self.members.entry(id.clone()).or_default();
+            }
+            _ => {}
+        }
+        let (place, key) = ((deletion_rank(&record.key), bytes), record.key.clone());
+        let previous = match record.value {
+            Some(_) => self.live.insert(place, record),
+            None => self.live.remove(&place),
+        };
+        previous.unwrap_or(GroupRecord::tombstone(key))
+    }
+
+    fn member_epoch(&self, member_id: &StrBytes) -> Option<i32> {
+        self.members.get(member_id).map(|(epoch, _)| *epoch)
+    }
+
+    fn expel(
+        shard: &mut GroupShard,
+        _: &OperationContext,
+        group_id: &StrBytes,
+        member_id: &StrBytes,
+    ) -> Result<GroupOutcome<()>, ApiError> {
+        let records = shard.known_group::<Self>(group_id)?.fence(member_id);
+        Ok(GroupOutcome::with_records(records, ()))
     }
 }

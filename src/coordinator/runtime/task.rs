@@ -362,8 +362,7 @@ impl<S: CoordinatorShard> PartitionTask<S> {
     }
 
     /// A turn appends, so it may hang on a disk. It reports progress between operations, or the gate would
-    /// take a long turn for a stalled disk. A single long operation, such as a huge assignment, still looks
-    /// like one.
+    /// take a long turn for a stalled disk. A single long operation still looks like one.
     async fn run_behind_disk_gate<T>(&self, turn: impl FnOnce(&dyn Fn()) -> T) -> T {
         let Some((gate, log_dir)) = self.environment.log.gate(&self.partition) else {
             return turn(&|| {});

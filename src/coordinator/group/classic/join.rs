@@ -96,7 +96,7 @@ impl GroupShard {
             _ if !member_id.is_empty() => return Ok(join.refused(member_id, ErrorCode::UnknownMemberId)),
             // A new classic group replaces an unused group of another protocol, and keeps its offsets.
             unused => {
-                creation = unused.map(Group::tombstones).unwrap_or_default();
+                creation = unused.map(|group| group.tombstones()).unwrap_or_default();
                 creation.push(GroupRecord::empty_group_metadata(&group_id, context.now_ms));
                 self.create_classic_group(context.next_offset, context.now_ms, &group_id);
             }

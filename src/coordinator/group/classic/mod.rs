@@ -6,10 +6,11 @@
 //! 3. `sync`: every member sends SyncGroup, which is parked until the leader's assignment is committed.
 //! 4. `session`: members send Heartbeat, which tells them when to join again, and finally LeaveGroup.
 //!
-//! `group` holds the data of one group. This file has what the four steps share.
+//! `group` holds the data of one group, and `kind` shows it to the shard. This file has what the steps share.
 
 pub mod group;
 pub mod join;
+mod kind;
 pub mod rebalance;
 pub mod session;
 mod sync;

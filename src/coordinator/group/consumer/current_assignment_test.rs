@@ -9,6 +9,7 @@ use crate::coordinator::group::consumer::current_assignment::Reconciliation;
 use crate::coordinator::group::consumer::member::{ConsumerMember, MemberState, PartitionEpochs};
 use crate::coordinator::group::consumer_fixture_test::topic_id;
 use crate::coordinator::group::fixture_test::text;
+use crate::coordinator::group::membership::GroupMember;
 use crate::protocol::{ApiError, ErrorCode};
 
 /// Partitions of topic 1, with their epochs.

@@ -1,27 +1,20 @@
-//! The data of one consumer group (KIP-848): members, subscriptions, epochs and the target assignment. Pure.
+//! The data of one consumer group (KIP-848): its membership, and what its members subscribe to and hold. Pure.
 //!
-//! - The group epoch rises whenever the members, their subscriptions or the subscribed topics change.
-//! - The assignment epoch is the group epoch for which the target assignment was computed.
-//! - A member epoch is the assignment epoch that the member has reached.
-//!
-//! Apart from `refresh`, the group changes only through [`ConsumerGroup::apply`]. That method keeps the
-//! counts and indexes (the fields from `static_members` to `partition_epochs`) in step with the members.
+//! The group changes only through [`ConsumerGroup::swap`]. That method keeps the counts and indexes (the
+//! fields from `server_assignors` to `partition_epochs`) in step with the members.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem::swap;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 use super::member::{ConsumerMember, MemberState, PartitionEpochs};
-use crate::coordinator::group::assignor::TopicPartitions;
 use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, MemberProtocol};
-use crate::coordinator::group::{NameCounts, count_names, most_voted, owned};
-use crate::protocol::{ApiError, ErrorCode, StrBytes};
-
-/// As in Kafka this is nearly forever: a change of the topics causes a refresh, not the clock.
-const METADATA_REFRESH_INTERVAL_MS: i64 = i32::MAX as i64;
+use crate::coordinator::group::membership::{GroupMember, Membership, MembershipChange, swap_entry};
+use crate::coordinator::group::{NameCounts, count_names, most_voted};
+use crate::protocol::StrBytes;
 
 /// How many members subscribe to a topic by its name, and how many patterns match it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -44,167 +37,62 @@ pub struct ResolvedRegex {
 /// What one record sets in a consumer group. `None` removes the entry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum GroupChange {
-    Member(StrBytes, Option<Arc<ConsumerMember>>),
-    Target(StrBytes, Option<Arc<TopicPartitions>>),
+    Membership(MembershipChange<ConsumerMember>),
     Regex(StrBytes, Option<Arc<ResolvedRegex>>),
-    /// The group epoch and the metadata hash.
-    Epoch(i32, i64),
-    /// The assignment epoch and its timestamp.
-    TargetMetadata(i32, i64),
     SubscriptionMetadata(bool),
 }
 
-#[derive(Debug, Clone, PartialEq, Default)]
+impl From<MembershipChange<ConsumerMember>> for GroupChange {
+    fn from(change: MembershipChange<ConsumerMember>) -> Self {
+        Self::Membership(change)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq)]
 pub struct ConsumerGroup {
-    group_id: StrBytes,
-    group_epoch: i32,
-    metadata_hash: i64,
-    assignment_epoch: i32,
-    /// When the target was computed. 0 allows the next one at once.
-    assignment_timestamp_ms: i64,
-    members: BTreeMap<StrBytes, Arc<ConsumerMember>>,
-    target: BTreeMap<StrBytes, Arc<TopicPartitions>>,
+    membership: Membership<ConsumerMember>,
     regexes: BTreeMap<StrBytes, Arc<ResolvedRegex>>,
     /// True if the log still has a record that only Kafka before 4.1 writes. It is deleted at the next
     /// refresh.
     has_subscription_metadata_record: bool,
-    static_members: HashMap<StrBytes, StrBytes>,
     server_assignors: NameCounts,
     subscribed_topics: SubscribedTopics,
     subscribed_regexes: NameCounts,
     classic_member_count: usize,
     classic_protocols: NameCounts,
     partition_epochs: HashMap<(Uuid, i32), i32>,
-    /// When to hash the subscribed topics again, and the group epoch of the last hash. It is not in the log.
-    refresh: Cell<(i64, i32)>,
+}
+
+impl Deref for ConsumerGroup {
+    type Target = Membership<ConsumerMember>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.membership
+    }
 }
 
 impl ConsumerGroup {
-    pub fn new(group_id: StrBytes) -> Self {
+    /// `membership` has no members yet.
+    pub(super) fn of(membership: Membership<ConsumerMember>) -> Self {
         Self {
-            group_id,
-            group_epoch: 1,
-            assignment_epoch: 1,
-            ..Self::default()
-        }
-    }
-
-    pub fn group_id(&self) -> &StrBytes {
-        &self.group_id
-    }
-
-    pub fn group_epoch(&self) -> i32 {
-        self.group_epoch
-    }
-
-    pub fn metadata_hash(&self) -> i64 {
-        self.metadata_hash
-    }
-
-    pub fn assignment_epoch(&self) -> i32 {
-        self.assignment_epoch
-    }
-
-    pub fn assignment_timestamp_ms(&self) -> i64 {
-        self.assignment_timestamp_ms
-    }
-
-    pub fn members(&self) -> &BTreeMap<StrBytes, Arc<ConsumerMember>> {
-        &self.members
-    }
-
-    pub fn member(&self, member_id: &StrBytes) -> Option<&Arc<ConsumerMember>> {
-        self.members.get(member_id)
-    }
-
-    pub fn known_member(&self, member_id: &StrBytes) -> Result<&Arc<ConsumerMember>, ApiError> {
-        self.members.get(member_id).ok_or_else(|| {
-            let message = format!("Member {member_id} is not a member of group {}.", self.group_id);
-            ApiError::new(ErrorCode::UnknownMemberId, message)
-        })
-    }
-
-    pub fn static_member(&self, instance_id: &StrBytes) -> Option<&Arc<ConsumerMember>> {
-        self.members.get(self.static_members.get(instance_id)?)
-    }
-
-    /// A copy of the member, or a new member if the id is unknown.
-    pub fn member_or_new(&self, member_id: &StrBytes) -> ConsumerMember {
-        match self.members.get(member_id) {
-            Some(member) => (**member).clone(),
-            None => ConsumerMember::new(owned(member_id)),
-        }
-    }
-
-    /// Finds the sender of a request. A static member must have the id that its instance has now.
-    pub fn sender(
-        &self,
-        member_id: &StrBytes,
-        instance_id: Option<&StrBytes>,
-    ) -> Result<&Arc<ConsumerMember>, ApiError> {
-        let Some(instance_id) = instance_id else {
-            return self.known_member(member_id);
-        };
-        let Some(existing) = self.static_member(instance_id) else {
-            let message = format!("Instance id {instance_id} is unknown.");
-            return Err(ApiError::new(ErrorCode::UnknownMemberId, message));
-        };
-        if existing.member_id != *member_id {
-            let message = format!(
-                "Static member {member_id} with instance id {instance_id} was fenced by member {}.",
-                existing.member_id
-            );
-            return Err(ApiError::new(ErrorCode::FencedInstanceId, message));
-        }
-        Ok(existing)
-    }
-
-    pub fn len(&self) -> usize {
-        self.members.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
-    pub fn state(&self) -> &'static str {
-        let is_reconciled = |member: &Arc<ConsumerMember>| member.is_reconciled_to(self.assignment_epoch);
-        if self.members.is_empty() {
-            "Empty"
-        } else if self.group_epoch > self.assignment_epoch {
-            "Assigning"
-        } else if self.members.values().all(is_reconciled) {
-            "Stable"
-        } else {
-            "Reconciling"
+            membership,
+            regexes: BTreeMap::new(),
+            has_subscription_metadata_record: false,
+            server_assignors: NameCounts::new(),
+            subscribed_topics: SubscribedTopics::new(),
+            subscribed_regexes: NameCounts::new(),
+            classic_member_count: 0,
+            classic_protocols: NameCounts::new(),
+            partition_epochs: HashMap::new(),
         }
     }
 
     pub fn is_reconciled_except(&self, member: &ConsumerMember) -> bool {
         let mut others = self
-            .members
+            .members()
             .values()
             .filter(|other| other.member_id != member.member_id);
-        others.all(|other| other.is_reconciled_to(self.assignment_epoch))
-    }
-
-    pub fn targets(&self) -> &BTreeMap<StrBytes, Arc<TopicPartitions>> {
-        &self.target
-    }
-
-    pub fn target(&self, member_id: &StrBytes) -> Arc<TopicPartitions> {
-        self.target.get(member_id).cloned().unwrap_or_default()
-    }
-
-    /// A static member inherits the target of the previous member of its instance.
-    pub fn target_of(&self, member: &ConsumerMember) -> Arc<TopicPartitions> {
-        match &member.instance_id {
-            None => self.target(&member.member_id),
-            Some(instance_id) => match self.static_members.get(instance_id) {
-                Some(member_id) => self.target(member_id),
-                None => Arc::default(),
-            },
-        }
+        others.all(|other| other.is_reconciled_to(self.assignment_epoch()))
     }
 
     pub fn has_subscription_metadata_record(&self) -> bool {
@@ -216,11 +104,7 @@ impl ConsumerGroup {
     }
 
     pub fn is_homogeneous(&self) -> bool {
-        is_homogeneous(
-            &self.subscribed_regexes,
-            &self.subscribed_topics,
-            self.members.len(),
-        )
+        is_homogeneous(&self.subscribed_regexes, &self.subscribed_topics, self.len())
     }
 
     pub fn regexes(&self) -> &BTreeMap<StrBytes, Arc<ResolvedRegex>> {
@@ -245,22 +129,6 @@ impl ConsumerGroup {
     #[cfg(test)]
     pub fn held_partitions(&self) -> impl Iterator<Item = &(Uuid, i32)> {
         self.partition_epochs.keys()
-    }
-
-    pub fn has_metadata_expired(&self, now_ms: i64) -> bool {
-        let (deadline_ms, epoch) = self.refresh.get();
-        now_ms >= deadline_ms || self.group_epoch < epoch
-    }
-
-    /// Notes that the topics were hashed for `group_epoch`. The note lapses if that epoch is never written.
-    pub fn set_refreshed(&self, now_ms: i64, group_epoch: i32) {
-        let deadline_ms = now_ms + METADATA_REFRESH_INTERVAL_MS;
-        self.refresh.set((deadline_ms, group_epoch));
-    }
-
-    /// Makes the next heartbeat check whether the subscribed topics have changed.
-    pub fn request_metadata_refresh(&mut self) {
-        self.refresh.set((0, 0));
     }
 
     /// The assignor that most members ask for once `coming` has replaced `leaving`. A tie always has the same
@@ -339,7 +207,7 @@ impl ConsumerGroup {
 
     pub fn all_use_classic_protocol_except(&self, members: &[Arc<ConsumerMember>]) -> bool {
         let classic = members.iter().filter(|member| member.uses_classic_protocol());
-        self.classic_member_count - classic.count() == self.members.len() - members.len()
+        self.classic_member_count - classic.count() == self.len() - members.len()
     }
 
     /// True if another member still holds a partition of this member's target.
@@ -360,18 +228,19 @@ impl ConsumerGroup {
 
 impl ConsumerGroup {
     /// Applies a change and returns the change that undoes it.
-    pub fn apply(&mut self, mut change: GroupChange) -> GroupChange {
+    pub(super) fn swap(&mut self, mut change: GroupChange) -> GroupChange {
         match &mut change {
-            GroupChange::Member(member_id, member) => {
-                if let Some(previous) = self.members.get(member_id).cloned() {
-                    self.count_member(&previous, false);
+            GroupChange::Membership(change) => {
+                if let MembershipChange::Member(member_id, member) = change {
+                    if let Some(previous) = self.member(member_id).cloned() {
+                        self.count_member(&previous, false);
+                    }
+                    if let Some(member) = member {
+                        self.count_member(member, true);
+                    }
                 }
-                if let Some(member) = member {
-                    self.count_member(member, true);
-                }
-                swap_entry(&mut self.members, member_id, member);
+                self.membership.swap(change);
             }
-            GroupChange::Target(member_id, target) => swap_entry(&mut self.target, member_id, target),
             GroupChange::Regex(regex, resolved) => {
                 if let Some(previous) = self.regexes.get(regex) {
                     subscribe_by_regex(&mut self.subscribed_topics, previous, false);
@@ -380,14 +249,6 @@ impl ConsumerGroup {
                     subscribe_by_regex(&mut self.subscribed_topics, resolved, true);
                 }
                 swap_entry(&mut self.regexes, regex, resolved);
-            }
-            GroupChange::Epoch(epoch, metadata_hash) => {
-                swap(&mut self.group_epoch, epoch);
-                swap(&mut self.metadata_hash, metadata_hash);
-            }
-            GroupChange::TargetMetadata(epoch, timestamp_ms) => {
-                swap(&mut self.assignment_epoch, epoch);
-                swap(&mut self.assignment_timestamp_ms, timestamp_ms);
             }
             GroupChange::SubscriptionMetadata(has) => swap(&mut self.has_subscription_metadata_record, has),
         }
@@ -399,19 +260,6 @@ impl ConsumerGroup {
         subscribe_by_name(&mut self.subscribed_topics, member, add);
         count_names(&mut self.subscribed_regexes, member.regex(), add);
         count_names(&mut self.server_assignors, &member.server_assignor, add);
-        if let Some(instance_id) = &member.instance_id {
-            match add {
-                true => {
-                    let (instance_id, member_id) = (instance_id.clone(), member.member_id.clone());
-                    self.static_members.insert(instance_id, member_id);
-                }
-                // Another member may have taken the instance over.
-                false if self.static_members.get(instance_id) == Some(&member.member_id) => {
-                    self.static_members.remove(instance_id);
-                }
-                false => {}
-            }
-        }
         if let Some(classic) = &member.classic {
             match add {
                 true => self.classic_member_count += 1,
@@ -431,7 +279,7 @@ impl ConsumerGroup {
                 let current = self.partition_epochs.get(&key).copied();
                 match (add, current) {
                     (true, Some(current)) if current >= epoch => tracing::error!(
-                        group = %self.group_id, %topic_id, partition, epoch, current,
+                        group = %self.group_id(), %topic_id, partition, epoch, current,
                         "a partition is given to a member while another has it"
                     ),
                     (true, _) => {
@@ -445,13 +293,6 @@ impl ConsumerGroup {
             }
         }
     }
-}
-
-fn swap_entry<V>(map: &mut BTreeMap<StrBytes, V>, key: &StrBytes, value: &mut Option<V>) {
-    *value = match value.take() {
-        Some(value) => map.insert(key.clone(), value),
-        None => map.remove(key),
-    };
 }
 
 fn subscribe(topics: &mut SubscribedTopics, topic: &StrBytes, change: impl Fn(&mut SubscriptionCount)) {

@@ -12,17 +12,15 @@ use std::sync::Arc;
 
 use super::current_assignment::Reconciliation;
 use super::group::is_homogeneous;
-use super::leave::revocation_deadline;
-use super::member::{
-    ConsumerMember, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH, PartitionEpochs,
-};
+use super::member::{ConsumerMember, PartitionEpochs};
 use super::target_assignment::subscribed_topic_ids;
 use super::{ConsumerOperation, records};
 use crate::coordinator::group::assignor::{Assignor, TopicPartitions};
+use crate::coordinator::group::membership::{
+    GroupMember, JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
+};
 use crate::coordinator::group::owned;
 use crate::coordinator::group::shard::groups::MemberClaim;
-use crate::coordinator::group::shard::timers::MemberDeadline;
-use crate::coordinator::runtime::TimerEvent;
 use crate::protocol::messages::consumer_group_heartbeat_response::{
     Assignment, TopicPartitions as ResponseTopic,
 };
@@ -84,10 +82,10 @@ impl ConsumerOperation<'_> {
         let member = self.find_member(sender, owned_partitions)?;
         let updated = updated_member(&member, context, request);
         let change = self.change_member(&member, &updated, context.requester.as_ref())?;
-        let target = self.target_for(&change, &member, &updated);
+        let target = self.target_for(&change, &member, &updated)?;
         let updated = self.reconcile(updated, target, &change, owned_partitions)?;
-        let session = MemberDeadline::Session.of(self.group.group_id(), &updated.member_id);
-        self.effects.push(session.after(self.settings.session_timeout_ms));
+        self.effects
+            .push(self.group.session_deadline(&updated.member_id, self.settings));
 
         let is_subscribing =
             request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
@@ -109,9 +107,8 @@ impl ConsumerOperation<'_> {
         member_id: &StrBytes,
         instance_id: Option<&StrBytes>,
     ) -> Result<(), ApiError> {
-        let is_replacement = instance_id.is_some_and(|instance| self.group.static_member(instance).is_some());
         let max = self.config.consumer_group_max_size;
-        if is_replacement || self.group.len() < max || self.group.member(member_id).is_some() {
+        if self.group.has_room_for(member_id, instance_id, max) {
             return Ok(());
         }
         let message = format!("The consumer group has reached its maximum capacity of {max} members.");
@@ -278,20 +275,15 @@ impl ConsumerOperation<'_> {
         change: &SubscriptionChange,
         member: &ConsumerMember,
         updated: &ConsumerMember,
-    ) -> (i32, Arc<TopicPartitions>) {
-        let current_epoch = self.group.assignment_epoch();
-        let last_ms = self.group.assignment_timestamp_ms();
-        let interval_ms = self.settings.assignment_interval_ms;
-        // If the clock was set back, `last_ms` is in the future and must not delay the assignment.
-        let waits = (last_ms..last_ms.saturating_add(interval_ms)).contains(&self.now_ms);
-        let may_assign = last_ms == 0 || !waits;
-        if current_epoch >= change.group_epoch || !may_assign {
-            return (current_epoch, self.group.target_of(updated));
+    ) -> Result<(i32, Arc<TopicPartitions>), ApiError> {
+        let (group, interval_ms) = (self.group, self.settings.assignment_interval_ms);
+        if !group.is_assignment_due(change.group_epoch, interval_ms, self.now_ms) {
+            return Ok((group.assignment_epoch(), group.target_of(updated)));
         }
         let preferred = self.group.preferred_server_assignor(Some(member), Some(updated));
         let assignor = preferred.and_then(|name| Assignor::from_name(&name));
         let assignor = assignor.unwrap_or_else(|| self.config.default_assignor());
-        (change.group_epoch, self.next_target(assignor, change, updated))
+        Ok((change.group_epoch, self.next_target(assignor, change, updated)?))
     }
 
     /// Returns the member after its next step towards the target.
@@ -321,7 +313,7 @@ impl ConsumerOperation<'_> {
         let record = records::current_assignment(self.group.group_id(), &next);
         self.records.push(record);
         if !next.uses_classic_protocol() {
-            self.effects.push(revocation_deadline(self.group, &next));
+            self.effects.push(self.group.revocation_deadline(&next));
         }
         Ok(next)
     }

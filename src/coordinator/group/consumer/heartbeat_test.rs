@@ -583,9 +583,9 @@ fn failed_append_leaves_nothing_behind() {
     fixture.fail = Some(ErrorCode::NotEnoughReplicas);
     fixture.beat(&joining("b", &["one"]));
     fixture.beat(&request("a", -1));
-    let mut after = fixture.group().clone();
+    let after = fixture.group().clone();
     after.request_metadata_refresh();
-    let mut before_too = before.clone();
+    let before_too = before.clone();
     before_too.request_metadata_refresh();
     assert_eq!(after, before_too);
     // A group that could not be created is not there.

@@ -3,22 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::group::ConsumerGroup;
-use super::member::{
-    ConsumerMember, LEAVE_GROUP_STATIC_MEMBER_EPOCH, MemberState, with_epoch, without_epochs,
-};
+use super::member::{ConsumerMember, with_epoch, without_epochs};
 use super::{ConsumerOperation, records};
-use crate::coordinator::group::config::GroupSettings;
 use crate::coordinator::group::count_names;
+use crate::coordinator::group::membership::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
+use crate::coordinator::group::membership::deadlines::cancel_deadlines;
 use crate::coordinator::group::migration::downgrade::may_downgrade_without;
-use crate::coordinator::group::shard::timers::MemberDeadline;
-use crate::coordinator::group::shard::{GroupEffect, GroupOutcome, GroupShard};
-use crate::coordinator::runtime::{OperationContext, TimerEvent};
+use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
+use crate::coordinator::runtime::OperationContext;
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::protocol::{ApiError, StrBytes};
-
-/// If a member cannot be removed, its deadline fires again after this long.
-const DEADLINE_RETRY_MS: i32 = 500;
 
 impl GroupShard {
     pub(super) fn consumer_group_leave(
@@ -46,38 +40,6 @@ impl GroupShard {
         tracing::info!(group = %group_id, member = %member.member_id, "a member has left");
         let outcome = self.fence_consumer_members(context, group_id, &[member])?;
         Ok(outcome.map(|()| response))
-    }
-
-    pub fn on_member_deadline(
-        &mut self,
-        context: &OperationContext,
-        group_id: &StrBytes,
-        member_id: &StrBytes,
-        deadline: MemberDeadline,
-    ) -> GroupOutcome<()> {
-        let group = self.known_consumer_group(group_id).ok();
-        let Some(member) = group.and_then(|group| group.member(member_id)).cloned() else {
-            return GroupOutcome::of(());
-        };
-        if matches!(deadline, MemberDeadline::Revocation(epoch) if epoch != member.member_epoch) {
-            return GroupOutcome::of(());
-        }
-        tracing::info!(group = %group_id, member = %member_id, ?deadline, "removing a member that timed out");
-        let retry = deadline
-            .of(group_id, member_id)
-            .after_if_absent(DEADLINE_RETRY_MS);
-        match self.fence_consumer_members(context, group_id, &[member]) {
-            Ok(mut outcome) => {
-                outcome.pending = Some(Box::new(|_, _, result| {
-                    GroupOutcome::of(()).with_effects(result.is_err().then_some(retry))
-                }));
-                outcome
-            }
-            Err(error) => {
-                tracing::warn!(group = %group_id, member = %member_id, %error, "cannot remove the member");
-                GroupOutcome::of(()).with_effects([retry])
-            }
-        }
     }
 
     /// Removes members. If only members of the classic protocol remain, the group is downgraded, which can
@@ -129,35 +91,4 @@ impl ConsumerOperation<'_> {
             .extend(records::member_tombstones(group_id, member_id));
         self.effects.extend(cancel_deadlines(group_id, member_id));
     }
-}
-
-/// Cancels all deadlines but the session, which must still expire if the member's removal is undone.
-pub fn cancel_deadlines(group_id: &StrBytes, member_id: &StrBytes) -> [GroupEffect; 3] {
-    [
-        MemberDeadline::Revocation(0),
-        MemberDeadline::Join,
-        MemberDeadline::Sync,
-    ]
-    .map(|deadline| deadline.of(group_id, member_id).cancel())
-}
-
-/// Gives a member its rebalance timeout to revoke partitions, or cancels that deadline if it has none to
-/// revoke.
-pub fn revocation_deadline(group: &ConsumerGroup, member: &ConsumerMember) -> GroupEffect {
-    let timer = MemberDeadline::Revocation(member.member_epoch).of(group.group_id(), &member.member_id);
-    match member.state == MemberState::UnrevokedPartitions {
-        true => timer.after(member.rebalance_timeout_ms),
-        false => timer.cancel(),
-    }
-}
-
-/// Starts the deadlines of a group that was just loaded.
-pub fn member_deadlines(group: &ConsumerGroup, settings: GroupSettings) -> Vec<GroupEffect> {
-    let mut effects = Vec::new();
-    for (member_id, member) in group.members() {
-        let session = MemberDeadline::Session.of(group.group_id(), member_id);
-        effects.push(session.after(settings.session_timeout_ms));
-        effects.push(revocation_deadline(group, member));
-    }
-    effects
 }

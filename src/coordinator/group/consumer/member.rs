@@ -6,8 +6,6 @@
 //! | UnrevokedPartitions | it must revoke partitions before it can enter the next epoch |
 //! | UnreleasedPartitions | it is in the target's epoch, but others still hold some of its partitions |
 //! | Unknown | a later version of Kafka wrote its state, so it must rejoin |
-//!
-//! A stored member is never modified. A change makes a copy, which shares the large fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +14,7 @@ use uuid::Uuid;
 
 use crate::coordinator::group::assignor::TopicPartitions;
 use crate::coordinator::group::classic::group::{ClassicGroupMember, MemberProtocol};
+use crate::coordinator::group::membership::{GroupMember, LEAVE_GROUP_MEMBER_EPOCH};
 use crate::coordinator::group::owned;
 use crate::protocol::records::consumer_protocol::ConsumerProtocolSubscription;
 use crate::protocol::records::group::consumer_group_current_member_assignment_value::TopicPartitions as AssignedTopic;
@@ -23,11 +22,6 @@ use crate::protocol::records::group::{
     ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue,
 };
 use crate::protocol::{ErrorCode, StrBytes};
-
-pub const JOIN_GROUP_MEMBER_EPOCH: i32 = 0;
-pub const LEAVE_GROUP_MEMBER_EPOCH: i32 = -1;
-/// A static member sends this epoch when it leaves but intends to return.
-pub const LEAVE_GROUP_STATIC_MEMBER_EPOCH: i32 = -2;
 
 /// Partitions with the epoch in which the member got each, by topic id.
 pub type PartitionEpochs = BTreeMap<Uuid, BTreeMap<i32, i32>>;
@@ -79,8 +73,10 @@ pub struct ConsumerMember {
     pub classic: Option<Arc<ClassicMemberMetadata>>,
 }
 
-impl ConsumerMember {
-    pub fn new(member_id: StrBytes) -> Self {
+impl GroupMember for ConsumerMember {
+    type Target = TopicPartitions;
+
+    fn new(member_id: StrBytes) -> Self {
         Self {
             member_id,
             previous_member_epoch: -1,
@@ -90,6 +86,28 @@ impl ConsumerMember {
         }
     }
 
+    fn member_id(&self) -> &StrBytes {
+        &self.member_id
+    }
+
+    fn member_epoch(&self) -> i32 {
+        self.member_epoch
+    }
+
+    fn instance_id(&self) -> Option<&StrBytes> {
+        self.instance_id.as_ref()
+    }
+
+    fn is_reconciled_to(&self, target_epoch: i32) -> bool {
+        self.state == MemberState::Stable && self.member_epoch == target_epoch
+    }
+
+    fn revocation_timeout_ms(&self) -> Option<i32> {
+        (self.state == MemberState::UnrevokedPartitions).then_some(self.rebalance_timeout_ms)
+    }
+}
+
+impl ConsumerMember {
     pub fn uses_classic_protocol(&self) -> bool {
         self.classic.is_some()
     }
@@ -105,10 +123,6 @@ impl ConsumerMember {
     pub fn regex(&self) -> Option<&StrBytes> {
         let regex = self.subscribed_topic_regex.as_ref();
         regex.filter(|regex| !regex.is_empty())
-    }
-
-    pub fn is_reconciled_to(&self, target_epoch: i32) -> bool {
-        self.state == MemberState::Stable && self.member_epoch == target_epoch
     }
 
     /// The epoch in which the member got the partition, if it is assigned or pending revocation.

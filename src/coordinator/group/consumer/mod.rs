@@ -1,16 +1,17 @@
 //! The consumer group protocol (KIP-848), in which the coordinator computes the assignment. Pure.
 //!
 //! A ConsumerGroupHeartbeat passes `service`, which validates it, and this file, which finds or creates its
-//! group. `leave` or `heartbeat` then handles it, the latter with the help of `regexes`, `metadata_hash`,
-//! `target_assignment` and `current_assignment`. `group`, `member` and `records` hold the data.
+//! group. `leave` or `heartbeat` then handles it, the latter with the help of `regexes`,
+//! `target_assignment` and `current_assignment`. `group`, `member` and `records` hold the data, and `kind`
+//! shows it to the shard.
 
 mod current_assignment;
 mod describe;
 pub mod group;
 pub mod heartbeat;
-pub mod leave;
+mod kind;
+mod leave;
 pub mod member;
-pub mod metadata_hash;
 pub mod records;
 mod regexes;
 mod service;
@@ -18,14 +19,16 @@ mod target_assignment;
 
 use self::group::ConsumerGroup;
 use self::heartbeat::{HeartbeatClient, heartbeat_error};
-use self::member::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
-use self::metadata_hash::TopicHashes;
 use super::classic::fail_parked_requests;
 use super::config::{GroupConfig, GroupSettings};
+use super::kind::ReplayedKind;
+use super::membership::assignor_slot::AssignorSlot;
+use super::membership::metadata_hash::TopicHashes;
+use super::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
 use super::migration::upgrade::{upgrade, validate_upgrade};
 use super::owned;
 use super::records::GroupRecord;
-use super::shard::groups::Group;
+use super::shard::groups::{Group, wrong_kind};
 use super::shard::{GroupEffect, GroupOutcome, GroupShard};
 use crate::coordinator::runtime::OperationContext;
 use crate::metadata::MetadataImage;
@@ -40,6 +43,7 @@ pub struct ConsumerOperation<'a> {
     pub image: &'a MetadataImage,
     settings: GroupSettings,
     hashes: &'a mut TopicHashes,
+    assignor_slot: &'a mut AssignorSlot,
     new_topics_version: i64,
     now_ms: i64,
     records: Vec<GroupRecord>,
@@ -74,7 +78,7 @@ impl GroupShard {
                 replies = fail_parked_requests(classic, ErrorCode::RebalanceInProgress);
                 upgrade(classic, &self.image, &mut self.topic_hashes).map(|outcome| outcome.map(Some))
             }
-            Some(_) => Err(not_a_consumer_group(&group_id)),
+            Some(_) => Err(wrong_kind::<ConsumerGroup>(&group_id)),
             None => {
                 let message = format!("Consumer group {group_id} not found.");
                 Err(ApiError::new(ErrorCode::GroupIdNotFound, message))
@@ -103,7 +107,7 @@ impl GroupShard {
         let group = match (created, self.groups.get(group_id)) {
             (Some(group), _) => group,
             (None, Some(Group::Consumer(group))) => group,
-            (None, _) => return Err(not_a_consumer_group(group_id)),
+            (None, _) => return Err(wrong_kind::<ConsumerGroup>(group_id)),
         };
         Ok(ConsumerOperation {
             group,
@@ -111,6 +115,7 @@ impl GroupShard {
             image: &self.image,
             settings: self.config.of_group(group_id, &self.image),
             hashes: &mut self.topic_hashes,
+            assignor_slot: &mut self.assignor_slot,
             new_topics_version: self.new_topics_version,
             now_ms,
             records: Vec::new(),
@@ -119,18 +124,6 @@ impl GroupShard {
     }
 
     pub fn known_consumer_group(&self, group_id: &StrBytes) -> Result<&ConsumerGroup, ApiError> {
-        match self.groups.get(group_id) {
-            Some(Group::Consumer(group)) => Ok(group),
-            Some(_) => Err(not_a_consumer_group(group_id)),
-            None => Err(ApiError::new(
-                ErrorCode::GroupIdNotFound,
-                format!("Group {group_id} not found."),
-            )),
-        }
+        self.known_group(group_id)
     }
-}
-
-fn not_a_consumer_group(group_id: &StrBytes) -> ApiError {
-    let message = format!("Group {group_id} is not a consumer group.");
-    ApiError::new(ErrorCode::GroupIdNotFound, message)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::group::{ConsumerGroup, GroupChange, ResolvedRegex};
 use super::member::{ConsumerMember, to_record};
 use crate::coordinator::group::assignor::TopicPartitions;
+use crate::coordinator::group::membership::MembershipChange;
 use crate::coordinator::group::owned;
 use crate::coordinator::group::records::GroupRecord;
 use crate::protocol::StrBytes;
@@ -20,13 +21,6 @@ use crate::protocol::records::group::{
     ConsumerGroupTargetAssignmentMemberValue, ConsumerGroupTargetAssignmentMetadataKey,
     ConsumerGroupTargetAssignmentMetadataValue, GroupRecordKey, GroupRecordValue,
 };
-
-fn record(key: impl Into<GroupRecordKey>, value: impl Into<GroupRecordValue>) -> GroupRecord {
-    GroupRecord {
-        key: key.into(),
-        value: Some((value.into(), 0)),
-    }
-}
 
 pub fn member_metadata(group_id: &StrBytes, member: &ConsumerMember) -> GroupRecord {
     let classic = member.classic.as_ref().map(|classic| ClassicMemberMetadata {
@@ -54,7 +48,7 @@ pub fn member_metadata(group_id: &StrBytes, member: &ConsumerMember) -> GroupRec
         classic_member_metadata: classic,
         ..Default::default()
     };
-    record(member_metadata_key(group_id, &member.member_id), value)
+    GroupRecord::new(member_metadata_key(group_id, &member.member_id), value)
 }
 
 fn member_metadata_key(group_id: &StrBytes, member_id: &StrBytes) -> ConsumerGroupMemberMetadataKey {
@@ -73,7 +67,7 @@ pub fn group_epoch(group_id: &StrBytes, epoch: i32, metadata_hash: i64) -> Group
         metadata_hash,
         ..Default::default()
     };
-    record(key, value)
+    GroupRecord::new(key, value)
 }
 
 pub fn group_epoch_tombstone(group_id: &StrBytes) -> GroupRecord {
@@ -98,7 +92,7 @@ pub fn target_metadata(group_id: &StrBytes, assignment_epoch: i32, timestamp_ms:
         assignment_timestamp: timestamp_ms,
         ..Default::default()
     };
-    record(key, value)
+    GroupRecord::new(key, value)
 }
 
 pub fn target_metadata_tombstone(group_id: &StrBytes) -> GroupRecord {
@@ -124,7 +118,7 @@ pub fn target(group_id: &StrBytes, member_id: &StrBytes, partitions: &TopicParti
         topic_partitions: topics.collect(),
         ..Default::default()
     };
-    record(target_key(group_id, member_id), value)
+    GroupRecord::new(target_key(group_id, member_id), value)
 }
 
 fn current_assignment_key(
@@ -146,7 +140,7 @@ pub fn current_assignment(group_id: &StrBytes, member: &ConsumerMember) -> Group
         partitions_pending_revocation: to_record(&member.pending_revocation),
         ..Default::default()
     };
-    record(current_assignment_key(group_id, &member.member_id), value)
+    GroupRecord::new(current_assignment_key(group_id, &member.member_id), value)
 }
 
 fn regex_key(group_id: &StrBytes, regex: &StrBytes) -> ConsumerGroupRegularExpressionKey {
@@ -163,7 +157,7 @@ pub fn regular_expression(group_id: &StrBytes, regex: &StrBytes, resolved: &Reso
         timestamp: resolved.timestamp_ms,
         ..Default::default()
     };
-    record(regex_key(group_id, regex), value)
+    GroupRecord::new(regex_key(group_id, regex), value)
 }
 
 pub fn regular_expression_tombstone(group_id: &StrBytes, regex: &StrBytes) -> GroupRecord {
@@ -226,17 +220,21 @@ pub fn change_of(
 ) -> Option<GroupChange> {
     type Key = GroupRecordKey;
     type Value = GroupRecordValue;
-    let edit_member = |member_id, edit: &dyn Fn(&mut ConsumerMember)| {
+    let edit_member = |member_id, edit: &dyn Fn(&mut ConsumerMember)| -> GroupChange {
         let mut member = group.member_or_new(member_id);
         edit(&mut member);
-        GroupChange::Member(member.member_id.clone(), Some(Arc::new(member)))
+        MembershipChange::Member(member.member_id.clone(), Some(Arc::new(member))).into()
     };
     let Some(value) = value else {
         return Some(match key {
             Key::ConsumerGroupPartitionMetadata(_) => GroupChange::SubscriptionMetadata(false),
-            Key::ConsumerGroupMemberMetadata(key) => GroupChange::Member(owned(&key.member_id), None),
-            Key::ConsumerGroupTargetAssignmentMetadata(_) => GroupChange::TargetMetadata(-1, 0),
-            Key::ConsumerGroupTargetAssignmentMember(key) => GroupChange::Target(owned(&key.member_id), None),
+            Key::ConsumerGroupMemberMetadata(key) => {
+                MembershipChange::Member(owned(&key.member_id), None).into()
+            }
+            Key::ConsumerGroupTargetAssignmentMetadata(_) => MembershipChange::TargetMetadata(-1, 0).into(),
+            Key::ConsumerGroupTargetAssignmentMember(key) => {
+                MembershipChange::Target(owned(&key.member_id), None).into()
+            }
             Key::ConsumerGroupCurrentMemberAssignment(key) if group.member(&key.member_id).is_some() => {
                 edit_member(&key.member_id, &ConsumerMember::forget_assignment)
             }
@@ -247,10 +245,12 @@ pub fn change_of(
         });
     };
     Some(match (key, value) {
-        (_, Value::ConsumerGroupMetadata(value)) => GroupChange::Epoch(value.epoch, value.metadata_hash),
+        (_, Value::ConsumerGroupMetadata(value)) => {
+            MembershipChange::Epoch(value.epoch, value.metadata_hash).into()
+        }
         (Key::ConsumerGroupPartitionMetadata(_), _) => GroupChange::SubscriptionMetadata(true),
         (_, Value::ConsumerGroupTargetAssignmentMetadata(value)) => {
-            GroupChange::TargetMetadata(value.assignment_epoch, value.assignment_timestamp)
+            MembershipChange::TargetMetadata(value.assignment_epoch, value.assignment_timestamp).into()
         }
         (Key::ConsumerGroupMemberMetadata(key), Value::ConsumerGroupMemberMetadata(value)) => {
             edit_member(&key.member_id, &|member| member.update_metadata(value))
@@ -265,7 +265,7 @@ pub fn change_of(
         ) => {
             let topics = value.topic_partitions.iter();
             let topics = topics.map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect()));
-            GroupChange::Target(owned(&key.member_id), Some(Arc::new(topics.collect())))
+            MembershipChange::Target(owned(&key.member_id), Some(Arc::new(topics.collect()))).into()
         }
         (Key::ConsumerGroupRegularExpression(key), Value::ConsumerGroupRegularExpression(value)) => {
             let resolved = ResolvedRegex {

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use super::heartbeat::{HeartbeatClient, heartbeat_error};
-use super::member::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
 use crate::coordinator::group::assignor::Assignor;
 use crate::coordinator::group::config::GroupConfig;
+use crate::coordinator::group::membership::{
+    JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
+};
 use crate::coordinator::group::migration::classic_members::uuid_text;
 use crate::coordinator::group::service::{GroupCoordinatorService, random_uuid};
 use crate::coordinator::group::shard::GroupShard;
@@ -100,14 +102,14 @@ impl GroupCoordinatorService {
         if let Err(error) = validate_heartbeat(&request, needs_member_id, &self.config) {
             return heartbeat_error(&error);
         }
-        let partition = self.partition_for(&request.group_id);
+        let group_id = request.group_id.0.clone();
         let client = HeartbeatClient {
             client_id,
             client_host,
             new_member_id: uuid_text(random_uuid()),
             requester,
         };
-        let result = self.runtime.write(partition, move |shard, operation| {
+        let result = self.write_assigning(&group_id, move |shard, operation| {
             shard.consumer_group_heartbeat(operation, &client, &request)
         });
         result

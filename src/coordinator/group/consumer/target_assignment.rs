@@ -9,9 +9,12 @@ use super::group::{ConsumerGroup, ResolvedRegex};
 use super::heartbeat::SubscriptionChange;
 use super::member::ConsumerMember;
 use super::{ConsumerOperation, records};
-use crate::coordinator::group::assignor::{Assignor, GroupSpec, MemberSpec, TopicPartitions, TopicSpec};
+use crate::coordinator::group::assignor::{
+    Assignor, GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, TopicSpec,
+};
+use crate::coordinator::group::membership::assignor_slot::AssignorInput;
 use crate::metadata::MetadataImage;
-use crate::protocol::StrBytes;
+use crate::protocol::{ApiError, StrBytes};
 
 /// Ids of the topics that a member subscribes to and that exist.
 pub fn subscribed_topic_ids(
@@ -25,6 +28,22 @@ pub fn subscribed_topic_ids(
     names.filter_map(|name| image.topics.id_of(name)).collect()
 }
 
+impl AssignorInput for (Assignor, GroupSpec) {
+    type Output = GroupAssignment;
+
+    fn size(&self) -> usize {
+        let (members, topics) = (self.1.members.values(), self.1.topics.values());
+        let subscriptions = members.map(|member| 1 + member.subscribed_topic_ids.len());
+        subscriptions
+            .chain(topics.map(|topic| topic.partition_count as usize))
+            .sum()
+    }
+
+    fn assign(&self) -> GroupAssignment {
+        self.0.assign(&self.1)
+    }
+}
+
 impl ConsumerOperation<'_> {
     /// Runs the assignor as if `updated` were in the group already, and writes the targets that changed.
     /// Returns the target of `updated`.
@@ -33,12 +52,17 @@ impl ConsumerOperation<'_> {
         assignor: Assignor,
         change: &SubscriptionChange,
         updated: &ConsumerMember,
-    ) -> Arc<TopicPartitions> {
+    ) -> Result<Arc<TopicPartitions>, ApiError> {
         let (group, group_id) = (self.group, self.group.group_id());
         let is_homogeneous = change.is_homogeneous.unwrap_or_else(|| group.is_homogeneous());
-        let assignment = assignor.assign(&group_spec(group, updated, is_homogeneous, self.image));
+        let spec = group_spec(group, updated, is_homogeneous, self.image);
+        let assignment = self.assignor_slot.assign((assignor, spec))?;
+        let previous = group.members_with(updated);
+        let previous: HashMap<_, _> = previous
+            .map(|(member, target)| (&member.member_id, target))
+            .collect();
         for (member_id, target) in &assignment {
-            if current_target(group, updated, member_id).as_ref() != Some(target) {
+            if previous.get(member_id) != Some(&Some(target)) {
                 self.records.push(records::target(group_id, member_id, target));
             }
         }
@@ -47,24 +71,7 @@ impl ConsumerOperation<'_> {
             change.group_epoch,
             self.now_ms,
         ));
-        assignment.get(&updated.member_id).cloned().unwrap_or_default()
-    }
-}
-
-/// The static member whose place `updated` takes.
-fn replaced_member<'a>(group: &'a ConsumerGroup, updated: &ConsumerMember) -> Option<&'a StrBytes> {
-    let existing = group.static_member(updated.instance_id.as_ref()?)?;
-    Some(&existing.member_id).filter(|member_id| **member_id != updated.member_id)
-}
-
-fn current_target(
-    group: &ConsumerGroup,
-    updated: &ConsumerMember,
-    member_id: &StrBytes,
-) -> Option<Arc<TopicPartitions>> {
-    match replaced_member(group, updated) {
-        Some(replaced) if *member_id == updated.member_id => group.targets().get(replaced).cloned(),
-        _ => group.targets().get(member_id).cloned(),
+        Ok(assignment.get(&updated.member_id).cloned().unwrap_or_default())
     }
 }
 
@@ -77,19 +84,13 @@ fn group_spec(
     is_homogeneous: bool,
     image: &MetadataImage,
 ) -> GroupSpec {
-    let replaced = replaced_member(group, updated);
-    let others = group
-        .members()
-        .values()
-        .map(|member| &**member)
-        .filter(|member| member.member_id != updated.member_id && Some(&member.member_id) != replaced);
     // Most members have the same subscription, so its topic ids are looked up only once.
     let mut known: HashMap<Subscription, Arc<BTreeSet<Uuid>>> = HashMap::new();
     let mut spec = GroupSpec {
         is_homogeneous,
         ..Default::default()
     };
-    for member in others.chain([updated]) {
+    for (member, target) in group.members_with(updated) {
         let subscription = (&*member.subscribed_topic_names, member.regex());
         let topic_ids = known
             .entry(subscription)
@@ -97,7 +98,7 @@ fn group_spec(
         let member_spec = MemberSpec {
             instance_id: member.instance_id.clone(),
             subscribed_topic_ids: topic_ids.clone(),
-            assignment: current_target(group, updated, &member.member_id).unwrap_or_default(),
+            assignment: target.cloned().unwrap_or_default(),
         };
         spec.members.insert(member.member_id.clone(), member_spec);
     }

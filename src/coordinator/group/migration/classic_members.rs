@@ -82,7 +82,7 @@ impl GroupShard {
             outcome.records.splice(0..0, joined.records);
             outcome.with_effects(joined.effects)
         } else {
-            let target = consumer.target_for(&change, &member, &updated);
+            let target = consumer.target_for(&change, &member, &updated)?;
             updated = consumer.reconcile(updated, target, &change, Some(&owned_partitions))?;
             let timer = |deadline: MemberDeadline| deadline.of(&group_id, member_id);
             effects.push(timer(MemberDeadline::Session).after(joining.session_timeout_ms));

@@ -13,10 +13,12 @@ use crate::coordinator::group::classic::group::ClassicGroupState::Empty;
 use crate::coordinator::group::classic::group::{ClassicGroup, ClassicGroupMember};
 use crate::coordinator::group::classic::rebalance::cancel_rebalance_timers;
 use crate::coordinator::group::config::GroupConfig;
-use crate::coordinator::group::consumer::group::{ConsumerGroup, GroupChange};
+use crate::coordinator::group::consumer::group::ConsumerGroup;
 use crate::coordinator::group::consumer::member::{ConsumerMember, MemberState, with_epoch};
-use crate::coordinator::group::consumer::metadata_hash::TopicHashes;
 use crate::coordinator::group::consumer::records;
+use crate::coordinator::group::kind::ReplayedKind;
+use crate::coordinator::group::membership::metadata_hash::TopicHashes;
+use crate::coordinator::group::membership::{GroupMember, MembershipChange};
 use crate::coordinator::group::records::GroupRecord;
 use crate::coordinator::group::shard::GroupOutcome;
 use crate::coordinator::group::shard::timers::MemberDeadline;
@@ -62,8 +64,8 @@ pub fn upgrade(
             true => hashes.group_hash(group.subscribed_topics(), image),
             false => STALE_METADATA_HASH,
         };
-        group.apply(GroupChange::Epoch(epoch, hash));
-        group.apply(GroupChange::TargetMetadata(epoch, 0));
+        group.apply(MembershipChange::Epoch(epoch, hash).into());
+        group.apply(MembershipChange::TargetMetadata(epoch, 0).into());
         written.extend(records::whole_group(&group));
         tracing::info!(group = %group_id, "converted a classic group to a consumer group");
     }
@@ -103,11 +105,11 @@ fn add_members(
         member.assigned = Arc::new(with_epoch(&assigned, epoch));
         members.insert(old.member_id.clone(), member);
         let target = Some(Arc::new(assigned));
-        group.apply(GroupChange::Target(old.member_id.clone(), target));
+        group.apply(MembershipChange::Target(old.member_id.clone(), target).into());
     }
     keep_unrevoked_partitions(&mut members, owners, &claims);
     for (member_id, member) in members {
-        group.apply(GroupChange::Member(member_id, Some(Arc::new(member))));
+        group.apply(MembershipChange::Member(member_id, Some(Arc::new(member))).into());
     }
     Ok(())
 }

@@ -4,13 +4,11 @@
 //! count only once its commit marker arrives. The handlers have checked that all partitions exist, and have
 //! filled in both the name and the id of each topic.
 
-use std::sync::Arc;
-
 use super::OffsetKey;
-use crate::coordinator::group::consumer::member::ConsumerMember;
+use crate::coordinator::group::kind::{Committer, PartitionCheck};
 use crate::coordinator::group::owned;
 use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::{Group, MemberClaim};
+use crate::coordinator::group::shard::groups::MemberClaim;
 use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
 use crate::coordinator::runtime::{OperationContext, ProducerIdAndEpoch, TransactionalAppend};
 use crate::log::VerificationGuard;
@@ -30,9 +28,7 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 struct CommitWriter {
     group_id: StrBytes,
     metadata_length_max: usize,
-    /// A member of a consumer group and the outdated epoch that it sent. It may commit only the partitions
-    /// that it has held since that epoch (KIP-1251).
-    outdated: Option<(Arc<ConsumerMember>, i32)>,
+    check: Option<PartitionCheck>,
     records: Vec<GroupRecord>,
 }
 
@@ -48,11 +44,8 @@ impl CommitWriter {
         if value.metadata.encode_utf16().count() > self.metadata_length_max {
             return Ok(ErrorCode::OffsetMetadataTooLarge.code());
         }
-        if let Some((member, epoch)) = &self.outdated {
-            let held_since = member.epoch_of(value.topic_id, partition);
-            if held_since.is_none_or(|held_since| *epoch < held_since) {
-                return Err(member.stale_epoch_error());
-            }
+        if let Some(check) = &self.check {
+            check(topic, value.topic_id, partition)?;
         }
         let key = OffsetKey::new(&self.group_id, topic, partition);
         self.records.push(GroupRecord::offset_commit(&key, value));
@@ -157,33 +150,23 @@ impl GroupShard {
         is_transactional: bool,
         knows_member_epochs: bool,
     ) -> Result<CommitWriter, ErrorCode> {
-        let mut outdated = None;
-        match self.groups.get(group_id) {
+        let check = match self.groups.get(group_id) {
             None if sender.epoch < 0 => {
-                self.create_classic_group(context.next_offset, context.now_ms, &owned(group_id))
+                self.create_classic_group(context.next_offset, context.now_ms, &owned(group_id));
+                None
             }
             None if knows_member_epochs => return Err(ErrorCode::GroupIdNotFound),
             None => return Err(ErrorCode::IllegalGeneration),
-            Some(Group::Classic(group)) => group.validate_offset_commit(sender, is_transactional)?,
-            Some(group) if sender.epoch < 0 && group.is_unused() => {}
-            Some(Group::Unserved(group)) => group.validate_member(sender.member_id, sender.epoch)?,
-            // A producer that names no member is fenced by its producer epoch alone (KIP-447).
-            Some(Group::Consumer(_)) if is_transactional && sender.epoch == -1 && sender.is_anonymous() => {}
-            Some(Group::Consumer(group)) => {
-                let member = group.member(sender.member_id).ok_or(ErrorCode::UnknownMemberId)?;
-                if !is_transactional && !member.uses_classic_protocol() && !knows_member_epochs {
-                    return Err(ErrorCode::UnsupportedVersion);
-                }
-                if sender.epoch > member.member_epoch {
-                    return Err(member.stale_epoch_error());
-                }
-                outdated = (sender.epoch < member.member_epoch).then(|| (member.clone(), sender.epoch));
-            }
-        }
+            Some(group) => group.validate_commit(Committer {
+                sender,
+                is_transactional,
+                knows_member_epochs,
+            })?,
+        };
         Ok(CommitWriter {
             group_id: group_id.clone(),
             metadata_length_max: self.config.offset_metadata_max_bytes,
-            outdated,
+            check,
             records: Vec::new(),
         })
     }

@@ -1,11 +1,8 @@
 //! Removes offsets for OffsetDelete, and when their topic is deleted. Pure.
 
 use super::{DeletedTopic, OffsetKey};
-use crate::coordinator::group::classic::group::ClassicGroupState::Empty;
 use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::shard::groups::Group;
 use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
-use crate::coordinator::group::unserved_group::UnservedKind;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -20,16 +17,7 @@ impl GroupShard {
     ) -> Result<GroupOutcome<OffsetDeleteResponse>, ErrorCode> {
         let group_id = &request.group_id.0;
         let group = self.groups.get(group_id).ok_or(ErrorCode::GroupIdNotFound)?;
-        match group {
-            // The subscriptions of other protocols are unknown, so any topic may be in use.
-            Group::Classic(group) if !group.is_in(Empty) && !group.uses_consumer_group_protocol() => {
-                return Err(ErrorCode::NonEmptyGroup);
-            }
-            Group::Unserved(group) if group.kind() == UnservedKind::Share => {
-                return Err(ErrorCode::GroupIdNotFound);
-            }
-            _ => {}
-        }
+        group.validate_offset_deletion()?;
         let mut records = Vec::new();
         let mut response = OffsetDeleteResponse::default();
         for topic in &request.topics {

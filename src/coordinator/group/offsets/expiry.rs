@@ -1,7 +1,6 @@
 //! Removes expired offsets and groups. A round goes over all of them in slices. Pure.
 
 use super::{OffsetAndMetadata, OffsetKey};
-use crate::coordinator::group::classic::group::ClassicGroupState::{Empty, Stable};
 use crate::coordinator::group::records::GroupRecord;
 use crate::coordinator::group::shard::groups::Group;
 use crate::coordinator::group::shard::timers::GroupTimer;
@@ -83,24 +82,12 @@ impl GroupShard {
     }
 
     fn is_expired(&self, group: &Group, key: &OffsetKey, offset: &OffsetAndMetadata, now_ms: i64) -> bool {
-        let is_old = retention_start_ms(group, offset).is_some_and(|start_ms| {
+        let start_ms = group.retention_start_ms(offset.commit_timestamp_ms);
+        let is_old = start_ms.is_some_and(|start_ms| {
             let default_ms = start_ms.saturating_add(self.config.offsets_retention_ms);
             now_ms >= offset.expire_timestamp_ms.unwrap_or(default_ms)
         });
         is_old && !group.is_subscribed_to(&key.topic) && !self.offsets.is_in_open_transaction(key)
-    }
-}
-
-/// The time from which an offset's retention is measured (KIP-211), or `None` if it cannot expire now.
-fn retention_start_ms(group: &Group, offset: &OffsetAndMetadata) -> Option<i64> {
-    let committed_ms = Some(offset.commit_timestamp_ms);
-    match group {
-        Group::Classic(group) if group.protocol_type().is_some() => match group.state() {
-            Empty => group.current_state_timestamp_ms().or(committed_ms),
-            Stable if group.knows_subscribed_topics() => committed_ms,
-            _ => None,
-        },
-        _ => committed_ms,
     }
 }
 

@@ -8,8 +8,6 @@ use uuid::Uuid;
 
 use super::{OffsetAndMetadata, OffsetKey};
 use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::group::shard::groups::Group;
-use crate::coordinator::group::unserved_group::UnservedKind;
 use crate::protocol::messages::TopicName;
 use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::protocol::messages::offset_fetch_response::{
@@ -28,21 +26,9 @@ impl GroupShard {
         let (group_id, epoch) = (&request.group_id.0, request.member_epoch);
         let mut has_offsets = true;
         // A missing group is no shortcut, because its deletion may not be committed yet.
-        match (self.groups.get(group_id), &request.member_id) {
-            (Some(Group::Unserved(group)), _) if group.kind() == UnservedKind::Share => has_offsets = false,
-            (None | Some(Group::Classic(_)), _) => {}
-            // The sender is an admin client.
-            (_, None) if epoch < 0 => {}
-            // Kafka throws an exception here.
-            (Some(Group::Consumer(_)), None) => return Err(ErrorCode::UnknownServerError.into()),
-            (Some(Group::Consumer(group)), Some(member_id)) => {
-                let member = group.known_member(member_id)?;
-                if member.member_epoch != epoch {
-                    return Err(member.stale_epoch_error().into());
-                }
-            }
-            (Some(Group::Unserved(_)), None) => return Err(ErrorCode::UnknownMemberId.into()),
-            (Some(Group::Unserved(group)), Some(member_id)) => group.validate_member(member_id, epoch)?,
+        if let Some(group) = self.groups.get(group_id) {
+            group.validate_fetch(request.member_id.as_ref(), epoch)?;
+            has_offsets = group.has_offsets();
         }
         response.topics = match &request.topics {
             None if has_offsets => self.all_offsets(group_id, committed),

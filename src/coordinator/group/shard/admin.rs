@@ -6,8 +6,8 @@ use std::collections::HashSet;
 
 use super::groups::Group;
 use super::{GroupOutcome, GroupShard};
-use crate::coordinator::group::classic::group::ClassicGroupState::{Empty, Stable};
-use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup};
+use crate::coordinator::group::classic::group::ClassicGroup;
+use crate::coordinator::group::classic::group::ClassicGroupState::Stable;
 use crate::protocol::messages::GroupId;
 use crate::protocol::messages::delete_groups_response::DeletableGroupResult;
 use crate::protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -23,21 +23,16 @@ impl GroupShard {
         let states: HashSet<String> = lower(states).into_iter().map(|name| name.trim().into()).collect();
         let types = lower(types);
         let wanted = |group: &Group| {
-            (states.is_empty() || states.contains(&group.state().to_lowercase()))
+            (states.is_empty() || states.contains(&group.state_name().to_lowercase()))
                 && (types.is_empty() || types.contains(group.type_name()))
         };
         let listed = self.groups.iter().filter(|(_, group)| wanted(group));
         listed
             .map(|(group_id, group)| {
-                let protocol_type = match group {
-                    Group::Classic(group) => group.protocol_type().cloned().unwrap_or_default(),
-                    Group::Consumer(_) => StrBytes::from_static_str(CONSUMER_PROTOCOL_TYPE),
-                    Group::Unserved(group) => StrBytes::from_static_str(group.kind().name()),
-                };
                 ListedGroup::default()
                     .with_group_id(GroupId(group_id.clone()))
-                    .with_protocol_type(protocol_type)
-                    .with_group_state(StrBytes::from_static_str(group.state()))
+                    .with_protocol_type(group.protocol_type())
+                    .with_group_state(StrBytes::from_static_str(group.state_name()))
                     .with_group_type(StrBytes::from_static_str(group.type_name()))
             })
             .collect()
@@ -46,18 +41,15 @@ impl GroupShard {
     /// `knows_group_id_not_found` is true from version 6. Before that, an unknown group is only called Dead.
     pub fn describe_group(&self, group_id: &StrBytes, knows_group_id_not_found: bool) -> DescribedGroup {
         let described = DescribedGroup::default().with_group_id(GroupId(group_id.clone()));
-        let reason = match self.groups.get(group_id) {
-            Some(Group::Classic(group)) => return describe_classic(group, described),
-            Some(Group::Consumer(_) | Group::Unserved(_)) => {
-                format!("Group {group_id} is not a classic group.")
-            }
-            None => format!("Group {group_id} not found."),
+        let error = match self.known_group(group_id) {
+            Ok(group) => return describe_classic(group, described),
+            Err(error) => error,
         };
         let dead = described.with_group_state(StrBytes::from_static_str("Dead"));
         match knows_group_id_not_found {
             true => dead
-                .with_error_code(ErrorCode::GroupIdNotFound.code())
-                .with_error_message(Some(StrBytes::from_string(reason))),
+                .with_error_code(error.code.code())
+                .with_error_message(error.message.map(StrBytes::from_string)),
             false => dead,
         }
     }
@@ -68,13 +60,11 @@ impl GroupShard {
         let (mut records, mut results) = (Vec::new(), Vec::new());
         let mut deleted = HashSet::new();
         for group_id in group_ids {
-            let error = match self.groups.get(group_id) {
-                None => ErrorCode::GroupIdNotFound,
-                Some(group) if group.state() != Empty.name() => ErrorCode::NonEmptyGroup,
-                // Its state in `__share_group_state` would have to be deleted first.
-                Some(Group::Unserved(group)) if group.has_share_state() => ErrorCode::GroupDeletionFailed,
-                Some(_) if !deleted.insert(group_id) => ErrorCode::None,
-                Some(group) => {
+            let group = self.groups.get(group_id).ok_or(ErrorCode::GroupIdNotFound);
+            let error = match group.and_then(|group| group.validate_deletion().map(|()| group)) {
+                Err(error) => error,
+                Ok(_) if !deleted.insert(group_id) => ErrorCode::None,
+                Ok(group) => {
                     records.extend(self.offsets.tombstones_of_group(group_id));
                     records.extend(group.tombstones());
                     ErrorCode::None

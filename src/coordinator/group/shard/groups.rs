@@ -1,69 +1,110 @@
 //! The kinds of group, and how a shard adds and removes groups so that it can be undone. Pure.
 
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 
-use super::{GroupEffect, GroupShard};
-use crate::coordinator::group::classic::fail_parked_requests;
-use crate::coordinator::group::classic::group::ClassicGroupState::Empty;
-use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroup};
-use crate::coordinator::group::classic::rebalance::{cancel_rebalance_timers, restart_timers};
-use crate::coordinator::group::consumer::group::{ConsumerGroup, GroupChange};
-use crate::coordinator::group::consumer::records as consumer_records;
+use super::timers::MemberDeadline;
+use super::{GroupEffect, GroupOutcome, GroupShard};
+use crate::coordinator::group::classic::group::ClassicGroup;
+use crate::coordinator::group::consumer::group::ConsumerGroup;
+use crate::coordinator::group::kind::GroupKind;
 use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::unserved_group::{UnservedGroup, UnservedKind};
-use crate::protocol::{ErrorCode, StrBytes};
+use crate::coordinator::group::unserved_group::{ShareGroup, StreamsGroup};
+use crate::coordinator::runtime::OperationContext;
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
-#[derive(Debug, Clone, PartialEq)]
-pub enum Group {
-    Classic(Box<ClassicGroup>),
-    Consumer(Box<ConsumerGroup>),
-    Unserved(Box<UnservedGroup>),
+/// The type in one variant of [`Group`].
+pub trait GroupVariant: Into<Group> {
+    /// The name of the kind in messages.
+    const NAME: &str;
+
+    fn of(group: &Group) -> Option<&Self>;
+
+    fn of_mut(group: &mut Group) -> Option<&mut Self>;
 }
 
-impl Group {
-    pub fn state(&self) -> &'static str {
-        match self {
-            Group::Classic(group) => group.state().name(),
-            Group::Consumer(group) => group.state(),
-            Group::Unserved(group) => group.state(),
+/// Declares [`Group`] and all that depends on the list of its kinds.
+macro_rules! group_kinds {
+    (@all $($variant:ident($kind:ty) $name:literal,)*) => {
+        #[derive(Debug, Clone, PartialEq)]
+        pub enum Group {
+            $($variant(Box<$kind>),)*
         }
-    }
 
-    pub fn type_name(&self) -> &'static str {
-        match self {
-            Group::Classic(_) => "classic",
-            Group::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
-            Group::Unserved(group) => group.kind().name(),
-        }
-    }
+        impl Deref for Group {
+            type Target = dyn GroupKind;
 
-    /// True if the group may expire or give its name to a new group.
-    pub fn is_unused(&self) -> bool {
-        match self {
-            Group::Classic(group) => group.is_in(Empty),
-            Group::Consumer(group) => group.is_empty(),
-            // An empty share group still has state in `__share_group_state`.
-            Group::Unserved(group) => group.kind() != UnservedKind::Share && !group.has_members(),
+            fn deref(&self) -> &Self::Target {
+                match self {
+                    $(Self::$variant(group) => &**group,)*
+                }
+            }
         }
-    }
 
-    pub fn is_subscribed_to(&self, topic: &StrBytes) -> bool {
-        match self {
-            Group::Classic(group) => group.is_subscribed_to(topic),
-            Group::Consumer(group) => group.subscribed_topics().contains_key(topic),
-            // The subscriptions are unknown, so any topic may be in use.
-            Group::Unserved(group) => group.has_members(),
+        impl DerefMut for Group {
+            fn deref_mut(&mut self) -> &mut Self::Target {
+                match self {
+                    $(Self::$variant(group) => &mut **group,)*
+                }
+            }
         }
-    }
 
-    /// The records that delete the group, but not its offsets.
-    pub fn tombstones(&self) -> Vec<GroupRecord> {
-        match self {
-            Group::Classic(group) => vec![GroupRecord::group_tombstone(group.group_id())],
-            Group::Consumer(group) => consumer_records::group_tombstones(group, None),
-            Group::Unserved(group) => group.tombstones(),
+        $(impl From<$kind> for Group {
+            fn from(group: $kind) -> Self {
+                Self::$variant(Box::new(group))
+            }
         }
-    }
+
+        impl GroupVariant for $kind {
+            const NAME: &str = $name;
+
+            fn of(group: &Group) -> Option<&Self> {
+                let Group::$variant(group) = group else { return None };
+                Some(group)
+            }
+
+            fn of_mut(group: &mut Group) -> Option<&mut Self> {
+                let Group::$variant(group) = group else { return None };
+                Some(group)
+            }
+        })*
+    };
+    ($($variant:ident($kind:ty) $name:literal,)*) => {
+        group_kinds!(@all Classic(ClassicGroup) "classic", $($variant($kind) $name,)*);
+
+        impl GroupShard {
+            /// Returns false if the record is of a classic group or an offset.
+            pub(super) fn replay_by_kind(&mut self, offset: i64, record: &GroupRecord) -> bool {
+                $(self.replay_in::<$kind>(offset, record))||*
+            }
+
+            pub(super) fn on_member_deadline(
+                &mut self,
+                context: &OperationContext,
+                group_id: &StrBytes,
+                member_id: &StrBytes,
+                deadline: MemberDeadline,
+            ) -> GroupOutcome<()> {
+                $(if let Some(outcome) = self.on_deadline_in::<$kind>(context, group_id, member_id, deadline) {
+                    return outcome;
+                })*
+                GroupOutcome::of(())
+            }
+        }
+    };
+}
+
+// Each kind beside the classic one implements `ReplayedKind` and has a line here.
+group_kinds! {
+    Consumer(ConsumerGroup) "consumer",
+    Share(ShareGroup) "share",
+    Streams(StreamsGroup) "streams",
+}
+
+/// The error for a request that names a group of another kind than `K`.
+pub fn wrong_kind<K: GroupVariant>(group_id: &StrBytes) -> ApiError {
+    let message = format!("Group {group_id} is not a {} group.", K::NAME);
+    ApiError::new(ErrorCode::GroupIdNotFound, message)
 }
 
 /// The member that a request claims to come from.
@@ -92,11 +133,24 @@ impl<'a> MemberClaim<'a> {
 pub enum GroupUndo {
     /// Puts back the group that had this id before, if there was one.
     Replace(Option<Group>),
-    /// Undoes one record of a consumer group. A copy of the group for each record would make joins quadratic.
-    Change(GroupChange),
+    /// Undoes one record within the group.
+    Change(Box<dyn FnOnce(&mut Group) + Send>),
 }
 
 impl GroupShard {
+    /// Returns `None` if there is no such group, or if it is of another kind.
+    pub fn group<K: GroupVariant>(&self, group_id: &StrBytes) -> Option<&K> {
+        self.groups.get(group_id).and_then(K::of)
+    }
+
+    pub fn known_group<K: GroupVariant>(&self, group_id: &StrBytes) -> Result<&K, ApiError> {
+        let Some(group) = self.groups.get(group_id) else {
+            let message = format!("Group {group_id} not found.");
+            return Err(ApiError::new(ErrorCode::GroupIdNotFound, message));
+        };
+        K::of(group).ok_or_else(|| wrong_kind::<K>(group_id))
+    }
+
     /// Adds, replaces or (with `None`) removes a group on behalf of the record at `offset`.
     pub fn set_group(&mut self, offset: i64, group_id: &StrBytes, group: Option<Group>) {
         let undo = GroupUndo::Replace(replace_group(&mut self.groups, group_id.clone(), group));
@@ -105,26 +159,24 @@ impl GroupShard {
 
     pub fn create_classic_group(&mut self, offset: i64, now_ms: i64, group_id: &StrBytes) {
         let group = ClassicGroup::new(group_id.clone(), now_ms);
-        self.set_group(offset, group_id, Some(Group::Classic(Box::new(group))));
+        self.set_group(offset, group_id, Some(group.into()));
     }
 
     pub(super) fn revert_groups(&mut self, offset: i64) -> Vec<GroupEffect> {
         let mut effects = Vec::new();
         for (group_id, undo) in self.undo.revert(offset) {
             match undo {
-                GroupUndo::Change(change) => {
-                    if let Some(Group::Consumer(group)) = self.groups.get_mut(&group_id) {
-                        group.apply(change);
+                GroupUndo::Change(undo) => {
+                    if let Some(group) = self.groups.get_mut(&group_id) {
+                        undo(group);
                     }
                 }
                 GroupUndo::Replace(previous) => {
-                    let mut removed = replace_group(&mut self.groups, group_id.clone(), previous);
-                    if let Some(Group::Classic(group)) = &mut removed {
-                        effects.extend(cancel_rebalance_timers(group));
-                        effects.extend(fail_parked_requests(group, ErrorCode::CoordinatorNotAvailable));
+                    if let Some(mut removed) = replace_group(&mut self.groups, group_id.clone(), previous) {
+                        effects.extend(removed.on_creation_undone());
                     }
-                    if let Some(Group::Classic(restored)) = self.groups.get(&group_id) {
-                        effects.extend(restart_timers(restored));
+                    if let Some(restored) = self.groups.get(&group_id) {
+                        effects.extend(restored.on_removal_undone());
                     }
                 }
             }

@@ -2,7 +2,7 @@
 //!
 //! This file connects the shard to the runtime. The operations are in the folder of their protocol.
 //!
-//! Consumer groups and offsets change only when a record is replayed. Classic groups are the exception, as in
+//! Groups and offsets change only when a record is replayed. Classic groups are the exception, as in
 //! Kafka: an operation changes the group directly, and its records are replayed only by the next load.
 
 mod admin;
@@ -17,13 +17,11 @@ use bytes::Bytes;
 
 use self::groups::{Group, GroupUndo};
 use self::timers::GroupTimer;
-use super::classic::{ClassicOperation, fail_parked_requests};
 use super::config::GroupConfig;
-use super::consumer::leave::member_deadlines;
-use super::consumer::metadata_hash::TopicHashes;
+use super::membership::assignor_slot::AssignorSlot;
+use super::membership::metadata_hash::TopicHashes;
 use super::offsets::{ExpiryRound, OffsetStore};
-use super::records::GroupRecord;
-use super::unserved_group::unserved_group_of;
+use super::records::{GroupRecord, had_early_access};
 use crate::coordinator::runtime::{
     CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges,
 };
@@ -55,6 +53,7 @@ pub struct GroupShard {
     pub(super) expiry: ExpiryRound,
     pub(super) image: Arc<MetadataImage>,
     pub(super) topic_hashes: TopicHashes,
+    pub(super) assignor_slot: AssignorSlot,
     /// The metadata offset of the latest topic creation, or of the load. Patterns resolved before it are
     /// stale.
     pub(super) new_topics_version: i64,
@@ -72,6 +71,7 @@ impl GroupShard {
             expiry: ExpiryRound::default(),
             image: Arc::new(MetadataImage::empty()),
             topic_hashes: TopicHashes::default(),
+            assignor_slot: AssignorSlot::default(),
             new_topics_version: -1,
             topics: HashSet::new(),
         }
@@ -112,8 +112,7 @@ impl CoordinatorShard for GroupShard {
         let value = value.map(|value| GroupRecordValue::decode(key.record_type(), value));
         match value.transpose() {
             Ok(value) => Ok(Some(GroupRecord { key, value })),
-            // The early access releases of these groups wrote other fields under the same version.
-            Err(_) if unserved_group_of(&key).is_some() => Ok(None),
+            Err(_) if had_early_access(&key) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -141,21 +140,12 @@ impl CoordinatorShard for GroupShard {
         self.revert_groups(offset)
     }
 
-    /// Gives every loaded member one session timeout to find this coordinator.
     fn on_loaded(&mut self, context: &OperationContext, image: &Arc<MetadataImage>) -> GroupOutcome<()> {
         self.image = image.clone();
         self.new_topics_version = image.offset();
         let mut effects = vec![GroupTimer::Expiration.after(self.config.offsets_retention_check_interval_ms)];
-        for (group_id, group) in &mut self.groups {
-            effects.extend(match group {
-                Group::Classic(group) => {
-                    let reason = "the loaded group has more members than group.max.size";
-                    let reason = (group.len() > self.config.group_max_size).then_some(reason);
-                    ClassicOperation::new(group, &self.config, context).activate(reason)
-                }
-                Group::Consumer(group) => member_deadlines(group, self.config.of_group(group_id, image)),
-                Group::Unserved(group) => group.session_timers(group_id),
-            });
+        for group in self.groups.values_mut() {
+            effects.extend(group.on_loaded(context, &self.config, image));
         }
         GroupOutcome::of(()).with_effects(effects)
     }
@@ -172,26 +162,13 @@ impl CoordinatorShard for GroupShard {
         }
         let names: HashSet<&str> = changes.topics.values().map(|name| &**name).collect();
         for group in self.groups.values_mut() {
-            let Group::Consumer(group) = group else { continue };
-            let topics = group.subscribed_topics();
-            let is_concerned = match names.len() < topics.len() {
-                true => names.iter().any(|name| topics.contains_key(name.as_bytes())),
-                false => topics.keys().any(|topic| names.contains(&**topic)),
-            };
-            if is_concerned {
-                group.request_metadata_refresh();
-            }
+            group.on_topics_changed(&names);
         }
     }
 
     fn on_unloaded(&mut self) -> Vec<GroupEffect> {
-        let mut effects = Vec::new();
-        for group in self.groups.values_mut() {
-            if let Group::Classic(group) = group {
-                effects.extend(fail_parked_requests(group, ErrorCode::NotCoordinator));
-            }
-        }
-        effects
+        let groups = self.groups.values_mut();
+        groups.flat_map(|group| group.on_unloaded()).collect()
     }
 
     fn on_timer(&mut self, context: &OperationContext, timer: GroupTimer) -> GroupOutcome<()> {
@@ -200,10 +177,9 @@ impl CoordinatorShard for GroupShard {
                 let outcome = self.with_classic(context, &group_id, |classic| classic.on_timer(timer));
                 outcome.unwrap_or_default()
             }
-            GroupTimer::Member(group_id, member_id, deadline) => match self.groups.get(&group_id) {
-                Some(Group::Unserved(group)) => GroupOutcome::with_records(group.fence(&member_id), ()),
-                _ => self.on_member_deadline(context, &group_id, &member_id, deadline),
-            },
+            GroupTimer::Member(group_id, member_id, deadline) => {
+                self.on_member_deadline(context, &group_id, &member_id, deadline)
+            }
             GroupTimer::ResolveRegexes(group_id, regexes, requester) => {
                 self.resolve_regexes(context, &group_id, &regexes, requester.as_deref())
             }

@@ -4,26 +4,20 @@
 //! tombstones of the old kind can come after the records of the new one.
 
 use super::GroupShard;
-use super::groups::{Group, GroupUndo};
+use super::groups::{GroupUndo, GroupVariant};
 use crate::coordinator::group::classic::group::ClassicGroup;
-use crate::coordinator::group::consumer::group::ConsumerGroup;
-use crate::coordinator::group::consumer::records as consumer_records;
+use crate::coordinator::group::kind::ReplayedKind;
 use crate::coordinator::group::offsets::OffsetAndMetadata;
 use crate::coordinator::group::owned;
-use crate::coordinator::group::records::{GroupRecord, consumer_group_of};
-use crate::coordinator::group::unserved_group::{UnservedGroup, UnservedKind, unserved_group_of};
-use crate::protocol::StrBytes;
+use crate::coordinator::group::records::GroupRecord;
 use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
 
 impl GroupShard {
     pub(super) fn replay_record(&mut self, offset: i64, producer_id: i64, record: GroupRecord) {
+        if self.replay_by_kind(offset, &record) {
+            return;
+        }
         let value = record.value.as_ref().map(|(value, _)| value);
-        if let Some(group_id) = consumer_group_of(&record.key) {
-            return self.replay_consumer_group(offset, &owned(group_id), &record.key, value);
-        }
-        if let Some((kind, group_id)) = unserved_group_of(&record.key) {
-            return self.replay_unserved_group(offset, kind, &owned(group_id), record);
-        }
         let commit = value.and_then(|value| OffsetAndMetadata::from_record(offset, value));
         match (&record.key, value) {
             (GroupRecordKey::OffsetCommit(key), _) => {
@@ -37,58 +31,46 @@ impl GroupShard {
             (GroupRecordKey::GroupMetadata(key), Some(GroupRecordValue::GroupMetadata(value))) => {
                 let group_id = owned(&key.group);
                 let group = ClassicGroup::from_record(group_id.clone(), value);
-                self.set_group(offset, &group_id, Some(Group::Classic(Box::new(group))));
+                self.set_group(offset, &group_id, Some(group.into()));
             }
-            (GroupRecordKey::GroupMetadata(key), None) => {
-                if let Some(Group::Classic(_)) = self.groups.get(&key.group) {
-                    self.set_group(offset, &key.group, None);
-                }
+            (GroupRecordKey::GroupMetadata(key), None)
+                if self.group::<ClassicGroup>(&key.group).is_some() =>
+            {
+                self.set_group(offset, &key.group, None);
             }
             _ => {}
         }
     }
 
-    fn replay_consumer_group(
+    /// Returns false if the record is of another kind than `K`.
+    pub(super) fn replay_in<K: ReplayedKind + GroupVariant>(
         &mut self,
         offset: i64,
-        group_id: &StrBytes,
-        key: &GroupRecordKey,
-        value: Option<&GroupRecordValue>,
-    ) {
-        let exists = matches!(self.groups.get(group_id), Some(Group::Consumer(_)));
-        if exists && value.is_none() && matches!(key, GroupRecordKey::ConsumerGroupMetadata(_)) {
-            self.set_group(offset, group_id, None);
+        record: &GroupRecord,
+    ) -> bool {
+        let Some(group_id) = K::group_id_of(&record.key).map(owned) else {
+            return false;
+        };
+        let value = record.value.as_ref().map(|(value, _)| value);
+        let exists = self.group::<K>(&group_id).is_some();
+        if exists && value.is_none() && K::is_group_key(&record.key) {
+            self.set_group(offset, &group_id, None);
         } else if !exists && value.is_some() {
-            let group = ConsumerGroup::new(group_id.clone());
-            self.set_group(offset, group_id, Some(Group::Consumer(Box::new(group))));
+            self.set_group(offset, &group_id, Some(K::new(group_id.clone()).into()));
         }
-        if let Some(Group::Consumer(group)) = self.groups.get_mut(group_id)
-            && let Some(change) = consumer_records::change_of(group, key, value)
+        if let Some(group) = self.groups.get_mut(&group_id).and_then(K::of_mut)
+            && let Some(change) = group.change_of(&record.key, value)
         {
-            let undo = GroupUndo::Change(group.apply(change));
-            self.undo.push(offset, (group_id.clone(), undo));
+            let inverse = group.apply(change);
+            if !self.undo.is_committed(offset) {
+                let undo = GroupUndo::Change(Box::new(move |group| {
+                    if let Some(group) = K::of_mut(group) {
+                        group.apply(inverse);
+                    }
+                }));
+                self.undo.push(offset, (group_id, undo));
+            }
         }
-    }
-
-    fn replay_unserved_group(
-        &mut self,
-        offset: i64,
-        kind: UnservedKind,
-        group_id: &StrBytes,
-        record: GroupRecord,
-    ) {
-        let mut group = Box::new(UnservedGroup::new(kind));
-        match self.groups.get_mut(group_id) {
-            // A load replays thousands of records, so the group is copied only if the record may be undone.
-            Some(Group::Unserved(old)) if old.kind() == kind => match self.undo.is_committed(offset) {
-                true => std::mem::swap(&mut group, old),
-                false => group.clone_from(old),
-            },
-            _ if record.value.is_none() => return,
-            _ => {}
-        }
-        group.replay(record);
-        let group = (!group.is_gone()).then_some(Group::Unserved(group));
-        self.set_group(offset, group_id, group);
+        true
     }
 }

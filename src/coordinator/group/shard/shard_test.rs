@@ -7,13 +7,14 @@ use base64::Engine;
 use bytes::Bytes;
 use serde_json::Value;
 
+use crate::coordinator::group::consumer::group::ConsumerGroup;
 use crate::coordinator::group::consumer::records as consumer_records;
 use crate::coordinator::group::fixture_test::*;
+use crate::coordinator::group::kind::ReplayedKind;
 use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::records::consumer_group_of;
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::group::shard::timers::{ClassicTimer, GroupTimer};
-use crate::coordinator::group::unserved_group::unserved_group_of;
+use crate::coordinator::group::unserved_group::{ShareGroup, StreamsGroup};
 use crate::coordinator::runtime::{CoordinatorShard, OperationContext, TimerEvent};
 use crate::metadata::MetadataImage;
 use crate::protocol::ErrorCode;
@@ -313,7 +314,7 @@ fn members_of_newer_protocols_that_do_not_show_up_are_removed_as_kafka_does() {
     let outcome = fixture.shard.on_loaded(&context, &image);
     fixture.apply(outcome);
     fixture.sleep(44_999);
-    let state = |fixture: &Fixture, id: &str| fixture.shard.groups[id.as_bytes()].state();
+    let state = |fixture: &Fixture, id: &str| fixture.shard.groups[id.as_bytes()].state_name();
     assert_eq!(state(&fixture, "g-consumer"), "Stable");
     let before = fixture.log.len();
     fixture.sleep(1);
@@ -322,8 +323,8 @@ fn members_of_newer_protocols_that_do_not_show_up_are_removed_as_kafka_does() {
     }
     // What Kafka 4.4 itself writes when it has been started on this log for as long.
     let owner = |record: &GroupRecord| {
-        let other = unserved_group_of(&record.key).map(|(_, id)| id);
-        consumer_group_of(&record.key).or(other).cloned()
+        let other = ShareGroup::group_id_of(&record.key).or(StreamsGroup::group_id_of(&record.key));
+        ConsumerGroup::group_id_of(&record.key).or(other).cloned()
     };
     let written = |group: &str| -> Vec<(&'static str, bool)> {
         let of_group = |record: &&GroupRecord| owner(record).is_some_and(|id| *id == *group);

@@ -3,8 +3,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::coordinator::group::consumer::group::{SubscribedTopics, SubscriptionCount};
-use crate::coordinator::group::consumer::metadata_hash::TopicHashes;
 use crate::coordinator::group::fixture_test::text;
+use crate::coordinator::group::membership::metadata_hash::TopicHashes;
 use crate::metadata::{MetadataDelta, MetadataImage, MetadataProvenance};
 use crate::protocol::records::metadata::{
     MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,

@@ -4,14 +4,14 @@
 //! It must equal Apache Kafka's, or a group would be reassigned when its coordinator moves. Kafka computes
 //! XXH3-64 with hash4j, which writes numbers little-endian and a string as its UTF-16 units and their count.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use twox_hash::XxHash3_64;
 use uuid::Uuid;
 
-use super::group::SubscribedTopics;
 use crate::metadata::MetadataImage;
 use crate::metadata::topics::TopicImage;
+use crate::protocol::StrBytes;
 
 const TOPIC_HASH_MAGIC: u8 = 0;
 
@@ -27,7 +27,7 @@ impl TopicHashes {
     }
 
     /// Hashes those of the topics that exist. Returns 0 if none does.
-    pub fn group_hash(&mut self, topics: &SubscribedTopics, image: &MetadataImage) -> i64 {
+    pub fn group_hash<V>(&mut self, topics: &BTreeMap<StrBytes, V>, image: &MetadataImage) -> i64 {
         let mut bytes = Vec::with_capacity(topics.len() * 8);
         // Topic names are ASCII, so this order is the same as Java's.
         for topic in topics.keys().filter_map(|name| image.topics.by_name(name)) {

@@ -1,0 +1,87 @@
+//! A classic group as the shard sees it. Pure.
+
+use super::group::ClassicGroup;
+use super::group::ClassicGroupState::{Empty, Stable};
+use super::rebalance::{cancel_rebalance_timers, restart_timers};
+use super::{ClassicOperation, fail_parked_requests};
+use crate::coordinator::group::config::GroupConfig;
+use crate::coordinator::group::kind::{Committer, GroupKind, PartitionCheck};
+use crate::coordinator::group::records::GroupRecord;
+use crate::coordinator::group::shard::GroupEffect;
+use crate::coordinator::runtime::OperationContext;
+use crate::metadata::MetadataImage;
+use crate::protocol::{ErrorCode, StrBytes};
+
+impl GroupKind for ClassicGroup {
+    fn type_name(&self) -> &'static str {
+        "classic"
+    }
+
+    fn protocol_type(&self) -> StrBytes {
+        ClassicGroup::protocol_type(self).cloned().unwrap_or_default()
+    }
+
+    fn state_name(&self) -> &'static str {
+        self.state().name()
+    }
+
+    fn is_unused(&self) -> bool {
+        self.is_in(Empty)
+    }
+
+    fn is_subscribed_to(&self, topic: &StrBytes) -> bool {
+        ClassicGroup::is_subscribed_to(self, topic)
+    }
+
+    fn tombstones(&self) -> Vec<GroupRecord> {
+        vec![GroupRecord::group_tombstone(self.group_id())]
+    }
+
+    fn validate_commit(&self, committer: Committer) -> Result<Option<PartitionCheck>, ErrorCode> {
+        self.validate_offset_commit(committer.sender, committer.is_transactional)?;
+        Ok(None)
+    }
+
+    fn validate_offset_deletion(&self) -> Result<(), ErrorCode> {
+        // The subscriptions of other protocols are unknown, so any topic may be in use.
+        match self.is_in(Empty) || self.uses_consumer_group_protocol() {
+            true => Ok(()),
+            false => Err(ErrorCode::NonEmptyGroup),
+        }
+    }
+
+    fn retention_start_ms(&self, commit_timestamp_ms: i64) -> Option<i64> {
+        let committed_ms = Some(commit_timestamp_ms);
+        match self.state() {
+            _ if ClassicGroup::protocol_type(self).is_none() => committed_ms,
+            Empty => self.current_state_timestamp_ms().or(committed_ms),
+            Stable if self.knows_subscribed_topics() => committed_ms,
+            _ => None,
+        }
+    }
+
+    fn on_loaded(
+        &mut self,
+        context: &OperationContext,
+        config: &GroupConfig,
+        _: &MetadataImage,
+    ) -> Vec<GroupEffect> {
+        let reason = "the loaded group has more members than group.max.size";
+        let reason = (self.len() > config.group_max_size).then_some(reason);
+        ClassicOperation::new(self, config, context).activate(reason)
+    }
+
+    fn on_unloaded(&mut self) -> Vec<GroupEffect> {
+        fail_parked_requests(self, ErrorCode::NotCoordinator)
+    }
+
+    fn on_creation_undone(&mut self) -> Vec<GroupEffect> {
+        let mut effects = Vec::from(cancel_rebalance_timers(self));
+        effects.extend(fail_parked_requests(self, ErrorCode::CoordinatorNotAvailable));
+        effects
+    }
+
+    fn on_removal_undone(&self) -> Vec<GroupEffect> {
+        restart_timers(self).collect()
+    }
+}

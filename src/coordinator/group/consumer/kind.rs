@@ -1,0 +1,131 @@
+//! A consumer group as the shard sees it. Pure.
+
+use std::collections::HashSet;
+
+use super::group::{ConsumerGroup, GroupChange};
+use super::records;
+use crate::coordinator::group::classic::group::CONSUMER_PROTOCOL_TYPE;
+use crate::coordinator::group::config::GroupConfig;
+use crate::coordinator::group::kind::{Committer, GroupKind, PartitionCheck, ReplayedKind};
+use crate::coordinator::group::membership::Membership;
+use crate::coordinator::group::records::GroupRecord;
+use crate::coordinator::group::shard::{GroupEffect, GroupOutcome, GroupShard};
+use crate::coordinator::runtime::OperationContext;
+use crate::metadata::MetadataImage;
+use crate::protocol::records::group::{GroupRecordKey, GroupRecordValue};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+impl GroupKind for ConsumerGroup {
+    fn type_name(&self) -> &'static str {
+        CONSUMER_PROTOCOL_TYPE
+    }
+
+    fn state_name(&self) -> &'static str {
+        self.state()
+    }
+
+    fn is_unused(&self) -> bool {
+        self.is_empty()
+    }
+
+    fn is_subscribed_to(&self, topic: &StrBytes) -> bool {
+        self.subscribed_topics().contains_key(topic)
+    }
+
+    fn tombstones(&self) -> Vec<GroupRecord> {
+        records::group_tombstones(self, None)
+    }
+
+    fn validate_commit(&self, committer: Committer) -> Result<Option<PartitionCheck>, ErrorCode> {
+        let Some(member) = self.committing_member(committer)? else {
+            return Ok(None);
+        };
+        if !committer.is_transactional && !member.uses_classic_protocol() && !committer.knows_member_epochs {
+            return Err(ErrorCode::UnsupportedVersion);
+        }
+        let epoch = committer.sender.epoch;
+        if epoch > member.member_epoch {
+            return Err(member.stale_epoch_error());
+        }
+        if epoch == member.member_epoch {
+            return Ok(None);
+        }
+        let member = member.clone();
+        Ok(Some(Box::new(move |_, topic_id, partition| {
+            match member.epoch_of(topic_id, partition) {
+                Some(held_since) if held_since <= epoch => Ok(()),
+                _ => Err(member.stale_epoch_error()),
+            }
+        })))
+    }
+
+    fn validate_fetch(&self, member_id: Option<&StrBytes>, epoch: i32) -> Result<(), ApiError> {
+        match self.fetching_member(member_id, epoch)? {
+            Some(member) if member.member_epoch != epoch => Err(member.stale_epoch_error().into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn on_loaded(
+        &mut self,
+        _: &OperationContext,
+        config: &GroupConfig,
+        image: &MetadataImage,
+    ) -> Vec<GroupEffect> {
+        self.deadlines_after_load(config.of_group(self.group_id(), image))
+    }
+
+    fn on_topics_changed(&mut self, names: &HashSet<&str>) {
+        self.refresh_if_subscribed(self.subscribed_topics(), names);
+    }
+}
+
+impl ReplayedKind for ConsumerGroup {
+    type Change = GroupChange;
+
+    fn group_id_of(key: &GroupRecordKey) -> Option<&StrBytes> {
+        match key {
+            GroupRecordKey::ConsumerGroupMetadata(key) => Some(&key.group_id),
+            GroupRecordKey::ConsumerGroupPartitionMetadata(key) => Some(&key.group_id),
+            GroupRecordKey::ConsumerGroupMemberMetadata(key) => Some(&key.group_id),
+            GroupRecordKey::ConsumerGroupTargetAssignmentMetadata(key) => Some(&key.group_id),
+            GroupRecordKey::ConsumerGroupTargetAssignmentMember(key) => Some(&key.group_id),
+            GroupRecordKey::ConsumerGroupCurrentMemberAssignment(key) => Some(&key.group_id),
+            GroupRecordKey::ConsumerGroupRegularExpression(key) => Some(&key.group_id),
+            _ => None,
+        }
+    }
+
+    fn is_group_key(key: &GroupRecordKey) -> bool {
+        matches!(key, GroupRecordKey::ConsumerGroupMetadata(_))
+    }
+
+    fn new(group_id: StrBytes) -> Self {
+        Self::of(Membership::new(group_id))
+    }
+
+    fn change_of(&self, key: &GroupRecordKey, value: Option<&GroupRecordValue>) -> Option<GroupChange> {
+        records::change_of(self, key, value)
+    }
+
+    fn apply(&mut self, change: GroupChange) -> GroupChange {
+        self.swap(change)
+    }
+
+    fn member_epoch(&self, member_id: &StrBytes) -> Option<i32> {
+        Some(self.member(member_id)?.member_epoch)
+    }
+
+    fn expel(
+        shard: &mut GroupShard,
+        context: &OperationContext,
+        group_id: &StrBytes,
+        member_id: &StrBytes,
+    ) -> Result<GroupOutcome<()>, ApiError> {
+        let member = shard
+            .known_consumer_group(group_id)?
+            .known_member(member_id)?
+            .clone();
+        shard.fence_consumer_members(context, group_id, &[member])
+    }
+}
