@@ -7,9 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::pipeline::throttling::Charges;
-use super::router::RequestHead;
-use super::topics::auto_topic_creation::AutoTopicCreation;
+use super::request::RequestHead;
+use super::topics_in_creation::AutoTopicCreation;
 use crate::client::ControllerChannel;
 use crate::config::{CurrentConfig, KafkaConfig};
 use crate::controller::{ControllerContext, ControllerService, HeartbeatConnection};
@@ -20,7 +19,7 @@ use crate::coordinator::transaction::{
 use crate::io::clock::Clock;
 use crate::metadata::MetadataCache;
 use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
-use crate::quota::{ClientQuotas, Mute};
+use crate::quota::{ClientQuotas, MutationQuota, Mute, QuotaClient, QuotaType, Throttle};
 use crate::raft::RaftClient;
 use crate::replica::{ProducerIdManager, ReplicaManager};
 use crate::security::Principal;
@@ -98,6 +97,9 @@ pub struct ClientInformation {
     pub software_version: StrBytes,
 }
 
+/// Requests on this connection need no permission, unless they come from a client in an Envelope.
+pub(super) const IN_PROCESS_CONNECTION_ID: u64 = u64::MAX;
+
 /// The facts that stay the same for all requests of a connection.
 #[derive(Debug)]
 pub struct ConnectionContext {
@@ -118,6 +120,15 @@ pub struct ConnectionContext {
     pub heartbeats: OnceLock<HeartbeatConnection>,
     /// True if the last Fetch came from a replica. The request metrics and the quotas use it.
     pub is_follower: std::sync::atomic::AtomicBool,
+}
+
+/// What a request has been charged while its handler ran.
+#[derive(Default)]
+pub(super) struct Charges {
+    pub fetch: OnceLock<Throttle>,
+    pub mutations: OnceLock<Arc<MutationQuota>>,
+    /// The error of the whole request, which decides whether it is exempt.
+    pub error: OnceLock<ErrorCode>,
 }
 
 pub struct RequestContext {
@@ -187,6 +198,27 @@ impl RequestContext {
             principal: Arc::from(self.principal.to_string()),
             deadline_ms: Some(self.broker.clock.monotonic_ms() + i64::from(timeout_ms)),
         }
+    }
+
+    pub(super) fn quota_client(&self) -> QuotaClient<'_> {
+        QuotaClient {
+            user: &self.principal.name,
+            client_id: self.client_id_or_empty(),
+        }
+    }
+
+    pub(super) fn mutation_quota(&self) -> Option<Arc<MutationQuota>> {
+        let first_strict_version = match self.api_key {
+            ApiKey::CreateTopics => 6,
+            ApiKey::DeleteTopics => 5,
+            ApiKey::CreatePartitions => 3,
+            _ => return None,
+        };
+        let (quotas, is_strict) = (&self.broker.quotas, self.api_version >= first_strict_version);
+        let create = || Arc::new(MutationQuota::new(quotas.clone(), self.quota_client(), is_strict));
+        quotas
+            .has(QuotaType::ControllerMutation)
+            .then(|| self.charges.mutations.get_or_init(create).clone())
     }
 
     pub fn client_id_or_empty(&self) -> &str {

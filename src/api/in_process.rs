@@ -7,14 +7,14 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use super::cluster::api_versions;
-use super::{Answer, ConnectionContext, ListenerScope, Principal, Router, table};
+use super::context::{ConnectionContext, IN_PROCESS_CONNECTION_ID, ListenerScope};
+use super::reply::Answer;
+use super::router::Router;
+use super::table::{self, ApiRow};
 use crate::client::{ClientError, LocalController, LocalResponse};
 use crate::controller::ControllerService;
 use crate::protocol::messages::api_versions_response::ApiVersion;
-
-/// Requests on this connection need no permission, unless they come from a client in an Envelope.
-pub(super) const IN_PROCESS_CONNECTION_ID: u64 = u64::MAX;
+use crate::security::Principal;
 
 pub struct InProcessController {
     router: Arc<Router>,
@@ -40,7 +40,7 @@ impl InProcessController {
             is_follower: false.into(),
         });
         let api_versions = table::rows(ListenerScope::Controller)
-            .map(api_versions::entry)
+            .map(ApiRow::advertised)
             .collect();
         Self {
             router,

@@ -4,6 +4,7 @@
 //! authorizes and validates the request, makes one call to a lower layer and shapes the response. Rules and
 //! state live in the lower layers, and this one never touches a socket or a file.
 
+mod before_login;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub mod context;
@@ -14,10 +15,14 @@ pub(crate) mod pipeline;
 pub(crate) mod quorum;
 pub(crate) mod records;
 pub mod reply;
+mod request;
+mod request_error;
 pub mod router;
+mod row;
 pub(crate) mod security;
 pub mod table;
 pub(crate) mod topics;
+mod topics_in_creation;
 pub(crate) mod transactions;
 
 // Programs know these modules by their paths without the folder.
@@ -57,6 +62,7 @@ pub use crate::security::Principal;
 pub use context::{Broker, ConnectionContext, ListenerScope, RequestContext};
 pub use in_process::InProcessController;
 pub use reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponsePart};
+#[doc(no_inline)]
 pub use router::{RequestError, Router};
 
 #[cfg(test)]

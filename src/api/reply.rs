@@ -6,9 +6,10 @@ use std::pin::Pin;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{ApiError, RequestContext};
+use super::context::RequestContext;
+pub use super::request_error::EncodeError;
 use crate::io::disk::FileSlice;
-use crate::protocol::Encodable;
+use crate::protocol::{ApiError, Encodable};
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -103,15 +104,6 @@ pub enum Answer {
 /// Builds the response for an error of the whole request (`AbstractRequest.getErrorResponse`).
 pub trait ErrorResponse<Request>: Sized {
     fn error_response(context: &RequestContext, request: &Request, error: &ApiError) -> Self;
-}
-
-/// A handler has set a field that the version of the response lacks. That is a bug in the handler.
-#[derive(Debug, thiserror::Error)]
-#[error("the response to {api} version {version} cannot be encoded: {reason}")]
-pub struct EncodeError {
-    pub api: &'static str,
-    pub version: i16,
-    pub reason: String,
 }
 
 /// The parts of a request's header that its response needs.

@@ -2,52 +2,12 @@
 //!
 //! ApiVersions, the router and `docs/requests.md` are made from it. An API is here only if it works in full.
 
-use std::future::Future;
-use std::pin::Pin;
-
-use bytes::Bytes;
-
-use super::pipeline::before_login::refuse_for;
-use super::router::{answer, decode_for};
-use super::{Answer, ApiError, ListenerScope, RequestContext, RequestError, ResponseFrame};
+/// The one handler that also answers before a login.
+pub(super) use super::cluster::api_versions::answer as answer_api_versions;
+use super::context::ListenerScope;
+use super::pipeline::dispatch::{answer, decode_for, refuse_for};
+pub use super::row::{ApiRow, Check, Handler, Handling, Refuse};
 use crate::protocol::ApiKey;
-
-pub type Handling<'a> = Pin<Box<dyn Future<Output = Result<Answer, RequestError>> + Send + 'a>>;
-
-/// Decodes a body, runs the handler and encodes its response.
-pub type Handler = for<'a> fn(&'a RequestContext, Bytes) -> Handling<'a>;
-
-/// Decodes a body and drops it, for fuzzers and tests.
-pub type Check = fn(ApiKey, i16, Bytes) -> Result<(), RequestError>;
-
-/// Decodes a body and encodes the response for an error, without running the handler.
-pub type Refuse = fn(&RequestContext, Bytes, &ApiError) -> Result<ResponseFrame, RequestError>;
-
-pub struct ApiRow {
-    pub key: ApiKey,
-    pub min_version: i16,
-    pub max_version: i16,
-    /// Produce is advertised from version 0, because old librdkafka does not compress otherwise (KIP-896).
-    pub advertised_min_version: i16,
-    pub on_broker: bool,
-    pub on_controller: bool,
-    pub handler: Handler,
-    pub check: Check,
-    pub refuse: Refuse,
-}
-
-impl ApiRow {
-    pub fn serves(&self, version: i16) -> bool {
-        self.min_version <= version && version <= self.max_version
-    }
-
-    pub fn is_on(&self, scope: ListenerScope) -> bool {
-        match scope {
-            ListenerScope::Broker => self.on_broker,
-            ListenerScope::Controller => self.on_controller,
-        }
-    }
-}
 
 /// A row reads `Name min to max [advertised from n] on listeners => folder::file`. With `on forwarded`,
 /// the handler runs only on controllers, and a broker passes the request to the active controller unchanged.

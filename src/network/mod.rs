@@ -39,6 +39,7 @@ use bytes::Bytes;
 use crate::api::{ConnectionContext, Router};
 use crate::telemetry::log_limiter;
 
+#[doc(no_inline)]
 pub use crate::api::table::Handling;
 pub use connection_limits::ConnectionLimits;
 pub(crate) use socket_server::ServedListeners;

@@ -1,10 +1,12 @@
 //! Checks the rules that ARCHITECTURE.md states and that the compiler does not know.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
 const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
 const COLUMNS_MAX: usize = 110;
+const FILES_IN_FOLDER_MAX: usize = 25;
 
 /// These must stay pure. Any other file is checked if its header calls it pure.
 const PURE_CORES: &[&str] = &[
@@ -236,6 +238,21 @@ fn files_stay_readable() {
 }
 
 #[test]
+fn folders_stay_small() {
+    let mut counts = BTreeMap::<String, usize>::new();
+    for (name, _) in sources() {
+        let (folder, file) = name.rsplit_once('/').unwrap();
+        *counts.entry(folder.to_owned()).or_default() += usize::from(!file.starts_with("test_"));
+    }
+    let offences = counts
+        .into_iter()
+        .filter(|(_, count)| *count > FILES_IN_FOLDER_MAX)
+        .map(|(folder, count)| format!("{folder}: {count} files; cut it into folders that name their jobs"))
+        .collect();
+    fail_with("folders with over 25 files, tests apart", offences);
+}
+
+#[test]
 fn no_leftovers() {
     let mut offences = Vec::new();
     for (name, text) in sources() {
@@ -262,6 +279,89 @@ fn no_place_of_ours_is_named() {
         }
     }
     fail_with("machine paths", offences);
+}
+
+/// Returns the first name of each path in the import tree at the start of `text`. `pipeline` and `super` are
+/// passed over, because the files of the machinery all have different names.
+fn first_names(text: &str) -> Vec<&str> {
+    let text = text.trim_start();
+    let Some(group) = text.strip_prefix('{') else {
+        let is_in_name = |letter: char| letter.is_alphanumeric() || "_*".contains(letter);
+        let (name, rest) = text.split_at(text.find(|letter| !is_in_name(letter)).unwrap_or(text.len()));
+        return match (name, rest.strip_prefix("::")) {
+            ("pipeline" | "super", Some(rest)) => first_names(rest),
+            _ => vec![name],
+        };
+    };
+    let (mut names, mut depth) = (first_names(group), 0);
+    for (index, letter) in group.char_indices() {
+        match letter {
+            '{' => depth += 1,
+            '}' if depth == 0 => break,
+            '}' => depth -= 1,
+            ',' if depth == 0 => names.extend(first_names(&group[index + 1..])),
+            _ => {}
+        }
+    }
+    names
+}
+
+/// Returns each file of `api/` and `api/pipeline/` with the modules of `api/` that it imports. A name that
+/// `api/mod.rs` re-exports stands for the module that it comes from.
+fn imports_of_the_machinery() -> BTreeMap<String, BTreeSet<String>> {
+    let map = code_of(&fs::read_to_string(root().join("src/api/mod.rs")).unwrap());
+    let mut origins = BTreeMap::new();
+    for export in map.split(" use ").skip(1) {
+        let (module, rest) = export.split_once("::").unwrap();
+        origins.extend(first_names(rest).into_iter().map(|name| (name, module)));
+    }
+    let mut imports = BTreeMap::new();
+    for (name, text) in sources() {
+        let (folder, file) = name.rsplit_once('/').unwrap();
+        if !["src/api", "src/api/pipeline"].contains(&folder) || file == "mod.rs" {
+            continue;
+        }
+        let code =
+            code_of(text.split("#[cfg(test)]\nmod ").next().unwrap()).replace("crate::api::", "super::");
+        let names = code.split("super::").skip(1).flat_map(first_names);
+        let modules = names.map(|name| origins.get(name).unwrap_or(&name).to_string());
+        imports.insert(module_of(file).to_owned(), modules.collect());
+    }
+    imports
+}
+
+#[test]
+fn api_machinery_imports_in_no_circle() {
+    let mut left = imports_of_the_machinery();
+    assert!(left["router"].contains("table") && left["throttling"].contains("context"));
+    // Only a circle remains if the files are taken away that import none of the rest, or that none imports.
+    while let Some(file) = left.keys().find(|file| {
+        !left[*file].iter().any(|import| left.contains_key(import))
+            || !left.values().any(|imports| imports.contains(*file))
+    }) {
+        left.remove(&file.clone());
+    }
+    fail_with(
+        "files of api/ that import each other in a circle",
+        left.into_keys().collect(),
+    );
+}
+
+#[test]
+fn only_the_table_imports_handlers() {
+    let is_handlers = |module: &str| !module.is_empty() && root().join("src/api").join(module).is_dir();
+    let mut offences = Vec::new();
+    for (file, imports) in imports_of_the_machinery() {
+        for import in imports
+            .iter()
+            .filter(|import| *import == "*" || is_handlers(import))
+        {
+            if file != "table" {
+                offences.push(format!("{file}.rs imports {import}"));
+            }
+        }
+    }
+    fail_with("machinery of api/ that imports handlers", offences);
 }
 
 /// Each row of the router table has its file, which says first what it serves: `//! Name (key n), versions

@@ -104,21 +104,13 @@ fn finalized(image: &MetadataImage, kraft_version: i16) -> Vec<FinalizedFeatureK
 
 /// A broker offers an API that it forwards only in the versions that the active controller serves, too.
 fn advertised(context: &RequestContext, row: &ApiRow) -> Option<ApiVersion> {
-    let mut entry = entry(row);
+    let mut entry = row.advertised();
     if context.scope() == ListenerScope::Broker && row.key.is_forwardable() {
         let channel = &context.broker.controller_channel;
         (entry.min_version, entry.max_version) =
             channel.common_versions(row.key, entry.min_version, entry.max_version)?;
     }
     Some(entry)
-}
-
-pub(in crate::api) fn entry(row: &ApiRow) -> ApiVersion {
-    let mut entry = ApiVersion::default();
-    entry.api_key = row.key.code();
-    entry.min_version = row.advertised_min_version;
-    entry.max_version = row.max_version;
-    entry
 }
 
 /// True for letters and digits, with `-` and `.` allowed between them.
@@ -156,7 +148,10 @@ impl ErrorResponse<ApiVersionsRequest> for ApiVersionsResponse {
         let mut response = Self::default();
         response.error_code = error.code.code();
         if error.code == ErrorCode::UnsupportedVersion {
-            response.api_keys = table::row(ApiKey::ApiVersions).map(entry).into_iter().collect();
+            response.api_keys = table::row(ApiKey::ApiVersions)
+                .map(ApiRow::advertised)
+                .into_iter()
+                .collect();
         }
         response
     }

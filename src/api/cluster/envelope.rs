@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 
 use crate::api::pipeline::throttling;
 use crate::api::router::{self, RequestHead};
@@ -15,10 +15,8 @@ use crate::api::{
 };
 use crate::protocol::messages::{EnvelopeRequest, EnvelopeResponse};
 use crate::protocol::records::principal::default_principal_data::DefaultPrincipalData;
-use crate::protocol::{Decodable, Encodable, ErrorCode};
+use crate::protocol::{Decodable, ErrorCode};
 use crate::security::acl::AclOperation;
-
-const PRINCIPAL_DATA_VERSION: i16 = 0;
 
 pub async fn handle(
     context: &RequestContext,
@@ -55,18 +53,6 @@ pub async fn handle(
         .into())
 }
 
-/// Puts a frame into an envelope that names the client of `context`.
-pub(in crate::api) fn wrap(context: &RequestContext, frame: Bytes) -> EnvelopeRequest {
-    let address = match context.client_address.to_canonical() {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
-    };
-    EnvelopeRequest::default()
-        .with_request_data(frame)
-        .with_request_principal(encode_principal(&context.principal))
-        .with_client_host_address(address.into())
-}
-
 fn error_code(error: RequestError) -> ErrorCode {
     match error {
         RequestError::NotController => ErrorCode::NotController,
@@ -75,19 +61,6 @@ fn error_code(error: RequestError) -> ErrorCode {
         // closes the connection of its client.
         _ => ErrorCode::UnsupportedVersion,
     }
-}
-
-fn encode_principal(principal: &Principal) -> Option<Bytes> {
-    let data = DefaultPrincipalData {
-        _type: principal.principal_type.clone(),
-        name: principal.name.clone(),
-        token_authenticated: principal.is_token_authenticated,
-        ..Default::default()
-    };
-    let mut bytes = BytesMut::new();
-    bytes.put_i16(PRINCIPAL_DATA_VERSION);
-    data.encode(&mut bytes, PRINCIPAL_DATA_VERSION).ok()?;
-    Some(bytes.freeze())
 }
 
 fn decode_principal(mut bytes: Bytes) -> Option<Principal> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use tracing::Level;
 
-use crate::api::in_process::IN_PROCESS_CONNECTION_ID;
+use crate::api::context::IN_PROCESS_CONNECTION_ID;
 use crate::api::{ApiError, RequestContext};
 use crate::metadata::ConfigResourceType;
 use crate::metadata::MetadataImage;

@@ -10,8 +10,9 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 use super::throttling;
-use crate::api::table::ApiRow;
-use crate::api::{Answer, RequestContext, RequestError, router};
+use crate::api::request_error::RequestError;
+use crate::api::row::ApiRow;
+use crate::api::{Answer, RequestContext, request};
 use crate::metadata::{TopicImage, TopicsImage};
 use crate::protocol::messages::MetadataRequest;
 use crate::protocol::{ApiKey, layout};
@@ -57,7 +58,7 @@ fn lists_many_partitions(topics: &TopicsImage, version: i16, body: &Bytes) -> bo
     if elements(ApiKey::Metadata, version, body) > BULKY_ELEMENTS {
         return true;
     }
-    let Ok(request) = router::decode::<MetadataRequest>(ApiKey::Metadata, version, body.clone()) else {
+    let Ok(request) = request::decode::<MetadataRequest>(ApiKey::Metadata, version, body.clone()) else {
         return false;
     };
     let mut listed = 0;

@@ -3,20 +3,23 @@
 //! As in Kafka, a request is sent again when the connection breaks or the controller changes. A client may
 //! therefore get TOPIC_ALREADY_EXISTS for the topic that it has just created.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
-use crate::api::cluster::envelope;
 use crate::api::{ApiError, RequestContext};
 use crate::client::{self, Backoff, ControllerChannel};
 use crate::protocol::messages::{EnvelopeRequest, RequestHeader, ResponseHeader};
+use crate::protocol::records::principal::default_principal_data::DefaultPrincipalData;
 use crate::protocol::{ApiKey, Decodable, Encodable, ErrorCode, Request};
+use crate::security::Principal;
 
 /// Kafka's forwarding channel gives up after the same time.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_BACKOFF: Backoff = Backoff::new(5, 100);
+const PRINCIPAL_DATA_VERSION: i16 = 0;
 
 /// Forwards the body as the client sent it and returns the body of the response. Returns `None` if the
 /// controller does not serve this version: the client must connect again and ask for the versions.
@@ -34,7 +37,7 @@ pub(in crate::api) async fn forward_unchanged(
         .encode(&mut frame, key.request_header_version(version))
         .map_err(unexpected)?;
     frame.extend_from_slice(body);
-    let envelope = envelope::wrap(context, frame.freeze());
+    let envelope = wrap(context, frame.freeze());
     let mut response = match deliver(&context.broker.controller_channel, envelope).await {
         Err(error) if error.code == ErrorCode::UnsupportedVersion => return Ok(None),
         response => response?,
@@ -51,14 +54,37 @@ pub(in crate::api) fn forward<R: Request>(
 ) -> impl Future<Output = Result<R::Response, ApiError>> + use<R> {
     let correlation_id = context.correlation_id;
     let frame = client::encode_request(request, version, correlation_id, context.client_id.clone());
-    let envelope = frame
-        .map(|frame| envelope::wrap(context, frame))
-        .map_err(unexpected);
+    let envelope = frame.map(|frame| wrap(context, frame)).map_err(unexpected);
     let channel = context.broker.controller_channel.clone();
     async move {
         let response = deliver(&channel, envelope?).await?;
         client::decode_response::<R>(response, version, correlation_id).map_err(unexpected)
     }
+}
+
+/// Puts a frame into an envelope that names the client of `context`.
+fn wrap(context: &RequestContext, frame: Bytes) -> EnvelopeRequest {
+    let address = match context.client_address.to_canonical() {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    };
+    EnvelopeRequest::default()
+        .with_request_data(frame)
+        .with_request_principal(encode_principal(&context.principal))
+        .with_client_host_address(address.into())
+}
+
+fn encode_principal(principal: &Principal) -> Option<Bytes> {
+    let data = DefaultPrincipalData {
+        _type: principal.principal_type.clone(),
+        name: principal.name.clone(),
+        token_authenticated: principal.is_token_authenticated,
+        ..Default::default()
+    };
+    let mut bytes = BytesMut::new();
+    bytes.put_i16(PRINCIPAL_DATA_VERSION);
+    data.encode(&mut bytes, PRINCIPAL_DATA_VERSION).ok()?;
+    Some(bytes.freeze())
 }
 
 async fn deliver(channel: &ControllerChannel, envelope: EnvelopeRequest) -> Result<Bytes, ApiError> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::api::table::Handling;
+use crate::api::row::Handling;
 use crate::api::{Answer, RequestContext};
 use crate::protocol::layout;
 

@@ -3,26 +3,17 @@
 
 use std::future::poll_fn;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 
 use super::request_log;
-use crate::api::table::{ApiRow, Handling};
-use crate::api::{Answer, ListenerScope, RequestContext, RequestError, ResponseFrame, ResponsePart};
+use crate::api::request_error::RequestError;
+use crate::api::row::{ApiRow, Handling};
+use crate::api::{Answer, ListenerScope, RequestContext, ResponseFrame, ResponsePart};
 use crate::protocol::{ApiKey, ErrorCode, layout};
-use crate::quota::{MutationQuota, QuotaClient, QuotaType, Throttle};
+use crate::quota::{QuotaType, Throttle};
 use crate::replica::log_dirs::disk_gate::take_long_work_time;
-
-/// What a request has been charged while its handler ran.
-#[derive(Default)]
-pub(in crate::api) struct Charges {
-    fetch: OnceLock<Throttle>,
-    mutations: OnceLock<Arc<MutationQuota>>,
-    /// The error of the whole request, which decides whether it is exempt.
-    pub error: OnceLock<ErrorCode>,
-}
 
 /// Runs the handler of `row`. `request_bytes` includes the header.
 pub(in crate::api) fn handle<'a>(
@@ -164,13 +155,6 @@ fn with_throttle_time(mut frame: ResponseFrame, key: ApiKey, version: i16, time_
 }
 
 impl RequestContext {
-    pub(in crate::api) fn quota_client(&self) -> QuotaClient<'_> {
-        QuotaClient {
-            user: &self.principal.name,
-            client_id: self.client_id_or_empty(),
-        }
-    }
-
     /// Charges a fetch before its session is updated. If this returns true, the response must be empty.
     pub(in crate::api) fn throttle_fetch(&self, response: impl FnOnce() -> Vec<ResponsePart>) -> bool {
         let quotas = &self.broker.quotas;
@@ -186,19 +170,5 @@ impl RequestContext {
             .get_or_init(|| quotas.record_fetch(client, bytes))
             .time_ms
             > 0
-    }
-
-    pub(in crate::api) fn mutation_quota(&self) -> Option<Arc<MutationQuota>> {
-        let first_strict_version = match self.api_key {
-            ApiKey::CreateTopics => 6,
-            ApiKey::DeleteTopics => 5,
-            ApiKey::CreatePartitions => 3,
-            _ => return None,
-        };
-        let (quotas, is_strict) = (&self.broker.quotas, self.api_version >= first_strict_version);
-        let create = || Arc::new(MutationQuota::new(quotas.clone(), self.quota_client(), is_strict));
-        quotas
-            .has(QuotaType::ControllerMutation)
-            .then(|| self.charges.mutations.get_or_init(create).clone())
     }
 }

@@ -3,13 +3,11 @@
 //!
 //! The client does not wait for the creation. It gets a retriable error and asks again.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-
 use crate::api::pipeline::forwarding;
+pub use crate::api::topics_in_creation::AutoTopicCreation;
 use crate::api::{ApiError, Broker, RequestContext};
 use crate::client::MISSING_PERMISSION_ADVICE;
 use crate::config::KafkaConfig;
@@ -26,12 +24,6 @@ const CREATE_TOPICS_VERSION: i16 = 7;
 const TOPICS_IN_FLIGHT_MAX: usize = 10_000;
 /// Clients ask several times a second, so a failure is logged at most once in this time.
 const WARNING_INTERVAL_MS: i64 = 10_000;
-
-#[derive(Debug, Default)]
-pub struct AutoTopicCreation {
-    in_flight: Mutex<HashSet<String>>,
-    next_warning_ms: Mutex<i64>,
-}
 
 /// Creates topics with the permissions and the quota of the client.
 pub fn create(context: &RequestContext, names: Vec<String>) {

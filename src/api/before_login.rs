@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::api::cluster::api_versions;
-use crate::api::reply::ResponseHead;
-use crate::api::router::{RequestHead, decode, route};
-use crate::api::{
-    ApiError, ConnectionContext, ErrorResponse, Reply, RequestContext, RequestError, ResponseFrame, Router,
-};
+use super::context::{ConnectionContext, RequestContext};
+use super::reply::{ErrorResponse, ResponseFrame, ResponseHead};
+use super::request::{RequestHead, decode};
+use super::request_error::RequestError;
+use super::router::{Router, route};
+use super::table;
+use crate::protocol::ApiError;
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use crate::protocol::{Decodable, Encodable};
 
 impl Router {
     /// Returns the response and whether the request was valid. Kafka does not check the cluster id here.
@@ -29,7 +29,7 @@ impl Router {
             false => ApiVersionsRequest::default(),
         };
         let context = RequestContext::new(&self.broker, connection, head, version);
-        let response = api_versions::answer(&context, &request)
+        let response = table::answer_api_versions(&context, &request)
             .unwrap_or_else(|error| ApiVersionsResponse::error_response(&context, &request, &error));
         Ok((
             ResponseHead::of(&context).encode(&response)?,
@@ -52,21 +52,4 @@ impl Router {
             error,
         )
     }
-}
-
-/// Encodes the error response for the request type of the given handler, which is not called.
-pub(in crate::api) fn refuse_for<'a, Request, Response, Handle, Handled>(
-    context: &'a RequestContext,
-    body: Bytes,
-    error: &ApiError,
-    _: Handle,
-) -> Result<ResponseFrame, RequestError>
-where
-    Request: Decodable,
-    Response: Encodable + ErrorResponse<Request>,
-    Handle: FnOnce(&'a RequestContext, Request) -> Handled,
-    Handled: Future<Output = Result<Reply<Response>, ApiError>>,
-{
-    let request = decode(context.api_key, context.api_version, body)?;
-    Ok(ResponseHead::of(context).encode(&Response::error_response(context, &request, error))?)
 }

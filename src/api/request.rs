@@ -1,0 +1,105 @@
+//! Decodes the header and the body of a request.
+//!
+//! As in Kafka, bytes after the body are ignored, and invalid UTF-8 is replaced as Java does.
+
+use bytes::{Buf, Bytes};
+
+use super::request_error::RequestError;
+use crate::protocol::{ApiKey, Decodable, StrBytes, WireError, java_text, layout};
+
+/// One request may carry this many array elements. Each takes about 200 bytes once it is decoded.
+const ELEMENTS_MAX: usize = 2_000_000;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RequestHead {
+    pub api_key: ApiKey,
+    pub api_version: i16,
+    pub correlation_id: i32,
+    pub client_id: Option<StrBytes>,
+}
+
+impl RequestHead {
+    /// Takes the header off the front of `frame`.
+    pub fn decode(frame: &mut Bytes) -> Result<Self, RequestError> {
+        if frame.len() < 8 {
+            return Err(RequestError::Header("shorter than 8 bytes"));
+        }
+        let key = frame.get_i16();
+        let api_version = frame.get_i16();
+        let correlation_id = frame.get_i32();
+        let api_key = ApiKey::from_code(key).ok_or(RequestError::UnknownApiKey(key))?;
+        let client_id = Self::client_id(frame)?;
+        if api_key.request_header_version(api_version) >= 2 {
+            Self::skip_tagged_fields(frame)?;
+        }
+        Ok(Self {
+            api_key,
+            api_version,
+            correlation_id,
+            client_id,
+        })
+    }
+
+    fn client_id(frame: &mut Bytes) -> Result<Option<StrBytes>, RequestError> {
+        if frame.len() < 2 {
+            return Err(RequestError::Header("no client id"));
+        }
+        let length = frame.get_i16();
+        if length < 0 {
+            return Ok(None);
+        }
+        let length = length as usize;
+        if length > frame.len() {
+            return Err(RequestError::Header("the client id is longer than the frame"));
+        }
+        // The id is copied, because a group member keeps it and must not keep the whole frame in memory.
+        let text = java_text::decode(&frame[..length]);
+        frame.advance(length);
+        Ok(Some(StrBytes::from_string(text)))
+    }
+
+    fn skip_tagged_fields(frame: &mut Bytes) -> Result<(), RequestError> {
+        const CUT: RequestError = RequestError::Header("the tagged fields are cut short");
+        for _ in 0..unsigned_varint(frame).ok_or(CUT)? {
+            unsigned_varint(frame).ok_or(CUT)?;
+            let size = unsigned_varint(frame).ok_or(CUT)? as usize;
+            if size > frame.len() {
+                return Err(CUT);
+            }
+            frame.advance(size);
+        }
+        Ok(())
+    }
+}
+
+fn unsigned_varint(frame: &mut Bytes) -> Option<u32> {
+    let mut value = 0u32;
+    for shift in [0, 7, 14, 21, 28] {
+        let byte = *frame.first()?;
+        frame.advance(1);
+        value |= u32::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+/// Checks the body against its layout before it decodes it, so that no claimed length is reserved on trust.
+pub fn decode<T: Decodable>(api_key: ApiKey, version: i16, mut body: Bytes) -> Result<T, RequestError> {
+    let failed = |reason: String| RequestError::Body {
+        api: api_key.name(),
+        version,
+        reason,
+    };
+    let checked = layout::check_request(api_key.code(), version, &body)
+        .map_err(|error: WireError| failed(error.to_string()))?;
+    if checked.elements > ELEMENTS_MAX {
+        return Err(failed(format!("{} elements are too many", checked.elements)));
+    }
+    if checked.invalid_strings > 0 {
+        let valid = layout::replace_invalid_text(api_key.code(), version, &body);
+        body = Bytes::from(valid.map_err(|error| failed(error.to_string()))?);
+    }
+    T::decode(&mut body, version).map_err(|error| failed(error.to_string()))
+}
