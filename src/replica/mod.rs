@@ -61,6 +61,7 @@ pub use replication::ClusterLinks;
 pub use sessions::fetch_session_cache::FetchSessionCache;
 pub use sessions::idle_partitions::IdlePartitions;
 pub(crate) use sessions::idle_partitions::{SessionFetch, SessionRequest};
+pub(crate) use sessions::open_fetch::{FinishedFetch, OpenFetch};
 pub use waiting::delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
 pub use waiting::delayed_produce::{AppendResult, Appended, RefusedRecord, VerificationGuards};
 

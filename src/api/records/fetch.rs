@@ -32,11 +32,11 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch_request::{self, FetchRequest};
 use crate::protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
 use crate::replica::sessions::fetch_session::{
-    FetchContext, FetchMetadata, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
+    FetchMetadata, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
 };
 use crate::replica::{
-    FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, ReplicaError, SessionRequest,
-    TopicIdPartition,
+    FetchIsolation, FetchParams, FetchPartition, FetchPartitionData, FinishedFetch, OpenFetch, ReplicaError,
+    SessionRequest, TopicIdPartition,
 };
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
@@ -60,7 +60,6 @@ pub async fn handle(
     let params = params(context, &request);
     let isolation_level = request.isolation_level;
     let uses_topic_ids = context.api_version >= FIRST_VERSION_WITH_TOPIC_IDS;
-    let replicas = &broker.replica_manager;
     let session_request = SessionRequest {
         metadata: session_metadata(context.api_version, &request),
         uses_topic_ids,
@@ -70,76 +69,37 @@ pub async fn handle(
         address: context.client_address,
         now_ms: context.now_ms,
     };
-    let (fetch_context, session) = replicas.begin_fetch(session_request, &params, &image);
+    let opened = OpenFetch::open(&broker.replica_manager, session_request, &params, &image);
     drop(request);
-    let (outcome, partitions) = match fetch_context {
-        // Kafka reports the error of the session only once the client is within its quotas.
-        FetchContext::Error(_) if is_throttled(context, &SessionOutcome::None, &[]) => {
-            return Ok(Reply::Encoded(encode(context, INVALID_SESSION_ID, false, &[])));
-        }
-        FetchContext::Error(error) => return Ok(session_failed(context, error, INVALID_SESSION_ID)),
-        FetchContext::Sessionless(partitions) => (SessionOutcome::None, partitions),
-        FetchContext::Full(partitions) => (SessionOutcome::Create, partitions),
-        FetchContext::Incremental {
-            session_id,
-            partitions,
-            ..
-        } => (SessionOutcome::Incremental { session_id }, partitions),
+    let (fetch, partitions) = match opened {
+        Ok(opened) => opened,
+        Err(error) => return Ok(session_refused(context, error)),
     };
     let access = FetchAccess::of(context, &image, &params);
     let ResolvedPartitions { known, unknown } = ResolvedPartitions::of(partitions, &image, access);
-    let has_parked = session.as_ref().is_some_and(|session| session.has_parked());
     // Kafka checks the level only when there is something to read. The session has advanced by then.
-    if (has_parked || !known.is_empty()) && !is_isolation_level(isolation_level) {
+    if (fetch.has_parked() || !known.is_empty()) && !is_isolation_level(isolation_level) {
         return Err(ErrorCode::UnknownServerError.into());
     }
-    let mut answers = replicas.answer_fetch(&params, known, session.as_ref()).await;
+    let mut answers = fetch.read(known).await;
     // Unknown partitions come last in the response, as in Kafka.
     answers.extend(unknown);
-    let is_throttled = is_throttled(context, &outcome, &answers);
-    if is_throttled {
-        answers.clear();
-    } else if params.may_be_withheld {
-        replicas.record_sent(&params, &answers);
-    }
-    let session_id = match outcome {
-        SessionOutcome::Create if is_throttled => INVALID_SESSION_ID,
-        SessionOutcome::None => INVALID_SESSION_ID,
-        SessionOutcome::Create => {
-            let sessions = replicas.fetch_sessions();
-            sessions.maybe_create(&params, uses_topic_ids, &answers, broker.clock.now_ms())
-        }
-        SessionOutcome::Incremental { session_id } => session_id,
-    };
-    if let Some(session) = session
-        && let Err(error) = session.finish(replicas, &mut answers)
-    {
-        return Ok(session_failed(context, error, session_id));
-    }
-    Ok(Reply::Encoded(encode(
-        context,
-        session_id,
-        params.is_from_follower(),
-        &answers,
-    )))
-}
-
-enum SessionOutcome {
-    None,
-    Create,
-    Incremental { session_id: i32 },
-}
-
-/// Charges the response that would be sent. The session must not learn of a response that is withheld.
-fn is_throttled(context: &RequestContext, outcome: &SessionOutcome, answers: &[SessionResponse]) -> bool {
-    context.throttle_fetch(|| match *outcome {
-        SessionOutcome::Incremental { session_id } => {
-            let sessions = context.broker.replica_manager.fetch_sessions();
-            let news = sessions.shard_of(session_id).with_news(session_id, answers);
-            encode(context, session_id, false, &news)
-        }
-        SessionOutcome::None | SessionOutcome::Create => encode(context, INVALID_SESSION_ID, false, answers),
+    let is_throttled =
+        context.throttle_fetch(|| encode(context, fetch.session_id(), false, &fetch.preview(&answers)));
+    let FinishedFetch { session_id, answers } = fetch.finish(answers, is_throttled, broker.clock.now_ms());
+    Ok(match answers {
+        Ok(answers) => Reply::Encoded(encode(context, session_id, params.is_from_follower(), &answers)),
+        Err(error) => session_failed(context, error, session_id),
     })
+}
+
+/// Kafka reports the error of the session only once the client is within its quotas.
+fn session_refused(context: &RequestContext, error: SessionError) -> Reply<FetchResponse> {
+    let empty = || encode(context, INVALID_SESSION_ID, false, &[]);
+    match context.throttle_fetch(empty) {
+        true => Reply::Encoded(empty()),
+        false => session_failed(context, error, INVALID_SESSION_ID),
+    }
 }
 
 fn session_failed(context: &RequestContext, error: SessionError, session_id: i32) -> Reply<FetchResponse> {

@@ -15,7 +15,9 @@ use fastrand::Rng;
 use crate::coordinator::runtime::driver::marker_batch;
 use crate::coordinator::runtime::{ProducerIdAndEpoch, TransactionEnd};
 use crate::record::{BatchOptions, Batches};
-use crate::replica::sessions::fetch_session::{FetchSessionShard, SessionPartition, SessionResponse};
+use crate::replica::sessions::fetch_session::{
+    FetchContext, FetchSessionShard, SessionPartition, SessionResponse,
+};
 use crate::replica::sessions::test_session::{TestSession, resolve};
 use crate::replica::test_brokers::partition_data;
 use crate::replica::test_support::*;
@@ -180,9 +182,10 @@ impl ModelClient {
             &|_| None,
             0,
         );
-        let full = manager
-            .answer_fetch(&params, resolve(context).unwrap(), None)
-            .await;
+        let (FetchContext::Full(partitions) | FetchContext::Incremental { partitions, .. }) = context else {
+            panic!("the fetch has no session");
+        };
+        let full = manager.answer_fetch(&params, resolve(partitions), None).await;
         let mut response = full.clone();
         if metadata.is_full() {
             *kafka_id = kafka.maybe_create(false, false, &full, &mut || 7, 0);

@@ -218,9 +218,8 @@ impl IdlePartitions {
 }
 
 impl ReplicaManager {
-    /// Applies a request to its session. An incremental request gets a `SessionFetch`. The caller authorizes
-    /// the partitions of the context, and `image` must not be newer than the ACLs by which it does so.
-    pub(crate) fn begin_fetch(
+    /// Applies a request to its session. An incremental request gets a `SessionFetch`.
+    pub(super) fn begin_fetch(
         &self,
         request: SessionRequest,
         params: &FetchParams,

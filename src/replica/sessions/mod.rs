@@ -6,5 +6,6 @@ pub mod fetch_session_cache;
 mod fetch_session_model_test;
 pub(super) mod idle_fetches;
 pub(super) mod idle_partitions;
+pub(super) mod open_fetch;
 #[cfg(test)]
 pub(super) mod test_session;

@@ -1,12 +1,14 @@
-//! For tests: a client with a fetch session, which takes the steps of the Fetch handler on a replica manager.
+//! For tests: a client with a fetch session, which fetches from a replica manager without the wire.
 
 use std::net::Ipv4Addr;
 
 use crate::replica::sessions::fetch_session::{
-    FetchContext, FetchMetadata, INITIAL_EPOCH, INVALID_SESSION_ID, SessionError, SessionPartition,
-    SessionResponse, next_epoch,
+    FetchMetadata, INITIAL_EPOCH, INVALID_SESSION_ID, SessionError, SessionPartition, SessionResponse,
+    next_epoch,
 };
-use crate::replica::{FetchParams, FetchPartition, ReplicaManager, SessionRequest, TopicIdPartition};
+use crate::replica::{
+    FetchParams, FetchPartition, OpenFetch, ReplicaManager, SessionRequest, TopicIdPartition,
+};
 use crate::security::Principal;
 
 #[derive(Clone)]
@@ -60,30 +62,19 @@ impl TestSession {
             now_ms: 0,
         };
         self.metadata.epoch = next_epoch(self.metadata.epoch);
-        let (context, session) = manager.begin_fetch(request, &self.params, &manager.metadata.image());
-        let known = resolve(context)?;
-        let mut answers = manager.answer_fetch(&self.params, known, session.as_ref()).await;
-        let Some(session) = session else {
-            let sessions = manager.fetch_sessions();
-            self.metadata.session_id = sessions.maybe_create(&self.params, false, &answers, 0);
-            return Ok(answers);
-        };
-        if std::mem::take(&mut self.is_throttled) {
-            answers.clear();
-        }
-        session.finish(manager, &mut answers)?;
-        Ok(answers)
+        let (fetch, partitions) = OpenFetch::open(manager, request, &self.params, &manager.metadata.image())?;
+        let answers = fetch.read(resolve(partitions)).await;
+        let finished = fetch.finish(answers, std::mem::take(&mut self.is_throttled), 0);
+        self.metadata.session_id = finished.session_id;
+        finished.answers
     }
 }
 
-pub fn resolve(context: FetchContext) -> Result<Vec<(TopicIdPartition, FetchPartition)>, SessionError> {
-    match context {
-        FetchContext::Error(error) => Err(error),
-        FetchContext::Sessionless(partitions)
-        | FetchContext::Full(partitions)
-        | FetchContext::Incremental { partitions, .. } => Ok(partitions
-            .into_iter()
-            .map(|(partition, request)| (partition.resolved().unwrap(), request))
-            .collect()),
-    }
+pub fn resolve(
+    partitions: Vec<(SessionPartition, FetchPartition)>,
+) -> Vec<(TopicIdPartition, FetchPartition)> {
+    partitions
+        .into_iter()
+        .map(|(partition, request)| (partition.resolved().unwrap(), request))
+        .collect()
 }
