@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::connection::Connection;
@@ -13,12 +12,12 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use crate::security::sasl::SaslClient;
 use crate::security::sasl::mechanism::SaslError;
+use crate::telemetry::log_limiter::LogLimiter;
 
 /// A connection is replaced after this part of its session.
 const RENEWAL_PERCENT: u32 = 80;
 /// Callers retry a failed login many times a second, and most of them do so quietly.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
-static LAST_LOGGED: Mutex<Option<Instant>> = Mutex::new(None);
+static WARNINGS: LogLimiter = LogLimiter::new(1, 10_000);
 
 #[derive(Debug, thiserror::Error)]
 enum LoginError {
@@ -50,9 +49,7 @@ pub(super) async fn log_in(
                 mechanism: client.mechanism_name.clone(),
                 reason: cause.to_string(),
             };
-            let mut last_logged = LAST_LOGGED.lock();
-            if last_logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-                *last_logged = Some(Instant::now());
+            if WARNINGS.admits_now() {
                 tracing::warn!("{error}");
             }
             error

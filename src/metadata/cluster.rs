@@ -38,6 +38,57 @@ impl VersionRange {
     }
 }
 
+/// The records of brokers and of controllers list listeners and features alike, but in types of their own.
+macro_rules! record_lists {
+    ($module:ident, $endpoint:ident, $feature:ident) => {
+        mod $module {
+            use super::*;
+
+            pub fn read_listeners(endpoints: &[$endpoint]) -> Vec<Endpoint> {
+                let read = |endpoint: &$endpoint| Endpoint {
+                    name: Arc::from(endpoint.name.as_str()),
+                    host: Arc::from(endpoint.host.as_str()),
+                    port: endpoint.port,
+                    security_protocol: endpoint.security_protocol,
+                };
+                endpoints.iter().map(read).collect()
+            }
+
+            pub fn write_listeners(listeners: &[Endpoint]) -> Vec<$endpoint> {
+                let write = |endpoint: &Endpoint| $endpoint {
+                    name: StrBytes::from_string(endpoint.name.to_string()),
+                    host: StrBytes::from_string(endpoint.host.to_string()),
+                    port: endpoint.port,
+                    security_protocol: endpoint.security_protocol,
+                    ..Default::default()
+                };
+                listeners.iter().map(write).collect()
+            }
+
+            pub fn read_features(features: &[$feature]) -> BTreeMap<String, VersionRange> {
+                let read = |feature: &$feature| {
+                    let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+                    (feature.name.to_string(), VersionRange { min, max })
+                };
+                features.iter().map(read).collect()
+            }
+
+            pub fn write_features(features: &BTreeMap<String, VersionRange>) -> Vec<$feature> {
+                let write = |(name, range): (&String, &VersionRange)| $feature {
+                    name: StrBytes::from_string(name.clone()),
+                    min_supported_version: range.min,
+                    max_supported_version: range.max,
+                    ..Default::default()
+                };
+                features.iter().map(write).collect()
+            }
+        }
+    };
+}
+
+record_lists!(broker_lists, BrokerEndpoint, BrokerFeature);
+record_lists!(controller_lists, ControllerEndpoint, ControllerFeature);
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerRegistration {
     pub id: i32,
@@ -130,25 +181,12 @@ impl BrokerRegistration {
     }
 
     pub fn from_record(record: &RegisterBrokerRecord) -> Self {
-        let listeners = record.end_points.iter().map(|endpoint| Endpoint {
-            name: Arc::from(endpoint.name.as_str()),
-            host: Arc::from(endpoint.host.as_str()),
-            port: endpoint.port,
-            security_protocol: endpoint.security_protocol,
-        });
-        let features = record.features.iter().map(|feature| {
-            let range = VersionRange {
-                min: feature.min_supported_version,
-                max: feature.max_supported_version,
-            };
-            (feature.name.to_string(), range)
-        });
         Self {
             id: record.broker_id,
             epoch: record.broker_epoch,
             incarnation_id: record.incarnation_id,
-            listeners: listeners.collect(),
-            supported_features: features.collect(),
+            listeners: broker_lists::read_listeners(&record.end_points),
+            supported_features: broker_lists::read_features(&record.features),
             rack: record.rack.as_ref().map(|rack| Arc::from(rack.as_str())),
             fenced: record.fenced,
             in_controlled_shutdown: record.in_controlled_shutdown,
@@ -160,26 +198,13 @@ impl BrokerRegistration {
 
     /// The RegisterBroker record of this registration, and its version.
     pub fn to_record(&self, metadata_version: MetadataVersion) -> (RegisterBrokerRecord, i16) {
-        let endpoint = |endpoint: &Endpoint| BrokerEndpoint {
-            name: StrBytes::from_string(endpoint.name.to_string()),
-            host: StrBytes::from_string(endpoint.host.to_string()),
-            port: endpoint.port,
-            security_protocol: endpoint.security_protocol,
-            ..BrokerEndpoint::default()
-        };
-        let feature = |(name, range): (&String, &VersionRange)| BrokerFeature {
-            name: StrBytes::from_string(name.clone()),
-            min_supported_version: range.min,
-            max_supported_version: range.max,
-            ..BrokerFeature::default()
-        };
         let record = RegisterBrokerRecord {
             broker_id: self.id,
             is_migrating_zk_broker: self.is_migrating_zk_broker,
             incarnation_id: self.incarnation_id,
             broker_epoch: self.epoch,
-            end_points: self.listeners.iter().map(endpoint).collect(),
-            features: self.supported_features.iter().map(feature).collect(),
+            end_points: broker_lists::write_listeners(&self.listeners),
+            features: broker_lists::write_features(&self.supported_features),
             rack: self
                 .rack
                 .as_ref()
@@ -213,48 +238,22 @@ pub fn sorted_directories(directories: &[Uuid]) -> Vec<Uuid> {
 
 impl ControllerRegistration {
     pub fn from_record(record: &RegisterControllerRecord) -> Self {
-        let listeners = record.end_points.iter().map(|endpoint| Endpoint {
-            name: Arc::from(endpoint.name.as_str()),
-            host: Arc::from(endpoint.host.as_str()),
-            port: endpoint.port,
-            security_protocol: endpoint.security_protocol,
-        });
-        let features = record.features.iter().map(|feature| {
-            let range = VersionRange {
-                min: feature.min_supported_version,
-                max: feature.max_supported_version,
-            };
-            (feature.name.to_string(), range)
-        });
         Self {
             id: record.controller_id,
             incarnation_id: record.incarnation_id,
             zk_migration_ready: record.zk_migration_ready,
-            listeners: listeners.collect(),
-            supported_features: features.collect(),
+            listeners: controller_lists::read_listeners(&record.end_points),
+            supported_features: controller_lists::read_features(&record.features),
         }
     }
 
     pub fn to_record(&self) -> RegisterControllerRecord {
-        let endpoint = |endpoint: &Endpoint| ControllerEndpoint {
-            name: StrBytes::from_string(endpoint.name.to_string()),
-            host: StrBytes::from_string(endpoint.host.to_string()),
-            port: endpoint.port,
-            security_protocol: endpoint.security_protocol,
-            ..ControllerEndpoint::default()
-        };
-        let feature = |(name, range): (&String, &VersionRange)| ControllerFeature {
-            name: StrBytes::from_string(name.clone()),
-            min_supported_version: range.min,
-            max_supported_version: range.max,
-            ..ControllerFeature::default()
-        };
         RegisterControllerRecord {
             controller_id: self.id,
             incarnation_id: self.incarnation_id,
             zk_migration_ready: self.zk_migration_ready,
-            end_points: self.listeners.iter().map(endpoint).collect(),
-            features: self.supported_features.iter().map(feature).collect(),
+            end_points: controller_lists::write_listeners(&self.listeners),
+            features: controller_lists::write_features(&self.supported_features),
             ..RegisterControllerRecord::default()
         }
     }

@@ -10,6 +10,7 @@ use crate::record::effort::Meter;
 use crate::record::inflate::InflatedReader;
 use crate::record::legacy::Messages;
 use crate::record::record::{RecordShape, parse_body, read_size, record_timestamp};
+use crate::record::record_batch::first_batch;
 use crate::record::varint::{read_varint, read_varlong};
 use crate::record::{
     BatchHeader, Compression, InvalidRecord, RECORD_BATCH_OVERHEAD, RawRecord, Record, RecordError,
@@ -39,14 +40,7 @@ impl<'a> RecordReader<'a> {
         meter: Option<Meter<'a>>,
         record_size_max: i32,
     ) -> Result<Self, RecordError> {
-        let header = BatchHeader::parse(batch)?;
-        let Some(batch) = batch.get(..header.size_in_bytes()) else {
-            return Err(RecordError::Torn {
-                position: 0,
-                needed: header.size_in_bytes(),
-                available: batch.len(),
-            });
-        };
+        let (header, batch) = first_batch(batch)?;
         if header.magic < 2 {
             return Ok(Self(Format::Legacy(Messages::new(batch, header, meter)?)));
         }

@@ -278,14 +278,7 @@ pub fn crc_is_valid(batch: &[u8]) -> bool {
 
 /// Like [`crc_is_valid`], with both sums in the error.
 pub fn check_crc(batch: &[u8]) -> Result<(), RecordError> {
-    let header = BatchHeader::parse(batch)?;
-    let Some(batch) = batch.get(..header.size_in_bytes()) else {
-        return Err(RecordError::Torn {
-            position: 0,
-            needed: header.size_in_bytes(),
-            available: batch.len(),
-        });
-    };
+    let (header, batch) = first_batch(batch)?;
     let computed = if header.magic >= 2 {
         crc32c::crc32c(&batch[ATTRIBUTES_OFFSET..])
     } else {
@@ -299,6 +292,19 @@ pub fn check_crc(batch: &[u8]) -> Result<(), RecordError> {
             computed,
         })
     }
+}
+
+/// Returns the header and the bytes of the batch at the start of `bytes`, unless it is torn.
+pub(super) fn first_batch(bytes: &[u8]) -> Result<(BatchHeader, &[u8]), RecordError> {
+    let header = BatchHeader::parse(bytes)?;
+    let Some(batch) = bytes.get(..header.size_in_bytes()) else {
+        return Err(RecordError::Torn {
+            position: 0,
+            needed: header.size_in_bytes(),
+            available: bytes.len(),
+        });
+    };
+    Ok((header, batch))
 }
 
 /// Iterates over the batches of a byte slice without verifying checksums, and ends after the first error. An

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::storage::Storage;
@@ -75,9 +76,9 @@ impl ControlPlane {
             );
             controller = Some(service);
             let own = ReplicaKey::new(config.node_id, identities.metadata_directory_id);
-            let (config, raft, mut published) = (config.clone(), raft.clone(), loader.published_offset());
+            let (config, raft, published) = (config.clone(), raft.clone(), loader.published_offset());
             control.spawn(async move {
-                if published.wait_for(|offset| *offset >= 0).await.is_ok()
+                if first_image(published).await
                     && let Some(warning) = cluster_checks::voter_warning(&config, &own, &raft.voters())
                 {
                     tracing::warn!("{warning}");
@@ -95,10 +96,9 @@ impl ControlPlane {
     /// The broker needs the metadata before it registers, because it must claim each finalized feature level.
     pub(super) async fn wait_for_first_image(&self, config: &KafkaConfig) -> Result<(), ServerError> {
         let timeout = millis(config.initial_broker_registration_timeout_ms);
-        let mut published = self.loader.published_offset();
         let progress = || (self.raft.log_end_offset(), self.raft.snapshot_download());
         let mut copied = progress();
-        while tokio::time::timeout(timeout, published.wait_for(|offset| *offset >= 0))
+        while tokio::time::timeout(timeout, first_image(self.loader.published_offset()))
             .await
             .is_err()
         {
@@ -140,14 +140,19 @@ impl ControlPlane {
     }
 }
 
+/// Waits until the loader has published an image. Returns false if it ends before that.
+pub(super) async fn first_image(mut published_offset: watch::Receiver<i64>) -> bool {
+    published_offset.wait_for(|offset| *offset >= 0).await.is_ok()
+}
+
 fn warn_of_unenforced_acls(node: &NodeEnvironment, loader: &MetadataLoader) {
-    let (config, cache, mut published) = (
+    let (config, cache, published) = (
         node.config.clone(),
         loader.cache().clone(),
         loader.published_offset(),
     );
     node.control.spawn(async move {
-        if published.wait_for(|offset| *offset >= 0).await.is_ok()
+        if first_image(published).await
             && let Some(warning) = cluster_checks::unenforced_acls(&config, &cache.load())
         {
             tracing::warn!("{warning}");

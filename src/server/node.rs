@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::broker_listeners::BrokerListeners;
-use super::control_plane::ControlPlane;
+use super::control_plane::{ControlPlane, first_image};
 use super::cordons::CordonPublisher;
 use super::dynamic_config::DynamicConfigPublisher;
 use super::listeners::NodeListeners;
@@ -157,12 +157,7 @@ impl Node {
         self.sockets.start(early, control)?;
         if !late.is_empty() {
             tracing::info!("controller listeners that are not in early.start.listeners wait for the ACLs");
-            let _ = self
-                .plane
-                .loader
-                .published_offset()
-                .wait_for(|offset| *offset >= 0)
-                .await;
+            first_image(self.plane.loader.published_offset()).await;
             self.sockets.start(late, control)?;
         }
         Ok(())

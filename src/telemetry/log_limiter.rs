@@ -1,36 +1,68 @@
 //! Limits log lines about connections and requests, so that a misbehaving client cannot fill the disk.
 
+use std::sync::LazyLock;
+
 use parking_lot::Mutex;
+
+use crate::io::clock::{Clock, SystemClock};
 
 const LINES_PER_SECOND: u32 = 10;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct LogLimiter {
+    lines_max: u32,
+    interval_ms: i64,
     state: Mutex<LineCounts>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct LineCounts {
-    second: i64,
+    /// An interval begins with its first line.
+    interval_end_ms: i64,
     lines: u32,
     left_out: u64,
 }
 
+impl Default for LogLimiter {
+    fn default() -> Self {
+        Self::new(LINES_PER_SECOND, 1000)
+    }
+}
+
 impl LogLimiter {
+    /// Admits `lines_max` lines in each interval.
+    pub(crate) const fn new(lines_max: u32, interval_ms: i64) -> Self {
+        let counts = LineCounts {
+            interval_end_ms: i64::MIN,
+            lines: 0,
+            left_out: 0,
+        };
+        Self {
+            lines_max,
+            interval_ms,
+            state: Mutex::new(counts),
+        }
+    }
+
     /// If a line may be logged now, returns how many were left out since the last one. The time is monotonic.
     pub fn admit(&self, now_ms: i64) -> Option<u64> {
         let mut state = self.state.lock();
-        let second = now_ms / 1000;
-        if state.second != second {
-            state.second = second;
+        if now_ms >= state.interval_end_ms {
+            state.interval_end_ms = now_ms.saturating_add(self.interval_ms);
             state.lines = 0;
         }
-        if state.lines >= LINES_PER_SECOND {
+        if state.lines >= self.lines_max {
             state.left_out += 1;
             return None;
         }
         state.lines += 1;
         Some(std::mem::take(&mut state.left_out))
+    }
+
+    /// Like `admit`, for a limiter of the whole process, whose callers share no clock.
+    pub(crate) fn admits_now(&self) -> bool {
+        static CLOCK: LazyLock<SystemClock> = LazyLock::new(SystemClock::new);
+        self.admit(CLOCK.monotonic_ms()).is_some()
     }
 }
 
@@ -45,5 +77,12 @@ mod log_limiter_test {
         assert_eq!(admitted, LINES_PER_SECOND as usize);
         assert_eq!(limiter.admit(6_000), Some(15));
         assert_eq!(limiter.admit(6_001), Some(0));
+    }
+
+    #[test]
+    fn single_lines_are_a_whole_interval_apart() {
+        let limiter = LogLimiter::new(1, 10_000);
+        let admitted = [9_999, 10_000, 19_998, 19_999].map(|now_ms| limiter.admit(now_ms));
+        assert_eq!(admitted, [Some(0), None, None, Some(2)]);
     }
 }

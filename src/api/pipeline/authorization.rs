@@ -91,31 +91,27 @@ impl RequestContext {
         resource_type: ResourceType,
         name: &str,
     ) -> bool {
-        self.decide_by(image, operation, resource_type, name, Audit::Always)
+        self.authorizer().is_none_or(|authorizer| {
+            self.decide_by(authorizer, image, operation, resource_type, name, Audit::Always)
+        })
     }
 
     fn decide(&self, operation: AclOperation, resource_type: ResourceType, name: &str, audit: Audit) -> bool {
-        self.authorizer().is_none()
-            || self.decide_by(
-                &self.broker.metadata.load(),
-                operation,
-                resource_type,
-                name,
-                audit,
-            )
+        self.authorizer().is_none_or(|authorizer| {
+            let image = self.broker.metadata.load();
+            self.decide_by(authorizer, &image, operation, resource_type, name, audit)
+        })
     }
 
     fn decide_by(
         &self,
+        authorizer: &Authorizer,
         image: &MetadataImage,
         operation: AclOperation,
         resource_type: ResourceType,
         name: &str,
         audit: Audit,
     ) -> bool {
-        let Some(authorizer) = self.authorizer() else {
-            return true;
-        };
         let (acls, client) = (&image.acls.index, self.client());
         let decision = authorizer.authorize(acls, client, operation, resource_type, name);
         // The macros call these only if the line is written.

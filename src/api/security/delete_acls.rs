@@ -2,43 +2,27 @@
 //!
 //! Version 2 is flexible, and 3 adds the resource type User (KIP-373).
 
+use super::acl_changes;
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::controller::security::acls::failed_filter;
-use crate::protocol::ErrorCode;
 use crate::protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
-use crate::security::acl::{AclOperation, codes};
 
 pub async fn handle(
     context: &RequestContext,
     request: DeleteAclsRequest,
 ) -> Result<Reply<DeleteAclsResponse>, ApiError> {
-    let has_unknown_code = request.filters.iter().any(|each| {
+    let codes = request.filters.iter().map(|each| {
         [
             each.resource_type_filter,
             each.pattern_type_filter,
             each.operation,
             each.permission_type,
         ]
-        .contains(&codes::UNKNOWN)
     });
-    // Kafka fails to parse such a request.
-    if has_unknown_code {
+    if acl_changes::has_unknown_code(codes) {
         return Ok(Reply::CloseConnection);
     }
-    context.authorize_cluster(AclOperation::Alter)?;
-    if context.broker.authorizer.is_none() {
-        return Err(ApiError::new(
-            ErrorCode::SecurityDisabled,
-            "No Authorizer is configured.",
-        ));
-    }
-    let caller = context.for_controller(0).without_deadline();
-    let response = context
-        .controller()?
-        .submit(&caller, move |state, _| state.delete_acls(&request))
-        .await?;
-    context.broker.wait_until_published().await;
-    Ok(Reply::Value(response))
+    acl_changes::submit(context, move |state, _| state.delete_acls(&request)).await
 }
 
 impl ErrorResponse<DeleteAclsRequest> for DeleteAclsResponse {

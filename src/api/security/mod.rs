@@ -1,5 +1,6 @@
 //! The requests of logins, ACLs, SCRAM users and delegation tokens.
 
+mod acl_changes;
 pub(super) mod alter_user_scram_credentials;
 pub(super) mod create_acls;
 pub(super) mod create_delegation_token;

@@ -3,31 +3,22 @@
 //! - 2: flexible.
 
 use super::token_requests;
-use crate::api::pipeline::forwarding;
-use crate::api::{ApiError, ErrorResponse, ListenerScope, Reply, RequestContext};
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 pub async fn handle(
     context: &RequestContext,
     request: RenewDelegationTokenRequest,
 ) -> Result<Reply<RenewDelegationTokenResponse>, ApiError> {
-    token_requests::check_allowed(context)?;
-    if context.scope() == ListenerScope::Broker {
-        return Ok(Reply::Value(
-            forwarding::forward(context, &request, context.api_version).await?,
-        ));
-    }
-    let (caller, now_ms) = (context.principal.to_string(), context.now_ms);
-    let expiry_ms = context
-        .controller()?
-        .submit(&context.for_controller(0).without_deadline(), move |state, _| {
-            state.renew_delegation_token(&caller, &request.hmac, request.renew_period_ms, now_ms)
-        })
-        .await?;
-    context.broker.wait_until_published().await;
-    Ok(Reply::Value(
-        RenewDelegationTokenResponse::default().with_expiry_timestamp_ms(expiry_ms),
-    ))
+    token_requests::change_expiry(
+        context,
+        request,
+        |state, request, caller, now_ms| {
+            state.renew_delegation_token(caller, &request.hmac, request.renew_period_ms, now_ms)
+        },
+        |expiry_ms| RenewDelegationTokenResponse::default().with_expiry_timestamp_ms(expiry_ms),
+    )
+    .await
 }
 
 impl ErrorResponse<RenewDelegationTokenRequest> for RenewDelegationTokenResponse {

@@ -1,8 +1,10 @@
-//! The rule that all four requests about delegation tokens share.
+//! What the requests about delegation tokens share.
 
-use crate::api::{ApiError, Principal, RequestContext};
+use crate::api::pipeline::forwarding;
+use crate::api::{ApiError, ListenerScope, Principal, Reply, RequestContext};
 use crate::config::SecurityProtocol;
-use crate::protocol::ErrorCode;
+use crate::controller::state::{ControllerResult, ControllerState};
+use crate::protocol::{ErrorCode, Request};
 
 /// Only a client that has authenticated, and not by a token, may deal with tokens.
 pub(super) fn check_allowed(context: &RequestContext) -> Result<(), ApiError> {
@@ -22,6 +24,32 @@ pub(super) fn check_allowed(context: &RequestContext) -> Result<(), ApiError> {
         true => Ok(()),
         false => Err(ErrorCode::DelegationTokenRequestNotAllowed.into()),
     }
+}
+
+/// Gets the request, its caller and the time, and returns the new expiry time of the token.
+type DecideExpiry<R> = fn(&ControllerState, &R, &str, i64) -> Result<ControllerResult<i64>, ApiError>;
+
+/// Renews or expires a token. A broker checks the client and forwards the request.
+pub(super) async fn change_expiry<R: Request + Send + 'static>(
+    context: &RequestContext,
+    request: R,
+    decide: DecideExpiry<R>,
+    respond: fn(i64) -> R::Response,
+) -> Result<Reply<R::Response>, ApiError> {
+    check_allowed(context)?;
+    if context.scope() == ListenerScope::Broker {
+        let response = forwarding::forward(context, &request, context.api_version).await?;
+        return Ok(Reply::Value(response));
+    }
+    let (caller, now_ms) = (context.principal.to_string(), context.now_ms);
+    let expiry_ms = context
+        .controller()?
+        .submit(&context.for_controller(0).without_deadline(), move |state, _| {
+            decide(state, &request, &caller, now_ms)
+        })
+        .await?;
+    context.broker.wait_until_published().await;
+    Ok(Reply::Value(respond(expiry_ms)))
 }
 
 /// Kafka's handlers put -1 into the times of a refusal, but its controller leaves them at 0.

@@ -40,7 +40,8 @@ pub(super) fn check(config: &KafkaConfig, report: &mut Report) -> Option<String>
         }
     }
     for dir in ensemble.formatted.keys() {
-        if let Err(error) = check_access_and_room(dir, config, report).and_then(|()| check_logs(dir, report))
+        if let Err(error) =
+            check_access_and_room(dir, config, report).and_then(|()| check_logs(&disk, dir, report))
         {
             let fact = format!("{} cannot be examined: {error}.", dir.display());
             report.obstacle(
@@ -76,10 +77,10 @@ fn check_access_and_room(dir: &Path, config: &KafkaConfig, report: &mut Report) 
     Ok(())
 }
 
-fn check_logs(dir: &Path, report: &mut Report) -> io::Result<()> {
+fn check_logs(disk: &SystemDisk, dir: &Path, report: &mut Report) -> io::Result<()> {
     let mut forbidden: Vec<PathBuf> = Vec::from_iter(is_forbidden(dir).then(|| dir.to_owned()));
     let (mut folders, mut old_formats) = (Vec::new(), Vec::new());
-    for path in entries(dir)?.into_iter().filter(|path| path.is_dir()) {
+    for path in entries(disk, dir)?.into_iter().filter(|path| path.is_dir()) {
         let Some(folder) = path.file_name().and_then(|name| Folder::parse(name.to_str()?)) else {
             continue;
         };
@@ -87,7 +88,7 @@ fn check_logs(dir: &Path, report: &mut Report) -> io::Result<()> {
             forbidden.push(path);
             continue;
         }
-        let files = entries(&path)?;
+        let files = entries(disk, &path)?;
         let segments = files
             .iter()
             .filter(|file| file.extension().is_some_and(|suffix| suffix == "log"));
@@ -140,8 +141,8 @@ fn check_logs(dir: &Path, report: &mut Report) -> io::Result<()> {
     Ok(())
 }
 
-fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    match SystemDisk::new().list(dir) {
+fn entries(disk: &SystemDisk, dir: &Path) -> io::Result<Vec<PathBuf>> {
+    match disk.list(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         listing => Ok(listing?.into_iter().map(|(name, _)| dir.join(name)).collect()),
     }

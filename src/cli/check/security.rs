@@ -8,6 +8,7 @@ use super::settings::SettingsInForce;
 use super::survey::TIMEOUT;
 use crate::client::{Address, ClientError, Connector};
 use crate::config::KafkaConfig;
+use crate::config::listeners::resolve_advertised;
 use crate::network::host_name::canonical_host_name;
 use crate::protocol::messages::ApiVersionsRequest;
 use crate::server::security;
@@ -87,11 +88,9 @@ pub(super) async fn check_peers(config: &KafkaConfig, is_running_broker: bool, r
         .iter()
         .find(|each| each.listener_name == *name);
     if let Some(own) = own.filter(|own| is_running_broker && own.port != 0) {
-        let host = match own.host.is_empty() {
-            true => canonical_host_name(),
-            false => own.host.clone(),
-        };
-        check_listener(config, name, vec![Address::new(host, own.port)], report).await;
+        let resolved = resolve_advertised(std::slice::from_ref(own), |_| None, &canonical_host_name());
+        let addresses = resolved.into_iter().map(|own| Address::new(own.host, own.port));
+        check_listener(config, name, addresses.collect(), report).await;
     }
 }
 

@@ -201,7 +201,7 @@ pub(crate) fn checkpoint_cleaned(log: &UnifiedLog, offset: i64, truncations: u64
         .get(1)
         .is_some_and(|second| second.base_offset() < offset)
     {
-        true => dir.update_cleaner_checkpoint(|_| {}),
+        true => dir.write_cleaner_checkpoint(),
         false => Ok(()),
     }
 }

@@ -84,6 +84,11 @@ impl LogDir {
         })
     }
 
+    /// Writes the changes that wait, also if that means waiting for another thread.
+    pub(crate) fn write_cleaner_checkpoint(&self) -> Result<(), LogError> {
+        self.with_cleaner_checkpoint(|checkpoint| checkpoint.write(self))
+    }
+
     /// Writes the changes that wait. It leaves them to the next call if another thread has the checkpoint,
     /// because that thread may hang on this disk.
     pub fn flush_cleaner_checkpoint(&self) -> Result<(), LogError> {

@@ -14,6 +14,7 @@ mod index_file;
 mod indexes;
 mod offset_index;
 mod read;
+mod relative_index;
 mod time_index;
 mod times;
 pub(super) mod transaction_index;

@@ -4,10 +4,8 @@
 //! increase strictly. Only about one batch in every `index.interval.bytes` has an entry.
 
 use std::io;
-use std::sync::Arc;
 
-use super::index_file::IndexFile;
-use crate::log::dirs::open_file_cache::FileHandle;
+use super::relative_index::{RelativeEntry, RelativeIndex};
 
 const ENTRY_SIZE: usize = 8;
 
@@ -18,12 +16,21 @@ pub struct OffsetPosition {
     pub position: u32,
 }
 
-#[derive(Debug)]
-pub(crate) struct OffsetIndex {
-    file: IndexFile<ENTRY_SIZE>,
-    base_offset: i64,
-    max_entries: usize,
+impl RelativeEntry<ENTRY_SIZE> for OffsetPosition {
+    fn parse(entry: &[u8; ENTRY_SIZE], base_offset: i64) -> Self {
+        let [a, b, c, d, e, f, g, h] = *entry;
+        Self {
+            offset: base_offset + i64::from(i32::from_be_bytes([a, b, c, d])),
+            position: u32::from_be_bytes([e, f, g, h]),
+        }
+    }
+
+    fn offset(&self) -> i64 {
+        self.offset
+    }
 }
+
+pub(crate) type OffsetIndex = RelativeIndex<OffsetPosition, ENTRY_SIZE>;
 
 /// The slot of a value that lies at `part` of `whole`, if the entries are spread evenly.
 fn estimate_slot(part: i64, whole: i64, entries: usize) -> usize {
@@ -34,26 +41,6 @@ fn estimate_slot(part: i64, whole: i64, entries: usize) -> usize {
 }
 
 impl OffsetIndex {
-    pub fn open(handle: Arc<FileHandle>, base_offset: i64, max_index_size: usize) -> Self {
-        Self {
-            file: IndexFile::new(handle),
-            base_offset,
-            max_entries: max_index_size / ENTRY_SIZE,
-        }
-    }
-
-    pub fn file(&self) -> &IndexFile<ENTRY_SIZE> {
-        &self.file
-    }
-
-    fn parse(&self, entry: &[u8; ENTRY_SIZE]) -> OffsetPosition {
-        let [a, b, c, d, e, f, g, h] = *entry;
-        OffsetPosition {
-            offset: self.base_offset + i64::from(i32::from_be_bytes([a, b, c, d])),
-            position: u32::from_be_bytes([e, f, g, h]),
-        }
-    }
-
     /// The last entry at or below `target`, or the segment's start if there is none.
     pub fn lookup(&self, target: i64) -> io::Result<OffsetPosition> {
         Ok(self.lookup_around(target)?.0)
@@ -118,18 +105,6 @@ impl OffsetIndex {
 
     pub fn is_full(&self) -> io::Result<bool> {
         Ok(self.file.entries()? >= self.max_entries)
-    }
-
-    /// Removes the entries at and after `offset`.
-    pub fn truncate_to(&self, offset: i64) -> io::Result<()> {
-        self.file.retain(|entry| self.parse(entry).offset < offset)
-    }
-
-    #[cfg(test)]
-    pub fn all(&self) -> io::Result<Vec<OffsetPosition>> {
-        (0..self.file.entries()?)
-            .map(|slot| self.file.read_entry(slot).map(|entry| self.parse(&entry)))
-            .collect()
     }
 }
 

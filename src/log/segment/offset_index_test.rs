@@ -1,9 +1,10 @@
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::*;
 use crate::io::disk::{Disk, OpenMode};
 use crate::io::sim_disk::{SimDisk, SimOperation};
-use crate::log::dirs::open_file_cache::OpenFileCache;
+use crate::log::dirs::open_file_cache::{FileHandle, OpenFileCache};
 use crate::log::dirs::partition_files::{FileKind, PartitionDir};
 use crate::log::segment::fits_in_segment;
 

@@ -5,10 +5,8 @@
 //! largest one.
 
 use std::io;
-use std::sync::Arc;
 
-use super::index_file::IndexFile;
-use crate::log::dirs::open_file_cache::FileHandle;
+use super::relative_index::{RelativeEntry, RelativeIndex};
 use crate::record::{BatchHeader, NO_TIMESTAMP};
 
 const ENTRY_SIZE: usize = 12;
@@ -28,34 +26,23 @@ impl TimestampOffset {
     }
 }
 
-#[derive(Debug)]
-pub(crate) struct TimeIndex {
-    file: IndexFile<ENTRY_SIZE>,
-    base_offset: i64,
-    max_entries: usize,
+impl RelativeEntry<ENTRY_SIZE> for TimestampOffset {
+    fn parse(entry: &[u8; ENTRY_SIZE], base_offset: i64) -> Self {
+        let [a, b, c, d, e, f, g, h, i, j, k, l] = *entry;
+        Self {
+            timestamp: i64::from_be_bytes([a, b, c, d, e, f, g, h]),
+            offset: base_offset + i64::from(i32::from_be_bytes([i, j, k, l])),
+        }
+    }
+
+    fn offset(&self) -> i64 {
+        self.offset
+    }
 }
 
+pub(crate) type TimeIndex = RelativeIndex<TimestampOffset, ENTRY_SIZE>;
+
 impl TimeIndex {
-    pub fn open(handle: Arc<FileHandle>, base_offset: i64, max_index_size: usize) -> Self {
-        Self {
-            file: IndexFile::new(handle),
-            base_offset,
-            max_entries: max_index_size / ENTRY_SIZE,
-        }
-    }
-
-    pub fn file(&self) -> &IndexFile<ENTRY_SIZE> {
-        &self.file
-    }
-
-    fn parse(&self, entry: &[u8; ENTRY_SIZE]) -> TimestampOffset {
-        let [a, b, c, d, e, f, g, h, i, j, k, l] = *entry;
-        TimestampOffset {
-            timestamp: i64::from_be_bytes([a, b, c, d, e, f, g, h]),
-            offset: self.base_offset + i64::from(i32::from_be_bytes([i, j, k, l])),
-        }
-    }
-
     /// Stands for "no entry": no timestamp, at the base offset.
     pub fn no_entry(&self) -> TimestampOffset {
         TimestampOffset {
@@ -114,18 +101,6 @@ impl TimeIndex {
     /// One slot is kept free for `append_last`.
     pub fn is_full(&self) -> io::Result<bool> {
         Ok(self.file.entries()? + 1 >= self.max_entries)
-    }
-
-    /// Removes the entries at and after `offset`.
-    pub fn truncate_to(&self, offset: i64) -> io::Result<()> {
-        self.file.retain(|entry| self.parse(entry).offset < offset)
-    }
-
-    #[cfg(test)]
-    pub fn all(&self) -> io::Result<Vec<TimestampOffset>> {
-        (0..self.file.entries()?)
-            .map(|slot| self.file.read_entry(slot).map(|entry| self.parse(&entry)))
-            .collect()
     }
 }
 

@@ -1,9 +1,10 @@
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::*;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
-use crate::log::dirs::open_file_cache::OpenFileCache;
+use crate::log::dirs::open_file_cache::{FileHandle, OpenFileCache};
 use crate::log::dirs::partition_files::{FileKind, PartitionDir};
 
 fn new_index(max_size: usize) -> TimeIndex {

@@ -104,17 +104,28 @@ enum HandoverPhase {
     Returning,
 }
 
+/// A pause that is twice as long each time, up to `REPAIR_BACKOFF_MS`.
+#[derive(Debug, Default)]
+struct DoublingPause {
+    until_ms: i64,
+    length_ms: i64,
+}
+
+impl DoublingPause {
+    fn begin(&mut self, now_ms: i64, first_length_ms: i64) {
+        self.length_ms = (2 * self.length_ms).clamp(first_length_ms, REPAIR_BACKOFF_MS);
+        self.until_ms = now_ms + self.length_ms;
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct Handover {
     phase: HandoverPhase,
     has_refused_append: bool,
     /// The log's offsets during a write, and when they were first seen.
     write: Option<([i64; 3], i64)>,
-    no_repair_before_ms: i64,
-    /// The pause after the last repair that found the disk full.
-    repair_pause_ms: i64,
-    no_handover_before_ms: i64,
-    handover_pause_ms: i64,
+    repair_pause: DoublingPause,
+    handover_pause: DoublingPause,
 }
 
 impl Handover {
@@ -146,7 +157,7 @@ impl Handover {
         let can_hand_over = can_leave && health.is_leader;
         let blocks_appends =
             std::mem::take(&mut self.has_refused_append) && health.is_disk_full && health.is_in_isr;
-        let minds_damage = health.is_damaged && now_ms >= self.no_repair_before_ms;
+        let minds_damage = health.is_damaged && now_ms >= self.repair_pause.until_ms;
         let wants_repair = minds_damage && can_leave && health.other_isr_members >= health.min_isr;
         let deadline_ms = now_ms + PROGRESS_TIMEOUT_MS;
         let withdraw = |reason| Some(HandoverAction::Withdraw { reason });
@@ -169,10 +180,8 @@ impl Handover {
                 withdraw("its followers run but do not reach it"),
             ),
             Serving if wants_repair => leave_for_repair,
-            Serving if minds_damage && can_hand_over && now_ms >= self.no_handover_before_ms => {
-                self.handover_pause_ms =
-                    (2 * self.handover_pause_ms).clamp(FIRST_HANDOVER_PAUSE_MS, REPAIR_BACKOFF_MS);
-                self.no_handover_before_ms = now_ms + self.handover_pause_ms;
+            Serving if minds_damage && can_hand_over && now_ms >= self.handover_pause.until_ms => {
+                self.handover_pause.begin(now_ms, FIRST_HANDOVER_PAUSE_MS);
                 (HandingOver { deadline_ms }, withdraw("its log is damaged"))
             }
             HandingOver { deadline_ms } if !can_hand_over || now_ms >= deadline_ms => come_back,
@@ -187,7 +196,7 @@ impl Handover {
             // Another assignment of a directory, such as that of a move, has replaced the withdrawal.
             Leaving { deadline_ms } if now_ms >= deadline_ms => come_back,
             Repairing { deadline_ms } if now_ms >= deadline_ms => {
-                self.no_repair_before_ms = now_ms + REPAIR_BACKOFF_MS;
+                self.repair_pause.until_ms = now_ms + REPAIR_BACKOFF_MS;
                 come_back
             }
 
@@ -224,18 +233,17 @@ impl Handover {
     }
 
     pub fn on_repair_failed(&mut self, now_ms: i64) {
-        self.no_repair_before_ms = now_ms + REPAIR_BACKOFF_MS;
+        self.repair_pause.until_ms = now_ms + REPAIR_BACKOFF_MS;
         self.end_repair();
     }
 
     pub fn on_repair_without_space(&mut self, now_ms: i64) {
-        self.repair_pause_ms = (2 * self.repair_pause_ms).clamp(FIRST_REPAIR_PAUSE_MS, REPAIR_BACKOFF_MS);
-        self.no_repair_before_ms = now_ms + self.repair_pause_ms;
+        self.repair_pause.begin(now_ms, FIRST_REPAIR_PAUSE_MS);
         self.end_repair();
     }
 
     pub fn on_repaired(&mut self) {
-        (self.handover_pause_ms, self.repair_pause_ms) = (0, 0);
+        (self.handover_pause.length_ms, self.repair_pause.length_ms) = (0, 0);
         self.end_repair();
     }
 

@@ -1,0 +1,35 @@
+//! What CreateAcls and DeleteAcls share.
+
+use crate::api::{ApiError, Reply, RequestContext};
+use crate::controller::state::{ControllerResult, ControllerState, Inputs};
+use crate::protocol::ErrorCode;
+use crate::security::acl::{AclOperation, codes};
+
+/// Kafka fails to parse a request with such a code, and so closes the connection.
+pub(super) fn has_unknown_code(mut entries: impl Iterator<Item = [i8; 4]>) -> bool {
+    entries.any(|entry| entry.contains(&codes::UNKNOWN))
+}
+
+/// Authorizes the change, lets the controller decide it, and waits until this node enforces it.
+pub(super) async fn submit<Response, Decide>(
+    context: &RequestContext,
+    decide: Decide,
+) -> Result<Reply<Response>, ApiError>
+where
+    Response: Send + 'static,
+    Decide: FnOnce(&ControllerState, &mut Inputs<'_>) -> Result<ControllerResult<Response>, ApiError>
+        + Send
+        + 'static,
+{
+    context.authorize_cluster(AclOperation::Alter)?;
+    if context.broker.authorizer.is_none() {
+        return Err(ApiError::new(
+            ErrorCode::SecurityDisabled,
+            "No Authorizer is configured.",
+        ));
+    }
+    let caller = context.for_controller(0).without_deadline();
+    let response = context.controller()?.submit(&caller, decide).await?;
+    context.broker.wait_until_published().await;
+    Ok(Reply::Value(response))
+}
