@@ -12,8 +12,8 @@ use bytes::{Bytes, BytesMut};
 
 pub use crate::log::AppendOrigin;
 use crate::log::TopicPartition;
+use crate::record::decompress::InflatedReader;
 use crate::record::effort::{Allowance, Meter};
-use crate::record::inflate::InflatedReader;
 use crate::record::reader::RecordReader;
 use crate::record::record::{RecordShape, record_timestamp, walk_inflated, walk_payload};
 use crate::record::record_batch::{

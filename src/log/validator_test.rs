@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use serde_json::Value;
 
 use super::*;
-use crate::record::inflate::kept_size;
+use crate::record::decompress::kept_size;
 use crate::record::record_batch::{BASE_TIMESTAMP_OFFSET, MAX_TIMESTAMP_OFFSET};
 use crate::record::{BatchBuilder, Record, golden, records_of};
 

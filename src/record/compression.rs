@@ -1,4 +1,4 @@
-//! Kafka's five codecs: their names and ids, and compression. [`crate::record::inflate`] decompresses.
+//! Kafka's five codecs: their names and ids, and compression. `decompress.rs` does the reverse.
 //!
 //! The output has the framing that every Kafka client reads: gzip members, snappy-java streams, LZ4 frames of
 //! independent 64 KiB blocks, and zstd frames.
@@ -9,7 +9,7 @@ use std::io::Write;
 use flate2::write::GzEncoder;
 use zstd::zstd_safe::CParameter;
 
-use crate::record::inflate::Inflater;
+use crate::record::decompress::Inflater;
 use crate::record::{RecordError, lz4_high};
 
 /// A snappy-java stream starts with these bytes, its version and the lowest compatible version.

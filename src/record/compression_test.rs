@@ -174,7 +174,7 @@ proptest! {
 /// Apache Kafka's sizes have the same order, because its default level 9 means the fast compressor.
 #[test]
 fn lz4_levels_other_than_the_default_compress_more() {
-    let text = include_bytes!("inflate.rs");
+    let text = include_bytes!("decompress.rs");
     let size = |level| compress(Compression::Lz4, level, text).unwrap().len();
     assert_eq!(size(Some(9)), size(None));
     let sizes = [17, 1, 9].map(|level| size(Some(level)));

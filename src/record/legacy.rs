@@ -10,8 +10,8 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::record::decompress::InflatedReader;
 use crate::record::effort::Meter;
-use crate::record::inflate::InflatedReader;
 use crate::record::reader::{Fields, RecordReader, StreamedRecord};
 use crate::record::record_batch::{read_i32, read_i64};
 use crate::record::{

@@ -9,11 +9,15 @@
 pub mod batch_builder;
 pub mod compression;
 pub mod control_record;
+pub(crate) mod decompress;
 pub(crate) mod effort;
 pub mod error;
 #[cfg(test)]
 pub(crate) mod golden;
-pub mod inflate;
+pub mod inflate {
+    //! Decompresses the records of a batch in bounded memory.
+    pub use super::decompress::*;
+}
 mod large_snappy;
 pub mod legacy;
 mod lz4_high;

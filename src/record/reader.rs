@@ -6,8 +6,8 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::record::decompress::InflatedReader;
 use crate::record::effort::Meter;
-use crate::record::inflate::InflatedReader;
 use crate::record::legacy::Messages;
 use crate::record::record::{RecordShape, parse_body, read_size, record_timestamp};
 use crate::record::record_batch::first_batch;

@@ -9,8 +9,8 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::record::decompress::{InflatedReader, Inflater};
 use crate::record::error::InvalidRecord;
-use crate::record::inflate::{InflatedReader, Inflater};
 use crate::record::varint::{read_varint, read_varlong};
 use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError, TimestampType, legacy};
 
