@@ -1,5 +1,5 @@
 //! Seeded random requests against an active controller, with a standby that replays its log, loads snapshots
-//! and takes over. `KAVKA_CONTROLLER_SEEDS` sets the number of seeds.
+//! and takes over. `KAVKA_SEEDS` chooses the seeds.
 
 use std::sync::Arc;
 
@@ -15,16 +15,11 @@ use crate::protocol::messages::{
     AssignReplicasToDirsRequest, BrokerId, DeleteTopicsRequest, ElectLeadersRequest, TopicName,
 };
 use crate::raft::{CommittedBatch, VersionedRecord};
+use crate::sim::seeds::run_seeds;
 
 #[test]
 fn standbys_equal_the_active_controller_and_eligible_replicas_lead() {
-    let seeds = std::env::var("KAVKA_CONTROLLER_SEEDS").map_or(100, |text| text.parse().unwrap());
-    for seed in 0..seeds {
-        assert!(
-            std::panic::catch_unwind(|| run(seed)).is_ok(),
-            "seed {seed} failed"
-        );
-    }
+    run_seeds(100, run);
 }
 
 fn run(seed: u64) {

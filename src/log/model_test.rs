@@ -1,7 +1,7 @@
 //! Random operations on one log against a model, with kills, power losses and failing disks; one seed, one
 //! run.
 //!
-//! `KAVKA_LOG_MODEL_SEEDS` and `KAVKA_LOG_MODEL_STEPS` make it long; a failure names its seed.
+//! `KAVKA_SEEDS` and `KAVKA_LOG_MODEL_STEPS` make it long; a failure names its seed.
 //!
 //! Invariants:
 //! - after a kill or a failed write all that was acknowledged is there, and at most the append that failed
@@ -24,6 +24,7 @@ use crate::io::clock::Clock;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::{SimDisk, SimOperation};
 use crate::record::{BatchBuilder, BatchOptions, Batches, records_of};
+use crate::sim::seeds::run_seeds;
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -442,23 +443,14 @@ impl Model {
 
 #[test]
 fn random_operations_with_crashes_keep_what_was_promised() {
-    let seeds = environment("KAVKA_LOG_MODEL_SEEDS", 30);
     let steps = environment("KAVKA_LOG_MODEL_STEPS", 150);
-    let first = environment("KAVKA_LOG_MODEL_FIRST_SEED", 1);
-    for seed in first..first + seeds {
-        let run = std::panic::AssertUnwindSafe(|| {
-            let mut model = Model::new(seed);
-            for _ in 0..steps {
-                model.step();
-            }
-            model.check();
-            assert_eq!(model.seed, seed);
-        });
-        if let Err(panic) = std::panic::catch_unwind(run) {
-            eprintln!("failed with KAVKA_LOG_MODEL_FIRST_SEED={seed} KAVKA_LOG_MODEL_SEEDS=1");
-            std::panic::resume_unwind(panic);
+    run_seeds(31, |seed| {
+        let mut model = Model::new(seed);
+        for _ in 0..steps {
+            model.step();
         }
-    }
+        model.check();
+    });
 }
 
 /// Power loss by setting: what a pass of `flush.ms`, or the flush that follows a roll, has seen is there.

@@ -1,14 +1,17 @@
-//! Runs a simulation for many seeds, and names the seed that fails.
+//! Runs a seeded test for many seeds, and says how to replay the seed that fails.
+//!
+//! `KAVKA_SEEDS` chooses the seeds of every such test: a count (`1000`) or a range (`17..18`). If it is set,
+//! all processors are used.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The environment variable holds a number of seeds (`1000`) or a range (`17..18`). If it is set, all
-/// processors are used.
-pub fn run_seeds(variable: &str, default_count: u64, run: impl Fn(u64) + Sync) {
-    let (seeds, threads) = match std::env::var(variable) {
+const VARIABLE: &str = "KAVKA_SEEDS";
+
+pub fn run_seeds(default_count: u64, run: impl Fn(u64) + Sync) {
+    let (seeds, threads) = match std::env::var(VARIABLE) {
         Ok(text) => (
             parse(&text),
             std::thread::available_parallelism().map_or(1, usize::from),
@@ -34,7 +37,9 @@ pub fn run_seeds(variable: &str, default_count: u64, run: impl Fn(u64) + Sync) {
         }
     });
     if let Some((seed, message)) = failure.get() {
-        panic!("{message}\nRepeat the run with {variable}={seed}..{}", seed + 1);
+        let (end, thread) = (seed + 1, std::thread::current());
+        let test = thread.name().unwrap_or_default();
+        panic!("{message}\nReplay it: {VARIABLE}={seed}..{end} cargo test --lib {test}");
     }
 }
 

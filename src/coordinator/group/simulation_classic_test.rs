@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::fixture_test::*;
-use super::simulation_test::seeds;
 use crate::coordinator::runtime::Token;
 use crate::protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use crate::protocol::{ErrorCode, StrBytes};
@@ -300,11 +299,11 @@ impl Simulation {
 
 #[test]
 fn classic_group_survives_what_goes_wrong() {
-    for seed in 0..seeds() {
+    crate::sim::seeds::run_seeds(40, |seed| {
         let mut simulation = Simulation::new(seed);
         for _ in 0..250 {
             simulation.step();
         }
         simulation.heal();
-    }
+    });
 }

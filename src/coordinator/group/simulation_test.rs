@@ -8,7 +8,7 @@
 //! any more: every client is a member, every partition of a topic that somebody wants is with one who wants
 //! it, the group is of the kind that its members ask for, and the log says the same as memory.
 //!
-//! `KAVKA_GROUP_SIMULATION_SEEDS` is the number of seeds; a failing run names its own.
+//! `KAVKA_SEEDS` chooses the seeds; a failing run names its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -406,15 +406,8 @@ impl Simulation {
     }
 }
 
-pub fn seeds() -> u64 {
-    let seeds = std::env::var("KAVKA_GROUP_SIMULATION_SEEDS").ok();
-    seeds.and_then(|seeds| seeds.parse().ok()).unwrap_or(40)
-}
-
 fn run(mix: Mix) {
-    let first = std::env::var("KAVKA_GROUP_SIMULATION_FIRST").ok();
-    let first = first.and_then(|first| first.parse().ok()).unwrap_or(0);
-    for seed in first..first + seeds() {
+    crate::sim::seeds::run_seeds(40, |seed| {
         let mut simulation = Simulation::new(seed, mix);
         for step in 0..250 {
             simulation.step();
@@ -423,7 +416,7 @@ fn run(mix: Mix) {
             }
         }
         simulation.heal();
-    }
+    });
 }
 
 #[test]

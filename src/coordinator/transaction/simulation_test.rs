@@ -734,21 +734,20 @@ fn run(seed: u64, version: TransactionVersion) -> (Vec<String>, usize) {
     (world.violations(), committed)
 }
 
-/// More in long runs.
-fn seeds() -> u64 {
-    let asked = std::env::var("KAVKA_TRANSACTION_SIMULATION_SEEDS").ok();
-    asked.and_then(|seeds| seeds.parse().ok()).unwrap_or(300)
-}
-
 #[test]
 fn version_2_keeps_its_promise_whatever_the_network_does() {
-    let mut committed = 0;
-    for seed in 0..seeds() {
-        let (violations, committed_here) = run(seed, TransactionVersion::V2);
+    let counts = parking_lot::Mutex::new(Vec::new());
+    crate::sim::seeds::run_seeds(300, |seed| {
+        let (violations, committed) = run(seed, TransactionVersion::V2);
         assert!(violations.is_empty(), "seed {seed}: {violations:#?}");
-        committed += committed_here;
-    }
-    assert!(committed > 2000, "only {committed} transactions were committed");
+        counts.lock().push(committed);
+    });
+    let counts = counts.into_inner();
+    let (committed, is_replay) = (counts.iter().sum::<usize>(), counts.len() < 300);
+    assert!(
+        committed > 2000 || is_replay,
+        "only {committed} transactions were committed"
+    );
 }
 
 #[test]

@@ -23,6 +23,7 @@ use crate::record::control_record::{
     ControlRecordType, EndTransactionMarker, control_batch, end_transaction_marker_of,
 };
 use crate::record::{BatchBuilder, BatchHeader, BatchOptions, Batches, Compression, records_of};
+use crate::sim::seeds::run_seeds;
 
 const RETENTION_MS: i64 = 10_000;
 const KEYS: u8 = 10;
@@ -425,18 +426,9 @@ fn run(seed: u64, steps: usize) {
     }
 }
 
-/// `KAVKA_CLEANER_SEEDS=100..200` runs these, or one seed that failed.
 #[test]
 fn random_operations_leave_what_the_model_says() {
-    let wanted = std::env::var("KAVKA_CLEANER_SEEDS").unwrap_or_else(|_| "0..40".to_owned());
-    let (first, end) = match wanted.split_once("..") {
-        Some((first, end)) => (first.parse().unwrap(), end.parse().unwrap()),
-        None => (wanted.parse().unwrap(), wanted.parse::<u64>().unwrap() + 1),
-    };
-    for seed in first..end {
-        let result = catch_unwind(|| run(seed, 150));
-        assert!(result.is_ok(), "seed {seed} failed");
-    }
+    run_seeds(40, |seed| run(seed, 150));
 }
 
 #[test]

@@ -319,7 +319,7 @@ async fn run(seed: u64) {
 
 #[test]
 fn session_that_parks_partitions_tells_all_that_full_fetches_find() {
-    run_seeds("KAVKA_FETCH_SEEDS", 20, |seed| {
+    run_seeds(20, |seed| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
         // The budget of a task would make a fetch seem to wait.

@@ -54,7 +54,7 @@ fn simulate(_seed: u64) {
 #[test]
 fn cluster_keeps_its_invariants_and_recovers() {
     let simulation = Isolated::new(simulate);
-    run_seeds("KAVKA_CLUSTER_SEEDS", 25, |seed| simulation.expect_success(seed));
+    run_seeds(25, |seed| simulation.expect_success(seed));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Raft alone: the real driver, log and snapshot files of each node, on a simulated disk.
 //!
 //! `quorum.rs` moves the messages, `faults.rs` decides what goes wrong, and `invariants/` judges every turn.
-//! `KAVKA_RAFT_SIMULATION_SEEDS` chooses the seeds, and `KAVKA_SIMULATION_TRACE=1` prints every event.
+//! `KAVKA_SEEDS` chooses the seeds, and `KAVKA_SIMULATION_TRACE=1` prints every event.
 
 mod faults;
 mod invariants;

@@ -4,7 +4,7 @@ use crate::sim::seeds::{failure_of, run_seeds};
 
 #[test]
 fn invariants_hold_under_random_faults() {
-    run_seeds("KAVKA_RAFT_SIMULATION_SEEDS", 200, |seed| drop(run(seed, None)));
+    run_seeds(200, |seed| drop(run(seed, None)));
 }
 
 #[test]
