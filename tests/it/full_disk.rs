@@ -24,6 +24,15 @@ pub struct SmallDisk {
     has_user_namespace: bool,
 }
 
+/// Fails the test, unless the user has said that this machine cannot run it.
+pub fn skip_without_namespaces() {
+    assert!(
+        std::env::var("KAVKA_SKIP_FULL_DISK").is_ok(),
+        "no user and mount namespaces here; KAVKA_SKIP_FULL_DISK=1 skips the tests that need them"
+    );
+    eprintln!("SKIPPED: no user and mount namespaces here");
+}
+
 impl SmallDisk {
     /// `None`: this machine cannot, and says so.
     pub fn of_mebibytes(size: u32) -> Option<SmallDisk> {
@@ -49,11 +58,7 @@ impl SmallDisk {
                 return Some(disk);
             }
         }
-        assert!(
-            std::env::var("KAVKA_SKIP_FULL_DISK").is_ok(),
-            "no user and mount namespaces here; KAVKA_SKIP_FULL_DISK=1 skips the tests that need them"
-        );
-        eprintln!("SKIPPED: no user and mount namespaces here");
+        skip_without_namespaces();
         None
     }
 

@@ -145,21 +145,19 @@ fn client_that_wants_sasl_is_told_illegal_sasl_state() {
 fn listener_without_a_host_advertises_the_full_host_name() {
     let hosts = tempfile::NamedTempFile::new().unwrap();
     let script = "mount --bind \"$0\" /etc/hosts && hostname short && exec \"$@\"";
-    let launcher = [
-        "unshare",
-        "-rum",
-        "sh",
-        "-c",
-        script,
-        hosts.path().to_str().unwrap(),
-    ];
-    let probe = Command::new(launcher[0])
-        .args(&launcher[1..])
-        .arg("true")
-        .output();
-    if !probe.is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: this machine allows no namespaces");
-    }
+    let hosts_path = hosts.path().to_str().unwrap();
+    // Without user namespaces it needs root, who needs none.
+    let launchers = ["-rum", "-um"].map(|namespaces| ["unshare", namespaces, "sh", "-c", script, hosts_path]);
+    let works = |launcher: &[&str; 6]| {
+        let probe = Command::new(launcher[0])
+            .args(&launcher[1..])
+            .arg("true")
+            .output();
+        probe.is_ok_and(|output| output.status.success())
+    };
+    let Some(launcher) = launchers.into_iter().find(works) else {
+        return crate::full_disk::skip_without_namespaces();
+    };
     for (names, expected) in [
         ("short.example.test short", "short.example.test"),
         ("short short.example.test", "short"),
