@@ -66,4 +66,4 @@ pub use reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponsePart};
 pub use router::{RequestError, Router};
 
 #[cfg(test)]
-mod test_cluster;
+mod test_support;

@@ -6,6 +6,8 @@
 //!
 //! A failed call changes nothing, except that a torn write leaves a part of its bytes. If a capacity is set,
 //! a write stops where the space ends.
+//!
+//! Only tests may name this module, so that the linker leaves it out of kavka's binary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

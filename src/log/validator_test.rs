@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::*;
 use crate::record::decompress::kept_size;
 use crate::record::record_batch::{BASE_TIMESTAMP_OFFSET, MAX_TIMESTAMP_OFFSET};
-use crate::record::{BatchBuilder, Record, golden, records_of};
+use crate::record::{BatchBuilder, Record, records_of, test_support};
 
 const NOW: i64 = 1_700_000_000_000;
 
@@ -78,7 +78,7 @@ fn bytes_of(value: &Value) -> Bytes {
 }
 
 fn vectors() -> Vec<Vector> {
-    let text = fs::read_to_string(golden::root().join("validator/vectors.jsonl")).unwrap();
+    let text = fs::read_to_string(test_support::root().join("validator/vectors.jsonl")).unwrap();
     let parse = |(line, text): (usize, &str)| {
         let vector: Value = serde_json::from_str(text).unwrap();
         let number = |name: &str| vector[name].as_i64().unwrap();
@@ -349,7 +349,7 @@ fn batch_that_grows_above_the_limit_when_rewritten_is_too_large() {
 
 #[test]
 fn messages_of_magic_one_and_nothing_at_all_are_refused() {
-    let partition = golden::partition("old-formats", "v1-gzip-0");
+    let partition = test_support::partition("old-formats", "v1-gzip-0");
     let file = fs::read(partition.directory.join("00000000000000000000.log")).unwrap();
     for records in [Bytes::from(file), Bytes::new(), Bytes::from_static(&[0; 11])] {
         let error = client(&records, &config()).unwrap_err();

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
-use crate::record::golden::{FOLDERS, GoldenPartition, partitions};
 use crate::record::record_batch::RECORD_BATCH_OVERHEAD;
+use crate::record::test_support::{FOLDERS, GoldenPartition, partitions};
 use crate::record::{
     BatchBuilder, BatchHeader, BatchOptions, Batches, Compression, Record, RecordError, crc_is_valid, legacy,
     records_of,

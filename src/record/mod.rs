@@ -13,7 +13,7 @@ pub(crate) mod decompress;
 pub(crate) mod effort;
 pub mod error;
 #[cfg(test)]
-pub(crate) mod golden;
+pub(crate) mod test_support;
 pub mod inflate {
     //! Decompresses the records of a batch in bounded memory.
     pub use super::decompress::*;

@@ -34,9 +34,6 @@ const IMPURE_WORDS: &[&str] = &[
     "async fn",
 ];
 
-/// Helpers of unit tests; compiled for tests only.
-const TEST_SUPPORT: &[&str] = &["src/api/test_cluster.rs", "src/record/golden.rs"];
-
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
@@ -63,7 +60,7 @@ fn sources() -> Vec<(String, String)> {
             let name = path.strip_prefix(root()).unwrap().to_string_lossy().into_owned();
             (name, fs::read_to_string(&path).unwrap())
         })
-        .filter(|(name, _)| !name.ends_with("_test.rs") && !TEST_SUPPORT.contains(&name.as_str()))
+        .filter(|(name, _)| !name.ends_with("_test.rs") && !name.ends_with("/test_support.rs"))
         .collect()
 }
 
@@ -179,6 +176,24 @@ fn nodes_start_blocking_work_through_one_door() {
         }
     }
     fail_with("blocking work that bypasses io::threads", offences);
+}
+
+/// `io::sim_disk` is public, for the tests of programs that use the library. The linker leaves it out of
+/// kavka's binary as long as only tests name it.
+#[test]
+fn only_tests_name_the_simulated_disk() {
+    let mut offences = Vec::new();
+    for (name, text) in sources() {
+        let is_for_tests = name.starts_with("src/sim/") || name.contains("/test_");
+        let code = code_of(text.split("#[cfg(test)]\nmod ").next().unwrap());
+        if !is_for_tests && code.contains("sim_disk::") {
+            offences.push(name);
+        }
+    }
+    fail_with(
+        "files that would bring the simulated disk into the binary",
+        offences,
+    );
 }
 
 #[test]

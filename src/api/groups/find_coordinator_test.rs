@@ -1,5 +1,5 @@
 use super::*;
-use crate::api::test_cluster::{LISTENER, broker, image, topic};
+use crate::api::test_support::{LISTENER, broker, image, topic};
 
 /// As on the wire of Apache Kafka 4.4: no host, port and node -1, and an empty message.
 #[test]

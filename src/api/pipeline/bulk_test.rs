@@ -1,7 +1,7 @@
 use bytes::BytesMut;
 
 use super::*;
-use crate::api::test_cluster::{image, text, topic, topic_id};
+use crate::api::test_support::{image, text, topic, topic_id};
 use crate::protocol::Encodable;
 use crate::protocol::messages::TopicName;
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;

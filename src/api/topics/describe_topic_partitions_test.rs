@@ -1,5 +1,5 @@
 use super::*;
-use crate::api::test_cluster::{LISTENER, broker, image, text, topic};
+use crate::api::test_support::{LISTENER, broker, image, text, topic};
 use crate::metadata::MetadataImage;
 use crate::protocol::messages::describe_topic_partitions_request::TopicRequest;
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::api::test_cluster::{LISTENER, broker as registered, image, text, topic, topic_id};
+use crate::api::test_support::{LISTENER, broker as registered, image, text, topic, topic_id};
 use crate::metadata::MetadataImage;
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;
 
