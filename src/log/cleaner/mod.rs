@@ -10,6 +10,7 @@ pub(super) mod filter;
 pub(super) mod manager;
 pub(super) mod offset_map;
 pub(super) mod pass;
+mod table_memory;
 pub(super) mod throttle;
 pub(super) mod transactions;
 

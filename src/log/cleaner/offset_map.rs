@@ -8,6 +8,7 @@
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 
+use super::table_memory::TableMemory;
 use crate::record::RecordError;
 use crate::record::reader::{Field, Part, StreamedRecord};
 
@@ -30,7 +31,7 @@ impl KeyHash {
 
 #[derive(Debug)]
 pub(crate) struct OffsetMap {
-    slots: Vec<Slot>,
+    slots: TableMemory,
     entries: usize,
     entries_max: usize,
     hasher: RandomState,
@@ -47,7 +48,7 @@ impl OffsetMap {
     pub fn new(keys_max: usize, load_factor: f64) -> Self {
         let slots = (keys_max as f64 / load_factor.clamp(0.01, 1.0)) as usize + 1;
         Self {
-            slots: vec![[0; 3]; slots],
+            slots: TableMemory::zeroed(slots * BYTES_PER_ENTRY),
             entries: 0,
             entries_max: keys_max,
             hasher: RandomState::new(),
@@ -85,12 +86,22 @@ impl OffsetMap {
         self.offset_of(self.hash(key))
     }
 
+    fn slot(&self, index: usize) -> Slot {
+        let (words, _) = self.slots[index * BYTES_PER_ENTRY..][..BYTES_PER_ENTRY].as_chunks();
+        [words[0], words[1], words[2]].map(u64::from_ne_bytes)
+    }
+
+    fn set_slot(&mut self, index: usize, slot: Slot) {
+        let bytes = &mut self.slots[index * BYTES_PER_ENTRY..][..BYTES_PER_ENTRY];
+        bytes.copy_from_slice(slot.map(u64::to_ne_bytes).as_flattened());
+    }
+
     /// Returns the slot that holds this hash, or the free slot where it belongs.
     fn find(&self, KeyHash(first, second): KeyHash) -> usize {
-        let count = self.slots.len();
+        let count = self.slots.len() / BYTES_PER_ENTRY;
         let mut index = ((u128::from(first) * count as u128) >> 64) as usize;
         loop {
-            let [a, b, offset] = self.slots[index];
+            let [a, b, offset] = self.slot(index);
             if offset == 0 || (a == first && b == second) {
                 return index;
             }
@@ -101,19 +112,19 @@ impl OffsetMap {
     /// Sets the key's offset. Returns false if the key is new and the map is full.
     pub fn put_hash(&mut self, hash: KeyHash, offset: i64) -> bool {
         let index = self.find(hash);
-        if self.slots[index][2] == 0 {
+        if self.slot(index)[2] == 0 {
             if self.entries >= self.entries_max {
                 return false;
             }
             self.entries += 1;
         }
-        self.slots[index] = [hash.0, hash.1, offset as u64 + 1];
+        self.set_slot(index, [hash.0, hash.1, offset as u64 + 1]);
         self.latest_offset = offset;
         true
     }
 
     pub fn offset_of(&self, hash: KeyHash) -> Option<i64> {
-        match self.slots[self.find(hash)][2] {
+        match self.slot(self.find(hash))[2] {
             0 => None,
             offset => Some((offset - 1) as i64),
         }

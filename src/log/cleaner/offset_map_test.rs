@@ -42,3 +42,12 @@ fn many_keys_are_found_again() {
 fn buffer_holds_as_many_keys_as_kafkas() {
     assert_eq!(OffsetMap::capacity_of(134_217_728, 0.9), 5_033_164);
 }
+
+#[test]
+fn table_in_mapped_memory_holds_its_keys() {
+    let mut map = OffsetMap::new(10_000, 0.9);
+    assert!(matches!(map.slots, TableMemory::Mapped(_)));
+    assert!((0..10_000_i64).all(|offset| map.put(&offset.to_be_bytes(), offset)));
+    assert!((0..10_000_i64).all(|offset| map.get(&offset.to_be_bytes()) == Some(offset)));
+    assert_eq!(map.get(b"other"), None);
+}
