@@ -5,6 +5,7 @@
 
 pub mod log_limiter;
 mod loggers;
+mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -141,7 +142,11 @@ impl LogLevels {
         let directives: Vec<String> = std::iter::once(root)
             .chain(INHERITED_LEVELS_MAX.map(|(module, _)| directive(module)))
             .chain(shielded.map(directive))
-            .chain(self.others.iter().cloned())
+            .chain(
+                self.others
+                    .iter()
+                    .flat_map(|other| targets::in_all_folders(other)),
+            )
             .chain(set.into_iter().map(directive))
             .collect();
         directives.join(",")

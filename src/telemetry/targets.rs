@@ -1,0 +1,110 @@
+//! Lets a directive name a module without its folder, as `kavka::api::produce` for `api/records/produce.rs`.
+//!
+//! Programs know the modules by those paths, and so do the `KAVKA_LOG` values of operators.
+
+/// The folders that a directive may leave out, by their layers.
+const FOLDERS: &[(&str, &[&str])] = &[
+    (
+        "api",
+        &[
+            "cluster",
+            "configs",
+            "groups",
+            "pipeline",
+            "quorum",
+            "records",
+            "security",
+            "topics",
+            "transactions",
+        ],
+    ),
+    ("config", &["java"]),
+    (
+        "controller",
+        &[
+            "nodes",
+            "partitions",
+            "runtime",
+            "security",
+            "settings",
+            "topic_admin",
+        ],
+    ),
+    ("metadata", &["lifecycle"]),
+    ("raft", &["files", "machine", "network", "runtime"]),
+    (
+        "replica",
+        &["hosting", "isr", "leaderless", "log_dirs", "sessions", "waiting"],
+    ),
+];
+
+/// Returns the directive, and a copy for each folder that may hold its module. Wrong ones match nothing.
+pub(super) fn in_all_folders(directive: &str) -> Vec<String> {
+    let mut directives = Vec::new();
+    if let Some((layer, rest)) = directive
+        .strip_prefix("kavka::")
+        .and_then(|path| path.split_once("::"))
+        && let Some((_, folders)) = FOLDERS.iter().find(|(name, _)| *name == layer)
+    {
+        directives.extend(
+            folders
+                .iter()
+                .map(|folder| format!("kavka::{layer}::{folder}::{rest}")),
+        );
+    }
+    directives.push(directive.to_owned());
+    directives
+}
+
+#[cfg(test)]
+mod targets_test {
+    use std::path::Path;
+
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    use super::*;
+    use crate::telemetry::LogLevels;
+
+    fn shows_debug(directives: &str, target: &str) -> bool {
+        let filter: Targets = LogLevels::parse(directives).directives().parse().unwrap();
+        filter.would_enable(target, &Level::DEBUG)
+    }
+
+    #[test]
+    fn directive_without_the_folder_selects_its_module_and_no_other() {
+        let (produce, fetch) = ("kavka::api::records::produce", "kavka::api::records::fetch");
+        for directives in [
+            "kavka::api::produce=debug",
+            "kavka::api::produce",
+            "debug,kavka::api::fetch=warn",
+        ] {
+            assert!(shows_debug(directives, produce), "{directives}");
+            assert!(!shows_debug(directives, fetch), "{directives}");
+        }
+        let reconcile = "kavka::replica::hosting::reconcile";
+        assert!(shows_debug(
+            "kafka=warn,kavka::replica::reconcile=debug",
+            reconcile
+        ));
+    }
+
+    #[test]
+    fn every_module_in_the_folders_is_selected_by_both_of_its_paths() {
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+        for (layer, folders) in FOLDERS {
+            for folder in *folders {
+                for entry in std::fs::read_dir(source.join(layer).join(folder)).unwrap() {
+                    let path = entry.unwrap().path();
+                    let module = path.file_stem().unwrap().to_str().unwrap();
+                    let target = format!("kavka::{layer}::{folder}::{module}");
+                    assert!(
+                        shows_debug(&format!("kavka::{layer}::{module}=debug"), &target),
+                        "{target}"
+                    );
+                    assert!(shows_debug(&format!("{target}=debug"), &target), "{target}");
+                }
+            }
+        }
+    }
+}
