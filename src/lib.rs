@@ -1,6 +1,17 @@
 //! kavka: an Apache Kafka cluster without the JVM.
 //!
-//! `ARCHITECTURE.md` is the map of the modules.
+//! These modules are meant for programs:
+//!
+//! | module | use |
+//! | --- | --- |
+//! | [`cli`] | runs a command of `kavka` |
+//! | [`server`], [`config`] | run a node from its configuration |
+//! | [`protocol`], [`client`] | encode Kafka's messages, and send them to a node |
+//! | [`record`] | reads and writes record batches |
+//!
+//! The other modules are the inside of a node. They are public by accident, but they keep their paths.
+//!
+//! `ARCHITECTURE.md` is the map of all modules.
 
 pub mod cli;
 pub mod server;

@@ -79,7 +79,7 @@ const CONTROL_THREADS: usize = 3;
 /// With a second thread, one bulky request does not delay all others. Each thread adds to the peak
 /// of memory.
 const BULK_THREADS: RangeInclusive<usize> = 2..=4;
-/// These threads do work that may hang in a file. `replica::disk_gate` takes up to 16 for each stalled disk.
+/// These threads do work that may hang in a file. `disk_gate.rs` takes up to 16 for each stalled disk.
 const BLOCKING_THREADS_MAX: usize = 128;
 
 /// The things from which every part of the node is built.
@@ -177,7 +177,7 @@ fn runtime(name: &'static str, threads: usize) -> Result<Runtime, ServerError> {
     lookout::watched_runtime(&mut builder, threads).map_err(ServerError::system("start its threads"))
 }
 
-/// There is one worker for each processor, and one more that never waits for a disk (`replica::disk_gate`).
+/// There is one worker for each processor, and one more that never waits for a disk (`disk_gate.rs`).
 fn data_threads() -> usize {
     processors() + 1
 }

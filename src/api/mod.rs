@@ -1,8 +1,34 @@
 //! The router, its table, and one file for each API.
 //!
-//! To add an API, write a file with `handle` and `impl ErrorResponse`, and add a row to `table.rs`. A handler
-//! authorizes and validates the request, makes one call to a lower layer and shapes the response. Rules and
-//! state live in the lower layers, and this one never touches a socket or a file.
+//! To add an API, write a file with `handle` and `impl ErrorResponse` in one of the folders below, name it in
+//! that folder's `mod.rs`, and add a row to `table.rs`. A handler authorizes and validates the request, makes
+//! one call to a lower layer and shapes the response. Rules and state live in the lower layers, and this one
+//! never touches a socket or a file.
+//!
+//! | folder | handlers |
+//! | --- | --- |
+//! | `records/` | produce, fetch, offsets of logs, deletion of records |
+//! | `groups/` | members of groups, committed offsets, the search for a coordinator |
+//! | `transactions/` | producer ids, transactions and their markers |
+//! | `topics/` | metadata, creation and deletion, leaders, reassignments, log directories |
+//! | `configs/` | configs and quotas |
+//! | `security/` | logins, ACLs, SCRAM users, delegation tokens |
+//! | `cluster/` | versions and features, envelopes, what nodes tell the active controller |
+//! | `quorum/` | KRaft |
+//!
+//! The rest is the machinery. A line imports only those below it, and only `table` imports handlers.
+//!
+//! ```text
+//! in_process, before_login      entries for this node's own broker, and for a client that is not logged in
+//! router                        frame -> row of the table -> response
+//! table                         every API with its versions, listeners and handler
+//! pipeline/                     what happens to every request around its handler
+//! row                           the type of a row
+//! reply, error_map              what a handler returns; the error codes for the errors of lower layers
+//! context                       what a handler gets: the node's services, the connection, the header
+//! request, topics_in_creation   the decoding of a frame; the topics that are being created on first use
+//! request_error                 why a connection is closed
+//! ```
 
 mod before_login;
 pub(crate) mod cluster;

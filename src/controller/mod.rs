@@ -1,14 +1,17 @@
 //! The controller's state machine, and the service that runs it over raft.
 //!
 //! ```text
-//! service, worker               request -> decision -> records to raft -> response once they are committed
-//! state                         the metadata image, with and without uncommitted records
-//! elections, partition_change   leaders, ISRs and eligible leader replicas
-//! log_reports, log_comparison   the election when no replica is known to have all records
-//! heartbeats                    broker sessions
-//! liveness, early_fencing       the evidence that a broker is dead, and when that ends its session
-//! topics, brokers, configs ...  the decisions, one file for each group of requests
+//! runtime/       request -> decision -> records to raft -> response once they are committed
+//! state          the metadata image, with and without uncommitted records
+//! nodes/         brokers and controllers: registration, sessions, fencing, log directories
+//! partitions/    leaders, ISRs, eligible leader replicas, reassignments
+//! topic_admin/   creation, growth and deletion of topics
+//! settings/      configs, quotas, feature levels
+//! security/      ACLs, SCRAM users, delegation tokens
+//! producer_ids   blocks of producer ids
 //! ```
+//!
+//! All but the first two are decisions: they read the state and return records and a response.
 //!
 //! The image changes only by replaying records, with the same code on active and standby controllers.
 

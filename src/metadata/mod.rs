@@ -4,6 +4,14 @@
 //! raft commits -> loader -> delta.replay(record)... -> delta.apply() -> cache, then publishers
 //! ```
 //!
+//! | job | files |
+//! | --- | --- |
+//! | the whole | `image`, `delta`; `image_records` turns an image back into records |
+//! | its parts | `cluster`, `topics`, `partition`, `configs`, `features`, `acls` and the like |
+//! | from raft to the node | `loader`, `batch_loader`, `cache`, `publisher` |
+//! | the levels of features | `metadata_version`, `feature_table` |
+//! | a broker's registration and heartbeats | `lifecycle/` |
+//!
 //! Images share their unchanged parts, so the cost of a new image depends on the size of the change.
 
 pub mod acls;

@@ -1,15 +1,12 @@
 //! KRaft (KIP-595, KIP-630, KIP-853, KIP-996), as a state machine and a driver that runs it.
 //!
 //! ```text
-//! client, appends           the handle that the rest of the node holds
-//! status, timings           what it can read of the raft thread, and the metrics
-//! driver, delivery          the raft thread: it executes the state machine's outputs and feeds the listeners
-//! transport, wire           requests to other nodes
-//! node                      the state machine, without I/O, clock or threads
-//!   election, follower, leading, voter_changes      its rules
-//!   state, leader, voters, outbox, rpc              its data
-//! metadata_log, snapshot, quorum_state_file, committed_offset_file, storage   files
-//! records, control          batches and control records as bytes
+//! runtime/          the raft thread, and the handle that the rest of the node holds
+//! machine/          the state machine, without I/O, clock or threads
+//! network/          requests to other nodes
+//! files/            the metadata log, snapshots and the quorum's state on disk
+//! listener          what the controller and the metadata loader are told
+//! config, types     settings, and the values that all parts share
 //! ```
 //!
 //! - A vote and an epoch are on disk before another node hears of them.

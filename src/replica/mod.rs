@@ -5,14 +5,14 @@
 //!
 //! | job | files |
 //! | --- | --- |
-//! | which partitions are hosted | `replica_manager`, `reconcile`, `reconcile_queues`, `log_placement` |
-//! | one partition | `partition/`, with its rules in `replica_state` and its surroundings in `context` |
-//! | requests that wait | `delayed_produce`, `delayed_fetch`, `delayed_delete_records`, `purgatory` |
-//! | fetch sessions | `fetch_session`, `fetch_session_cache`, `idle_partitions`, `idle_fetches` |
-//! | replication | `replication` runs `fetcher/`, `alter_partition` and `handover`; `throttle` limits it |
-//! | which partitions `replication` checks each second | `check_list` |
-//! | partitions without a leader | `log_reports`; `foreign_logs` and `log_inquiry` for Apache Kafka's |
-//! | log directories | `disk_gate`, `alter_log_dirs`, `directory_assignments` |
+//! | which partitions are hosted; the entry, `ReplicaManager` | `hosting/` |
+//! | one partition | `partition/`, with its surroundings in `context` |
+//! | the ISR and the high watermark | `isr/` |
+//! | requests that wait | `waiting/` |
+//! | fetches | `fetch` has their types, and `sessions/` their sessions |
+//! | replication | `replication` runs `fetcher/` and the checks of `isr/`; `throttle` limits it |
+//! | partitions without a leader | `leaderless/` |
+//! | stalled disks, and moves between log directories | `log_dirs/` |
 //! | producer ids from the controller | `producer_ids` |
 
 mod context;

@@ -1,4 +1,6 @@
 //! The requests about the cluster as a whole, and those that nodes send to the active controller.
+//!
+//! `envelope` runs a forwarded request. `health` adds the answer for `kavka health` to ApiVersions.
 
 pub mod alter_partition;
 pub mod api_versions;

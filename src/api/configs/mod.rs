@@ -1,4 +1,6 @@
 //! The requests that show and change configs and quotas.
+//!
+//! `config_changes` holds what AlterConfigs and IncrementalAlterConfigs share.
 
 pub mod alter_client_quotas;
 pub mod alter_configs;

@@ -1,5 +1,5 @@
 //! Decides which requests are too much work for the threads that serve all clients, and runs them on the
-//! bulk runtime. A produce with long work on its records goes to `replica::disk_gate` instead.
+//! bulk runtime. A produce with long work on its records goes to `disk_gate.rs` instead.
 
 use std::future::poll_fn;
 use std::sync::Arc;

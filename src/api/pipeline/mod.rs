@@ -1,4 +1,16 @@
 //! What happens to every request around its handler.
+//!
+//! A request passes these in order:
+//!
+//! ```text
+//! bulk            moves a large request to threads of its own
+//! throttling      charges it to its client's quotas
+//! request_log     writes a line for it
+//! dispatch        decodes it, calls the handler and encodes the response
+//! forwarding      sends it to the active controller instead, if its row says so
+//! ```
+//!
+//! Handlers ask `authorization` what the client may do, and `repeats` about names that a request repeats.
 
 pub(super) mod authorization;
 pub(super) mod bulk;

@@ -1,4 +1,6 @@
 //! The requests of KRaft.
+//!
+//! `metadata_fetch` is Fetch on a controller listener, and `quorum_messages` holds what the handlers share.
 
 pub(super) mod add_raft_voter;
 pub mod begin_quorum_epoch;

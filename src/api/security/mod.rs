@@ -1,4 +1,6 @@
 //! The requests of logins, ACLs, SCRAM users and delegation tokens.
+//!
+//! `acl_changes` and `token_requests` hold what several handlers share.
 
 mod acl_changes;
 pub(super) mod alter_user_scram_credentials;

@@ -1,4 +1,7 @@
 //! The requests that show, create and delete topics, and that move their leaders and replicas.
+//!
+//! Three files are no handlers: `cluster_view` and `cut_off` decide what a client is told of brokers and
+//! leaders, and `auto_topic_creation` creates topics on first use.
 
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;

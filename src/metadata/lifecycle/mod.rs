@@ -1,4 +1,11 @@
 //! A broker's registration and heartbeats, and the reports of logs that travel in them.
+//!
+//! ```text
+//! broker_lifecycle               the rules
+//! broker_lifecycle_manager       the task that runs them, over `heartbeat_channel`
+//! log_report, log_report_board   one report, and those that the heartbeats repeat
+//! incarnation                    what an incarnation id says about its process
+//! ```
 
 pub mod broker_lifecycle;
 pub mod broker_lifecycle_manager;

@@ -1,4 +1,6 @@
 //! The files of the metadata log, and the bytes of its records.
+//!
+//! `records` and `control` are the bytes, and `storage` is the bootstrap checkpoint.
 
 pub(super) mod committed_offset_file;
 pub(super) mod control;

@@ -1,4 +1,9 @@
 //! The state machine of one replica, without I/O, clock or threads. `node` is its entry.
+//!
+//! ```text
+//! election, follower, leader, voter_changes       its rules
+//! roles, replica_progress, voters, outbox, rpc    its data
+//! ```
 
 pub(super) mod election;
 pub(super) mod follower;

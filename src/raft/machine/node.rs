@@ -2,7 +2,7 @@
 //!
 //! It reads the log through [`LogView`] and changes nothing but itself. The driver executes the outputs in
 //! order, each only after the previous one has succeeded. This file holds the state and dispatches the
-//! inputs; the rules are in `election.rs`, `follower.rs`, `leading.rs` and `voter_changes.rs`.
+//! inputs; the rules are in `election.rs`, `follower.rs`, `leader.rs` and `voter_changes.rs`.
 
 use std::sync::Arc;
 

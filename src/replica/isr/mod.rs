@@ -1,4 +1,11 @@
 //! Who is in sync: the rules of the ISR and the high watermark, and how a change reaches the controller.
+//!
+//! ```text
+//! replica_state     the rules of one partition
+//! alter_partition   sends the leaders' proposals to the controller
+//! handover          when a replica that cannot work withdraws, and when it returns
+//! check_list        which partitions are checked each second
+//! ```
 
 pub(super) mod alter_partition;
 pub(super) mod check_list;

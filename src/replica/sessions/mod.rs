@@ -1,4 +1,12 @@
 //! Fetch sessions, which let a fetch name and read only what has changed.
+//!
+//! ```text
+//! open_fetch            the steps of one fetch; the Fetch handler enters here
+//! fetch_session         the rules of sessions, for one shard
+//! fetch_session_cache   all shards
+//! idle_partitions       keeps the partitions without news out of a session's fetches
+//! idle_fetches          lets a follower's requests count for those partitions all the same
+//! ```
 
 pub mod fetch_session;
 pub mod fetch_session_cache;

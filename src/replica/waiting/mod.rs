@@ -1,4 +1,6 @@
 //! The requests that wait for records or for replicas.
+//!
+//! `purgatory` wakes a request when a partition has an event. Each other file is one kind of request.
 
 pub mod delayed_delete_records;
 pub mod delayed_fetch;
