@@ -33,7 +33,9 @@ pub use settings::{configs, features};
 pub use topic_admin::{colliding_names, placement, topic_name, topics};
 
 pub use nodes::liveness::HeartbeatConnection;
+#[doc(no_inline)]
 pub use runtime::context::ControllerContext;
+#[doc(no_inline)]
 pub use runtime::service::{ControllerLog, ControllerService, ControllerServiceConfig};
 
 #[cfg(test)]

@@ -49,7 +49,9 @@ pub use configs::{ConfigResource, ConfigResourceType, ConfigsImage};
 pub use delta::{LocalReplicaChanges, MetadataDelta, PartitionInfo, TopicsDelta};
 pub use features::FeaturesImage;
 pub use image::{MetadataImage, MetadataProvenance, ReplayError};
+#[doc(no_inline)]
 pub use lifecycle::broker_lifecycle::{BrokerLifecycleConfig, BrokerState};
+#[doc(no_inline)]
 pub use lifecycle::broker_lifecycle_manager::{BrokerLifecycleManager, LifecycleChannel};
 pub use loader::{MetadataLoader, MetadataLoaderConfig};
 pub use metadata_version::MetadataVersion;

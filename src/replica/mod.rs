@@ -49,20 +49,27 @@ pub use fetch::{
     AbortedTransaction, DivergingEpoch, FetchIsolation, FetchParams, FetchPartition, FetchPartitionData,
     FetchResult, OffsetResult, OffsetSpec,
 };
+#[doc(no_inline)]
 pub use hosting::replica_manager::{ReplicaManager, ReplicaManagerConfig, TopicLogConfig};
+#[doc(no_inline)]
 pub use log_dirs::alter_log_dirs::AlterLogDirError;
+#[doc(no_inline)]
 pub use log_dirs::directory_assignments::{DirectoryAssigner, DirectoryAssignments};
+#[doc(no_inline)]
 pub use log_dirs::disk_gate::{DiskGate, Pass};
 pub use partition::{LeaderOffsets, Partition, PartitionListener};
 pub use producer_ids::{
     ControllerProducerIdAllocator, ProducerIdAllocator, ProducerIdBlock, ProducerIdManager,
 };
 pub use replication::ClusterLinks;
+#[doc(no_inline)]
 pub use sessions::fetch_session_cache::FetchSessionCache;
 pub use sessions::idle_partitions::IdlePartitions;
 pub(crate) use sessions::idle_partitions::{SessionFetch, SessionRequest};
 pub(crate) use sessions::open_fetch::{FinishedFetch, OpenFetch};
+#[doc(no_inline)]
 pub use waiting::delayed_delete_records::{DeleteRecordsResult, DeletedRecords};
+#[doc(no_inline)]
 pub use waiting::delayed_produce::{AppendResult, Appended, RefusedRecord, VerificationGuards};
 
 use std::fmt;
