@@ -13,6 +13,7 @@ use crate::client::ControllerChannel;
 use crate::config::{CurrentConfig, KafkaConfig};
 use crate::controller::{ControllerContext, ControllerService, HeartbeatConnection};
 use crate::coordinator::group::GroupCoordinatorService;
+use crate::coordinator::share::{LatestOffsets, ShareCoordinatorService, SharePersister};
 use crate::coordinator::transaction::{
     LocalMarkerWriter, TransactionCoordinatorService, TransactionVerifier,
 };
@@ -52,6 +53,10 @@ pub struct Broker {
     pub group_coordinator: Arc<GroupCoordinatorService>,
     pub transaction_coordinator: Arc<TransactionCoordinatorService>,
     pub transaction_verifier: TransactionVerifier,
+    pub(crate) share_coordinator: Arc<ShareCoordinatorService>,
+    /// Reaches the share coordinator of any share partition, on this node or another.
+    pub(crate) share_persister: SharePersister,
+    pub(crate) latest_offsets: LatestOffsets,
     /// Ends transactions on partitions of this node.
     pub markers: Arc<LocalMarkerWriter>,
     /// The last metadata offset that this node's broker has acted on.

@@ -271,11 +271,17 @@ pub const ACTED_ON: &[&str] = &[
     "transaction.state.log.replication.factor",
     "transaction.state.log.segment.bytes",
     "transactional.id.expiration.ms",
-    // A topic that kavka never creates, so there is nothing to warn about
+    // The share coordinator
+    "share.coordinator.cold.partition.snapshot.interval.ms",
+    "share.coordinator.load.buffer.size",
+    "share.coordinator.snapshot.update.records.per.snapshot",
+    "share.coordinator.state.topic.compression.codec",
     "share.coordinator.state.topic.min.isr",
     "share.coordinator.state.topic.num.partitions",
+    "share.coordinator.state.topic.prune.interval.ms",
     "share.coordinator.state.topic.replication.factor",
     "share.coordinator.state.topic.segment.bytes",
+    "share.coordinator.write.timeout.ms",
 ];
 
 #[derive(Debug)]

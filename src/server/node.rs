@@ -64,7 +64,7 @@ impl Node {
         let listeners = NodeListeners::bind(config, &environment.security)?;
         let plane = ControlPlane::start(&environment, &storage, &listeners.advertised_controller)?;
         environment.security.sasl.load_credentials(config, &plane);
-        let broker = Arc::new(services::build(&environment, &storage, &plane));
+        let broker = services::build(&environment, &storage, &plane);
         storage.handle_failures(&environment, &broker.replica_manager);
         let router = Arc::new(Router::new(broker.clone(), environment.bulk.clone()));
         let local_controller = plane.controller.clone().map(|service| {
@@ -205,6 +205,7 @@ impl Node {
             Arc::new(PeerNames(config.clone())),
             tiered_topics::guard(config.node_id, &self.environment.fatal),
             broker.replica_manager.clone(),
+            broker.share_coordinator.clone(),
             broker.group_coordinator.clone(),
             broker.transaction_coordinator.clone(),
             Arc::new(lifecycle.clone()),
@@ -345,6 +346,7 @@ impl Node {
             if broker.config.is_broker() {
                 broker.replica_manager.log_manager().collect_metrics(page);
                 broker.replica_manager.collect_metrics(page);
+                broker.share_coordinator.collect_metrics(page);
             }
         });
         registry
@@ -369,6 +371,7 @@ impl Node {
         self.sockets.shutdown(CONNECTIONS_GRACE).await;
         self.broker.transaction_coordinator.shutdown();
         self.broker.group_coordinator.shutdown();
+        self.broker.share_coordinator.shutdown();
         self.broker.replica_manager.shutdown();
         // The loader and raft write to the logs, so they must end before the logs are closed.
         self.plane.loader.shutdown();

@@ -5,22 +5,35 @@ use std::sync::Arc;
 use super::NodeEnvironment;
 use super::control_plane::ControlPlane;
 use super::storage::Storage;
-use crate::api::Broker;
+use crate::api::{Broker, auto_topic_creation};
 use crate::config::{CurrentConfig, LogConfig};
 use crate::coordinator::group::{GroupConfig, GroupCoordinatorService};
 use crate::coordinator::runtime::ReplicaLog;
+use crate::coordinator::share::{LatestOffsets, ShareCoordinatorConfig, ShareCoordinatorService, SharePersister};
 use crate::coordinator::transaction::{
     BrokerDirectory, LocalMarkerWriter, MarkerRouter, TransactionConfig, TransactionCoordinatorParts,
     TransactionCoordinatorService, TransactionVerifier,
 };
 use crate::metadata::MetadataCache;
+use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 use crate::quota::ClientQuotas;
 use crate::replica::{
     ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
 };
 use crate::security::acl::Authorizer;
 
-pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Broker {
+pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Arc<Broker> {
+    let broker = Arc::new(build_broker(node, storage, plane));
+    let weak = Arc::downgrade(&broker);
+    broker.share_persister.create_topic_with(move || {
+        if let Some(broker) = weak.upgrade() {
+            auto_topic_creation::create_as_broker(&broker, SHARE_GROUP_STATE_TOPIC);
+        }
+    });
+    broker
+}
+
+fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Broker {
     let NodeEnvironment { config, clock, .. } = node;
     let cache = plane.loader.cache().clone();
     let current_config = Arc::new(CurrentConfig::new(config.clone()));
@@ -31,6 +44,14 @@ pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPl
     let group_coordinator = GroupCoordinatorService::new(
         config.node_id,
         GroupConfig::new(config),
+        coordinator_log.clone(),
+        clock.clone(),
+        cache.clone(),
+        node.data.clone(),
+    );
+    let share_coordinator = ShareCoordinatorService::new(
+        config.node_id,
+        ShareCoordinatorConfig::new(config),
         coordinator_log.clone(),
         clock.clone(),
         cache.clone(),
@@ -81,6 +102,9 @@ pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPl
         published_offset: plane.loader.published_offset(),
         auto_topic_creation: Default::default(),
         group_coordinator,
+        share_persister: SharePersister::new(share_coordinator.clone(), brokers.clone()),
+        share_coordinator,
+        latest_offsets: LatestOffsets::new(replica_manager.clone(), brokers.clone()),
         producer_ids,
         quotas: Arc::new(ClientQuotas::new(config, clock.clone())),
         transaction_verifier: TransactionVerifier::new(

@@ -12,7 +12,6 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 
 use crate::api::topics::cluster_view::{BrokerNode, ClusterView};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::partition_for::partition_for;
 use crate::protocol::internal_topics::{
     GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
 };
@@ -112,7 +111,7 @@ fn find<'a>(
     let partition = || match coordinator_type {
         CoordinatorType::Group => context.broker.group_coordinator.partition_for(key),
         CoordinatorType::Transaction => context.broker.transaction_coordinator.partition_for(key),
-        CoordinatorType::Share => partition_for(key, partition_count(view, topic_name)),
+        CoordinatorType::Share => context.broker.share_coordinator.partition_for(key),
     };
     leader_of(view, topic_name, partition).unwrap_or_else(|| {
         crate::api::topics::auto_topic_creation::create_as_broker(&context.broker, topic_name);
@@ -130,13 +129,6 @@ fn is_share_partition_key(key: &str) -> bool {
         text.len() <= UUID_TEXT_MAX && LENIENT_URL_SAFE.decode(text).is_ok_and(|bytes| bytes.len() == 16)
     };
     !group.trim().is_empty() && is_id(topic_id) && partition.parse::<i32>().is_ok()
-}
-
-fn partition_count(view: ClusterView<'_>, topic_name: &str) -> i32 {
-    let topic = view.image.topics.by_name(topic_name);
-    topic.map_or(0, |topic| {
-        i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)
-    })
 }
 
 /// Returns the partition's leader, or `None` if the topic does not exist.

@@ -37,6 +37,10 @@ pub trait PartitionLog: Send + Sync + 'static {
     ) -> Pin<Box<dyn Future<Output = Result<(), ReplicaError>> + Send>> {
         Box::pin(async { Ok(()) })
     }
+    /// Raises the log start offset to a committed offset. A log that cannot do that keeps its records.
+    fn delete_records_before(&self, _topic_partition: &TopicPartition, _offset: i64) -> Result<(), ReplicaError> {
+        Ok(())
+    }
     /// The disk gate and the partition's log directory, or `None` for a log that cannot stall.
     fn gate(&self, _topic_partition: &TopicPartition) -> Option<(&DiskGate, Arc<Path>)> {
         None
@@ -97,6 +101,11 @@ impl PartitionLog for ReplicaLog {
     ) -> Pin<Box<dyn Future<Output = Result<(), ReplicaError>> + Send>> {
         let partition = self.replica_manager.get_partition(topic_partition);
         Box::pin(async move { partition?.confirm_leadership().await })
+    }
+
+    fn delete_records_before(&self, topic_partition: &TopicPartition, offset: i64) -> Result<(), ReplicaError> {
+        let partition = self.replica_manager.get_partition(topic_partition)?;
+        partition.delete_records_on_leader(offset).map(drop)
     }
 
     fn gate(&self, topic_partition: &TopicPartition) -> Option<(&DiskGate, Arc<Path>)> {

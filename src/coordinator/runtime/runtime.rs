@@ -131,6 +131,11 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         self.partitions.lock().keys().copied().collect()
     }
 
+    pub(crate) fn partition_states(&self) -> BTreeMap<i32, &'static str> {
+        let partitions = self.partitions.lock();
+        partitions.iter().map(|(index, handle)| (*index, handle.control.state_name())).collect()
+    }
+
     /// Every shard sees the new metadata before its next operation.
     pub fn on_metadata_update(&self, image: &Arc<MetadataImage>, changes: &TopicChanges) {
         for handle in self.partitions.lock().values() {

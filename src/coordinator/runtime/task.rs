@@ -93,6 +93,15 @@ impl TaskControl {
         self.wake.notify_one();
     }
 
+    /// The name of the state in Kafka's metrics.
+    pub fn state_name(&self) -> &'static str {
+        match *self.state.lock() {
+            TaskState::Loading => "loading",
+            TaskState::Active => "active",
+            TaskState::Failed => "failed",
+        }
+    }
+
     pub fn check_active(&self) -> Result<(), ErrorCode> {
         match *self.state.lock() {
             TaskState::Active => Ok(()),

@@ -1,0 +1,192 @@
+//! The operations on share state as requests to another broker, and the reading of their responses.
+
+use std::collections::{BTreeMap, HashMap, btree_map};
+use std::time::Duration;
+
+use uuid::Uuid;
+
+use super::{SharePartitionKey, StateAnswer, StateOperation};
+use crate::client::{ClientError, Peer, warn_if_denied};
+use crate::coordinator::broker_channel::RequestEntry;
+use crate::protocol::messages::{
+    DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
+    ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest, delete_share_group_state_request as delete,
+    initialize_share_group_state_request as initialize, read_share_group_state_request as read,
+    read_share_group_state_summary_request as summary, write_share_group_state_request as write,
+};
+use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
+
+pub(super) struct StateEntry {
+    pub key: SharePartitionKey,
+    pub operation: StateOperation,
+}
+
+type Answers = HashMap<SharePartitionKey, Result<StateAnswer, ApiError>>;
+
+impl RequestEntry for StateEntry {
+    type Key = SharePartitionKey;
+    type Answer = Result<StateAnswer, ApiError>;
+
+    fn key(&self) -> SharePartitionKey {
+        self.key.clone()
+    }
+
+    /// Sends one request for each group and kind of operation.
+    async fn send(peer: &mut Peer, timeout: Duration, entries: &[Self]) -> Result<Answers, ClientError> {
+        let mut requests: BTreeMap<(ApiKey, &StrBytes), Vec<&Self>> = BTreeMap::new();
+        for entry in entries {
+            let kind = (entry.operation.api_key(), &entry.key.group_id);
+            requests.entry(kind).or_default().push(entry);
+        }
+        let mut answers = Answers::with_capacity(entries.len());
+        for ((api_key, group_id), entries) in requests {
+            let request = GroupRequest { api_key, group_id, entries, timeout };
+            match request.send(peer).await {
+                Ok(answered) => answers.extend(answered),
+                Err(error) if answers.is_empty() => return Err(error),
+                // The callers of the remaining entries try again.
+                Err(_) => break,
+            }
+        }
+        Ok(answers)
+    }
+}
+
+/// The entries of one group and one kind of operation.
+struct GroupRequest<'a> {
+    api_key: ApiKey,
+    group_id: &'a StrBytes,
+    entries: Vec<&'a StateEntry>,
+    timeout: Duration,
+}
+
+/// Builds one of the five requests, which differ only in what they say about a partition.
+macro_rules! request {
+    ($batch:ident, $request:ty, $topic:ty, $partition:expr) => {{
+        let topics = $batch.by_topic($partition).map(|(topic_id, partitions)| {
+            <$topic>::default().with_topic_id(topic_id).with_partitions(partitions)
+        });
+        <$request>::default()
+            .with_group_id($batch.group_id.clone())
+            .with_topics(topics.collect())
+    }};
+}
+
+/// Reads one of the five responses. `$answer` is the answer for a `$result` without an error.
+macro_rules! answers {
+    ($batch:ident, $response:expr, $result:ident => $answer:expr) => {{
+        let mut answers = Answers::new();
+        for topic in $response.results {
+            for $result in topic.partitions {
+                let key = SharePartitionKey {
+                    group_id: $batch.group_id.clone(),
+                    topic_id: topic.topic_id,
+                    partition: $result.partition,
+                };
+                let checked = $batch.check($result.error_code, $result.error_message.as_deref());
+                answers.insert(key, checked.map(|()| $answer));
+            }
+        }
+        Ok(answers)
+    }};
+}
+
+impl GroupRequest<'_> {
+    fn by_topic<P>(&self, to_wire: impl Fn(i32, &StateOperation) -> Option<P>) -> btree_map::IntoIter<Uuid, Vec<P>> {
+        let mut topics: BTreeMap<Uuid, Vec<P>> = BTreeMap::new();
+        for StateEntry { key, operation } in &self.entries {
+            topics.entry(key.topic_id).or_default().extend(to_wire(key.partition, operation));
+        }
+        topics.into_iter()
+    }
+
+    fn check(&self, error_code: i16, message: Option<&str>) -> Result<(), ApiError> {
+        warn_if_denied(self.api_key, error_code);
+        match ErrorCode::from_code(error_code) {
+            ErrorCode::None => Ok(()),
+            code => Err(ApiError { code, message: message.map(str::to_owned) }),
+        }
+    }
+
+    async fn send(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
+        match self.entries[0].operation {
+            StateOperation::Initialize { .. } => self.initialize(peer).await,
+            StateOperation::Read { .. } => self.read(peer).await,
+            StateOperation::Write(_) => self.write(peer).await,
+            StateOperation::Delete => self.delete(peer).await,
+            StateOperation::ReadSummary => self.read_summary(peer).await,
+        }
+    }
+
+    async fn initialize(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
+        let partition = |partition, operation: &StateOperation| match *operation {
+            StateOperation::Initialize { state_epoch, start_offset } => Some(
+                initialize::PartitionData::default()
+                    .with_partition(partition)
+                    .with_state_epoch(state_epoch)
+                    .with_start_offset(start_offset),
+            ),
+            _ => None,
+        };
+        let request = request!(self, InitializeShareGroupStateRequest, initialize::InitializeStateData, partition);
+        let response = peer.send(self.timeout, |_| request).await?;
+        answers!(self, response, result => StateAnswer::default())
+    }
+
+    async fn read(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
+        let partition = |partition, operation: &StateOperation| match *operation {
+            StateOperation::Read { leader_epoch } => {
+                Some(read::PartitionData::default().with_partition(partition).with_leader_epoch(leader_epoch))
+            }
+            _ => None,
+        };
+        let request = request!(self, ReadShareGroupStateRequest, read::ReadStateData, partition);
+        let response = peer.send(self.timeout, |_| request).await?;
+        answers!(self, response, result => StateAnswer {
+            state_epoch: result.state_epoch,
+            start_offset: result.start_offset,
+            batches: result.state_batches.iter().map(Into::into).collect(),
+            ..Default::default()
+        })
+    }
+
+    async fn write(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
+        let request = |version| {
+            let partition = |partition, operation: &StateOperation| match operation {
+                StateOperation::Write(update) => Some(write::PartitionData {
+                    partition,
+                    state_epoch: update.state_epoch,
+                    leader_epoch: update.leader_epoch,
+                    start_offset: update.start_offset,
+                    delivery_complete_count: if version >= 1 { update.delivery_complete_count } else { -1 },
+                    state_batches: update.batches.iter().map(Into::into).collect(),
+                    ..Default::default()
+                }),
+                _ => None,
+            };
+            request!(self, WriteShareGroupStateRequest, write::WriteStateData, partition)
+        };
+        let response = peer.send(self.timeout, request).await?;
+        answers!(self, response, result => StateAnswer::default())
+    }
+
+    async fn delete(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
+        let partition = |partition, _: &StateOperation| Some(delete::PartitionData::default().with_partition(partition));
+        let request = request!(self, DeleteShareGroupStateRequest, delete::DeleteStateData, partition);
+        let response = peer.send(self.timeout, |_| request).await?;
+        answers!(self, response, result => StateAnswer::default())
+    }
+
+    async fn read_summary(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
+        let partition = |partition, _: &StateOperation| Some(summary::PartitionData::default().with_partition(partition));
+        let request = request!(self, ReadShareGroupStateSummaryRequest, summary::ReadStateSummaryData, partition);
+        let response = peer.send(self.timeout, |_| request).await?;
+        answers!(self, response, result => StateAnswer {
+            state_epoch: result.state_epoch,
+            leader_epoch: result.leader_epoch,
+            start_offset: result.start_offset,
+            delivery_complete_count: result.delivery_complete_count,
+            batches: Vec::new(),
+        })
+    }
+}

@@ -1,0 +1,87 @@
+//! Asks the leaders of partitions for their high watermarks, from which the lag of a share group is counted.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::{ClientError, Peer, warn_if_denied};
+use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory, RequestEntry};
+use crate::coordinator::runtime::log::error_code;
+use crate::coordinator::transaction::by_topic;
+use crate::log::TopicPartition;
+use crate::metadata::NO_LEADER;
+use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
+use crate::protocol::{ApiKey, ErrorCode};
+use crate::replica::{FetchIsolation, OffsetSpec, ReplicaManager};
+
+const CONSUMER_REPLICA_ID: i32 = -1;
+const LATEST_TIMESTAMP: i64 = -1;
+
+pub(crate) struct LatestOffsets {
+    replica_manager: Arc<ReplicaManager>,
+    remote: BrokerChannel<LatestOffsetEntry>,
+}
+
+impl LatestOffsets {
+    pub(crate) fn new(replica_manager: Arc<ReplicaManager>, brokers: BrokerDirectory) -> Self {
+        let remote = BrokerChannel::new(brokers);
+        Self { replica_manager, remote }
+    }
+
+    /// As in Kafka, the leader is asked once and its error goes to the client.
+    pub(crate) async fn of(&self, partition: TopicPartition) -> Result<i64, ErrorCode> {
+        let leader = self.leader_of(&partition).ok_or(ErrorCode::LeaderNotAvailable)?;
+        if leader != self.remote.brokers.node_id {
+            let answer = self.remote.send(leader, LatestOffsetEntry(partition)).await;
+            return answer.ok_or(ErrorCode::NetworkException)?;
+        }
+        let isolation = Some(FetchIsolation::HighWatermark);
+        let found = self.replica_manager.find_offset(&partition, OffsetSpec::Latest, isolation, None, true);
+        let found = found.await.map_err(|error| error_code(&error))?;
+        Ok(found.ok_or(ErrorCode::OffsetNotAvailable)?.offset)
+    }
+
+    fn leader_of(&self, partition: &TopicPartition) -> Option<i32> {
+        let image = self.remote.brokers.metadata.load();
+        let topic = image.topics.by_name(&partition.topic)?;
+        Some(topic.partitions.get(&partition.partition)?.leader).filter(|leader| *leader != NO_LEADER)
+    }
+}
+
+struct LatestOffsetEntry(TopicPartition);
+
+impl RequestEntry for LatestOffsetEntry {
+    type Key = TopicPartition;
+    type Answer = Result<i64, ErrorCode>;
+
+    fn key(&self) -> TopicPartition {
+        self.0.clone()
+    }
+
+    async fn send(peer: &mut Peer, timeout: Duration, entries: &[Self]) -> Result<HashMap<TopicPartition, Self::Answer>, ClientError> {
+        let request = |_| {
+            let latest = |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(LATEST_TIMESTAMP);
+            let topics = by_topic(entries.iter().map(|entry| &entry.0)).map(|(name, partitions)| {
+                ListOffsetsTopic::default()
+                    .with_name(TopicName(name))
+                    .with_partitions(partitions.into_iter().map(latest).collect())
+            });
+            ListOffsetsRequest::default()
+                .with_replica_id(BrokerId(CONSUMER_REPLICA_ID))
+                .with_topics(topics.collect())
+        };
+        let mut answers = HashMap::new();
+        for topic in peer.send(timeout, request).await?.topics {
+            for result in &topic.partitions {
+                warn_if_denied(ApiKey::ListOffsets, result.error_code);
+                let answer = match ErrorCode::from_code(result.error_code) {
+                    ErrorCode::None => Ok(result.offset),
+                    error => Err(error),
+                };
+                answers.insert(TopicPartition::new(&**topic.name, result.partition_index), answer);
+            }
+        }
+        Ok(answers)
+    }
+}

@@ -1,0 +1,120 @@
+//! The way from a partition's leader or a group's coordinator to the share coordinator, wherever that is.
+//!
+//! A coordinator on this node is called directly. Operations for another broker are batched. An operation is
+//! repeated while its coordinator moves or loads, so one that fails may still have been applied.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::broker_requests::StateEntry;
+use super::{ShareCoordinatorService, SharePartitionKey, StateAnswer, StateOperation, StateUpdate, StoredState};
+use crate::client::Backoff;
+use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
+use crate::coordinator::partition_for::partition_for;
+use crate::metadata::NO_LEADER;
+use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
+use crate::protocol::{ApiError, ErrorCode};
+
+/// This outlasts the fail-over of a broker, and ends before a client gives up its request.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_BACKOFF: Backoff = Backoff::new(5, 200);
+/// A request names one group, and a connection serves one request at a time. So the groups are spread over
+/// this many connections to each broker, which are opened when they are needed.
+const CONNECTIONS: i32 = 8;
+
+#[derive(Clone)]
+pub(crate) struct SharePersister(Arc<Routes>);
+
+struct Routes {
+    local: Arc<ShareCoordinatorService>,
+    brokers: BrokerDirectory,
+    remote: Vec<BrokerChannel<StateEntry>>,
+    create_topic: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl SharePersister {
+    pub(crate) fn new(local: Arc<ShareCoordinatorService>, brokers: BrokerDirectory) -> Self {
+        Self(Arc::new(Routes {
+            local,
+            remote: (0..CONNECTIONS).map(|_| BrokerChannel::new(brokers.clone())).collect(),
+            brokers,
+            create_topic: OnceLock::new(),
+        }))
+    }
+
+    /// `start_creation` is called again and again while `__share_group_state` is needed and missing.
+    pub(crate) fn create_topic_with(&self, start_creation: impl Fn() + Send + Sync + 'static) {
+        self.0.create_topic.get_or_init(|| Box::new(start_creation));
+    }
+
+    /// Reads the state and fences the leaders of lower epochs.
+    pub(crate) async fn read_state(&self, key: &SharePartitionKey, leader_epoch: i32) -> Result<StoredState, ApiError> {
+        let answer = self.execute(key, StateOperation::Read { leader_epoch }).await?;
+        Ok(StoredState {
+            state_epoch: answer.state_epoch,
+            start_offset: answer.start_offset,
+            batches: answer.batches,
+        })
+    }
+
+    /// Returns when the update is committed.
+    pub(crate) async fn write_state(&self, key: &SharePartitionKey, update: StateUpdate) -> Result<(), ApiError> {
+        self.execute(key, StateOperation::Write(update)).await.map(drop)
+    }
+
+    /// Fails with COORDINATOR_NOT_AVAILABLE if no coordinator answers in time.
+    pub(crate) async fn execute(&self, key: &SharePartitionKey, operation: StateOperation) -> Result<StateAnswer, ApiError> {
+        let deadline = Instant::now() + OPERATION_TIMEOUT;
+        let mut backoff = RETRY_BACKOFF;
+        loop {
+            let attempt = tokio::time::timeout_at(deadline, self.attempt(key, operation.clone()));
+            let error = match attempt.await {
+                Ok(Err(error)) if self.may_pass(key, error.code) => error,
+                Ok(result) => return result,
+                Err(_) => ErrorCode::RequestTimedOut.into(),
+            };
+            let retry_at = Instant::now() + backoff.next_delay();
+            if retry_at >= deadline {
+                tracing::debug!(%key, %error, "the share coordinator has not answered in time");
+                return Err(ErrorCode::CoordinatorNotAvailable.into());
+            }
+            tokio::time::sleep_until(retry_at).await;
+        }
+    }
+
+    fn may_pass(&self, key: &SharePartitionKey, error: ErrorCode) -> bool {
+        match error {
+            ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator => true,
+            // The coordinator may not have heard of a new partition yet.
+            ErrorCode::UnknownTopicOrPartition => {
+                let image = self.0.brokers.metadata.load();
+                image.topics.partition(key.topic_id, key.partition).is_some()
+            }
+            _ => false,
+        }
+    }
+
+    async fn attempt(&self, key: &SharePartitionKey, operation: StateOperation) -> Result<StateAnswer, ApiError> {
+        let routes = &*self.0;
+        let partition = routes.local.partition_for(&key.to_string());
+        let leader = self.leader_of(partition).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let key = key.clone();
+        if leader == routes.brokers.node_id {
+            return routes.local.execute_in(partition, key, operation).await;
+        }
+        let channel = &routes.remote[partition_for(&key.group_id, CONNECTIONS) as usize];
+        let answer = channel.send(leader, StateEntry { key, operation }).await;
+        answer.ok_or(ErrorCode::CoordinatorNotAvailable)?
+    }
+
+    fn leader_of(&self, partition: i32) -> Option<i32> {
+        let image = self.0.brokers.metadata.load();
+        let Some(topic) = image.topics.by_name(SHARE_GROUP_STATE_TOPIC) else {
+            self.0.create_topic.get()?();
+            return None;
+        };
+        Some(topic.partitions.get(&partition)?.leader).filter(|leader| *leader != NO_LEADER)
+    }
+}

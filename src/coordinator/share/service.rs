@@ -1,0 +1,194 @@
+//! The async entry to the share coordinator: finds a key's partition and runs an operation on its shard. It
+//! also prunes the logs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::metrics::ShareCoordinatorMetrics;
+use super::shard::ShareShard;
+use super::{ShareCoordinatorConfig, SharePartitionKey, StateAnswer, StateOperation};
+use crate::coordinator::futures::join_all;
+use crate::coordinator::runtime::driver::AppendConfig;
+use crate::coordinator::runtime::{
+    CoordinatorRuntime, Outcome, PartitionLog, RuntimeConfig, TopicChanges, coordinator_error,
+};
+use crate::coordinator::topic_partitions::CoordinatorPartitions;
+use crate::io::clock::Clock;
+use crate::io::threads;
+use crate::log::TopicPartition;
+use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher};
+use crate::metrics::Page;
+use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
+use crate::protocol::{ApiError, ErrorCode};
+
+pub(crate) struct ShareCoordinatorService {
+    node_id: i32,
+    partitions: CoordinatorPartitions,
+    runtime: Arc<CoordinatorRuntime<ShareShard>>,
+    log: Arc<dyn PartitionLog>,
+    clock: Arc<dyn Clock>,
+    executor: Handle,
+    metrics: ShareCoordinatorMetrics,
+}
+
+impl ShareCoordinatorService {
+    /// Register the service as a metadata publisher after the replica manager.
+    pub(crate) fn new(
+        node_id: i32,
+        config: ShareCoordinatorConfig,
+        log: Arc<dyn PartitionLog>,
+        clock: Arc<dyn Clock>,
+        metadata: MetadataCache,
+        executor: Handle,
+    ) -> Arc<Self> {
+        let runtime_config = RuntimeConfig {
+            topic: SHARE_GROUP_STATE_TOPIC.into(),
+            append: AppendConfig {
+                compression: config.compression,
+                base_sequence: 0,
+                write_timeout_ms: config.write_timeout_ms,
+            },
+            load_buffer_bytes: config.load_buffer_bytes,
+            loads_at_once: 4,
+        };
+        let runtime = CoordinatorRuntime::new(
+            runtime_config,
+            log.clone(),
+            clock.clone(),
+            metadata.clone(),
+            executor.clone(),
+            move |_, _| ShareShard::new(config),
+        );
+        let service = Arc::new(Self {
+            node_id,
+            partitions: CoordinatorPartitions::new(SHARE_GROUP_STATE_TOPIC, config.partitions, metadata),
+            runtime: Arc::new(runtime),
+            log,
+            clock,
+            executor,
+            metrics: ShareCoordinatorMetrics::default(),
+        });
+        let weak = Arc::downgrade(&service);
+        service.executor.spawn(async move {
+            loop {
+                tokio::time::sleep(Duration::from_millis(config.prune_interval_ms.into())).await;
+                let Some(service) = weak.upgrade() else { return };
+                let partitions = service.runtime.partition_ids().into_iter();
+                join_all(partitions.map(|partition| service.prune(partition)).collect()).await;
+            }
+        });
+        service
+    }
+
+    /// The partition of `__share_group_state` whose leader coordinates a key of FindCoordinator.
+    pub(crate) fn partition_for(&self, key: &str) -> i32 {
+        self.partitions.partition_for(key)
+    }
+
+    /// Returns when all that the operation has written or seen is committed.
+    pub(crate) async fn execute(&self, key: SharePartitionKey, operation: StateOperation) -> Result<StateAnswer, ApiError> {
+        self.execute_in(self.partition_for(&key.to_string()), key, operation).await
+    }
+
+    pub(super) async fn execute_in(&self, partition: i32, key: SharePartitionKey, operation: StateOperation) -> Result<StateAnswer, ApiError> {
+        let action = action_of(&operation);
+        let started = matches!(operation, StateOperation::Write(_)).then(Instant::now);
+        let is_summary = operation == StateOperation::ReadSummary;
+        let decided = self.runtime.write(partition, move |shard, context| {
+            Ok(match shard.decide(context.now_ms, &key, &operation) {
+                Ok((Some(record), answer)) => Outcome::with_records(vec![record], (true, Ok(answer))),
+                decision => Outcome::of((false, decision.map(|(_, answer)| answer))),
+            })
+        });
+        let decided = decided.await;
+        if let Some(started) = started {
+            self.metrics.record_write(self.clock.monotonic_ms(), started.elapsed());
+        }
+        let unable = |code: ErrorCode| {
+            ApiError::new(coordinator_error(code), format!("Unable to {action}: {}", code.message()))
+        };
+        let (has_written, result) = decided.map_err(|error| unable(error.code))?;
+        // A coordinator that has been replaced would let a leader deliver acknowledged records again.
+        if !has_written && !is_summary {
+            self.runtime.confirm_leadership(partition).await.map_err(unable)?;
+        }
+        result
+    }
+
+    /// Raises the start of a partition's log to the oldest snapshot that is needed.
+    async fn prune(&self, partition: i32) {
+        // A write without records is answered when the snapshots that it has seen are committed.
+        let needed = self.runtime.write(partition, |shard, context| Ok(Outcome::of(shard.first_needed_offset(context))));
+        let Ok(offset @ 1..) = needed.await else {
+            return;
+        };
+        let (log, name) = (self.log.clone(), TopicPartition::new(SHARE_GROUP_STATE_TOPIC, partition));
+        // This rewrites the leader epoch checkpoint, so it must not run on a worker.
+        match threads::spawn_blocking(move || log.delete_records_before(&name, offset)).await {
+            Ok(Ok(())) => self.metrics.record_pruning(partition, offset),
+            Ok(Err(error)) => tracing::warn!(partition, %error, "{SHARE_GROUP_STATE_TOPIC} could not be pruned"),
+            // The node is shutting down.
+            Err(_) => {}
+        }
+    }
+
+    /// A shard that misses this deletes the state in its next round of upkeep.
+    fn on_topics_deleted(&self, topic_ids: BTreeSet<Uuid>) {
+        let topic_ids = Arc::new(topic_ids);
+        for partition in self.runtime.partition_ids() {
+            let (runtime, topic_ids) = (self.runtime.clone(), topic_ids.clone());
+            self.executor.spawn(async move {
+                let deleted = runtime.write(partition, move |shard, _| Ok(shard.delete_topics(&topic_ids)));
+                if let Err(error) = deleted.await {
+                    tracing::debug!(partition, %error, "the share state of deleted topics is removed later");
+                }
+            });
+        }
+    }
+
+    pub(crate) fn collect_metrics(&self, page: &mut Page) {
+        self.metrics.collect(page, self.clock.monotonic_ms(), &self.runtime.partition_states());
+    }
+
+    pub(crate) fn shutdown(&self) {
+        self.runtime.shutdown();
+    }
+}
+
+/// The words of Kafka's error messages.
+fn action_of(operation: &StateOperation) -> &'static str {
+    match operation {
+        StateOperation::Initialize { .. } => "initialize share group state",
+        StateOperation::Read { .. } => "read share group state",
+        StateOperation::Write(_) => "write share group state",
+        StateOperation::Delete => "delete share group state",
+        StateOperation::ReadSummary => "read share group state summary",
+    }
+}
+
+impl MetadataPublisher for ShareCoordinatorService {
+    fn name(&self) -> &'static str {
+        "ShareCoordinator"
+    }
+
+    fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        let topics = delta.topics_delta();
+        self.runtime.on_local_changes(&topics.local_changes(self.node_id));
+        let deleted: BTreeSet<Uuid> = topics.deleted_topics().map(|topic| topic.id).collect();
+        if !deleted.is_empty() || topics.changed_topics().next().is_some() {
+            self.runtime.on_metadata_update(image, &TopicChanges::default());
+        }
+        if !deleted.is_empty() {
+            self.on_topics_deleted(deleted);
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "service_test.rs"]
+pub(crate) mod service_test;

@@ -1,0 +1,95 @@
+//! A share partition, which is one partition as one share group reads it, and what can be done with its
+//! stored state. Pure.
+
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use uuid::Uuid;
+
+use super::StateBatch;
+use crate::protocol::{ApiKey, StrBytes};
+
+/// The start offset that the partition's leader has yet to choose by `share.auto.offset.reset`.
+pub(crate) const NO_OFFSET: i64 = -1;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct SharePartitionKey {
+    pub(crate) group_id: StrBytes,
+    pub(crate) topic_id: Uuid,
+    pub(crate) partition: i32,
+}
+
+/// The key of FindCoordinator, whose hash selects the partition of `__share_group_state`.
+impl fmt::Display for SharePartitionKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let topic_id = URL_SAFE_NO_PAD.encode(self.topic_id.as_bytes());
+        write!(formatter, "{}:{topic_id}:{}", self.group_id, self.partition)
+    }
+}
+
+/// What a partition's leader reads to build its window.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct StoredState {
+    pub(crate) state_epoch: i32,
+    pub(crate) start_offset: i64,
+    pub(crate) batches: Vec<StateBatch>,
+}
+
+/// What a partition's leader writes. It is merged into the stored state.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct StateUpdate {
+    pub(crate) state_epoch: i32,
+    pub(crate) leader_epoch: i32,
+    pub(crate) start_offset: i64,
+    /// The number of finished records above the start offset, or -1 if it is not known.
+    pub(crate) delivery_complete_count: i32,
+    pub(crate) batches: Vec<StateBatch>,
+}
+
+/// One share partition's part of the requests 83 to 87.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum StateOperation {
+    /// Creates the state or replaces it. This alone can move the start offset back.
+    Initialize { state_epoch: i32, start_offset: i64 },
+    /// Stores the leader epoch if it is higher, which fences the former leaders.
+    Read { leader_epoch: i32 },
+    Write(StateUpdate),
+    Delete,
+    ReadSummary,
+}
+
+impl StateOperation {
+    pub(super) fn api_key(&self) -> ApiKey {
+        match self {
+            Self::Initialize { .. } => ApiKey::InitializeShareGroupState,
+            Self::Read { .. } => ApiKey::ReadShareGroupState,
+            Self::Write(_) => ApiKey::WriteShareGroupState,
+            Self::Delete => ApiKey::DeleteShareGroupState,
+            Self::ReadSummary => ApiKey::ReadShareGroupStateSummary,
+        }
+    }
+}
+
+/// The answer to any operation. The fields that its response lacks have their defaults.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct StateAnswer {
+    pub(crate) state_epoch: i32,
+    pub(crate) leader_epoch: i32,
+    pub(crate) start_offset: i64,
+    pub(crate) delivery_complete_count: i32,
+    pub(crate) batches: Vec<StateBatch>,
+}
+
+/// This is also the summary of a share partition without state.
+impl Default for StateAnswer {
+    fn default() -> Self {
+        Self {
+            state_epoch: 0,
+            leader_epoch: 0,
+            start_offset: NO_OFFSET,
+            delivery_complete_count: -1,
+            batches: Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Ranges of offsets with their delivery state, and the rule by which they are merged. Pure.
+//!
+//! The later write does not win. Where ranges overlap, the higher delivery count wins, and then the higher
+//! state. So the order of writes does not matter, and a write may be repeated. Apache Kafka merges by the
+//! same rule; any other would give another state from the same log.
+
+use std::collections::BinaryHeap;
+
+use super::NO_OFFSET;
+use crate::protocol::messages::{read_share_group_state_response, write_share_group_state_request};
+use crate::protocol::records::share::{share_snapshot_value, share_update_value};
+
+/// The offsets from the first to the last, both included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StateBatch {
+    pub(crate) first_offset: i64,
+    pub(crate) last_offset: i64,
+    pub(crate) delivery_state: i8,
+    pub(crate) delivery_count: i16,
+}
+
+/// Returns ranges that ascend, do not overlap and are as long as possible. Offsets below `start_offset` are
+/// left out, unless it is -1.
+pub(crate) fn merge_batches(stored: &[StateBatch], new: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
+    let lowest = if start_offset == NO_OFFSET { i64::MIN } else { start_offset };
+    let from_start = |batch: &StateBatch| StateBatch {
+        first_offset: batch.first_offset.max(lowest),
+        ..*batch
+    };
+    let mut batches: Vec<_> = stored.iter().chain(new).map(from_start).collect();
+    batches.retain(|batch| batch.first_offset <= batch.last_offset);
+    // This sort takes linear time for two lists that are sorted already, as these usually are.
+    batches.sort_by_key(|batch| batch.first_offset);
+
+    let mut merged = Vec::with_capacity(batches.len());
+    let mut ahead = batches.into_iter().peekable();
+    // The batches that have begun, with the winner on top.
+    let mut begun = BinaryHeap::new();
+    let mut offset = lowest;
+    loop {
+        while let Some(batch) = ahead.next_if(|batch| batch.first_offset <= offset) {
+            begun.push((batch.delivery_count, batch.delivery_state, batch.last_offset));
+        }
+        while begun.peek().is_some_and(|(_, _, last)| *last < offset) {
+            begun.pop();
+        }
+        let next_first = ahead.peek().map(|batch| batch.first_offset);
+        let next_offset = match begun.peek() {
+            None => next_first,
+            Some(&(delivery_count, delivery_state, last)) => {
+                let batch = StateBatch {
+                    first_offset: offset,
+                    last_offset: next_first.map_or(last, |first| last.min(first - 1)),
+                    delivery_state,
+                    delivery_count,
+                };
+                push_or_extend(&mut merged, batch);
+                batch.last_offset.checked_add(1)
+            }
+        };
+        match next_offset {
+            Some(next) => offset = next,
+            None => return merged,
+        }
+    }
+}
+
+fn push_or_extend(merged: &mut Vec<StateBatch>, batch: StateBatch) {
+    match merged.last_mut() {
+        Some(last)
+            if last.last_offset + 1 == batch.first_offset
+                && last.delivery_state == batch.delivery_state
+                && last.delivery_count == batch.delivery_count =>
+        {
+            last.last_offset = batch.last_offset;
+        }
+        _ => merged.push(batch),
+    }
+}
+
+/// Converts a `StateBatch` into the type of the same fields that a message or a record has, or back.
+macro_rules! convert_batches {
+    ($($wire:ty),*) => {$(
+        impl From<&$wire> for StateBatch {
+            fn from(batch: &$wire) -> Self {
+                Self {
+                    first_offset: batch.first_offset,
+                    last_offset: batch.last_offset,
+                    delivery_state: batch.delivery_state,
+                    delivery_count: batch.delivery_count,
+                }
+            }
+        }
+
+        impl From<&StateBatch> for $wire {
+            fn from(batch: &StateBatch) -> Self {
+                Self::default()
+                    .with_first_offset(batch.first_offset)
+                    .with_last_offset(batch.last_offset)
+                    .with_delivery_state(batch.delivery_state)
+                    .with_delivery_count(batch.delivery_count)
+            }
+        }
+    )*};
+}
+
+convert_batches!(
+    read_share_group_state_response::StateBatch,
+    write_share_group_state_request::StateBatch,
+    share_snapshot_value::StateBatch,
+    share_update_value::StateBatch
+);
+
+#[cfg(test)]
+#[path = "state_batches_test.rs"]
+pub(super) mod state_batches_test;
