@@ -46,6 +46,7 @@ mod request_error;
 pub mod router;
 mod row;
 pub(crate) mod security;
+pub(crate) mod share;
 pub mod table;
 pub(crate) mod topics;
 mod topics_in_creation;

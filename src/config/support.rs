@@ -271,6 +271,18 @@ pub const ACTED_ON: &[&str] = &[
     "transaction.state.log.replication.factor",
     "transaction.state.log.segment.bytes",
     "transactional.id.expiration.ms",
+    // The members of share groups
+    "group.share.assignment.interval.ms",
+    "group.share.heartbeat.interval.ms",
+    "group.share.initialize.retry.interval.ms",
+    "group.share.max.assignment.interval.ms",
+    "group.share.max.heartbeat.interval.ms",
+    "group.share.max.session.timeout.ms",
+    "group.share.max.size",
+    "group.share.min.assignment.interval.ms",
+    "group.share.min.heartbeat.interval.ms",
+    "group.share.min.session.timeout.ms",
+    "group.share.session.timeout.ms",
     // The share coordinator
     "share.coordinator.cold.partition.snapshot.interval.ms",
     "share.coordinator.load.buffer.size",

@@ -31,7 +31,7 @@ pub const FEATURES: &[Feature] = &[
     Feature::new(TRANSACTION_VERSION, true, &[24, 24]),
     Feature::new(GROUP_VERSION, true, &[22]),
     Feature::new(ELIGIBLE_LEADER_REPLICAS_VERSION, true, &[26]),
-    Feature::new("share.version", false, &[28, 31]),
+    Feature::new("share.version", true, &[28, 31]),
     Feature::new("streams.version", false, &[29]),
 ];
 

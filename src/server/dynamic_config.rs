@@ -50,6 +50,8 @@ impl DynamicConfigPublisher {
             .set_transaction_verification(now.transaction_partition_verification_enable);
         self.group_coordinator
             .set_assignment_interval_ms(now.group_consumer_assignment_interval_ms);
+        self.group_coordinator
+            .set_share_assignment_interval_ms(now.group_share_assignment_interval_ms);
     }
 }
 

@@ -347,6 +347,7 @@ impl Node {
                 broker.replica_manager.log_manager().collect_metrics(page);
                 broker.replica_manager.collect_metrics(page);
                 broker.share_coordinator.collect_metrics(page);
+                broker.group_coordinator.collect_share_group_metrics(page);
             }
         });
         registry

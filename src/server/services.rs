@@ -9,7 +9,9 @@ use crate::api::{Broker, auto_topic_creation};
 use crate::config::{CurrentConfig, LogConfig};
 use crate::coordinator::group::{GroupConfig, GroupCoordinatorService};
 use crate::coordinator::runtime::ReplicaLog;
-use crate::coordinator::share::{LatestOffsets, ShareCoordinatorConfig, ShareCoordinatorService, SharePersister};
+use crate::coordinator::share::{
+    LatestOffsets, ShareCoordinatorConfig, ShareCoordinatorService, SharePersister,
+};
 use crate::coordinator::transaction::{
     BrokerDirectory, LocalMarkerWriter, MarkerRouter, TransactionConfig, TransactionCoordinatorParts,
     TransactionCoordinatorService, TransactionVerifier,

@@ -9,7 +9,7 @@ use crate::protocol::messages::consumer_group_describe_response::DescribedGroup;
 use crate::protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId};
 use crate::security::acl::{AclOperation, ResourceType};
 
-const HIDDEN_TOPICS_MESSAGE: &str =
+pub(in crate::api) const HIDDEN_TOPICS_MESSAGE: &str =
     "The group has described topic(s) that the client is not authorized to describe.";
 
 pub async fn handle(

@@ -1,4 +1,4 @@
-//! DeleteGroups (key 42), versions 0-3: deletes empty groups and their offsets.
+//! DeleteGroups (key 42), versions 0-3: deletes empty groups with their offsets or their share state.
 //!
 //! Version 3 adds error messages and GROUP_DELETION_FAILED, for which older ones get UNKNOWN_SERVER_ERROR.
 
@@ -17,7 +17,8 @@ pub async fn handle(
     let denied = context.take_unauthorized(AclOperation::Delete, ResourceType::Group, &mut group_ids, |id| {
         id.as_str()
     });
-    let mut results = context.broker.group_coordinator.delete_groups(group_ids).await;
+    let (coordinator, persister) = (&context.broker.group_coordinator, &context.broker.share_persister);
+    let mut results = coordinator.delete_groups_with_state(persister, group_ids).await;
     results.extend(
         denied
             .iter()

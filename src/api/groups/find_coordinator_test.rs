@@ -1,5 +1,6 @@
 use super::*;
 use crate::api::test_support::{LISTENER, broker, image, topic};
+use crate::coordinator::partition_for::partition_for;
 
 /// As on the wire of Apache Kafka 4.4: no host, port and node -1, and an empty message.
 #[test]
@@ -28,10 +29,7 @@ fn coordinator_is_the_alive_leader_of_the_keys_partition() {
             image: &image,
             listener: LISTENER,
         };
-        let leader = leader_of(view, GROUP_METADATA_TOPIC, || {
-            partition_for("g", partition_count(view, GROUP_METADATA_TOPIC))
-        })
-        .unwrap();
+        let leader = leader_of(view, GROUP_METADATA_TOPIC, || partition_for("g", 3)).unwrap();
         assert_eq!(leader.map(|node| node.broker.id), expected);
     }
     let empty = image(Vec::new());
@@ -39,13 +37,7 @@ fn coordinator_is_the_alive_leader_of_the_keys_partition() {
         image: &empty,
         listener: LISTENER,
     };
-    assert!(
-        leader_of(view, GROUP_METADATA_TOPIC, || partition_for(
-            "g",
-            partition_count(view, GROUP_METADATA_TOPIC)
-        ))
-        .is_none()
-    );
+    assert!(leader_of(view, GROUP_METADATA_TOPIC, || 0).is_none());
 }
 
 /// Each asked of Apache Kafka 4.4, with share.version 0 and 1: INVALID_REQUEST for those that are none.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use super::assignor::Assignor;
+use super::share::ShareGroupConfig;
 use crate::config::KafkaConfig;
 use crate::config::group_config::built_in_assignor;
 use crate::metadata::MetadataImage;
@@ -90,6 +91,7 @@ pub struct GroupConfig {
     pub consumer_group_migration_policy: MigrationPolicy,
     /// True if `group.coordinator.rebalance.protocols` contains `consumer`.
     pub serves_consumer_protocol: bool,
+    pub(crate) share: ShareGroupConfig,
     pub offset_metadata_max_bytes: usize,
     pub offsets_retention_ms: i64,
     pub offsets_retention_check_interval_ms: i64,
@@ -175,6 +177,7 @@ impl GroupConfig {
                 .group_coordinator_rebalance_protocols
                 .iter()
                 .any(|protocol| protocol.eq_ignore_ascii_case("consumer")),
+            share: ShareGroupConfig::new(config),
             offset_metadata_max_bytes: size(config.offset_metadata_max_bytes),
             offsets_retention_ms: i64::from(config.offsets_retention_minutes) * 60 * 1000,
             offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms,

@@ -9,10 +9,11 @@
 //! | `membership/` | epochs, targets and deadlines, which all kinds but the classic one have |
 //! | `classic/` | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | `consumer/` | the consumer protocol (KIP-848): ConsumerGroupHeartbeat |
+//! | `share/` | the members of share groups (KIP-932), and the partitions that have state |
 //! | `assignor/` | the assignors of the consumer protocol |
 //! | `migration/` | groups with members of both protocols, and the conversion in each direction |
 //! | `offsets/` | committing, fetching, deleting and expiring offsets |
-//! | `unserved_group` | share and streams groups, which are stored but not served |
+//! | `unserved_group` | streams groups, which are stored but not served |
 //! | `records` | the records of classic groups and of offsets |
 //! | `subscription_regex` | regular expressions in Kafka's syntax |
 //! | `config` | the settings |
@@ -29,6 +30,7 @@ mod offsets;
 mod records;
 mod service;
 mod shard;
+mod share;
 pub mod subscription_regex;
 mod unserved_group;
 

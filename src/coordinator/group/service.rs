@@ -16,6 +16,7 @@ use super::offloading::AssignorLines;
 use super::offsets::DeletedTopic;
 use super::shard::groups::MemberClaim;
 use super::shard::{GroupOutcome, GroupReply, GroupShard};
+use super::share::ShareGroupWork;
 use crate::coordinator::runtime::driver::AppendConfig;
 use crate::coordinator::runtime::{
     CoordinatorRuntime, OperationContext, Outcome, PartitionLog, RuntimeConfig, TopicChanges, TransactionEnd,
@@ -45,7 +46,8 @@ pub struct GroupCoordinatorService {
     partitions: CoordinatorPartitions,
     pub(super) runtime: Arc<CoordinatorRuntime<GroupShard>>,
     assignor_lines: AssignorLines,
-    executor: Handle,
+    pub(super) executor: Handle,
+    pub(super) share: ShareGroupWork,
 }
 
 impl GroupCoordinatorService {
@@ -89,6 +91,7 @@ impl GroupCoordinatorService {
             config,
             metadata,
             runtime: Arc::new(runtime),
+            share: ShareGroupWork::default(),
             assignor_lines: AssignorLines::default(),
             executor,
         })
@@ -373,7 +376,11 @@ impl GroupCoordinatorService {
             let (runtime, topics) = (self.runtime.clone(), topics.clone());
             self.executor.spawn(async move {
                 let result = runtime
-                    .write(partition, move |shard, _| Ok(shard.on_topics_deleted(&topics)))
+                    .write(partition, move |shard, _| {
+                        let mut outcome = shard.on_topics_deleted(&topics);
+                        outcome.records.extend(shard.share_groups_without(&topics));
+                        Ok(outcome)
+                    })
                     .await;
                 if let Err(error) = result {
                     tracing::warn!(partition, %error, "offsets of deleted topics could not be removed");

@@ -1,4 +1,4 @@
-//! A share group (KIP-932) or a streams group (KIP-1071), whose protocols kavka does not serve. Pure.
+//! A streams group (KIP-1071), whose protocol kavka does not serve. Pure.
 //!
 //! Such groups are found in logs that Apache Kafka wrote. Their records stay in the log. Just enough of them
 //! is kept in memory to list the group, time out its members, expire its offsets and delete it.
@@ -10,22 +10,17 @@ use bytes::Bytes;
 use super::config::GroupConfig;
 use super::kind::{Committer, GroupKind, PartitionCheck, ReplayedKind};
 use super::records::GroupRecord;
-use super::shard::groups::GroupVariant;
 use super::shard::timers::MemberDeadline;
 use super::shard::{GroupEffect, GroupOutcome, GroupShard};
 use crate::coordinator::runtime::{OperationContext, TimerEvent};
 use crate::metadata::MetadataImage;
 use crate::protocol::records::group::{
-    GroupRecordKey, GroupRecordValue, ShareGroupTargetAssignmentMetadataValue,
-    StreamsGroupTargetAssignmentMetadataValue,
+    GroupRecordKey, GroupRecordValue, StreamsGroupTargetAssignmentMetadataValue,
 };
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
-pub type ShareGroup = UnservedGroup<true>;
-pub type StreamsGroup = UnservedGroup<false>;
-
 #[derive(Debug, Clone, PartialEq)]
-pub struct UnservedGroup<const IS_SHARE: bool> {
+pub struct StreamsGroup {
     group_id: StrBytes,
     /// The group's records, by deletion rank and encoded key.
     live: BTreeMap<(u8, Bytes), GroupRecord>,
@@ -46,11 +41,8 @@ enum MemberRecord {
 
 fn member_of(key: &GroupRecordKey) -> Option<(MemberRecord, &StrBytes)> {
     Some(match key {
-        GroupRecordKey::ShareGroupCurrentMemberAssignment(key) => (MemberRecord::Current, &key.member_id),
         GroupRecordKey::StreamsGroupCurrentMemberAssignment(key) => (MemberRecord::Current, &key.member_id),
-        GroupRecordKey::ShareGroupTargetAssignmentMember(key) => (MemberRecord::Target, &key.member_id),
         GroupRecordKey::StreamsGroupTargetAssignmentMember(key) => (MemberRecord::Target, &key.member_id),
-        GroupRecordKey::ShareGroupMemberMetadata(key) => (MemberRecord::Metadata, &key.member_id),
         GroupRecordKey::StreamsGroupMemberMetadata(key) => (MemberRecord::Metadata, &key.member_id),
         _ => return None,
     })
@@ -59,14 +51,13 @@ fn member_of(key: &GroupRecordKey) -> Option<(MemberRecord, &StrBytes)> {
 /// A group's records are deleted in ascending rank: first those of members, last that of the group.
 fn deletion_rank(key: &GroupRecordKey) -> u8 {
     match key {
-        GroupRecordKey::ShareGroupMetadata(_) | GroupRecordKey::StreamsGroupMetadata(_) => GROUP_RANK,
-        GroupRecordKey::ShareGroupTargetAssignmentMetadata(_)
-        | GroupRecordKey::StreamsGroupTargetAssignmentMetadata(_) => ASSIGNMENT_RANK,
+        GroupRecordKey::StreamsGroupMetadata(_) => GROUP_RANK,
+        GroupRecordKey::StreamsGroupTargetAssignmentMetadata(_) => ASSIGNMENT_RANK,
         _ => 0,
     }
 }
 
-impl<const IS_SHARE: bool> UnservedGroup<IS_SHARE> {
+impl StreamsGroup {
     fn record_of_rank(&self, rank: u8) -> Option<&GroupRecord> {
         let mut found = self.live.range((rank, Bytes::new())..(rank + 1, Bytes::new()));
         found.next().map(|(_, record)| record)
@@ -108,15 +99,6 @@ impl<const IS_SHARE: bool> UnservedGroup<IS_SHARE> {
             return Vec::new();
         };
         let assignment = match &mut record.value {
-            Some((GroupRecordValue::ShareGroupMetadata(value), _)) => {
-                value.epoch += 1;
-                value.metadata_hash = if is_empty { 0 } else { value.metadata_hash };
-                let assignment = ShareGroupTargetAssignmentMetadataValue {
-                    assignment_epoch: value.epoch,
-                    ..Default::default()
-                };
-                self.assignment_record(assignment.into())
-            }
             Some((GroupRecordValue::StreamsGroupMetadata(value), _)) => {
                 value.epoch += 1;
                 let assignment = StreamsGroupTargetAssignmentMetadataValue {
@@ -145,9 +127,9 @@ impl<const IS_SHARE: bool> UnservedGroup<IS_SHARE> {
     }
 }
 
-impl<const IS_SHARE: bool> GroupKind for UnservedGroup<IS_SHARE> {
+impl GroupKind for StreamsGroup {
     fn type_name(&self) -> &'static str {
-        if IS_SHARE { "share" } else { "streams" }
+        "streams"
     }
 
     fn state_name(&self) -> &'static str {
@@ -155,8 +137,6 @@ impl<const IS_SHARE: bool> GroupKind for UnservedGroup<IS_SHARE> {
         let assignment_epoch = self.epoch_of_rank(ASSIGNMENT_RANK);
         if self.members.is_empty() {
             "Empty"
-        } else if IS_SHARE {
-            "Stable"
         } else if self.epoch_of_rank(GROUP_RANK) > assignment_epoch {
             "Assigning"
         } else if self
@@ -170,9 +150,8 @@ impl<const IS_SHARE: bool> GroupKind for UnservedGroup<IS_SHARE> {
         }
     }
 
-    /// An empty share group still has state in `__share_group_state`.
     fn is_unused(&self) -> bool {
-        !IS_SHARE && self.members.is_empty()
+        self.members.is_empty()
     }
 
     /// The subscriptions are unknown, so any topic may be in use.
@@ -184,26 +163,10 @@ impl<const IS_SHARE: bool> GroupKind for UnservedGroup<IS_SHARE> {
         self.keys().cloned().map(GroupRecord::tombstone).collect()
     }
 
-    fn validate_deletion(&self) -> Result<(), ErrorCode> {
-        let is_state =
-            |key: &GroupRecordKey| matches!(key, GroupRecordKey::ShareGroupStatePartitionMetadata(_));
-        if !self.members.is_empty() {
-            Err(ErrorCode::NonEmptyGroup)
-        } else if self.keys().any(is_state) {
-            // Its state in `__share_group_state` would have to be deleted first.
-            Err(ErrorCode::GroupDeletionFailed)
-        } else {
-            Ok(())
-        }
-    }
-
     fn validate_commit(
         &self,
         Committer { sender, .. }: Committer,
     ) -> Result<Option<PartitionCheck>, ErrorCode> {
-        if IS_SHARE {
-            return Err(ErrorCode::GroupIdNotFound);
-        }
         if sender.epoch >= 0 || !self.members.is_empty() {
             self.validate_member(sender.member_id, sender.epoch)?;
         }
@@ -212,15 +175,10 @@ impl<const IS_SHARE: bool> GroupKind for UnservedGroup<IS_SHARE> {
 
     fn validate_fetch(&self, member_id: Option<&StrBytes>, epoch: i32) -> Result<(), ApiError> {
         match member_id {
-            _ if IS_SHARE => Ok(()),
             None if epoch < 0 => Ok(()),
             None => Err(ErrorCode::UnknownMemberId.into()),
             Some(member_id) => Ok(self.validate_member(member_id, epoch)?),
         }
-    }
-
-    fn has_offsets(&self) -> bool {
-        !IS_SHARE
     }
 
     /// All sessions will expire, because the heartbeats are not served.
@@ -235,26 +193,17 @@ impl<const IS_SHARE: bool> GroupKind for UnservedGroup<IS_SHARE> {
     }
 }
 
-impl<const IS_SHARE: bool> ReplayedKind for UnservedGroup<IS_SHARE>
-where
-    Self: GroupVariant,
-{
+impl ReplayedKind for StreamsGroup {
     type Change = GroupRecord;
 
     fn group_id_of(key: &GroupRecordKey) -> Option<&StrBytes> {
-        Some(match (IS_SHARE, key) {
-            (true, GroupRecordKey::ShareGroupMetadata(key)) => &key.group_id,
-            (true, GroupRecordKey::ShareGroupMemberMetadata(key)) => &key.group_id,
-            (true, GroupRecordKey::ShareGroupTargetAssignmentMetadata(key)) => &key.group_id,
-            (true, GroupRecordKey::ShareGroupTargetAssignmentMember(key)) => &key.group_id,
-            (true, GroupRecordKey::ShareGroupCurrentMemberAssignment(key)) => &key.group_id,
-            (true, GroupRecordKey::ShareGroupStatePartitionMetadata(key)) => &key.group_id,
-            (false, GroupRecordKey::StreamsGroupMetadata(key)) => &key.group_id,
-            (false, GroupRecordKey::StreamsGroupMemberMetadata(key)) => &key.group_id,
-            (false, GroupRecordKey::StreamsGroupTargetAssignmentMetadata(key)) => &key.group_id,
-            (false, GroupRecordKey::StreamsGroupTargetAssignmentMember(key)) => &key.group_id,
-            (false, GroupRecordKey::StreamsGroupCurrentMemberAssignment(key)) => &key.group_id,
-            (false, GroupRecordKey::StreamsGroupTopology(key)) => &key.group_id,
+        Some(match key {
+            GroupRecordKey::StreamsGroupMetadata(key) => &key.group_id,
+            GroupRecordKey::StreamsGroupMemberMetadata(key) => &key.group_id,
+            GroupRecordKey::StreamsGroupTargetAssignmentMetadata(key) => &key.group_id,
+            GroupRecordKey::StreamsGroupTargetAssignmentMember(key) => &key.group_id,
+            GroupRecordKey::StreamsGroupCurrentMemberAssignment(key) => &key.group_id,
+            GroupRecordKey::StreamsGroupTopology(key) => &key.group_id,
             _ => return None,
         })
     }

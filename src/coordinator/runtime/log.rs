@@ -38,7 +38,11 @@ pub trait PartitionLog: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
     /// Raises the log start offset to a committed offset. A log that cannot do that keeps its records.
-    fn delete_records_before(&self, _topic_partition: &TopicPartition, _offset: i64) -> Result<(), ReplicaError> {
+    fn delete_records_before(
+        &self,
+        _topic_partition: &TopicPartition,
+        _offset: i64,
+    ) -> Result<(), ReplicaError> {
         Ok(())
     }
     /// The disk gate and the partition's log directory, or `None` for a log that cannot stall.
@@ -103,7 +107,11 @@ impl PartitionLog for ReplicaLog {
         Box::pin(async move { partition?.confirm_leadership().await })
     }
 
-    fn delete_records_before(&self, topic_partition: &TopicPartition, offset: i64) -> Result<(), ReplicaError> {
+    fn delete_records_before(
+        &self,
+        topic_partition: &TopicPartition,
+        offset: i64,
+    ) -> Result<(), ReplicaError> {
         let partition = self.replica_manager.get_partition(topic_partition)?;
         partition.delete_records_on_leader(offset).map(drop)
     }

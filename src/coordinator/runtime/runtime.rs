@@ -133,7 +133,10 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
 
     pub(crate) fn partition_states(&self) -> BTreeMap<i32, &'static str> {
         let partitions = self.partitions.lock();
-        partitions.iter().map(|(index, handle)| (*index, handle.control.state_name())).collect()
+        partitions
+            .iter()
+            .map(|(index, handle)| (*index, handle.control.state_name()))
+            .collect()
     }
 
     /// Every shard sees the new metadata before its next operation.

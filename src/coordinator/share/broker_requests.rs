@@ -10,9 +10,10 @@ use crate::client::{ClientError, Peer, warn_if_denied};
 use crate::coordinator::broker_channel::RequestEntry;
 use crate::protocol::messages::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
-    ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest, delete_share_group_state_request as delete,
-    initialize_share_group_state_request as initialize, read_share_group_state_request as read,
-    read_share_group_state_summary_request as summary, write_share_group_state_request as write,
+    ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
+    delete_share_group_state_request as delete, initialize_share_group_state_request as initialize,
+    read_share_group_state_request as read, read_share_group_state_summary_request as summary,
+    write_share_group_state_request as write,
 };
 use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 
@@ -40,7 +41,12 @@ impl RequestEntry for StateEntry {
         }
         let mut answers = Answers::with_capacity(entries.len());
         for ((api_key, group_id), entries) in requests {
-            let request = GroupRequest { api_key, group_id, entries, timeout };
+            let request = GroupRequest {
+                api_key,
+                group_id,
+                entries,
+                timeout,
+            };
             match request.send(peer).await {
                 Ok(answered) => answers.extend(answered),
                 Err(error) if answers.is_empty() => return Err(error),
@@ -64,7 +70,9 @@ struct GroupRequest<'a> {
 macro_rules! request {
     ($batch:ident, $request:ty, $topic:ty, $partition:expr) => {{
         let topics = $batch.by_topic($partition).map(|(topic_id, partitions)| {
-            <$topic>::default().with_topic_id(topic_id).with_partitions(partitions)
+            <$topic>::default()
+                .with_topic_id(topic_id)
+                .with_partitions(partitions)
         });
         <$request>::default()
             .with_group_id($batch.group_id.clone())
@@ -92,10 +100,16 @@ macro_rules! answers {
 }
 
 impl GroupRequest<'_> {
-    fn by_topic<P>(&self, to_wire: impl Fn(i32, &StateOperation) -> Option<P>) -> btree_map::IntoIter<Uuid, Vec<P>> {
+    fn by_topic<P>(
+        &self,
+        to_wire: impl Fn(i32, &StateOperation) -> Option<P>,
+    ) -> btree_map::IntoIter<Uuid, Vec<P>> {
         let mut topics: BTreeMap<Uuid, Vec<P>> = BTreeMap::new();
         for StateEntry { key, operation } in &self.entries {
-            topics.entry(key.topic_id).or_default().extend(to_wire(key.partition, operation));
+            topics
+                .entry(key.topic_id)
+                .or_default()
+                .extend(to_wire(key.partition, operation));
         }
         topics.into_iter()
     }
@@ -104,7 +118,10 @@ impl GroupRequest<'_> {
         warn_if_denied(self.api_key, error_code);
         match ErrorCode::from_code(error_code) {
             ErrorCode::None => Ok(()),
-            code => Err(ApiError { code, message: message.map(str::to_owned) }),
+            code => Err(ApiError {
+                code,
+                message: message.map(str::to_owned),
+            }),
         }
     }
 
@@ -120,7 +137,10 @@ impl GroupRequest<'_> {
 
     async fn initialize(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
         let partition = |partition, operation: &StateOperation| match *operation {
-            StateOperation::Initialize { state_epoch, start_offset } => Some(
+            StateOperation::Initialize {
+                state_epoch,
+                start_offset,
+            } => Some(
                 initialize::PartitionData::default()
                     .with_partition(partition)
                     .with_state_epoch(state_epoch)
@@ -128,16 +148,23 @@ impl GroupRequest<'_> {
             ),
             _ => None,
         };
-        let request = request!(self, InitializeShareGroupStateRequest, initialize::InitializeStateData, partition);
+        let request = request!(
+            self,
+            InitializeShareGroupStateRequest,
+            initialize::InitializeStateData,
+            partition
+        );
         let response = peer.send(self.timeout, |_| request).await?;
         answers!(self, response, result => StateAnswer::default())
     }
 
     async fn read(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
         let partition = |partition, operation: &StateOperation| match *operation {
-            StateOperation::Read { leader_epoch } => {
-                Some(read::PartitionData::default().with_partition(partition).with_leader_epoch(leader_epoch))
-            }
+            StateOperation::Read { leader_epoch } => Some(
+                read::PartitionData::default()
+                    .with_partition(partition)
+                    .with_leader_epoch(leader_epoch),
+            ),
             _ => None,
         };
         let request = request!(self, ReadShareGroupStateRequest, read::ReadStateData, partition);
@@ -158,28 +185,49 @@ impl GroupRequest<'_> {
                     state_epoch: update.state_epoch,
                     leader_epoch: update.leader_epoch,
                     start_offset: update.start_offset,
-                    delivery_complete_count: if version >= 1 { update.delivery_complete_count } else { -1 },
+                    delivery_complete_count: if version >= 1 {
+                        update.delivery_complete_count
+                    } else {
+                        -1
+                    },
                     state_batches: update.batches.iter().map(Into::into).collect(),
                     ..Default::default()
                 }),
                 _ => None,
             };
-            request!(self, WriteShareGroupStateRequest, write::WriteStateData, partition)
+            request!(
+                self,
+                WriteShareGroupStateRequest,
+                write::WriteStateData,
+                partition
+            )
         };
         let response = peer.send(self.timeout, request).await?;
         answers!(self, response, result => StateAnswer::default())
     }
 
     async fn delete(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
-        let partition = |partition, _: &StateOperation| Some(delete::PartitionData::default().with_partition(partition));
-        let request = request!(self, DeleteShareGroupStateRequest, delete::DeleteStateData, partition);
+        let partition =
+            |partition, _: &StateOperation| Some(delete::PartitionData::default().with_partition(partition));
+        let request = request!(
+            self,
+            DeleteShareGroupStateRequest,
+            delete::DeleteStateData,
+            partition
+        );
         let response = peer.send(self.timeout, |_| request).await?;
         answers!(self, response, result => StateAnswer::default())
     }
 
     async fn read_summary(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
-        let partition = |partition, _: &StateOperation| Some(summary::PartitionData::default().with_partition(partition));
-        let request = request!(self, ReadShareGroupStateSummaryRequest, summary::ReadStateSummaryData, partition);
+        let partition =
+            |partition, _: &StateOperation| Some(summary::PartitionData::default().with_partition(partition));
+        let request = request!(
+            self,
+            ReadShareGroupStateSummaryRequest,
+            summary::ReadStateSummaryData,
+            partition
+        );
         let response = peer.send(self.timeout, |_| request).await?;
         answers!(self, response, result => StateAnswer {
             state_epoch: result.state_epoch,

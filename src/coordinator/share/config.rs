@@ -29,9 +29,15 @@ impl ShareCoordinatorConfig {
             },
             load_buffer_bytes: usize::try_from(config.share_coordinator_load_buffer_size).unwrap_or(0),
             write_timeout_ms: config.share_coordinator_write_timeout_ms.into(),
-            updates_per_snapshot: config.share_coordinator_snapshot_update_records_per_snapshot.unsigned_abs(),
-            cold_snapshot_interval_ms: config.share_coordinator_cold_partition_snapshot_interval_ms.unsigned_abs(),
-            prune_interval_ms: config.share_coordinator_state_topic_prune_interval_ms.unsigned_abs(),
+            updates_per_snapshot: config
+                .share_coordinator_snapshot_update_records_per_snapshot
+                .unsigned_abs(),
+            cold_snapshot_interval_ms: config
+                .share_coordinator_cold_partition_snapshot_interval_ms
+                .unsigned_abs(),
+            prune_interval_ms: config
+                .share_coordinator_state_topic_prune_interval_ms
+                .unsigned_abs(),
         }
     }
 }

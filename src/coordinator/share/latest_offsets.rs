@@ -26,7 +26,10 @@ pub(crate) struct LatestOffsets {
 impl LatestOffsets {
     pub(crate) fn new(replica_manager: Arc<ReplicaManager>, brokers: BrokerDirectory) -> Self {
         let remote = BrokerChannel::new(brokers);
-        Self { replica_manager, remote }
+        Self {
+            replica_manager,
+            remote,
+        }
     }
 
     /// As in Kafka, the leader is asked once and its error goes to the client.
@@ -37,7 +40,9 @@ impl LatestOffsets {
             return answer.ok_or(ErrorCode::NetworkException)?;
         }
         let isolation = Some(FetchIsolation::HighWatermark);
-        let found = self.replica_manager.find_offset(&partition, OffsetSpec::Latest, isolation, None, true);
+        let found = self
+            .replica_manager
+            .find_offset(&partition, OffsetSpec::Latest, isolation, None, true);
         let found = found.await.map_err(|error| error_code(&error))?;
         Ok(found.ok_or(ErrorCode::OffsetNotAvailable)?.offset)
     }
@@ -59,9 +64,17 @@ impl RequestEntry for LatestOffsetEntry {
         self.0.clone()
     }
 
-    async fn send(peer: &mut Peer, timeout: Duration, entries: &[Self]) -> Result<HashMap<TopicPartition, Self::Answer>, ClientError> {
+    async fn send(
+        peer: &mut Peer,
+        timeout: Duration,
+        entries: &[Self],
+    ) -> Result<HashMap<TopicPartition, Self::Answer>, ClientError> {
         let request = |_| {
-            let latest = |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(LATEST_TIMESTAMP);
+            let latest = |index| {
+                ListOffsetsPartition::default()
+                    .with_partition_index(index)
+                    .with_timestamp(LATEST_TIMESTAMP)
+            };
             let topics = by_topic(entries.iter().map(|entry| &entry.0)).map(|(name, partitions)| {
                 ListOffsetsTopic::default()
                     .with_name(TopicName(name))

@@ -38,7 +38,10 @@ impl ShareCoordinatorMetrics {
         writes.total += 1;
         let window = &mut writes.windows[usize::from(index % 2 != 0)];
         if window.index != index {
-            *window = LatencyWindow { index, ..Default::default() };
+            *window = LatencyWindow {
+                index,
+                ..Default::default()
+            };
         }
         window.count += 1;
         window.sum += latency;
@@ -54,17 +57,24 @@ impl ShareCoordinatorMetrics {
         let name = |name| ("kafka.server", "share-coordinator-metrics", name);
         let labels = ["loading", "active", "failed"].map(|state| [("state", state)]);
         let count = |state: &str| states.values().filter(|other| **other == state).count() as f64;
-        page.gauge(name("num-partitions"), labels.iter().map(|labels| (&labels[..], count(labels[0].1))));
+        page.gauge(
+            name("num-partitions"),
+            labels.iter().map(|labels| (&labels[..], count(labels[0].1))),
+        );
 
         let (total, windows) = {
             let writes = self.writes.lock();
             (writes.total, writes.windows)
         };
-        let recent = || windows.iter().filter(|window| window.index >= now_ms / WINDOW_MS - 1);
+        let recent = || {
+            windows
+                .iter()
+                .filter(|window| window.index >= now_ms / WINDOW_MS - 1)
+        };
         let writes: u64 = recent().map(|window| window.count).sum();
         let sum: Duration = recent().map(|window| window.sum).sum();
         let max = recent().map(|window| window.max).max().unwrap_or_default();
-        page.counter(name("writePerSec"), [(&[][..], total as f64)]);
+        page.gauge(name("write-total"), [(&[][..], total as f64)]);
         let average_ms = sum.as_secs_f64() * 1000.0 / writes.max(1) as f64;
         page.gauge(name("write-latency-avg"), [(&[][..], average_ms)]);
         page.gauge(name("write-latency-max"), [(&[][..], max.as_secs_f64() * 1000.0)]);
@@ -72,8 +82,14 @@ impl ShareCoordinatorMetrics {
         let mut pruned = self.pruned_offsets.lock();
         pruned.retain(|partition, _| states.contains_key(partition));
         let partitions: Vec<String> = pruned.keys().map(i32::to_string).collect();
-        let labels: Vec<_> = partitions.iter().map(|index| [("topic", SHARE_GROUP_STATE_TOPIC), ("partition", index.as_str())]).collect();
+        let labels: Vec<_> = partitions
+            .iter()
+            .map(|index| [("topic", SHARE_GROUP_STATE_TOPIC), ("partition", index.as_str())])
+            .collect();
         let samples = labels.iter().zip(pruned.values());
-        page.gauge(name("last-pruned-offset"), samples.map(|(labels, offset)| (&labels[..], *offset as f64)));
+        page.gauge(
+            name("last-pruned-offset"),
+            samples.map(|(labels, offset)| (&labels[..], *offset as f64)),
+        );
     }
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::broker_requests::StateEntry;
-use super::{ShareCoordinatorService, SharePartitionKey, StateAnswer, StateOperation, StateUpdate, StoredState};
+use super::{
+    ShareCoordinatorService, SharePartitionKey, StateAnswer, StateOperation, StateUpdate, StoredState,
+};
 use crate::client::Backoff;
 use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
 use crate::coordinator::partition_for::partition_for;
@@ -17,8 +19,9 @@ use crate::metadata::NO_LEADER;
 use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 use crate::protocol::{ApiError, ErrorCode};
 
-/// This outlasts the fail-over of a broker, and ends before a client gives up its request.
-const OPERATION_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time for a partition leader's read or write. It outlasts the fail-over of a broker, and ends before a
+/// client gives up its request.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_BACKOFF: Backoff = Backoff::new(5, 200);
 /// A request names one group, and a connection serves one request at a time. So the groups are spread over
 /// this many connections to each broker, which are opened when they are needed.
@@ -38,7 +41,9 @@ impl SharePersister {
     pub(crate) fn new(local: Arc<ShareCoordinatorService>, brokers: BrokerDirectory) -> Self {
         Self(Arc::new(Routes {
             local,
-            remote: (0..CONNECTIONS).map(|_| BrokerChannel::new(brokers.clone())).collect(),
+            remote: (0..CONNECTIONS)
+                .map(|_| BrokerChannel::new(brokers.clone()))
+                .collect(),
             brokers,
             create_topic: OnceLock::new(),
         }))
@@ -50,8 +55,15 @@ impl SharePersister {
     }
 
     /// Reads the state and fences the leaders of lower epochs.
-    pub(crate) async fn read_state(&self, key: &SharePartitionKey, leader_epoch: i32) -> Result<StoredState, ApiError> {
-        let answer = self.execute(key, StateOperation::Read { leader_epoch }).await?;
+    pub(crate) async fn read_state(
+        &self,
+        key: &SharePartitionKey,
+        leader_epoch: i32,
+    ) -> Result<StoredState, ApiError> {
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let answer = self
+            .execute(key, StateOperation::Read { leader_epoch }, deadline)
+            .await?;
         Ok(StoredState {
             state_epoch: answer.state_epoch,
             start_offset: answer.start_offset,
@@ -60,33 +72,44 @@ impl SharePersister {
     }
 
     /// Returns when the update is committed.
-    pub(crate) async fn write_state(&self, key: &SharePartitionKey, update: StateUpdate) -> Result<(), ApiError> {
-        self.execute(key, StateOperation::Write(update)).await.map(drop)
+    pub(crate) async fn write_state(
+        &self,
+        key: &SharePartitionKey,
+        update: StateUpdate,
+    ) -> Result<(), ApiError> {
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        self.execute(key, StateOperation::Write(update), deadline)
+            .await
+            .map(drop)
     }
 
-    /// Fails with COORDINATOR_NOT_AVAILABLE if no coordinator answers in time.
-    pub(crate) async fn execute(&self, key: &SharePartitionKey, operation: StateOperation) -> Result<StateAnswer, ApiError> {
-        let deadline = Instant::now() + OPERATION_TIMEOUT;
+    /// Fails with COORDINATOR_NOT_AVAILABLE if no coordinator answers before the deadline.
+    pub(crate) async fn execute(
+        &self,
+        key: &SharePartitionKey,
+        operation: StateOperation,
+        deadline: Instant,
+    ) -> Result<StateAnswer, ApiError> {
         let mut backoff = RETRY_BACKOFF;
-        loop {
+        while Instant::now() < deadline {
             let attempt = tokio::time::timeout_at(deadline, self.attempt(key, operation.clone()));
-            let error = match attempt.await {
-                Ok(Err(error)) if self.may_pass(key, error.code) => error,
+            match attempt.await {
+                Ok(Err(error)) if self.may_pass(key, error.code) => {
+                    tracing::debug!(%key, %error, "the share coordinator is asked again");
+                    tokio::time::sleep(backoff.next_delay()).await;
+                }
                 Ok(result) => return result,
-                Err(_) => ErrorCode::RequestTimedOut.into(),
-            };
-            let retry_at = Instant::now() + backoff.next_delay();
-            if retry_at >= deadline {
-                tracing::debug!(%key, %error, "the share coordinator has not answered in time");
-                return Err(ErrorCode::CoordinatorNotAvailable.into());
+                Err(_) => break,
             }
-            tokio::time::sleep_until(retry_at).await;
         }
+        Err(ErrorCode::CoordinatorNotAvailable.into())
     }
 
     fn may_pass(&self, key: &SharePartitionKey, error: ErrorCode) -> bool {
         match error {
-            ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress | ErrorCode::NotCoordinator => true,
+            ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NotCoordinator => true,
             // The coordinator may not have heard of a new partition yet.
             ErrorCode::UnknownTopicOrPartition => {
                 let image = self.0.brokers.metadata.load();
@@ -96,10 +119,16 @@ impl SharePersister {
         }
     }
 
-    async fn attempt(&self, key: &SharePartitionKey, operation: StateOperation) -> Result<StateAnswer, ApiError> {
+    async fn attempt(
+        &self,
+        key: &SharePartitionKey,
+        operation: StateOperation,
+    ) -> Result<StateAnswer, ApiError> {
         let routes = &*self.0;
         let partition = routes.local.partition_for(&key.to_string());
-        let leader = self.leader_of(partition).ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let leader = self
+            .leader_of(partition)
+            .ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let key = key.clone();
         if leader == routes.brokers.node_id {
             return routes.local.execute_in(partition, key, operation).await;

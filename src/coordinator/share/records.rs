@@ -19,22 +19,45 @@ pub(super) struct ShareRecord {
 
 impl ShareRecord {
     pub fn snapshot(key: &SharePartitionKey, value: ShareSnapshotValue) -> Self {
-        Self { key: key.clone(), value: Some(value.into()) }
+        Self {
+            key: key.clone(),
+            value: Some(value.into()),
+        }
     }
 
     pub fn update(key: &SharePartitionKey, value: ShareUpdateValue) -> Self {
-        Self { key: key.clone(), value: Some(value.into()) }
+        Self {
+            key: key.clone(),
+            value: Some(value.into()),
+        }
     }
 
     pub fn tombstone(key: &SharePartitionKey) -> Self {
-        Self { key: key.clone(), value: None }
+        Self {
+            key: key.clone(),
+            value: None,
+        }
     }
 
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), WireError> {
-        let SharePartitionKey { group_id, topic_id, partition } = self.key.clone();
+        let SharePartitionKey {
+            group_id,
+            topic_id,
+            partition,
+        } = self.key.clone();
         let key: ShareRecordKey = match self.value {
-            Some(ShareRecordValue::ShareUpdate(_)) => ShareUpdateKey { group_id, topic_id, partition }.into(),
-            _ => ShareSnapshotKey { group_id, topic_id, partition }.into(),
+            Some(ShareRecordValue::ShareUpdate(_)) => ShareUpdateKey {
+                group_id,
+                topic_id,
+                partition,
+            }
+            .into(),
+            _ => ShareSnapshotKey {
+                group_id,
+                topic_id,
+                partition,
+            }
+            .into(),
         };
         let value = self.value.as_ref().map(|value| value.encode(VALUE_VERSION));
         Ok((key.encode()?, value.transpose()?))
@@ -46,14 +69,20 @@ impl ShareRecord {
         let record_type = key.record_type();
         let (group_id, topic_id, partition) = match key {
             ShareRecordKey::ShareSnapshot(key) => (key.group_id, key.topic_id, key.partition),
-            ShareRecordKey::ShareUpdate(key) if value.is_some() => (key.group_id, key.topic_id, key.partition),
+            ShareRecordKey::ShareUpdate(key) if value.is_some() => {
+                (key.group_id, key.topic_id, key.partition)
+            }
             _ => return Ok(None),
         };
         let value = value.map(|value| ShareRecordValue::decode(record_type, value));
         // The copy lets go of the buffer that the log was read into.
         let group_id = StrBytes::from_string(group_id.to_string());
         Ok(Some(Self {
-            key: SharePartitionKey { group_id, topic_id, partition },
+            key: SharePartitionKey {
+                group_id,
+                topic_id,
+                partition,
+            },
             value: value.transpose()?.map(|(value, _)| value),
         }))
     }

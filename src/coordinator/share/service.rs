@@ -91,11 +91,21 @@ impl ShareCoordinatorService {
     }
 
     /// Returns when all that the operation has written or seen is committed.
-    pub(crate) async fn execute(&self, key: SharePartitionKey, operation: StateOperation) -> Result<StateAnswer, ApiError> {
-        self.execute_in(self.partition_for(&key.to_string()), key, operation).await
+    pub(crate) async fn execute(
+        &self,
+        key: SharePartitionKey,
+        operation: StateOperation,
+    ) -> Result<StateAnswer, ApiError> {
+        self.execute_in(self.partition_for(&key.to_string()), key, operation)
+            .await
     }
 
-    pub(super) async fn execute_in(&self, partition: i32, key: SharePartitionKey, operation: StateOperation) -> Result<StateAnswer, ApiError> {
+    pub(super) async fn execute_in(
+        &self,
+        partition: i32,
+        key: SharePartitionKey,
+        operation: StateOperation,
+    ) -> Result<StateAnswer, ApiError> {
         let action = action_of(&operation);
         let started = matches!(operation, StateOperation::Write(_)).then(Instant::now);
         let is_summary = operation == StateOperation::ReadSummary;
@@ -107,10 +117,14 @@ impl ShareCoordinatorService {
         });
         let decided = decided.await;
         if let Some(started) = started {
-            self.metrics.record_write(self.clock.monotonic_ms(), started.elapsed());
+            self.metrics
+                .record_write(self.clock.monotonic_ms(), started.elapsed());
         }
         let unable = |code: ErrorCode| {
-            ApiError::new(coordinator_error(code), format!("Unable to {action}: {}", code.message()))
+            ApiError::new(
+                coordinator_error(code),
+                format!("Unable to {action}: {}", code.message()),
+            )
         };
         let (has_written, result) = decided.map_err(|error| unable(error.code))?;
         // A coordinator that has been replaced would let a leader deliver acknowledged records again.
@@ -123,15 +137,22 @@ impl ShareCoordinatorService {
     /// Raises the start of a partition's log to the oldest snapshot that is needed.
     async fn prune(&self, partition: i32) {
         // A write without records is answered when the snapshots that it has seen are committed.
-        let needed = self.runtime.write(partition, |shard, context| Ok(Outcome::of(shard.first_needed_offset(context))));
+        let needed = self.runtime.write(partition, |shard, context| {
+            Ok(Outcome::of(shard.first_needed_offset(context)))
+        });
         let Ok(offset @ 1..) = needed.await else {
             return;
         };
-        let (log, name) = (self.log.clone(), TopicPartition::new(SHARE_GROUP_STATE_TOPIC, partition));
+        let (log, name) = (
+            self.log.clone(),
+            TopicPartition::new(SHARE_GROUP_STATE_TOPIC, partition),
+        );
         // This rewrites the leader epoch checkpoint, so it must not run on a worker.
         match threads::spawn_blocking(move || log.delete_records_before(&name, offset)).await {
             Ok(Ok(())) => self.metrics.record_pruning(partition, offset),
-            Ok(Err(error)) => tracing::warn!(partition, %error, "{SHARE_GROUP_STATE_TOPIC} could not be pruned"),
+            Ok(Err(error)) => {
+                tracing::warn!(partition, %error, "{SHARE_GROUP_STATE_TOPIC} could not be pruned")
+            }
             // The node is shutting down.
             Err(_) => {}
         }
@@ -152,7 +173,8 @@ impl ShareCoordinatorService {
     }
 
     pub(crate) fn collect_metrics(&self, page: &mut Page) {
-        self.metrics.collect(page, self.clock.monotonic_ms(), &self.runtime.partition_states());
+        self.metrics
+            .collect(page, self.clock.monotonic_ms(), &self.runtime.partition_states());
     }
 
     pub(crate) fn shutdown(&self) {
@@ -191,4 +213,4 @@ impl MetadataPublisher for ShareCoordinatorService {
 
 #[cfg(test)]
 #[path = "service_test.rs"]
-pub(crate) mod service_test;
+mod service_test;

@@ -17,11 +17,13 @@ use uuid::Uuid;
 
 use super::records::ShareRecord;
 use super::{
-    NO_OFFSET, ShareCoordinatorConfig, SharePartitionKey, StateAnswer, StateBatch, StateOperation, StateUpdate,
-    merge_batches,
+    NO_OFFSET, ShareCoordinatorConfig, SharePartitionKey, StateAnswer, StateBatch, StateOperation,
+    StateUpdate, merge_batches,
 };
 use crate::coordinator::runtime::shard::EXPIRY_SLICE;
-use crate::coordinator::runtime::{CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges};
+use crate::coordinator::runtime::{
+    CoordinatorShard, Effect, OperationContext, Outcome, TimerEvent, TopicChanges,
+};
 use crate::metadata::MetadataImage;
 use crate::protocol::records::share::{ShareRecordValue, ShareSnapshotValue, ShareUpdateValue};
 use crate::protocol::{ApiError, ErrorCode, StrBytes, WireError};
@@ -115,7 +117,10 @@ impl SharePartitionState {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Upkeep {
     Begin,
-    Continue { after: SharePartitionKey, takes_snapshots: bool },
+    Continue {
+        after: SharePartitionKey,
+        takes_snapshots: bool,
+    },
 }
 
 impl TimerEvent for Upkeep {
@@ -136,7 +141,10 @@ pub(super) struct ShareShard {
 fn check_not_negative(what: &str, value: i32) -> Result<(), ApiError> {
     match value {
         0.. => Ok(()),
-        _ => Err(ApiError::new(ErrorCode::InvalidRequest, format!("The {what} cannot be a negative number."))),
+        _ => Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            format!("The {what} cannot be a negative number."),
+        )),
     }
 }
 
@@ -154,13 +162,16 @@ impl ShareShard {
         check_not_negative("partition id", key.partition)?;
         let state = self.states.get(key);
         let decided = match *operation {
-            StateOperation::Initialize { state_epoch, start_offset } => {
-                self.initialize(now_ms, key, state_epoch, start_offset)?
-            }
+            StateOperation::Initialize {
+                state_epoch,
+                start_offset,
+            } => self.initialize(now_ms, key, state_epoch, start_offset)?,
             StateOperation::Read { leader_epoch } => self.read(now_ms, key, leader_epoch)?,
             StateOperation::Write(ref update) => self.write(now_ms, key, update)?,
             StateOperation::Delete => (state.map(|_| ShareRecord::tombstone(key)), StateAnswer::default()),
-            StateOperation::ReadSummary => (None, state.map(SharePartitionState::summary).unwrap_or_default()),
+            StateOperation::ReadSummary => {
+                (None, state.map(SharePartitionState::summary).unwrap_or_default())
+            }
         };
         match self.image.topics.partition(key.topic_id, key.partition) {
             Some(_) => Ok(decided),
@@ -168,7 +179,13 @@ impl ShareShard {
         }
     }
 
-    fn initialize(&self, now_ms: i64, key: &SharePartitionKey, state_epoch: i32, start_offset: i64) -> Decision {
+    fn initialize(
+        &self,
+        now_ms: i64,
+        key: &SharePartitionKey,
+        state_epoch: i32,
+        start_offset: i64,
+    ) -> Decision {
         check_not_negative("state epoch", state_epoch)?;
         let state = self.states.get(key);
         if state.is_some_and(|state| state.state_epoch > state_epoch) {
@@ -188,11 +205,19 @@ impl ShareShard {
             group_id: StrBytes::from_string(key.group_id.to_string()),
             ..*key
         };
-        Ok((Some(ShareRecord::snapshot(&key, snapshot)), StateAnswer::default()))
+        Ok((
+            Some(ShareRecord::snapshot(&key, snapshot)),
+            StateAnswer::default(),
+        ))
     }
 
     /// Returns the state if the leader of this epoch may use it. `verb` begins the message of an error.
-    fn state_for_leader(&self, key: &SharePartitionKey, leader_epoch: i32, verb: &str) -> Result<&SharePartitionState, ApiError> {
+    fn state_for_leader(
+        &self,
+        key: &SharePartitionKey,
+        leader_epoch: i32,
+        verb: &str,
+    ) -> Result<&SharePartitionState, ApiError> {
         let state = self.states.get(key).ok_or_else(|| {
             let message = format!("{verb} operation on uninitialized share partition not allowed.");
             ApiError::new(ErrorCode::InvalidRequest, message)
@@ -231,7 +256,10 @@ impl ShareShard {
         }
         // Apache Kafka could not load a log with such a batch: its merge overflows.
         if update.batches.iter().any(|batch| batch.last_offset == i64::MAX) {
-            return Err(ApiError::new(ErrorCode::InvalidRequest, "The last offset of a batch is too large."));
+            return Err(ApiError::new(
+                ErrorCode::InvalidRequest,
+                "The last offset of a batch is too large.",
+            ));
         }
         let start_offset = update.start_offset.max(state.start_offset);
         // Writes may arrive out of order, and a count is valid only for its own start offset.
@@ -247,11 +275,20 @@ impl ShareShard {
             state_batches: batches.iter().map(Into::into).collect(),
             ..Default::default()
         };
-        Ok((Some(self.record_of_change(now_ms, key, state, change)), StateAnswer::default()))
+        Ok((
+            Some(self.record_of_change(now_ms, key, state, change)),
+            StateAnswer::default(),
+        ))
     }
 
     /// Returns the change as an update, or a snapshot with it if one is due.
-    fn record_of_change(&self, now_ms: i64, key: &SharePartitionKey, state: &SharePartitionState, mut change: ShareUpdateValue) -> ShareRecord {
+    fn record_of_change(
+        &self,
+        now_ms: i64,
+        key: &SharePartitionKey,
+        state: &SharePartitionState,
+        mut change: ShareUpdateValue,
+    ) -> ShareRecord {
         if state.updates_since_snapshot < self.config.updates_per_snapshot {
             change.snapshot_epoch = state.snapshot_epoch;
             return ShareRecord::update(key, change);
@@ -279,7 +316,13 @@ impl ShareShard {
         context.next_offset - self.first_needed_offset(context) > self.states.len() as i64
     }
 
-    fn upkeep_record(&self, now_ms: i64, key: &SharePartitionKey, state: &SharePartitionState, takes_snapshots: bool) -> Option<ShareRecord> {
+    fn upkeep_record(
+        &self,
+        now_ms: i64,
+        key: &SharePartitionKey,
+        state: &SharePartitionState,
+        takes_snapshots: bool,
+    ) -> Option<ShareRecord> {
         // The topic was deleted while no coordinator was loaded, or its tombstones could not be written.
         if self.image.topics.by_id(key.topic_id).is_none() {
             return Some(ShareRecord::tombstone(key));
@@ -349,19 +392,35 @@ impl CoordinatorShard for ShareShard {
     fn on_timer(&mut self, context: &OperationContext, upkeep: Upkeep) -> Outcome<Self, ()> {
         let (from, takes_snapshots) = match upkeep {
             Upkeep::Begin => (Bound::Unbounded, self.would_snapshots_free_records(context)),
-            Upkeep::Continue { after, takes_snapshots } => (Bound::Excluded(after), takes_snapshots),
+            Upkeep::Continue {
+                after,
+                takes_snapshots,
+            } => (Bound::Excluded(after), takes_snapshots),
         };
-        let rest = self.states.range::<SharePartitionKey, _>((from, Bound::Unbounded));
+        let rest = self
+            .states
+            .range::<SharePartitionKey, _>((from, Bound::Unbounded));
         let slice: Vec<_> = rest.take(EXPIRY_SLICE).collect();
-        let records = slice.iter().filter_map(|(key, state)| self.upkeep_record(context.now_ms, key, state, takes_snapshots));
+        let records = slice
+            .iter()
+            .filter_map(|(key, state)| self.upkeep_record(context.now_ms, key, state, takes_snapshots));
         let next = match slice.get(EXPIRY_SLICE - 1) {
-            Some((key, _)) => Upkeep::Continue { after: (*key).clone(), takes_snapshots }.after(SLICE_PAUSE_MS),
+            Some((key, _)) => Upkeep::Continue {
+                after: (*key).clone(),
+                takes_snapshots,
+            }
+            .after(SLICE_PAUSE_MS),
             None => self.next_round(),
         };
         Outcome::splittable(records.collect()).with_effects([next])
     }
 
-    fn on_appended(&mut self, _context: &OperationContext, pending: Infallible, _result: Result<(), ErrorCode>) -> Outcome<Self, ()> {
+    fn on_appended(
+        &mut self,
+        _context: &OperationContext,
+        pending: Infallible,
+        _result: Result<(), ErrorCode>,
+    ) -> Outcome<Self, ()> {
         match pending {}
     }
 }

@@ -51,9 +51,14 @@ pub(crate) struct StateUpdate {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum StateOperation {
     /// Creates the state or replaces it. This alone can move the start offset back.
-    Initialize { state_epoch: i32, start_offset: i64 },
+    Initialize {
+        state_epoch: i32,
+        start_offset: i64,
+    },
     /// Stores the leader epoch if it is higher, which fences the former leaders.
-    Read { leader_epoch: i32 },
+    Read {
+        leader_epoch: i32,
+    },
     Write(StateUpdate),
     Delete,
     ReadSummary,

@@ -22,7 +22,11 @@ pub(crate) struct StateBatch {
 /// Returns ranges that ascend, do not overlap and are as long as possible. Offsets below `start_offset` are
 /// left out, unless it is -1.
 pub(crate) fn merge_batches(stored: &[StateBatch], new: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
-    let lowest = if start_offset == NO_OFFSET { i64::MIN } else { start_offset };
+    let lowest = if start_offset == NO_OFFSET {
+        i64::MIN
+    } else {
+        start_offset
+    };
     let from_start = |batch: &StateBatch| StateBatch {
         first_offset: batch.first_offset.max(lowest),
         ..*batch
@@ -94,11 +98,10 @@ macro_rules! convert_batches {
 
         impl From<&StateBatch> for $wire {
             fn from(batch: &StateBatch) -> Self {
-                Self::default()
-                    .with_first_offset(batch.first_offset)
-                    .with_last_offset(batch.last_offset)
-                    .with_delivery_state(batch.delivery_state)
-                    .with_delivery_count(batch.delivery_count)
+                let mut wire = Self::default();
+                (wire.first_offset, wire.last_offset) = (batch.first_offset, batch.last_offset);
+                (wire.delivery_state, wire.delivery_count) = (batch.delivery_state, batch.delivery_count);
+                wire
             }
         }
     )*};

@@ -9,7 +9,8 @@ use crate::coordinator::group::classic::group::ClassicGroup;
 use crate::coordinator::group::consumer::group::ConsumerGroup;
 use crate::coordinator::group::kind::GroupKind;
 use crate::coordinator::group::records::GroupRecord;
-use crate::coordinator::group::unserved_group::{ShareGroup, StreamsGroup};
+use crate::coordinator::group::share::ShareGroup;
+use crate::coordinator::group::unserved_group::StreamsGroup;
 use crate::coordinator::runtime::OperationContext;
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 

@@ -1,0 +1,54 @@
+//! DeleteShareGroupState (key 86), version 0: a group coordinator deletes the stored state of share
+//! partitions (KIP-932).
+
+use super::error_fields;
+use super::state_operations::{self, Operations, Results};
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::coordinator::share::StateOperation;
+use crate::protocol::messages::delete_share_group_state_response::{DeleteStateResult, PartitionResult};
+use crate::protocol::messages::{DeleteShareGroupStateRequest, DeleteShareGroupStateResponse};
+
+pub async fn handle(
+    context: &RequestContext,
+    request: DeleteShareGroupStateRequest,
+) -> Result<Reply<DeleteShareGroupStateResponse>, ApiError> {
+    let results = state_operations::execute(context, &request.group_id, operations(&request)).await?;
+    Ok(Reply::Value(response(results)))
+}
+
+fn operations(request: &DeleteShareGroupStateRequest) -> Operations {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic
+            .partitions
+            .iter()
+            .map(|asked| (asked.partition, StateOperation::Delete));
+        (topic.topic_id, partitions.collect())
+    });
+    topics.collect()
+}
+
+fn response(results: Results) -> DeleteShareGroupStateResponse {
+    let topics = results.into_iter().map(|(topic_id, partitions)| {
+        let partitions = partitions.into_iter().map(|(partition, result)| {
+            let (error_code, message) = error_fields(&result);
+            PartitionResult::default()
+                .with_partition(partition)
+                .with_error_code(error_code)
+                .with_error_message(message)
+        });
+        DeleteStateResult::default()
+            .with_topic_id(topic_id)
+            .with_partitions(partitions.collect())
+    });
+    DeleteShareGroupStateResponse::default().with_results(topics.collect())
+}
+
+impl ErrorResponse<DeleteShareGroupStateRequest> for DeleteShareGroupStateResponse {
+    fn error_response(
+        _context: &RequestContext,
+        request: &DeleteShareGroupStateRequest,
+        error: &ApiError,
+    ) -> Self {
+        response(state_operations::refuse(operations(request), error))
+    }
+}

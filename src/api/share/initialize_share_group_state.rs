@@ -1,0 +1,66 @@
+//! InitializeShareGroupState (key 83), version 0: a group coordinator creates or replaces the stored state of
+//! share partitions (KIP-932).
+
+use super::error_fields;
+use super::state_operations::{self, Operations, Results};
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::coordinator::share::StateOperation;
+use crate::protocol::messages::initialize_share_group_state_response::{
+    InitializeStateResult, PartitionResult,
+};
+use crate::protocol::messages::{InitializeShareGroupStateRequest, InitializeShareGroupStateResponse};
+
+pub async fn handle(
+    context: &RequestContext,
+    request: InitializeShareGroupStateRequest,
+) -> Result<Reply<InitializeShareGroupStateResponse>, ApiError> {
+    state_operations::authorize(context)?;
+    let operations = operations(&request);
+    // Unlike the other four, this request may have topics without partitions, which are answered too.
+    let named = operations.iter().filter(|_| !request.group_id.is_empty());
+    let mut results: Results = named
+        .map(|(topic_id, _)| (*topic_id, Default::default()))
+        .collect();
+    results.extend(state_operations::execute_each(context, &request.group_id, operations).await);
+    Ok(Reply::Value(response(results)))
+}
+
+fn operations(request: &InitializeShareGroupStateRequest) -> Operations {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|asked| {
+            let operation = StateOperation::Initialize {
+                state_epoch: asked.state_epoch,
+                start_offset: asked.start_offset,
+            };
+            (asked.partition, operation)
+        });
+        (topic.topic_id, partitions.collect())
+    });
+    topics.collect()
+}
+
+fn response(results: Results) -> InitializeShareGroupStateResponse {
+    let topics = results.into_iter().map(|(topic_id, partitions)| {
+        let partitions = partitions.into_iter().map(|(partition, result)| {
+            let (error_code, message) = error_fields(&result);
+            PartitionResult::default()
+                .with_partition(partition)
+                .with_error_code(error_code)
+                .with_error_message(message)
+        });
+        InitializeStateResult::default()
+            .with_topic_id(topic_id)
+            .with_partitions(partitions.collect())
+    });
+    InitializeShareGroupStateResponse::default().with_results(topics.collect())
+}
+
+impl ErrorResponse<InitializeShareGroupStateRequest> for InitializeShareGroupStateResponse {
+    fn error_response(
+        _context: &RequestContext,
+        request: &InitializeShareGroupStateRequest,
+        error: &ApiError,
+    ) -> Self {
+        response(state_operations::refuse(operations(request), error))
+    }
+}

@@ -1,0 +1,61 @@
+//! ReadShareGroupState (key 84), version 0: a partition's leader reads the stored state of share partitions,
+//! and fences the former leaders (KIP-932).
+
+use super::error_fields;
+use super::state_operations::{self, Operations, Results};
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::coordinator::share::StateOperation;
+use crate::protocol::messages::read_share_group_state_response::{PartitionResult, ReadStateResult};
+use crate::protocol::messages::{ReadShareGroupStateRequest, ReadShareGroupStateResponse};
+
+pub async fn handle(
+    context: &RequestContext,
+    request: ReadShareGroupStateRequest,
+) -> Result<Reply<ReadShareGroupStateResponse>, ApiError> {
+    let results = state_operations::execute(context, &request.group_id, operations(&request)).await?;
+    Ok(Reply::Value(response(results)))
+}
+
+fn operations(request: &ReadShareGroupStateRequest) -> Operations {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|asked| {
+            let leader_epoch = asked.leader_epoch;
+            (asked.partition, StateOperation::Read { leader_epoch })
+        });
+        (topic.topic_id, partitions.collect())
+    });
+    topics.collect()
+}
+
+fn response(results: Results) -> ReadShareGroupStateResponse {
+    let topics = results.into_iter().map(|(topic_id, partitions)| {
+        let partitions = partitions.into_iter().map(|(partition, result)| {
+            let (error_code, message) = error_fields(&result);
+            let answered = PartitionResult::default()
+                .with_partition(partition)
+                .with_error_code(error_code)
+                .with_error_message(message);
+            match result {
+                Err(_) => answered,
+                Ok(answer) => answered
+                    .with_state_epoch(answer.state_epoch)
+                    .with_start_offset(answer.start_offset)
+                    .with_state_batches(answer.batches.iter().map(Into::into).collect()),
+            }
+        });
+        ReadStateResult::default()
+            .with_topic_id(topic_id)
+            .with_partitions(partitions.collect())
+    });
+    ReadShareGroupStateResponse::default().with_results(topics.collect())
+}
+
+impl ErrorResponse<ReadShareGroupStateRequest> for ReadShareGroupStateResponse {
+    fn error_response(
+        _context: &RequestContext,
+        request: &ReadShareGroupStateRequest,
+        error: &ApiError,
+    ) -> Self {
+        response(state_operations::refuse(operations(request), error))
+    }
+}

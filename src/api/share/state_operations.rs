@@ -1,0 +1,78 @@
+//! What the five requests to the share coordinator have in common. Each names one group, and has an operation
+//! for each of some partitions.
+
+use indexmap::IndexMap;
+use uuid::Uuid;
+
+use crate::api::{ApiError, RequestContext};
+use crate::coordinator::futures::join_all;
+use crate::coordinator::share::{SharePartitionKey, StateAnswer, StateOperation};
+use crate::protocol::StrBytes;
+use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+
+/// The operations by topic id and partition.
+pub(super) type Operations = Vec<(Uuid, Vec<(i32, StateOperation)>)>;
+
+/// A partition that a request names twice has one result, as in Kafka: that of its last operation.
+pub(super) type Results = IndexMap<Uuid, IndexMap<i32, Result<StateAnswer, ApiError>>>;
+
+pub(super) fn authorize(context: &RequestContext) -> Result<(), ApiError> {
+    context.authorize(AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
+}
+
+/// Kafka gives an empty response if the group id is empty, or a topic has no partitions.
+pub(super) async fn execute(
+    context: &RequestContext,
+    group_id: &StrBytes,
+    operations: Operations,
+) -> Result<Results, ApiError> {
+    authorize(context)?;
+    match operations.iter().any(|(_, partitions)| partitions.is_empty()) {
+        true => Ok(Results::new()),
+        false => Ok(execute_each(context, group_id, operations).await),
+    }
+}
+
+pub(super) async fn execute_each(
+    context: &RequestContext,
+    group_id: &StrBytes,
+    operations: Operations,
+) -> Results {
+    if group_id.is_empty() {
+        return Results::new();
+    }
+    let mut executions = Vec::new();
+    for (topic_id, partitions) in operations {
+        for (partition, operation) in partitions {
+            let key = SharePartitionKey {
+                group_id: group_id.clone(),
+                topic_id,
+                partition,
+            };
+            let coordinator = &context.broker.share_coordinator;
+            executions.push(async move {
+                (
+                    topic_id,
+                    partition,
+                    Box::pin(coordinator.execute(key, operation)).await,
+                )
+            });
+        }
+    }
+    let mut results = Results::new();
+    for (topic_id, partition, result) in join_all(executions).await {
+        results.entry(topic_id).or_default().insert(partition, result);
+    }
+    results
+}
+
+pub(super) fn refuse(operations: Operations, error: &ApiError) -> Results {
+    let mut results = Results::new();
+    for (topic_id, partitions) in operations {
+        let refused = partitions
+            .iter()
+            .map(|(partition, _)| (*partition, Err(error.clone())));
+        results.entry(topic_id).or_default().extend(refused);
+    }
+    results
+}

@@ -1,0 +1,62 @@
+//! WriteShareGroupState (key 85), versions 0-1: a partition's leader stores what has happened to records
+//! (KIP-932).
+//!
+//! Version 1 adds the number of finished records, from which the lag is counted (KIP-1226).
+
+use super::error_fields;
+use super::state_operations::{self, Operations, Results};
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::coordinator::share::{StateOperation, StateUpdate};
+use crate::protocol::messages::write_share_group_state_response::{PartitionResult, WriteStateResult};
+use crate::protocol::messages::{WriteShareGroupStateRequest, WriteShareGroupStateResponse};
+
+pub async fn handle(
+    context: &RequestContext,
+    request: WriteShareGroupStateRequest,
+) -> Result<Reply<WriteShareGroupStateResponse>, ApiError> {
+    let results = state_operations::execute(context, &request.group_id, operations(&request)).await?;
+    Ok(Reply::Value(response(results)))
+}
+
+fn operations(request: &WriteShareGroupStateRequest) -> Operations {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|asked| {
+            let update = StateUpdate {
+                state_epoch: asked.state_epoch,
+                leader_epoch: asked.leader_epoch,
+                start_offset: asked.start_offset,
+                delivery_complete_count: asked.delivery_complete_count,
+                batches: asked.state_batches.iter().map(Into::into).collect(),
+            };
+            (asked.partition, StateOperation::Write(update))
+        });
+        (topic.topic_id, partitions.collect())
+    });
+    topics.collect()
+}
+
+fn response(results: Results) -> WriteShareGroupStateResponse {
+    let topics = results.into_iter().map(|(topic_id, partitions)| {
+        let partitions = partitions.into_iter().map(|(partition, result)| {
+            let (error_code, message) = error_fields(&result);
+            PartitionResult::default()
+                .with_partition(partition)
+                .with_error_code(error_code)
+                .with_error_message(message)
+        });
+        WriteStateResult::default()
+            .with_topic_id(topic_id)
+            .with_partitions(partitions.collect())
+    });
+    WriteShareGroupStateResponse::default().with_results(topics.collect())
+}
+
+impl ErrorResponse<WriteShareGroupStateRequest> for WriteShareGroupStateResponse {
+    fn error_response(
+        _context: &RequestContext,
+        request: &WriteShareGroupStateRequest,
+        error: &ApiError,
+    ) -> Self {
+        response(state_operations::refuse(operations(request), error))
+    }
+}

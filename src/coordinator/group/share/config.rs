@@ -1,0 +1,56 @@
+//! The settings of the members of share groups. Those of records and their locks belong to partition leaders.
+
+use std::time::Duration;
+
+use crate::config::KafkaConfig;
+use crate::coordinator::group::config::{BoundedSetting, DynamicSetting, GroupSettings, configs_of_group};
+use crate::metadata::MetadataImage;
+
+#[derive(Debug, Clone)]
+pub struct ShareGroupConfig {
+    pub max_size: usize,
+    pub session_timeout: BoundedSetting,
+    pub heartbeat_interval: BoundedSetting,
+    pub assignment_interval: DynamicSetting,
+    /// A change of state that takes longer is given up. A heartbeat then repeats an initialization.
+    pub state_timeout: Duration,
+}
+
+impl ShareGroupConfig {
+    pub fn new(config: &KafkaConfig) -> Self {
+        Self {
+            max_size: usize::try_from(config.group_share_max_size).unwrap_or(0),
+            session_timeout: BoundedSetting {
+                value_ms: config.group_share_session_timeout_ms,
+                min_ms: config.group_share_min_session_timeout_ms,
+                max_ms: config.group_share_max_session_timeout_ms,
+            },
+            heartbeat_interval: BoundedSetting {
+                value_ms: config.group_share_heartbeat_interval_ms,
+                min_ms: config.group_share_min_heartbeat_interval_ms,
+                max_ms: config.group_share_max_heartbeat_interval_ms,
+            },
+            assignment_interval: DynamicSetting::new(BoundedSetting {
+                value_ms: config.group_share_assignment_interval_ms,
+                min_ms: config.group_share_min_assignment_interval_ms,
+                max_ms: config.group_share_max_assignment_interval_ms,
+            }),
+            state_timeout: Duration::from_millis(
+                config
+                    .group_share_initialize_retry_interval_ms
+                    .unsigned_abs()
+                    .into(),
+            ),
+        }
+    }
+
+    pub fn of_group(&self, group_id: &str, image: &MetadataImage) -> GroupSettings {
+        let own = configs_of_group(group_id, image);
+        let get = |setting: BoundedSetting, key: &str| setting.with_override(own(key));
+        GroupSettings {
+            session_timeout_ms: get(self.session_timeout, "share.session.timeout.ms"),
+            heartbeat_interval_ms: get(self.heartbeat_interval, "share.heartbeat.interval.ms"),
+            assignment_interval_ms: get(self.assignment_interval.now(), "share.assignment.interval.ms"),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The async entry of ShareGroupHeartbeat and ShareGroupDescribe, and the metrics of share groups.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::claims::StateClaims;
+use super::group::ShareGroup;
+use super::heartbeat::{Heartbeat, HeartbeatResult};
+use crate::coordinator::group::kind::GroupKind;
+use crate::coordinator::group::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH};
+use crate::coordinator::group::service::GroupCoordinatorService;
+use crate::coordinator::group::shard::GroupShard;
+use crate::coordinator::group::shard::groups::GroupVariant;
+use crate::coordinator::runtime::coordinator_error;
+use crate::coordinator::share::SharePersister;
+use crate::metrics::Page;
+use crate::protocol::messages::share_group_describe_response::DescribedGroup;
+use crate::protocol::messages::{GroupId, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+/// A heartbeat waits this long for the state of new partitions, so that its response can assign them.
+const STATE_WAIT: Duration = Duration::from_millis(500);
+/// The metrics page does not wait longer for a shard whose disk hangs.
+const METRICS_WAIT: Duration = Duration::from_secs(1);
+
+/// What the service keeps for share groups, outside of the shards.
+#[derive(Default)]
+pub struct ShareGroupWork {
+    pub(super) claims: StateClaims,
+    rebalances: AtomicU64,
+}
+
+/// The checks are in Kafka's order, so that a request with several faults gets the same message.
+pub(super) fn validate_heartbeat(request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
+    let is_blank = |text: &StrBytes| text.trim().is_empty();
+    let has_no_topics = request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty);
+    let message = if is_blank(&request.member_id) {
+        "MemberId can't be empty."
+    } else if is_blank(&request.group_id.0) {
+        "GroupId can't be empty."
+    } else if request.rack_id.as_ref().is_some_and(is_blank) {
+        "RackId can't be empty."
+    } else if request.member_epoch == JOIN_GROUP_MEMBER_EPOCH && has_no_topics {
+        "SubscribedTopicNames must be set in first request."
+    } else if request.member_epoch < LEAVE_GROUP_MEMBER_EPOCH {
+        "MemberEpoch is invalid."
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
+}
+
+/// The message of a failed append would mislead the client, so it is dropped with its code.
+pub(super) fn for_client(error: ApiError) -> ApiError {
+    match coordinator_error(error.code) {
+        code if code == error.code => error,
+        code => code.into(),
+    }
+}
+
+impl GroupCoordinatorService {
+    /// `group.share.assignment.interval.ms`, for groups that have none of their own.
+    pub(crate) fn set_share_assignment_interval_ms(&self, interval_ms: i32) {
+        self.config.share.assignment_interval.set(interval_ms);
+    }
+
+    pub(crate) async fn share_group_heartbeat(
+        self: &Arc<Self>,
+        persister: &SharePersister,
+        client_id: StrBytes,
+        client_host: StrBytes,
+        request: ShareGroupHeartbeatRequest,
+    ) -> Result<ShareGroupHeartbeatResponse, ApiError> {
+        validate_heartbeat(&request)?;
+        let group_id = request.group_id.0.clone();
+        let mut heartbeat = Heartbeat {
+            client_id,
+            client_host,
+            request,
+        };
+        let first = self.write_share_heartbeat(heartbeat.clone()).await?;
+        if !first.lacks_state {
+            return Ok(first.response);
+        }
+        self.start_initialization(persister, &group_id);
+        if tokio::time::timeout(STATE_WAIT, self.share.claims.released(&group_id))
+            .await
+            .is_err()
+        {
+            return Ok(first.response);
+        }
+        // This is the heartbeat that the member would send next.
+        heartbeat.request.member_epoch = first.response.member_epoch;
+        let mut response = self.write_share_heartbeat(heartbeat).await?.response;
+        response.assignment = response.assignment.or(first.response.assignment);
+        Ok(response)
+    }
+
+    async fn write_share_heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatResult, ApiError> {
+        let group_id = heartbeat.request.group_id.0.clone();
+        let written = self.write_assigning(&group_id, move |shard, context| {
+            shard.share_group_heartbeat(context, &heartbeat)
+        });
+        let result = written.await.map_err(for_client)?;
+        self.share
+            .rebalances
+            .fetch_add(result.has_new_epoch.into(), Ordering::Relaxed);
+        Ok(result)
+    }
+
+    pub(crate) async fn describe_share_groups(&self, group_ids: Vec<GroupId>) -> Vec<DescribedGroup> {
+        let failed = |id, code| DescribedGroup::default().with_group_id(id).with_error_code(code);
+        let (named, nameless): (Vec<_>, Vec<_>) = group_ids.into_iter().partition(|id| !id.is_empty());
+        let invalid = |id| failed(id, ErrorCode::InvalidGroupId.code());
+        let mut described: Vec<_> = nameless.into_iter().map(invalid).collect();
+        described.extend(
+            self.describe_each(named, GroupShard::describe_share_group, failed)
+                .await,
+        );
+        described
+    }
+
+    /// It blocks, so it must not run on a worker. Groups that are being loaded are not counted.
+    pub(crate) fn collect_share_group_metrics(&self, page: &mut Page) {
+        let mut states = Vec::new();
+        let count = async {
+            for partition in self.runtime.partition_ids() {
+                let read = self.runtime.read(partition, |shard, _| {
+                    let groups = shard.groups.values().filter_map(ShareGroup::of);
+                    groups.map(GroupKind::state_name).collect::<Vec<_>>()
+                });
+                states.extend(read.await.unwrap_or_default());
+            }
+        };
+        let is_complete = self
+            .executor
+            .block_on(async { tokio::time::timeout(METRICS_WAIT, count).await.is_ok() });
+        let name = |name| ("kafka.server", "group-coordinator-metrics", name);
+        let labels = ["Empty", "Stable", "Dead"].map(|state| [("state", state)]);
+        let count = |state: &str| states.iter().filter(|other| **other == state).count() as f64;
+        let samples = labels.iter().map(|labels| (&labels[..], count(labels[0].1)));
+        page.gauge(name("share-group-count"), samples.filter(|_| is_complete));
+        let rebalances = self.share.rebalances.load(Ordering::Relaxed) as f64;
+        page.counter(name("share-group-rebalance"), [(&[][..], rebalances)]);
+    }
+}
