@@ -19,6 +19,7 @@ pub mod server;
 pub mod network;
 
 pub mod api;
+mod share;
 
 pub mod controller;
 pub mod coordinator;

@@ -26,6 +26,7 @@ use crate::replica::{ProducerIdManager, ReplicaManager};
 use crate::security::Principal;
 use crate::security::acl::Authorizer;
 use crate::security::tls::NodeTls;
+use crate::share::SharePartitionService;
 use crate::telemetry::log_limiter::LogLimiter;
 
 /// The services of the node. A node of the controller role alone has them too, but they stay empty.
@@ -56,6 +57,7 @@ pub struct Broker {
     pub(crate) share_coordinator: Arc<ShareCoordinatorService>,
     /// Reaches the share coordinator of any share partition, on this node or another.
     pub(crate) share_persister: SharePersister,
+    pub(crate) share_partitions: Arc<SharePartitionService>,
     pub(crate) latest_offsets: LatestOffsets,
     /// Ends transactions on partitions of this node.
     pub markers: Arc<LocalMarkerWriter>,

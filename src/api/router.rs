@@ -56,6 +56,11 @@ impl Router {
         Self { broker, bulk }
     }
 
+    /// Ends what lives only as long as its connection.
+    pub(crate) fn on_connection_closed(&self, connection: &ConnectionContext) {
+        self.broker.share_partitions.on_connection_closed(connection.id);
+    }
+
     /// `frame` is a request without its size prefix. An error means: close the connection.
     pub async fn handle(
         &self,

@@ -31,6 +31,9 @@ const BOUNDED_DEFAULTS: &[&str] = &[
     "consumer.assignment.interval.ms",
     "share.heartbeat.interval.ms",
     "share.session.timeout.ms",
+    "share.delivery.count.limit",
+    "share.partition.max.record.locks",
+    "share.record.lock.duration.ms",
     "streams.heartbeat.interval.ms",
     "streams.session.timeout.ms",
     "streams.num.standby.replicas",
@@ -71,6 +74,11 @@ pub(super) fn check_node_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
                 "{heartbeat} must be less than {session}"
             )));
         }
+    }
+    if config.get::<i32>("group.share.max.share.sessions")? < config.get::<i32>("group.share.max.size")? {
+        return Err(ConfigError::rule(
+            "group.share.max.share.sessions must be greater than or equal to group.share.max.size",
+        ));
     }
     for (key, known) in ASSIGNORS {
         let is_unknown = |entry: &&String| !entry.contains('.') && !known.contains(&entry.as_str());

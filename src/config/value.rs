@@ -221,7 +221,7 @@ fn check_auto_offset_reset(key: &ConfigKey, text: &str) -> Result<(), ConfigErro
 }
 
 /// The seconds of a `java.time.Duration` in the form `PnDTnHnMn.nS`.
-fn duration_seconds(text: &str) -> Option<f64> {
+pub(crate) fn duration_seconds(text: &str) -> Option<f64> {
     let pattern = "^([-+]?)P(?:(N)D)?(?:T(?:(N)H)?(?:(N)M)?(?:(N(?:[.][0-9]{0,9})?)S)?)?$";
     let pattern = regex::Regex::new(&pattern.replace('N', "[-+]?[0-9]+")).ok()?;
     let text = text.to_ascii_uppercase().replace(',', ".");

@@ -45,6 +45,7 @@ pub use manager::scrub::LogScrubConfig;
 pub(crate) use manager::strays::LogStanding;
 pub use manager::{LogDirFailureListener, LogManager, LogManagerConfig};
 pub use producer_state::verification::{TransactionCheck, VerificationGuard, VerificationRequest};
+pub(crate) use segment::batch_scanner::{BatchScanner, HEADER_READ_BYTES, ScanError};
 pub use types::{
     AbortedTransaction, AppendOrigin, FetchDataInfo, FetchIsolation, LogAppendInfo, LogOffsetMetadata,
     ProducerStateSummary, TimestampAndOffset, UNKNOWN_FILE_POSITION,

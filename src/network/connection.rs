@@ -150,12 +150,16 @@ impl ServedConnection {
         let max_idle = self.max_idle;
         let activity = Activity::new(self.bytes_moved.clone(), usage.clone());
         let mut pending = VecDeque::new();
-        tokio::select! {
+        let end = tokio::select! {
             biased;
             end = self.serve_and_finish(&activity, &mut pending) => end,
             () = evicted => ConnectionEnd::Evicted,
             () = activity.idle_for(max_idle) => ConnectionEnd::Idle,
+        };
+        if let Some(router) = self.handler.router() {
+            router.on_connection_closed(&self.context);
         }
+        end
     }
 
     async fn serve_and_finish(

@@ -46,12 +46,13 @@ impl SimAcceptor {
                 heartbeats: Default::default(),
                 is_follower: Default::default(),
             });
-            connections.spawn(serve(
-                stream,
-                context,
-                self.handler.clone(),
-                self.shutdown.clone(),
-            ));
+            let (handler, shutdown) = (self.handler.clone(), self.shutdown.clone());
+            connections.spawn(async move {
+                serve(stream, context.clone(), handler.clone(), shutdown).await;
+                if let Some(router) = handler.router() {
+                    router.on_connection_closed(&context);
+                }
+            });
         }
         drop(self);
         while connections.join_next().await.is_some() {}

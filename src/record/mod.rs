@@ -12,6 +12,7 @@ pub mod control_record;
 pub(crate) mod decompress;
 pub(crate) mod effort;
 pub mod error;
+pub(crate) mod excerpt;
 #[cfg(test)]
 pub(crate) mod test_support;
 pub mod inflate {

@@ -14,7 +14,9 @@
 //! | partitions without a leader | `leaderless/` |
 //! | stalled disks, and moves between log directories | `log_dirs/` |
 //! | producer ids from the controller | `producer_ids` |
+//! | this broker as a producer to any partition | `broker_producer` |
 
+pub(crate) mod broker_producer;
 mod context;
 pub mod error;
 pub mod fetch;

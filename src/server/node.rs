@@ -206,6 +206,7 @@ impl Node {
             tiered_topics::guard(config.node_id, &self.environment.fatal),
             broker.replica_manager.clone(),
             broker.share_coordinator.clone(),
+            broker.share_partitions.clone(),
             broker.group_coordinator.clone(),
             broker.transaction_coordinator.clone(),
             Arc::new(lifecycle.clone()),
@@ -347,6 +348,7 @@ impl Node {
                 broker.replica_manager.log_manager().collect_metrics(page);
                 broker.replica_manager.collect_metrics(page);
                 broker.share_coordinator.collect_metrics(page);
+                broker.share_partitions.collect_metrics(page);
                 broker.group_coordinator.collect_share_group_metrics(page);
             }
         });
@@ -369,6 +371,7 @@ impl Node {
             controller.stop_watching_brokers();
         }
         drop((self.metrics, self.log_tasks, self.listeners));
+        self.broker.share_partitions.close_all();
         self.sockets.shutdown(CONNECTIONS_GRACE).await;
         self.broker.transaction_coordinator.shutdown();
         self.broker.group_coordinator.shutdown();

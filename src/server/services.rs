@@ -19,10 +19,12 @@ use crate::coordinator::transaction::{
 use crate::metadata::MetadataCache;
 use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 use crate::quota::ClientQuotas;
+use crate::replica::broker_producer::BrokerProducer;
 use crate::replica::{
     ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
 };
 use crate::security::acl::Authorizer;
+use crate::share::{SharePartitionParts, SharePartitionService};
 
 pub(super) fn build(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane) -> Arc<Broker> {
     let broker = Arc::new(build_broker(node, storage, plane));
@@ -75,7 +77,7 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         .security
         .to_brokers
         .in_cluster(&storage.identities.cluster_id);
-    let brokers = BrokerDirectory::new(config, cache.clone(), to_brokers);
+    let brokers = BrokerDirectory::new(config, cache.clone(), to_brokers.clone());
     let transaction_coordinator = TransactionCoordinatorService::new(TransactionCoordinatorParts {
         node_id: config.node_id,
         config: TransactionConfig::new(config),
@@ -87,6 +89,17 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         executor: node.data.clone(),
     });
     transaction_coordinator.reach_predecessors_through(brokers.clone());
+    let share_persister = SharePersister::new(share_coordinator.clone(), brokers.clone());
+    let share_partitions = SharePartitionService::new(SharePartitionParts {
+        config: current_config.clone(),
+        metadata: cache.clone(),
+        clock: clock.clone(),
+        replicas: replica_manager.clone(),
+        persister: share_persister.clone(),
+        producer: BrokerProducer::new(config, cache.clone(), to_brokers),
+        controller: plane.channel.with_own_connection(),
+        executor: node.data.clone(),
+    });
     Broker {
         node_id: config.node_id,
         cluster_id: storage.identities.cluster_id.clone(),
@@ -104,7 +117,8 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         published_offset: plane.loader.published_offset(),
         auto_topic_creation: Default::default(),
         group_coordinator,
-        share_persister: SharePersister::new(share_coordinator.clone(), brokers.clone()),
+        share_persister,
+        share_partitions,
         share_coordinator,
         latest_offsets: LatestOffsets::new(replica_manager.clone(), brokers.clone()),
         producer_ids,

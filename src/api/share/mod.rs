@@ -1,6 +1,7 @@
 //! The requests of share groups: those of members and of administrators, and those between brokers about the
 //! stored state.
 
+mod acknowledgements;
 pub(super) mod alter_share_group_offsets;
 pub(super) mod delete_share_group_offsets;
 pub(super) mod delete_share_group_state;
@@ -8,6 +9,9 @@ pub(super) mod describe_share_group_offsets;
 pub(super) mod initialize_share_group_state;
 pub(super) mod read_share_group_state;
 pub(super) mod read_share_group_state_summary;
+pub(super) mod share_acknowledge;
+pub(super) mod share_fetch;
+mod share_fetch_response;
 pub(super) mod share_group_describe;
 pub(super) mod share_group_heartbeat;
 mod state_operations;

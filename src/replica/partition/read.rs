@@ -287,13 +287,17 @@ impl Partition {
             .then(|| follower.begin_idle_fetches(session))?
     }
 
+    /// Counts bytes that are sent to a consumer.
+    pub(crate) fn record_bytes_out(&self, bytes: usize) {
+        self.topic_traffic.bytes_out.add(bytes);
+        self.context.counters.all_topics.bytes_out.add(bytes);
+    }
+
     /// Counts the bytes of a response for the metrics and the throttle.
     pub(crate) fn record_sent_bytes(&self, params: &FetchParams, bytes: usize) {
         let context = &self.context;
         if !params.is_from_follower() {
-            self.topic_traffic.bytes_out.add(bytes);
-            context.counters.all_topics.bytes_out.add(bytes);
-            return;
+            return self.record_bytes_out(bytes);
         }
         context.counters.replication_bytes_out.add(bytes);
         if self.is_throttled_as_leader.load(Ordering::Relaxed) {

@@ -1,0 +1,85 @@
+//! ShareAcknowledge (key 79), versions 1-2.
+//!
+//! Version 2 can renew locks (KIP-1222), and tells how long a lock lasts.
+
+use std::collections::BTreeMap;
+
+use super::acknowledgements::{PendingAcknowledgements, check_member, current_leader};
+use crate::api::records::current_leader::CurrentLeaders;
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::share_acknowledge_response::{
+    NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
+};
+use crate::protocol::messages::{BrokerId, ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+use crate::share::{Acknowledgement, FINAL_EPOCH, INITIAL_EPOCH};
+
+pub(crate) async fn handle(
+    context: &RequestContext,
+    request: ShareAcknowledgeRequest,
+) -> Result<Reply<ShareAcknowledgeResponse>, ApiError> {
+    let member = check_member(context, &request.group_id, &request.member_id)?;
+    if request.share_session_epoch == INITIAL_EPOCH {
+        return Err(ErrorCode::InvalidShareSessionEpoch.into());
+    }
+    let service = &context.broker.share_partitions;
+    let session = service.resume_session(&member, request.share_session_epoch)?;
+    let settings = service.settings_of(&member.0);
+    let mut requested = BTreeMap::new();
+    for topic in request.topics {
+        for partition in topic.partitions {
+            let batches = partition
+                .acknowledgement_batches
+                .into_iter()
+                .map(|batch| Acknowledgement {
+                    first_offset: batch.first_offset,
+                    last_offset: batch.last_offset,
+                    types: batch.acknowledge_types,
+                });
+            requested.insert((topic.topic_id, partition.partition_index), batches.collect());
+        }
+    }
+    let pending =
+        PendingAcknowledgements::apply(context, (&session, &settings), requested, request.is_renew_ack);
+    if request.share_session_epoch == FINAL_EPOCH {
+        service.close_session(&session);
+    }
+    let outcomes = pending.outcomes(context).await;
+
+    let mut response = ShareAcknowledgeResponse::default();
+    if context.api_version >= 2 {
+        response.acquisition_lock_timeout_ms = settings.rules.lock_duration_ms;
+    }
+    let mut leaders = CurrentLeaders::new(context);
+    for (key @ (topic_id, index), outcome) in outcomes {
+        let mut partition = PartitionData::default()
+            .with_partition_index(index)
+            .with_error_code(outcome.code.code())
+            .with_error_message(outcome.message);
+        let leader = &mut partition.current_leader;
+        (leader.leader_id, leader.leader_epoch) = current_leader(context, &mut leaders, key, outcome.code);
+        match response
+            .responses
+            .last_mut()
+            .filter(|topic| topic.topic_id == topic_id)
+        {
+            Some(topic) => topic.partitions.push(partition),
+            None => {
+                let topic = ShareAcknowledgeTopicResponse::default().with_topic_id(topic_id);
+                response.responses.push(topic.with_partitions(vec![partition]));
+            }
+        }
+    }
+    for endpoint in leaders.into_endpoints() {
+        let node = NodeEndpoint::default().with_node_id(BrokerId(endpoint.node_id));
+        let node = node.with_host(endpoint.host).with_port(endpoint.port);
+        response.node_endpoints.push(node.with_rack(endpoint.rack));
+    }
+    Ok(response.into())
+}
+
+impl ErrorResponse<ShareAcknowledgeRequest> for ShareAcknowledgeResponse {
+    fn error_response(_: &RequestContext, _: &ShareAcknowledgeRequest, error: &ApiError) -> Self {
+        Self::default().with_error_code(error.code.code())
+    }
+}

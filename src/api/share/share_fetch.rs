@@ -1,0 +1,205 @@
+//! ShareFetch (key 78), versions 1-2.
+//!
+//! Version 2 adds the acquire mode `record_limit` (KIP-1206) and the renewal of locks (KIP-1222).
+//!
+//! The acknowledgements of a request are stored while it fetches, and the response waits for both. A
+//! throttled response has no records. Kafka leaves them locked then, and kavka makes them available again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::acknowledgements::{PartitionResolver, PendingAcknowledgements, check_member, current_leader};
+use super::share_fetch_response::{PartitionAnswer, ShareFetchBody};
+use crate::api::records::current_leader::CurrentLeaders;
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext, ResponsePart};
+use crate::protocol::messages::{ShareFetchRequest, ShareFetchResponse};
+use crate::protocol::{ErrorCode, StrBytes};
+use crate::replica::PartitionKey;
+use crate::share::{Acknowledgement, FINAL_EPOCH, FetchLimits, GroupSettings, INITIAL_EPOCH, Session};
+
+const BATCH_OPTIMIZED: i8 = 0;
+const RECORD_LIMIT: i8 = 1;
+
+type Answers = BTreeMap<PartitionKey, PartitionAnswer>;
+
+pub(crate) async fn handle(
+    context: &RequestContext,
+    mut request: ShareFetchRequest,
+) -> Result<Reply<ShareFetchResponse>, ApiError> {
+    let member = check_member(context, &request.group_id, &request.member_id)?;
+    let limits_asked = [
+        request.max_bytes,
+        request.min_bytes,
+        request.max_records,
+        request.max_wait_ms,
+    ];
+    if request.is_renew_ack && limits_asked != [0; 4] {
+        return Err(ErrorCode::InvalidRequest.into());
+    }
+    let requested = take_partitions(&mut request);
+    let has_acknowledgements = requested.values().any(|batches| !batches.is_empty());
+    let session = find_session(context, &request, &member, has_acknowledgements).await?;
+    let service = &context.broker.share_partitions;
+    let settings = service.settings_of(&member.0);
+    let partitions = update_partitions(context, &request, &session, requested.keys().copied());
+    let pending = match has_acknowledgements {
+        true => {
+            PendingAcknowledgements::apply(context, (&session, &settings), requested, request.is_renew_ack)
+        }
+        false => PendingAcknowledgements::default(),
+    };
+    let mut answers = Answers::new();
+    if request.share_session_epoch == FINAL_EPOCH {
+        service.close_session(&session);
+    } else if !request.is_renew_ack {
+        answers = fetch(context, &request, (&session, &settings), partitions).await?;
+    }
+    let outcomes = pending.outcomes(context).await;
+
+    if context.throttle_fetch(|| encode(context, &settings, &answers)) {
+        let withheld = std::mem::take(&mut answers)
+            .into_values()
+            .filter_map(|answer| answer.delivery);
+        withheld.for_each(|delivery| delivery.withhold());
+    }
+    answers
+        .retain(|key, answer| session.must_list(*key, answer.error.is_error()) || answer.delivery.is_some());
+    let deliveries = answers.values().filter_map(|answer| answer.delivery.as_ref());
+    deliveries.for_each(|delivery| delivery.count_as_sent());
+    for (key, outcome) in outcomes {
+        let answer = answers
+            .entry(key)
+            .or_insert_with(|| PartitionAnswer::of(Ok(None)));
+        answer.acknowledged = outcome;
+    }
+    Ok(Reply::Encoded(encode(context, &settings, &answers)))
+}
+
+fn take_partitions(request: &mut ShareFetchRequest) -> BTreeMap<PartitionKey, Vec<Acknowledgement>> {
+    let mut requested = BTreeMap::new();
+    for topic in std::mem::take(&mut request.topics) {
+        for partition in topic.partitions {
+            let batches = partition
+                .acknowledgement_batches
+                .into_iter()
+                .map(|batch| Acknowledgement {
+                    first_offset: batch.first_offset,
+                    last_offset: batch.last_offset,
+                    types: batch.acknowledge_types,
+                });
+            requested.insert((topic.topic_id, partition.partition_index), batches.collect());
+        }
+    }
+    requested
+}
+
+fn max_wait(request: &ShareFetchRequest) -> Duration {
+    Duration::from_millis(request.max_wait_ms.max(0) as u64)
+}
+
+async fn find_session(
+    context: &RequestContext,
+    request: &ShareFetchRequest,
+    member: &(StrBytes, StrBytes),
+    has_acknowledgements: bool,
+) -> Result<Arc<Session>, ErrorCode> {
+    let service = &context.broker.share_partitions;
+    let session = match request.share_session_epoch {
+        INITIAL_EPOCH if has_acknowledgements => Err(ErrorCode::InvalidRequest),
+        INITIAL_EPOCH => service.open_session(member, context.connection.id),
+        epoch => service.resume_session(member, epoch),
+    };
+    if let Err(ErrorCode::ShareSessionLimitReached) = session {
+        // The client would ask again at once.
+        tokio::time::sleep(max_wait(request)).await;
+    }
+    session
+}
+
+fn update_partitions(
+    context: &RequestContext,
+    request: &ShareFetchRequest,
+    session: &Session,
+    added: impl Iterator<Item = PartitionKey>,
+) -> Vec<PartitionKey> {
+    let image = context.broker.metadata.load();
+    // A request that opens a session has nothing to forget.
+    let topics = request
+        .forgotten_topics_data
+        .iter()
+        .filter(|_| request.share_session_epoch != INITIAL_EPOCH);
+    let forgotten = topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
+    let exists = |(topic_id, index): PartitionKey| image.topics.partition(topic_id, index).is_some();
+    session.change_partitions(added, forgotten, exists)
+}
+
+async fn fetch(
+    context: &RequestContext,
+    request: &ShareFetchRequest,
+    (session, settings): (&Arc<Session>, &GroupSettings),
+    partitions: Vec<PartitionKey>,
+) -> Result<Answers, ErrorCode> {
+    let (mut answers, mut known) = (Answers::new(), Vec::with_capacity(partitions.len()));
+    {
+        let image = context.broker.metadata.load();
+        let mut resolver = PartitionResolver::new(context, &image);
+        for key in partitions {
+            match resolver.resolve(key) {
+                Ok(id) => known.push(id),
+                Err(code) => drop(answers.insert(key, PartitionAnswer::of(Err(code)))),
+            }
+        }
+    }
+    if known.is_empty() {
+        return Ok(answers);
+    }
+    let limits = limits(context, request)?;
+    if limits.max_records > 0 && limits.max_bytes > 0 {
+        let results = context
+            .broker
+            .share_partitions
+            .fetch(session, settings, &known, limits)
+            .await;
+        let keys = known.iter().map(|id| id.key());
+        answers.extend(keys.zip(results.into_iter().map(PartitionAnswer::of)));
+    }
+    Ok(answers)
+}
+
+fn limits(context: &RequestContext, request: &ShareFetchRequest) -> Result<FetchLimits, ErrorCode> {
+    if ![BATCH_OPTIMIZED, RECORD_LIMIT].contains(&request.share_acquire_mode) {
+        return Err(ErrorCode::UnknownServerError);
+    }
+    let quota_bytes = context.broker.quotas.fetch_bytes_max(context.quota_client());
+    let max_bytes = request.max_bytes.min(context.broker.config.fetch_max_bytes);
+    let max_bytes = max_bytes.min(quota_bytes.unwrap_or(i32::MAX)).max(0);
+    Ok(FetchLimits {
+        max_wait: max_wait(request),
+        min_bytes: request.min_bytes.clamp(0, max_bytes) as usize,
+        max_bytes: max_bytes as usize,
+        max_records: request.max_records.into(),
+        batch_size: request.batch_size.into(),
+        is_record_limit: request.share_acquire_mode == RECORD_LIMIT,
+    })
+}
+
+fn encode(context: &RequestContext, settings: &GroupSettings, answers: &Answers) -> Vec<ResponsePart> {
+    let mut leaders = CurrentLeaders::new(context);
+    let with_leader = |(key, answer): (&PartitionKey, &PartitionAnswer)| {
+        current_leader(context, &mut leaders, *key, answer.error)
+    };
+    let current_leaders = Vec::from_iter(answers.iter().map(with_leader));
+    let body = ShareFetchBody {
+        lock_duration_ms: settings.rules.lock_duration_ms,
+        partitions: answers.iter().zip(current_leaders).collect(),
+        node_endpoints: leaders.into_endpoints(),
+    };
+    body.encode()
+}
+
+impl ErrorResponse<ShareFetchRequest> for ShareFetchResponse {
+    fn error_response(_: &RequestContext, _: &ShareFetchRequest, error: &ApiError) -> Self {
+        Self::default().with_error_code(error.code.code())
+    }
+}

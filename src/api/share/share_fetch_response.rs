@@ -1,0 +1,134 @@
+//! Encodes a ShareFetch response by hand, so that its records stay in their files. Versions 1 and 2 are alike.
+
+use bytes::{BufMut, BytesMut};
+
+use super::acknowledgements::Acknowledged;
+use crate::api::ResponsePart;
+use crate::api::records::current_leader::LeaderEndpoint;
+use crate::protocol::ErrorCode;
+use crate::replica::PartitionKey;
+use crate::share::{Delivery, RecordsPart};
+
+pub(super) struct PartitionAnswer {
+    pub error: ErrorCode,
+    pub delivery: Option<Delivery>,
+    pub acknowledged: Acknowledged,
+}
+
+impl PartitionAnswer {
+    pub(super) fn of(fetched: Result<Option<Delivery>, ErrorCode>) -> Self {
+        Self {
+            error: fetched.as_ref().err().copied().unwrap_or(ErrorCode::None),
+            delivery: fetched.ok().flatten(),
+            acknowledged: ErrorCode::None.into(),
+        }
+    }
+}
+
+/// A partition, its answer, and the id and epoch of its leader.
+type Entry<'a> = ((&'a PartitionKey, &'a PartitionAnswer), (i32, i32));
+
+pub(super) struct ShareFetchBody<'a> {
+    pub lock_duration_ms: i32,
+    /// They are sorted by topic.
+    pub partitions: Vec<Entry<'a>>,
+    pub node_endpoints: Vec<LeaderEndpoint>,
+}
+
+impl ShareFetchBody<'_> {
+    pub(super) fn encode(&self) -> Vec<ResponsePart> {
+        let mut out = ShareFetchEncoder {
+            buffer: BytesMut::with_capacity(64 + 64 * self.partitions.len()),
+            parts: Vec::new(),
+        };
+        // The throttle time is filled in later.
+        out.buffer.put_i32(0);
+        out.buffer.put_i16(ErrorCode::None.code());
+        out.string(None);
+        out.buffer.put_i32(self.lock_duration_ms);
+        let topic_id_of = |(((topic_id, _), _), _): &Entry<'_>| *topic_id;
+        let topics = self
+            .partitions
+            .chunk_by(|one, other| topic_id_of(one) == topic_id_of(other));
+        out.length(topics.clone().count());
+        for partitions in topics {
+            out.buffer.put_slice(topic_id_of(&partitions[0]).as_bytes());
+            out.length(partitions.len());
+            partitions.iter().for_each(|entry| out.partition(entry));
+            out.no_tags();
+        }
+        out.length(self.node_endpoints.len());
+        for endpoint in &self.node_endpoints {
+            out.buffer.put_i32(endpoint.node_id);
+            out.string(Some(&endpoint.host));
+            out.buffer.put_i32(endpoint.port);
+            out.string(endpoint.rack.as_deref());
+            out.no_tags();
+        }
+        out.no_tags();
+        out.parts.push(ResponsePart::Bytes(out.buffer.freeze()));
+        out.parts
+    }
+}
+
+struct ShareFetchEncoder {
+    buffer: BytesMut,
+    parts: Vec<ResponsePart>,
+}
+
+impl ShareFetchEncoder {
+    fn partition(&mut self, (((_, index), answer), (leader_id, leader_epoch)): &Entry<'_>) {
+        self.buffer.put_i32(*index);
+        self.buffer.put_i16(answer.error.code());
+        self.string(None);
+        self.buffer.put_i16(answer.acknowledged.code.code());
+        self.string(answer.acknowledged.message.as_deref());
+        self.buffer.put_i32(*leader_id);
+        self.buffer.put_i32(*leader_epoch);
+        self.no_tags();
+        let delivery = answer.delivery.as_ref();
+        self.length(delivery.map_or(0, |delivery| delivery.bytes));
+        for part in delivery.iter().flat_map(|delivery| &delivery.records) {
+            match part {
+                RecordsPart::Excerpt(bytes) => self.buffer.put_slice(bytes),
+                RecordsPart::File(slice) => {
+                    self.parts.push(ResponsePart::Bytes(self.buffer.split().freeze()));
+                    self.parts.push(ResponsePart::File(slice.clone()));
+                }
+            }
+        }
+        let acquired = delivery.map_or(&[][..], |delivery| &delivery.acquired);
+        self.length(acquired.len());
+        for range in acquired {
+            self.buffer.put_i64(range.offsets.start);
+            self.buffer.put_i64(range.offsets.end - 1);
+            self.buffer.put_i16(range.delivery_count);
+            self.no_tags();
+        }
+        self.no_tags();
+    }
+
+    fn string(&mut self, text: Option<&str>) {
+        match text {
+            Some(text) => {
+                self.length(text.len());
+                self.buffer.put_slice(text.as_bytes());
+            }
+            None => self.buffer.put_u8(0),
+        }
+    }
+
+    /// The length of a compact array, string or byte sequence is sent as one more, in groups of seven bits.
+    fn length(&mut self, length: usize) {
+        let mut rest = length + 1;
+        while rest >= 0x80 {
+            self.buffer.put_u8(rest as u8 | 0x80);
+            rest >>= 7;
+        }
+        self.buffer.put_u8(rest as u8);
+    }
+
+    fn no_tags(&mut self) {
+        self.buffer.put_u8(0);
+    }
+}

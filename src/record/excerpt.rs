@@ -1,0 +1,149 @@
+//! Cuts batches with a few of its records out of a large batch, for readers that may have only those.
+//!
+//! An excerpt keeps the header's offsets, timestamps and producer, and is not compressed. To a client it
+//! looks like the batch after compaction.
+
+use std::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::record::batch_builder::finish;
+use crate::record::effort::{Allowance, Meter};
+use crate::record::inflate::InflatedReader;
+use crate::record::record::parse_record;
+use crate::record::record_batch::COMPRESSION_CODEC_MASK;
+use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
+
+#[derive(Debug)]
+pub(crate) struct InflatedBatch {
+    header: BatchHeader,
+    records: Bytes,
+    /// The offset delta of each record, and its position in `records`.
+    index: Vec<(i32, u32)>,
+}
+
+impl InflatedBatch {
+    /// Returns `None` if the batch is not of magic 2, or inflates beyond `size_max`. So it does if the batch
+    /// is damaged, since an excerpt gets a new checksum that would hide the damage.
+    pub(crate) fn new(batch: Bytes, size_max: usize, allowance: &Allowance) -> Option<Self> {
+        let header = BatchHeader::parse(&batch).ok()?;
+        if header.magic != 2 || !crc_is_valid(&batch) {
+            return None;
+        }
+        let mut records = batch.slice(RECORD_BATCH_OVERHEAD..header.size_in_bytes());
+        if header.is_compressed() {
+            let compression = header.compression().ok()?;
+            let meter = Meter::for_reading(allowance, compression);
+            let mut reader = InflatedReader::new(compression, &records, header.magic, Some(meter)).ok()?;
+            let mut inflated = BytesMut::new();
+            reader.read_into(&mut inflated, size_max).ok()?;
+            reader.is_at_end().ok().filter(|is_at_end| *is_at_end)?;
+            drop(reader);
+            records = Bytes::copy_from_slice(&inflated);
+        }
+        let (mut index, mut position) = (Vec::new(), 0);
+        while position < records.len() {
+            let (record, size) = parse_record(&records[position..]).ok()?;
+            index.push((record.offset_delta, u32::try_from(position).ok()?));
+            position += size;
+        }
+        let is_sound = index.len() == header.records_count as usize && index.is_sorted();
+        is_sound.then_some(Self {
+            header,
+            records,
+            index,
+        })
+    }
+
+    pub(crate) fn size_in_memory(&self) -> usize {
+        self.records.len() + self.index.capacity() * size_of::<(i32, u32)>()
+    }
+
+    /// The ranges must ascend. Returns `None` if they hold no record, or more than `size_max` bytes.
+    pub(crate) fn excerpt(
+        &self,
+        offsets: impl Iterator<Item = Range<i64>>,
+        size_max: usize,
+    ) -> Option<Bytes> {
+        let index_of = |offset: i64| {
+            let delta = offset.saturating_sub(self.header.base_offset);
+            self.index.partition_point(|(other, _)| i64::from(*other) < delta)
+        };
+        let position_of = |index: usize| {
+            self.index
+                .get(index)
+                .map_or(self.records.len(), |entry| entry.1 as usize)
+        };
+        let (mut batch, mut count) = (BytesMut::zeroed(RECORD_BATCH_OVERHEAD), 0);
+        for offsets in offsets {
+            let (first, end) = (index_of(offsets.start), index_of(offsets.end));
+            let records = self.records.get(position_of(first)..position_of(end))?;
+            if batch.len() + records.len() > size_max {
+                return None;
+            }
+            batch.extend_from_slice(records);
+            count += end - first;
+        }
+        let header = BatchHeader {
+            attributes: self.header.attributes & !COMPRESSION_CODEC_MASK,
+            records_count: i32::try_from(count).ok().filter(|count| *count > 0)?,
+            ..self.header
+        };
+        finish(header, batch).ok()
+    }
+}
+
+#[cfg(test)]
+mod excerpt_test {
+    use super::*;
+    use crate::record::{BatchBuilder, BatchOptions, Compression, Record, records_of};
+
+    /// The offsets are 100, 102, 104 and so on.
+    fn batch(compression: Compression) -> Bytes {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            base_offset: 100,
+            compression,
+            ..BatchOptions::default()
+        });
+        for index in 0..500 {
+            let value = format!("value {index}");
+            let headers = [(&b"h"[..], Some(value.as_bytes()))];
+            builder.append_with_offset(
+                100 + 2 * index,
+                7000 - index,
+                None,
+                Some(value.as_bytes()),
+                &headers,
+            );
+        }
+        builder.build().unwrap()
+    }
+
+    fn records(batch: &Bytes) -> Vec<Record> {
+        records_of(batch).unwrap().map(Result::unwrap).collect()
+    }
+
+    #[test]
+    fn excerpt_holds_the_same_records_under_a_valid_checksum() {
+        for compression in (0..=4).map(|id| Compression::from_id(id).unwrap()) {
+            let whole = batch(compression);
+            let inflated = InflatedBatch::new(whole.clone(), 1 << 20, &Allowance::unlimited()).unwrap();
+            let wanted = [90..103, 301..310, 1098..2000];
+            let excerpt = inflated.excerpt(wanted.iter().cloned(), 1000).unwrap();
+            let mut expected = records(&whole);
+            expected.retain(|record| wanted.iter().any(|offsets| offsets.contains(&record.offset)));
+            assert!(crc_is_valid(&excerpt));
+            assert_eq!((expected.len(), records(&excerpt)), (7, expected));
+            assert_eq!(inflated.excerpt(wanted.iter().cloned(), 100), None);
+            assert_eq!(inflated.excerpt(std::iter::once(101..102), 1000), None);
+        }
+    }
+
+    #[test]
+    fn batch_that_is_damaged_or_inflates_too_far_is_not_opened() {
+        let mut damaged = batch(Compression::None).to_vec();
+        damaged[500] ^= 1;
+        assert!(InflatedBatch::new(damaged.into(), 1 << 20, &Allowance::unlimited()).is_none());
+        assert!(InflatedBatch::new(batch(Compression::Zstd), 5000, &Allowance::unlimited()).is_none());
+    }
+}

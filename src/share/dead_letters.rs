@@ -1,0 +1,323 @@
+//! Writes a dead letter for each record that is stored as "archiving", and then archives it (KIP-1191).
+//!
+//! A record stays in that state for as long as its letter may still be written, also while the topic is
+//! missing or not set up for dead letters. Apache Kafka archives it without a letter then. A letter is given
+//! up only if the group no longer names a topic, or if the topic refuses even a letter without the record.
+//! After a failure or a fail-over a letter may be written twice.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::service::SharePartitionService;
+use super::share_partition::SharePartition;
+use super::window::{Cause, DeadLetter};
+use crate::log::FetchIsolation;
+use crate::metadata::MetadataImage;
+use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use crate::protocol::messages::{CreateTopicsRequest, TopicName};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::record::effort::{Allowance, Effort, Meter};
+use crate::record::reader::RecordReader;
+use crate::record::record_batch::check_crc;
+use crate::record::{BatchBuilder, BatchOptions, HeaderRef, RecordError};
+use crate::replica::TopicIdPartition;
+
+const TOPIC_SWITCH: &str = "errors.deadletterqueue.group.enable";
+const LETTERS_IN_BATCH_MAX: usize = 1000;
+/// A batch grows beyond this size only for a single large record.
+const BATCH_BYTES: usize = 1024 * 1024;
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+/// While letters cannot be written, the log says so after this many attempts, and then every 30 attempts.
+const ATTEMPTS_BEFORE_WARNING: u32 = 6;
+
+/// The keys and values of the original records, by offset.
+type Copies = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
+
+pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<SharePartition>) {
+    let writer = LetterWriter { service, source };
+    let (group, partition) = (
+        &*writer.source.key.group_id,
+        writer.source.partition.topic_partition(),
+    );
+    let mut failures = 0;
+    while let Some(letters) = writer.next_letters() {
+        match writer.write_some(&letters).await {
+            Ok(count) => {
+                failures = 0;
+                if let Some(window) = writer.source.state.lock().open_window() {
+                    window.archive(&letters[..count]);
+                }
+                writer.source.wake_keeper.notify_one();
+            }
+            Err(error) => {
+                if failures % 30 == ATTEMPTS_BEFORE_WARNING {
+                    tracing::warn!(group, %partition, %error, "dead letters wait, and so may the group");
+                }
+                let backoff = BACKOFF_MIN * 2u32.pow(failures.min(ATTEMPTS_BEFORE_WARNING));
+                tokio::time::sleep(backoff.min(BACKOFF_MAX)).await;
+                failures = failures.wrapping_add(1);
+            }
+        }
+    }
+}
+
+/// True if the same batch would be refused again.
+fn is_about_content(error: &ApiError) -> bool {
+    use ErrorCode::{InvalidRecord, MessageTooLarge, RecordListTooLarge};
+    matches!(error.code, InvalidRecord | MessageTooLarge | RecordListTooLarge)
+}
+
+struct LetterWriter {
+    service: Arc<SharePartitionService>,
+    source: Arc<SharePartition>,
+}
+
+impl LetterWriter {
+    fn next_letters(&self) -> Option<Vec<DeadLetter>> {
+        let mut state = self.source.state.lock();
+        let letters = Vec::from_iter(state.open_window()?.dead_letters().take(LETTERS_IN_BATCH_MAX));
+        if letters.is_empty() {
+            state.is_writing_letters = false;
+            self.source.wake_keeper.notify_one();
+            return None;
+        }
+        Some(letters)
+    }
+
+    /// Returns how many of the first letters are written or given up.
+    async fn write_some(&self, letters: &[DeadLetter]) -> Result<usize, ApiError> {
+        let settings = self.service.settings_of(&self.source.key.group_id);
+        let Some(topic) = settings.dead_letter_topic() else {
+            return Ok(self.give_up(letters, "the group has no dead-letter topic any more"));
+        };
+        let image = self.service.parts.metadata.image();
+        let (target, size_max) = self.find_target(&image, topic).await?;
+        let (copies, covered) = match settings.copies_records_to_letters() {
+            true => self.copy_records(letters, size_max).await?,
+            false => (Copies::new(), letters.len()),
+        };
+        let letters = &letters[..covered];
+        let mut written = self.produce(&target, letters, &copies, size_max).await;
+        // One record may spoil a batch. It is tried alone, and then without its key and value.
+        for copies in [&copies, &Copies::new()] {
+            if written.as_ref().is_err_and(is_about_content) {
+                written = self.produce(&target, &letters[..1], copies, size_max).await;
+            }
+        }
+        match written {
+            Err(error) if is_about_content(&error) => Ok(self.give_up(&letters[..1], &error.to_string())),
+            written => written,
+        }
+    }
+
+    fn give_up(&self, letters: &[DeadLetter], reason: &str) -> usize {
+        let (group, partition) = (
+            &*self.source.key.group_id,
+            self.source.partition.topic_partition(),
+        );
+        let (first_offset, count) = (letters[0].offset, letters.len());
+        tracing::warn!(group, %partition, first_offset, count, reason, "records are archived without a dead letter");
+        self.service.meters.dropped_letters.add(count as i64);
+        count
+    }
+
+    /// Returns the partition for the letters, and the size of the largest batch that it takes.
+    async fn find_target(
+        &self,
+        image: &MetadataImage,
+        name: &str,
+    ) -> Result<(TopicIdPartition, usize), ApiError> {
+        let config = self.service.parts.config.load();
+        let unfit = |why: String| {
+            Err(ApiError::new(
+                ErrorCode::InvalidConfig,
+                format!("Topic {name} {why}."),
+            ))
+        };
+        let prefix: String = config
+            .get("errors.deadletterqueue.topic.name.prefix")
+            .unwrap_or_default();
+        if !name.starts_with(&prefix) || name.starts_with("__") {
+            return unfit(format!("must begin with '{prefix}' and not with '__'"));
+        }
+        let Some(topic) = image.topics.by_name(name) else {
+            if !config
+                .get::<bool>("errors.deadletterqueue.auto.create.topics.enable")
+                .unwrap_or_default()
+            {
+                return unfit("does not exist".to_owned());
+            }
+            self.create_topic(name, config.request_timeout_ms).await?;
+            return unfit("is being created".to_owned());
+        };
+        let overrides = image.configs.topic_overrides(name);
+        let own = |key| overrides.get(key).map(|text: &String| text.trim());
+        if !own(TOPIC_SWITCH).is_some_and(|text| text.eq_ignore_ascii_case("true")) {
+            return unfit(format!("needs {TOPIC_SWITCH}=true"));
+        }
+        let size_max = own("max.message.bytes").and_then(|text| text.parse().ok());
+        let size_max = size_max.unwrap_or(config.log_config.max_message_bytes.max(0) as usize);
+        let index = self.source.key.partition % topic.partitions.len().max(1) as i32;
+        Ok((
+            TopicIdPartition::new(topic.id, topic.name.clone(), index),
+            size_max,
+        ))
+    }
+
+    async fn create_topic(&self, name: &str, timeout_ms: i32) -> Result<(), ApiError> {
+        let config = |(name, value)| {
+            CreatableTopicConfig::default()
+                .with_name(StrBytes::from_static_str(name))
+                .with_value(Some(StrBytes::from_static_str(value)))
+        };
+        let configs = [(TOPIC_SWITCH, "true"), ("message.timestamp.type", "CreateTime")];
+        let topic = CreatableTopic::default()
+            .with_name(TopicName(StrBytes::from_string(name.to_owned())))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_configs(configs.map(config).to_vec());
+        let request = CreateTopicsRequest::default()
+            .with_timeout_ms(timeout_ms)
+            .with_topics(vec![topic]);
+        let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
+        let response = self.service.parts.controller.send(timeout, |_| request).await?;
+        response
+            .topics
+            .iter()
+            .try_for_each(|topic| ApiError::check(topic.error_code))
+    }
+
+    /// Returns the copies, and for how many of the first letters they were looked for.
+    async fn copy_records(
+        &self,
+        letters: &[DeadLetter],
+        size_max: usize,
+    ) -> Result<(Copies, usize), ErrorCode> {
+        let (source, offsets) = (
+            self.source.clone(),
+            Vec::from_iter(letters.iter().map(|letter| letter.offset)),
+        );
+        let log_dir = source.partition.log().parent_dir();
+        let copy = move |effort: Effort| {
+            effort.attempt(|allowance| read_copies(&source, &offsets, size_max, allowance))
+        };
+        match self.service.parts.replicas.gate().run_long(&log_dir, copy).await {
+            // The letter of a record that is deleted or damaged has only its headers.
+            Some(Err(ErrorCode::OffsetOutOfRange | ErrorCode::CorruptMessage)) => Ok((Copies::new(), 1)),
+            copied => copied.unwrap_or(Err(ErrorCode::NotLeaderOrFollower)),
+        }
+    }
+
+    /// Writes as many of the first letters as fit into one batch, and returns their number.
+    async fn produce(
+        &self,
+        target: &TopicIdPartition,
+        letters: &[DeadLetter],
+        copies: &Copies,
+        size_max: usize,
+    ) -> Result<usize, ApiError> {
+        let batch = self.build_batch(letters, copies, size_max.min(BATCH_BYTES));
+        let count = batch.count() as usize;
+        let batch = batch.build().map_err(|_| ErrorCode::InvalidRecord)?;
+        let written = self.service.parts.producer.produce(target, batch).await;
+        let meters = &self.source.group_meters;
+        meters.letter_requests.count(written.is_err());
+        written?;
+        meters.letters.add(count as i64);
+        Ok(count)
+    }
+
+    fn build_batch(&self, letters: &[DeadLetter], copies: &Copies, size_max: usize) -> BatchBuilder {
+        let name = self.source.partition.topic_partition();
+        let (partition, now_ms) = (name.partition.to_string(), self.service.parts.clock.now_ms());
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        for letter in letters {
+            let (offset, delivery_count) = (letter.offset.to_string(), letter.delivery_count.to_string());
+            let message = match letter.cause {
+                Cause::Rejected => "Offset rejected by client.",
+                Cause::DeliveryCountLimit => "Offset delivery count exceeded the threshold.",
+            };
+            let headers: [(&str, &str); 6] = [
+                ("__dlq.errors.topic", &name.topic),
+                ("__dlq.errors.partition", &partition),
+                ("__dlq.errors.offset", &offset),
+                ("__dlq.errors.group", &self.source.key.group_id),
+                ("__dlq.errors.delivery.count", &delivery_count),
+                ("__dlq.errors.message", message),
+            ];
+            let headers: [HeaderRef<'_>; 6] =
+                headers.map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
+            let copy = copies.get(&letter.offset);
+            let (key, value) = copy.map_or((None, None), |(key, value)| (key.as_deref(), value.as_deref()));
+            if !batch.is_empty() && !batch.has_room_for(size_max, now_ms, key, value, &headers) {
+                break;
+            }
+            batch.append(now_ms, key, value, &headers);
+        }
+        batch
+    }
+}
+
+/// Reads the log once. Returns the copies, and for how many of the first offsets that was enough.
+fn read_copies(
+    source: &SharePartition,
+    offsets: &[i64],
+    size_max: usize,
+    allowance: &Allowance,
+) -> Result<(Copies, usize), ErrorCode> {
+    let (mut copies, mut covered, mut room) = (Copies::new(), 0, size_max.min(BATCH_BYTES));
+    let batches = source.batches_from(offsets[0], FetchIsolation::HighWatermark)?;
+    let mut batches = batches.ok_or(ErrorCode::OffsetOutOfRange)?;
+    while covered < offsets.len()
+        && room > 0
+        && let Some(batch) = batches.next()?
+    {
+        let inside = offsets[covered..].partition_point(|offset| *offset < batch.span.offsets.end);
+        if inside > 0 {
+            let wanted = &offsets[covered..covered + inside];
+            let copied = copy_from_batch(
+                &batch.read()?,
+                wanted,
+                (size_max, &mut room),
+                allowance,
+                &mut copies,
+            );
+            // The letters for a damaged batch have only their headers.
+            covered += copied.unwrap_or(inside);
+        }
+    }
+    Ok((copies, covered.max(1)))
+}
+
+/// Returns how many of the wanted offsets it has passed. It stops when the copies have used up `room`.
+fn copy_from_batch(
+    batch: &[u8],
+    wanted: &[i64],
+    (size_max, room): (usize, &mut usize),
+    allowance: &Allowance,
+    copies: &mut Copies,
+) -> Result<usize, RecordError> {
+    check_crc(batch)?;
+    let compression = crate::record::BatchHeader::parse(batch)?.compression()?;
+    let meter = Meter::for_reading(allowance, compression);
+    let mut reader = RecordReader::limited(batch, Some(meter), i32::MAX)?;
+    while let Some(record) = reader.next_record()? {
+        let Ok(index) = wanted.binary_search(&record.offset) else {
+            continue;
+        };
+        let kept = record.keep(size_max)?;
+        let size = kept.shape.key_size.max(0) as usize + kept.shape.value_size.max(0) as usize;
+        if size <= size_max {
+            *room = room.saturating_sub(size);
+            copies.insert(wanted[index], (kept.record.key, kept.record.value));
+        }
+        if *room == 0 || index + 1 == wanted.len() {
+            return Ok(index + 1);
+        }
+    }
+    Ok(wanted.len())
+}

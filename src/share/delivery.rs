@@ -1,0 +1,286 @@
+//! Acquires records of one partition for a fetch, and chooses the bytes that carry them.
+//!
+//! Only batches with an acquired record are sent, straight from their file. In `record_limit` mode a member
+//! may get a few records of a large batch. The batch is then inflated once and kept until its last record is
+//! acquired, and each member gets an excerpt.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::fetch::FetchLimits;
+use super::log_reader::LogBatch;
+use super::service::SharePartitionService;
+use super::sessions::Session;
+use super::settings::GroupSettings;
+use super::share_partition::SharePartition;
+use super::window::{AcquiredRange, Acquisition, Holder};
+use crate::io::disk::FileSlice;
+use crate::log::FetchIsolation;
+use crate::protocol::ErrorCode;
+use crate::record::effort::Effort;
+use crate::record::excerpt::InflatedBatch;
+use crate::replica::LeaderOffsets;
+
+/// A broker keeps this many bytes of inflated batches, and a share partition keeps one batch.
+pub(super) const INFLATED_BYTES_MAX: usize = 64 << 20;
+const INFLATED_BATCH_BYTES_MAX: usize = 4 << 20;
+/// A smaller batch is always sent whole.
+const EXCERPT_FROM_BYTES: usize = 2048;
+/// One turn at the disk gate reads the log at most so often.
+const READS_MAX: usize = 32;
+
+#[derive(Debug)]
+pub(crate) enum RecordsPart {
+    File(FileSlice),
+    Excerpt(Bytes),
+}
+
+/// What a fetch has acquired of one partition.
+pub(crate) struct Delivery {
+    pub acquired: Vec<AcquiredRange>,
+    pub records: Vec<RecordsPart>,
+    pub bytes: usize,
+    /// The turn ended before the search did, for example in a long aborted transaction.
+    pub(super) is_cut_short: bool,
+    source: Arc<SharePartition>,
+    holder: Holder,
+}
+
+impl Delivery {
+    pub(crate) fn count_as_sent(&self) {
+        self.source.partition.record_bytes_out(self.bytes);
+    }
+
+    /// Makes the records available again, as if they had never been acquired.
+    pub(crate) fn withhold(self) {
+        let mut state = self.source.state.lock();
+        if let Some(window) = state.open_window() {
+            window.take_back(self.holder, &self.acquired);
+            state.wake_longest_waiter();
+        }
+    }
+
+    fn add(&mut self, part: RecordsPart, follows_last: bool) {
+        self.bytes += match &part {
+            RecordsPart::File(slice) => slice.length,
+            RecordsPart::Excerpt(bytes) => bytes.len(),
+        };
+        match (self.records.last_mut(), part) {
+            (Some(RecordsPart::File(last)), RecordsPart::File(slice)) if follows_last => {
+                last.length += slice.length
+            }
+            (_, part) => self.records.push(part),
+        }
+    }
+}
+
+pub(super) struct KeptBatch {
+    base_offset: i64,
+    crc: u32,
+    /// It is `None` if the batch is damaged, or takes too much work or memory.
+    inflated: Option<(InflatedBatch, OwnedSemaphorePermit)>,
+}
+
+fn visible_end(offsets: &LeaderOffsets, isolation: FetchIsolation) -> i64 {
+    match isolation {
+        FetchIsolation::TxnCommitted => offsets.last_stable_offset,
+        FetchIsolation::HighWatermark | FetchIsolation::LogEnd => offsets.high_watermark,
+    }
+}
+
+impl SharePartition {
+    /// The first offset that a fetch could acquire now. This touches no file.
+    pub(super) fn first_available(&self, settings: &GroupSettings) -> Result<Option<i64>, ErrorCode> {
+        let offsets = self.leader_offsets()?;
+        let mut state = self.state.lock();
+        if let Some(code) = state.closed {
+            return Err(code);
+        }
+        let Some(window) = &mut state.window else {
+            return Ok(None);
+        };
+        if window.start_offset() < offsets.log_start_offset {
+            window.skip_below(offsets.log_start_offset);
+            self.wake_keeper.notify_one();
+        }
+        let first = window
+            .next_available(&settings.rules)
+            .map(|offsets| offsets.start);
+        Ok(first.filter(|first| *first < visible_end(&offsets, settings.isolation)))
+    }
+
+    pub(super) fn wake_if_available(&self, service: &SharePartitionService) {
+        if self.state.lock().waiting.is_empty() {
+            return;
+        }
+        if let Ok(Some(_)) = self.first_available(&service.settings_of(&self.key.group_id)) {
+            self.state.lock().wake_longest_waiter();
+        }
+    }
+}
+
+/// One fetch's turn at one partition. It is file work.
+pub(super) struct Turn {
+    pub service: Arc<SharePartitionService>,
+    pub source: Arc<SharePartition>,
+    pub session: Arc<Session>,
+    pub settings: GroupSettings,
+    /// The fetch's limits, less what it has of other partitions.
+    pub limits: FetchLimits,
+    /// The first batch of a response may exceed `max_bytes`, or nobody could ever get past it.
+    pub is_response_empty: bool,
+}
+
+impl Turn {
+    pub(super) fn take(self) -> Result<Delivery, ErrorCode> {
+        let (limits, holder) = (&self.limits, self.session.holder);
+        let mut acquisition = Acquisition::new(
+            holder,
+            limits.max_records,
+            limits.batch_size,
+            limits.is_record_limit,
+        );
+        let mut delivery = Delivery {
+            acquired: Vec::new(),
+            records: Vec::new(),
+            bytes: 0,
+            is_cut_short: true,
+            source: self.source.clone(),
+            holder,
+        };
+        for _ in 0..READS_MAX {
+            match self.read_and_acquire(&mut acquisition, &mut delivery) {
+                Ok(true) => continue,
+                // The log start has risen meanwhile, and the next turn begins by looking at it.
+                Err(ErrorCode::OffsetOutOfRange) => break,
+                Err(code) if acquisition.ranges.is_empty() => return Err(code),
+                Ok(false) | Err(_) => delivery.is_cut_short = false,
+            }
+            break;
+        }
+        delivery.acquired = acquisition.ranges;
+        Ok(delivery)
+    }
+
+    /// Returns false if there was nothing more to read.
+    fn read_and_acquire(
+        &self,
+        acquisition: &mut Acquisition,
+        delivery: &mut Delivery,
+    ) -> Result<bool, ErrorCode> {
+        let (source, rules) = (&self.source, &self.settings.rules);
+        let end = visible_end(&source.leader_offsets()?, self.settings.isolation);
+        let wanted = source
+            .state
+            .lock()
+            .open_window()
+            .and_then(|window| window.wanted_by(acquisition, rules));
+        let Some(wanted) = wanted.filter(|wanted| wanted.start < end) else {
+            return Ok(false);
+        };
+        let batches = self.read_headers(&wanted, acquisition.records_left(), delivery.bytes)?;
+        let spans = Vec::from_iter(batches.iter().map(|batch| batch.span.clone()));
+        let (known, now_ms) = (acquisition.ranges.len(), self.service.parts.clock.monotonic_ms());
+        {
+            let mut state = source.state.lock();
+            let is_before_alarm = now_ms + i64::from(rules.lock_duration_ms) < state.alarm_ms;
+            // The end of a session is marked before its records are released, so none is left behind.
+            let Some(window) = state.open_window().filter(|_| !self.session.is_over()) else {
+                return Ok(false);
+            };
+            window.acquire(acquisition, (wanted.start, &spans), rules, now_ms);
+            if is_before_alarm || acquisition.ranges.len() == known && window.has_write() {
+                source.wake_keeper.notify_one();
+            }
+        }
+        self.add_records(&batches, &acquisition.ranges[known..], delivery);
+        Ok(!batches.is_empty())
+    }
+
+    fn read_headers(
+        &self,
+        wanted: &Range<i64>,
+        mut records: i64,
+        mut bytes: usize,
+    ) -> Result<Vec<LogBatch>, ErrorCode> {
+        let mut found = Vec::new();
+        let Some(mut batches) = self.source.batches_from(wanted.start, self.settings.isolation)? else {
+            return Ok(found);
+        };
+        while let Some(batch) = batches.next()? {
+            let offsets = batch.span.offsets.clone();
+            if batch.span.is_deliverable {
+                let is_first = self.is_response_empty && bytes == 0;
+                bytes += batch.slice.length;
+                if bytes > self.limits.max_bytes && !is_first {
+                    break;
+                }
+                records -= offsets.end - offsets.start.max(wanted.start);
+            }
+            found.push(batch);
+            if records <= 0 || offsets.end >= wanted.end {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    fn add_records(&self, batches: &[LogBatch], mut acquired: &[AcquiredRange], delivery: &mut Delivery) {
+        let mut follows_last = false;
+        for batch in batches {
+            let Range { start, end } = batch.span.offsets;
+            acquired = &acquired[acquired.partition_point(|range| range.offsets.end <= start)..];
+            let inside = &acquired[..acquired.partition_point(|range| range.offsets.start < end)];
+            if inside.is_empty() {
+                follows_last = false;
+                continue;
+            }
+            let excerpt = self
+                .limits
+                .is_record_limit
+                .then(|| self.excerpt(batch, inside))
+                .flatten();
+            let part = excerpt.map_or_else(|| RecordsPart::File(batch.slice.clone()), RecordsPart::Excerpt);
+            delivery.add(part, follows_last);
+            follows_last = true;
+        }
+    }
+
+    fn excerpt(&self, batch: &LogBatch, acquired: &[AcquiredRange]) -> Option<Bytes> {
+        let (header, Range { start, end }) = (&batch.header, batch.span.offsets.clone());
+        let inside = acquired
+            .iter()
+            .map(|range| range.offsets.start.max(start)..range.offsets.end.min(end));
+        let count: i64 = inside.clone().map(|offsets| offsets.end - offsets.start).sum();
+        let is_small_part =
+            count * 4 <= header.records_count.into() && batch.slice.length >= EXCERPT_FROM_BYTES;
+        let is_of_batch =
+            |kept: &Arc<KeptBatch>| (kept.base_offset, kept.crc) == (header.base_offset, header.crc);
+        let kept = self.source.kept_batch.lock().clone().filter(is_of_batch);
+        let kept = kept.or_else(|| is_small_part.then(|| Arc::new(self.inflate(batch))))?;
+        let is_used_up = acquired.last().is_some_and(|last| last.offsets.end >= end);
+        *self.source.kept_batch.lock() = (!is_used_up).then(|| kept.clone());
+        let (inflated, _) = kept.inflated.as_ref()?;
+        inflated.excerpt(inside, batch.slice.length / 2)
+    }
+
+    fn inflate(&self, batch: &LogBatch) -> KeptBatch {
+        let attempt = || {
+            let budget = &self.service.inflated_bytes;
+            let size_max = INFLATED_BATCH_BYTES_MAX.min(budget.available_permits());
+            let bytes = (batch.slice.length <= size_max).then(|| batch.read().ok())??;
+            let inflated =
+                Effort::Brief.attempt(|allowance| InflatedBatch::new(bytes, size_max, allowance))??;
+            let size = u32::try_from(inflated.size_in_memory()).ok()?;
+            Some((inflated, budget.clone().try_acquire_many_owned(size).ok()?))
+        };
+        KeptBatch {
+            base_offset: batch.header.base_offset,
+            crc: batch.header.crc,
+            inflated: attempt(),
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The task of one share partition. It loads the window, writes its changes and lets its locks expire.
+//!
+//! It alone talks to the share coordinator about its partition, one request at a time. Its successor reads
+//! only after its last write, so that no delivery count is forgotten.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::dead_letters;
+use super::log_reader::error_code;
+use super::service::SharePartitionService;
+use super::share_partition::{Outcome, SharePartition};
+use super::window::{Window, Write};
+use crate::coordinator::share::{StateUpdate, merge_batches};
+use crate::log::FetchIsolation;
+use crate::protocol::{ApiError, ErrorCode};
+use crate::replica::{OffsetSpec, PartitionListener};
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+pub(super) fn start(
+    service: Arc<SharePartitionService>,
+    shared: Arc<SharePartition>,
+    predecessor: Option<Arc<SharePartition>>,
+) {
+    shared.partition.add_listener(shared.clone());
+    let executor = service.parts.executor.clone();
+    let keeper = Keeper {
+        service,
+        shared,
+        state_epoch: 0,
+    };
+    executor.spawn(keeper.run(predecessor));
+}
+
+/// Turns an error of the share coordinator into the one that a client gets.
+fn for_client(error: ApiError) -> ApiError {
+    let code = match error.code {
+        ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
+        code @ (ErrorCode::GroupIdNotFound | ErrorCode::UnknownTopicOrPartition) => code,
+        code if code.is_retriable() => ErrorCode::CoordinatorNotAvailable,
+        _ => ErrorCode::UnknownServerError,
+    };
+    ApiError::new(code, error.message_or_default())
+}
+
+fn may_pass(error: &ApiError) -> bool {
+    matches!(
+        error.code,
+        ErrorCode::CoordinatorNotAvailable | ErrorCode::OffsetNotAvailable
+    )
+}
+
+enum Step {
+    /// The flag is true if no write follows.
+    Write(Write, Vec<oneshot::Sender<Outcome>>, bool),
+    Sleep(Duration),
+    End,
+}
+
+struct Keeper {
+    service: Arc<SharePartitionService>,
+    shared: Arc<SharePartition>,
+    state_epoch: i32,
+}
+
+impl Keeper {
+    async fn run(mut self, predecessor: Option<Arc<SharePartition>>) {
+        // Records that are produced while the coordinator is slow to answer must not be skipped.
+        let latest = self.find_offset(OffsetSpec::Latest).await.ok().flatten();
+        if let Some(predecessor) = predecessor {
+            predecessor.close(ErrorCode::NotLeaderOrFollower);
+            let _ = predecessor
+                .has_ended
+                .subscribe()
+                .wait_for(|has_ended| *has_ended)
+                .await;
+        }
+        let ended = match self.load(latest).await {
+            Ok(()) => self.serve().await,
+            failed => failed,
+        };
+        if let Err(error) = ended {
+            let (group, partition) = (
+                &*self.shared.key.group_id,
+                self.shared.partition.topic_partition(),
+            );
+            tracing::debug!(group, %partition, %error, "a share partition is given up");
+            self.shared.close(error.code);
+        }
+    }
+
+    async fn load(&mut self, latest: Option<i64>) -> Outcome {
+        loop {
+            if self.shared.leader_offsets().is_err() || !self.shared.is_open() {
+                return Err(ErrorCode::NotLeaderOrFollower.into());
+            }
+            match self.read_window(latest).await {
+                Ok(window) => {
+                    self.service
+                        .meters
+                        .load_time
+                        .record(self.shared.created.elapsed());
+                    let mut state = self.shared.state.lock();
+                    state.window = Some(window);
+                    state.wake_all();
+                    return Ok(());
+                }
+                Err(error) if may_pass(&error) => sleep(RETRY_BACKOFF).await,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn read_window(&mut self, latest: Option<i64>) -> Result<Window, ApiError> {
+        let (parts, key) = (&self.service.parts, &self.shared.key);
+        let stored = parts.persister.read_state(key, self.shared.leader_epoch).await;
+        let stored = stored.map_err(for_client)?;
+        self.state_epoch = stored.state_epoch;
+        let settings = self.service.settings_of(&key.group_id);
+        if stored.start_offset >= 0 {
+            let batches = merge_batches(&[], &stored.batches, stored.start_offset);
+            return Ok(Window::load(stored.start_offset, &batches, &settings.rules));
+        }
+        let start_offset = match settings.auto_offset_reset(parts.clock.now_ms()) {
+            OffsetSpec::Latest => None,
+            spec => self.find_offset(spec).await?,
+        };
+        // If no record is as new as `by_duration` asks, the next one will be.
+        let start_offset = match start_offset.or(latest) {
+            None => self.find_offset(OffsetSpec::Latest).await?,
+            found => found,
+        };
+        // The start is stored before any fetch is answered. The next leader would choose a later one.
+        let mut window = Window::starting_at(start_offset.ok_or(ErrorCode::OffsetNotAvailable)?);
+        if let Some(write) = window.begin_write() {
+            self.write(write).await?;
+            window.end_write(true);
+        }
+        Ok(window)
+    }
+
+    async fn find_offset(&self, spec: OffsetSpec) -> Result<Option<i64>, ErrorCode> {
+        let (name, epoch) = (self.shared.partition.topic_partition(), self.shared.leader_epoch);
+        let (replicas, isolation) = (&self.service.parts.replicas, FetchIsolation::HighWatermark);
+        let found = replicas.find_offset(name, spec, Some(isolation), Some(epoch), true);
+        let found = found.await.map_err(|error| error_code(&error))?;
+        Ok(found.map(|found| found.offset))
+    }
+
+    async fn write(&self, write: Write) -> Outcome {
+        let update = StateUpdate {
+            state_epoch: self.state_epoch,
+            leader_epoch: self.shared.leader_epoch,
+            start_offset: write.start_offset,
+            delivery_complete_count: write.delivery_complete_count,
+            batches: write.batches,
+        };
+        let written = self.service.parts.persister.write_state(&self.shared.key, update);
+        written.await.map_err(for_client)
+    }
+
+    async fn serve(&self) -> Outcome {
+        loop {
+            match self.next_step() {
+                Step::Write(write, unconfirmed, is_last) => {
+                    let outcome = self.write(write).await;
+                    self.end_write(&outcome);
+                    for acknowledgement in unconfirmed {
+                        let _ = acknowledgement.send(outcome.clone());
+                    }
+                    match outcome {
+                        Err(error) if !is_last && may_pass(&error) => sleep(RETRY_BACKOFF).await,
+                        Ok(()) if !is_last => {}
+                        outcome => return outcome,
+                    }
+                }
+                Step::Sleep(duration) => {
+                    if timeout(duration, self.shared.wake_keeper.notified())
+                        .await
+                        .is_err()
+                    {
+                        // Nothing else tells an idle share partition of a new leader epoch.
+                        let _ = self.shared.leader_offsets();
+                    }
+                }
+                Step::End => return Ok(()),
+            }
+        }
+    }
+
+    fn next_step(&self) -> Step {
+        let now_ms = self.service.parts.clock.monotonic_ms();
+        let state = &mut *self.shared.state.lock();
+        let Some(window) = &mut state.window else {
+            return Step::End;
+        };
+        let next_expiry_ms = |window: &Window| window.next_expiry_ms().unwrap_or(i64::MAX);
+        state.alarm_ms = state.alarm_ms.min(next_expiry_ms(window));
+        if now_ms >= state.alarm_ms {
+            let rules = self.service.settings_of(&self.shared.key.group_id).rules;
+            self.shared.expired_locks.add(window.expire(now_ms, &rules));
+            // A lock that is taken from now on ends after this time, so a fetch need not wake this task.
+            state.alarm_ms = next_expiry_ms(window).min(now_ms + i64::from(rules.lock_duration_ms));
+        }
+        if !state.is_writing_letters && state.closed.is_none() && window.dead_letters().next().is_some() {
+            state.is_writing_letters = true;
+            tokio::spawn(dead_letters::write_all(self.service.clone(), self.shared.clone()));
+        }
+        if let Some(write) = window.begin_write() {
+            return Step::Write(
+                write,
+                std::mem::take(&mut state.unconfirmed),
+                state.closed.is_some(),
+            );
+        }
+        if state.closed.is_some() || state.is_retired && !state.is_writing_letters {
+            return Step::End;
+        }
+        Step::Sleep(Duration::from_millis(
+            state.alarm_ms.saturating_sub(now_ms).max(0) as u64,
+        ))
+    }
+
+    fn end_write(&self, outcome: &Outcome) {
+        // A client that hears of a refusal must find the share partition closed.
+        if let Some(error) = outcome.as_ref().err().filter(|error| !may_pass(error)) {
+            self.shared.close(error.code);
+        }
+        if let Some(window) = &mut self.shared.state.lock().window {
+            window.end_write(outcome.is_ok());
+        }
+        self.shared.wake_if_available(&self.service);
+    }
+}
+
+/// This also runs if the task panics or its runtime ends.
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        let shared = &self.shared;
+        shared.close(ErrorCode::NotLeaderOrFollower);
+        shared.state.lock().unconfirmed.clear();
+        let listener: Arc<dyn PartitionListener> = shared.clone();
+        shared.partition.remove_listener(&listener);
+        self.service.forget(shared);
+        shared.has_ended.send_replace(true);
+    }
+}

@@ -1,0 +1,170 @@
+//! Reads a partition's log for a share group: the headers of batches, and single batches in full.
+//!
+//! All of this is file work, so the callers pass the disk gate first.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::share_partition::SharePartition;
+use super::window::BatchSpan;
+use crate::io::disk::FileSlice;
+use crate::log::{BatchScanner, FetchIsolation, HEADER_READ_BYTES, LogError, ScanError};
+use crate::protocol::ErrorCode;
+use crate::record::{BatchHeader, RecordError};
+use crate::replica::partition::{PartitionRead, ReadLimits};
+use crate::replica::{AbortedTransaction, FetchParams, FetchPartition, ReplicaError};
+
+/// One read covers this much, or one larger batch. It bounds the search for aborted transactions.
+const READ_BYTES: usize = 1024 * 1024;
+
+pub(super) fn error_code(error: &ReplicaError) -> ErrorCode {
+    match error {
+        ReplicaError::Log(LogError::CorruptRecord { .. }) => ErrorCode::CorruptMessage,
+        error => crate::coordinator::runtime::log::error_code(error),
+    }
+}
+
+impl SharePartition {
+    pub(super) fn read_log(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        isolation: FetchIsolation,
+    ) -> Result<PartitionRead, ErrorCode> {
+        let params = FetchParams {
+            replica_id: FetchParams::ORDINARY_CONSUMER_ID,
+            replica_epoch: -1,
+            max_wait_ms: 0,
+            min_bytes: 0,
+            max_bytes,
+            isolation,
+            allow_follower: false,
+            may_be_withheld: false,
+            rack: None,
+        };
+        let request = FetchPartition {
+            fetch_offset: offset,
+            log_start_offset: -1,
+            max_bytes: i32::MAX,
+            current_leader_epoch: Some(self.leader_epoch),
+            last_fetched_epoch: None,
+        };
+        let limits = ReadLimits {
+            max_bytes,
+            min_one_batch: true,
+        };
+        let read = self.partition.fetch_records(&params, &request, limits, true);
+        read.map_err(|error| error_code(&error))
+    }
+
+    /// Returns `None` if the log has nothing to show from `offset` on.
+    pub(super) fn batches_from(
+        &self,
+        offset: i64,
+        isolation: FetchIsolation,
+    ) -> Result<Option<Batches>, ErrorCode> {
+        let mut data = self.read_log(offset, READ_BYTES, isolation)?.data;
+        let Some(slice) = data.records.pop() else {
+            return Ok(None);
+        };
+        let mut aborted = data.aborted_transactions.unwrap_or_default();
+        aborted.sort_unstable_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
+        let bytes = slice.position..slice.position + slice.length as u64;
+        Ok(Some(Batches {
+            scanner: BatchScanner::new(slice.file.clone(), bytes, HEADER_READ_BYTES),
+            slice,
+            // The watermark is read after the records, so it is above all of them.
+            offsets: offset..self.partition.log().high_watermark(),
+            is_first: true,
+            aborted,
+            aborting: BTreeSet::new(),
+        }))
+    }
+}
+
+pub(super) struct LogBatch {
+    pub header: BatchHeader,
+    pub span: BatchSpan,
+    pub slice: FileSlice,
+}
+
+impl LogBatch {
+    pub(super) fn read(&self) -> Result<Bytes, ErrorCode> {
+        let mut bytes = vec![0; self.slice.length];
+        let read = self.slice.file.read_at(&mut bytes, self.slice.position);
+        self.slice
+            .guard
+            .check()
+            .map_err(|_| ErrorCode::NotLeaderOrFollower)?;
+        match read {
+            Ok(length) if length == bytes.len() => Ok(bytes.into()),
+            _ => Err(ErrorCode::KafkaStorageError),
+        }
+    }
+}
+
+/// Walks over the headers of consecutive batches.
+pub(super) struct Batches {
+    slice: FileSlice,
+    scanner: BatchScanner,
+    /// The next batch must end within these.
+    offsets: Range<i64>,
+    is_first: bool,
+    /// The aborted transactions that begin later, the nearest last.
+    aborted: Vec<AbortedTransaction>,
+    /// The producers whose open transaction will be aborted.
+    aborting: BTreeSet<i64>,
+}
+
+impl Batches {
+    /// Trouble after the first batch only ends the walk. The next read begins there, and reports it.
+    pub(super) fn next(&mut self) -> Result<Option<LogBatch>, ErrorCode> {
+        let is_first = std::mem::take(&mut self.is_first);
+        let (position, found) = (self.scanner.position(), self.scanner.next_header());
+        self.slice
+            .guard
+            .check()
+            .map_err(|_| ErrorCode::NotLeaderOrFollower)?;
+        let header = match found {
+            // No checksum covers the offset, and a wrong one would look like a gap, which is skipped.
+            Ok(Some(batch)) if self.offsets.contains(&batch.header.last_offset()) => batch.header,
+            Ok(None) | Err(ScanError::Record(RecordError::Torn { .. })) => return Ok(None),
+            _ if !is_first => return Ok(None),
+            Err(ScanError::Io(_)) => return Err(ErrorCode::KafkaStorageError),
+            _ => return Err(ErrorCode::CorruptMessage),
+        };
+        // A compressed message of magic 0 or 1 names only its last offset.
+        let first = match header.magic < 2 && header.is_compressed() {
+            true => self.offsets.start,
+            false if is_first => header.base_offset.min(header.last_offset()),
+            false => header.base_offset.clamp(self.offsets.start, header.last_offset()),
+        };
+        self.offsets.start = header.next_offset();
+        let is_aborted = self.is_aborted(&header);
+        let span = BatchSpan {
+            offsets: first..header.next_offset(),
+            is_deliverable: !is_aborted && !header.is_control() && header.records_count != 0,
+        };
+        let slice = FileSlice {
+            position,
+            length: header.size_in_bytes(),
+            ..self.slice.clone()
+        };
+        Ok(Some(LogBatch { header, span, slice }))
+    }
+
+    fn is_aborted(&mut self, header: &BatchHeader) -> bool {
+        while let Some(begun) = self
+            .aborted
+            .pop_if(|next| next.first_offset <= header.last_offset())
+        {
+            self.aborting.insert(begun.producer_id);
+        }
+        if header.is_control() {
+            self.aborting.remove(&header.producer_id);
+        }
+        header.is_transactional() && self.aborting.contains(&header.producer_id)
+    }
+}

@@ -1,0 +1,36 @@
+//! The partition leaders' side of share groups (KIP-932): which member holds which record, and for how long.
+//!
+//! A group's members live at the group coordinator, and each window's stored state at a share coordinator.
+//! This layer knows no member list: whoever has a session may fetch.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `service` | the table of sessions and share partitions, and acknowledgements |
+//! | `sessions` | epochs, the partitions of each session, and the bound on sessions |
+//! | `fetch` | a fetch over several partitions, and its wait |
+//! | `share_partition` | one window behind its lock, with the fetches that wait for it |
+//! | `window/` | the rules for each record |
+//! | `delivery`, `log_reader` | acquire by the headers of batches, and choose the bytes to send |
+//! | `keeper` | the task that loads a window, writes its changes and lets its locks expire |
+//! | `dead_letters` | writes a letter for each record that is given up (KIP-1191) |
+//! | `settings`, `metrics` | the configs of a group, and the numbers under Kafka's names |
+
+mod dead_letters;
+mod delivery;
+mod fetch;
+mod keeper;
+mod log_reader;
+mod metrics;
+mod service;
+mod sessions;
+mod settings;
+mod share_partition;
+mod window;
+
+pub(crate) use delivery::{Delivery, RecordsPart};
+pub(crate) use fetch::FetchLimits;
+pub(crate) use service::{SharePartitionParts, SharePartitionService};
+pub(crate) use sessions::{FINAL_EPOCH, INITIAL_EPOCH, Session};
+pub(crate) use settings::GroupSettings;
+pub(crate) use share_partition::Confirmation;
+pub(crate) use window::Acknowledgement;

@@ -1,0 +1,206 @@
+//! One group's window on one partition, behind its lock, with the requests that wait for it.
+//!
+//! The lock is never held during file work or a call to the partition. When records become available, only
+//! the fetch that has waited longest is woken. When that one ends, it wakes the next if records are left.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::Instant;
+
+use super::delivery::KeptBatch;
+use super::log_reader::error_code;
+use super::metrics::{GroupMeters, Meter};
+use super::window::{Acknowledgement, Holder, Rules, Window};
+use crate::coordinator::share::SharePartitionKey;
+use crate::log::TopicPartition;
+use crate::protocol::{ApiError, ErrorCode};
+use crate::replica::{LeaderOffsets, Partition, PartitionListener};
+
+pub(super) type Outcome = Result<(), ApiError>;
+
+/// The answer to the acknowledgements for one partition, which may have to wait for a write.
+pub(crate) struct Confirmation {
+    pub(super) acknowledgements: Vec<Acknowledgement>,
+    write: Result<Option<oneshot::Receiver<Outcome>>, ApiError>,
+}
+
+impl Confirmation {
+    pub(super) fn refused(code: ErrorCode) -> Self {
+        Self {
+            acknowledgements: Vec::new(),
+            write: Err(code.into()),
+        }
+    }
+
+    pub(super) async fn outcome(&mut self) -> Outcome {
+        match &mut self.write {
+            // The keeper drops the sender if the share partition is closed first.
+            Ok(Some(write)) => write.await.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into())),
+            Ok(None) => Ok(()),
+            Err(error) => Err(error.clone()),
+        }
+    }
+}
+
+pub(super) struct WaitingFetch {
+    pub wake: Arc<Notify>,
+    /// It may leave the records where they are, so the next fetch is woken too.
+    pub has_min_bytes: bool,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// It is `None` until the stored state is loaded.
+    pub window: Option<Window>,
+    /// The group has no session left. The keeper ends once the writes and the dead letters are done.
+    pub is_retired: bool,
+    /// The error that requests get from now on.
+    pub closed: Option<ErrorCode>,
+    /// The acknowledgements that the next write carries.
+    pub unconfirmed: Vec<oneshot::Sender<Outcome>>,
+    /// When the keeper looks for expired locks next.
+    pub alarm_ms: i64,
+    pub is_writing_letters: bool,
+    /// The fetches, by the order of their arrival.
+    pub waiting: BTreeMap<u64, WaitingFetch>,
+}
+
+impl State {
+    pub(super) fn wake_longest_waiter(&self) {
+        for fetch in self.waiting.values() {
+            fetch.wake.notify_one();
+            if !fetch.has_min_bytes {
+                break;
+            }
+        }
+    }
+
+    pub(super) fn wake_all(&self) {
+        self.waiting.values().for_each(|fetch| fetch.wake.notify_one());
+    }
+
+    /// Returns `None` while the window is loading, and after it is closed.
+    pub(super) fn open_window(&mut self) -> Option<&mut Window> {
+        self.window.as_mut().filter(|_| self.closed.is_none())
+    }
+}
+
+pub(super) struct SharePartition {
+    pub key: SharePartitionKey,
+    pub partition: Arc<Partition>,
+    pub leader_epoch: i32,
+    pub created: Instant,
+    pub state: Mutex<State>,
+    pub wake_keeper: Notify,
+    /// Turns true when the keeper has made its last write.
+    pub has_ended: watch::Sender<bool>,
+    pub kept_batch: Mutex<Option<Arc<KeptBatch>>>,
+    pub group_meters: Arc<GroupMeters>,
+    pub expired_locks: Meter,
+}
+
+impl SharePartition {
+    pub(super) fn new(
+        key: SharePartitionKey,
+        partition: Arc<Partition>,
+        leader_epoch: i32,
+        group_meters: Arc<GroupMeters>,
+    ) -> Self {
+        Self {
+            key,
+            partition,
+            leader_epoch,
+            created: Instant::now(),
+            state: Mutex::default(),
+            wake_keeper: Notify::new(),
+            has_ended: watch::Sender::new(false),
+            kept_batch: Mutex::default(),
+            group_meters,
+            expired_locks: Meter::default(),
+        }
+    }
+
+    /// False if the next fetch needs a successor.
+    pub(super) fn is_open(&self) -> bool {
+        let state = self.state.lock();
+        state.closed.is_none() && !state.is_retired
+    }
+
+    pub(super) fn close(&self, code: ErrorCode) {
+        let mut state = self.state.lock();
+        state.closed.get_or_insert(code);
+        state.wake_all();
+        self.wake_keeper.notify_one();
+    }
+
+    /// Closes the share partition if its leader epoch is over. Another broker may have led meanwhile.
+    pub(super) fn leader_offsets(&self) -> Result<LeaderOffsets, ErrorCode> {
+        let offsets = match self.partition.leader_offsets() {
+            Ok(_) if self.partition.leader_epoch() != self.leader_epoch => {
+                Err(ErrorCode::NotLeaderOrFollower)
+            }
+            offsets => offsets.map_err(|error| error_code(&error)),
+        };
+        offsets.inspect_err(|code| self.close(*code))
+    }
+
+    pub(super) fn acknowledge(
+        &self,
+        holder: Holder,
+        acknowledgements: Vec<Acknowledgement>,
+        rules: &Rules,
+        now_ms: i64,
+    ) -> Confirmation {
+        // This closes the share partition if need be.
+        let _ = self.leader_offsets();
+        let mut state = self.state.lock();
+        let awaits_write = match (state.closed, &mut state.window) {
+            (Some(code), _) => Err(code.into()),
+            (None, Some(window)) => window.acknowledge(holder, &acknowledgements, rules, now_ms),
+            (None, None) => Err(Window::nothing_in_flight()),
+        };
+        let write = awaits_write.map(|awaits_write| {
+            awaits_write.then(|| {
+                let (sender, receiver) = oneshot::channel();
+                state.unconfirmed.push(sender);
+                receiver
+            })
+        });
+        drop(state);
+        self.wake_keeper.notify_one();
+        Confirmation {
+            acknowledgements,
+            write,
+        }
+    }
+
+    pub(super) fn release_all(&self, holder: Holder, rules: &Rules, retires: bool) {
+        let mut state = self.state.lock();
+        if let Some(window) = state.open_window() {
+            window.release_all(holder, rules);
+        }
+        state.is_retired |= retires;
+        self.wake_keeper.notify_one();
+    }
+}
+
+impl PartitionListener for SharePartition {
+    fn on_high_watermark_updated(&self, _: &TopicPartition, _: i64) {
+        self.state.lock().wake_longest_waiter();
+    }
+
+    fn on_failed(&self, _: &TopicPartition) {
+        self.close(ErrorCode::KafkaStorageError);
+    }
+
+    fn on_deleted(&self, _: &TopicPartition) {
+        self.close(ErrorCode::NotLeaderOrFollower);
+    }
+
+    fn on_become_follower(&self, _: &TopicPartition) {
+        self.close(ErrorCode::NotLeaderOrFollower);
+    }
+}

@@ -1,0 +1,220 @@
+//! Decides which records a fetch acquires. Pure.
+//!
+//! A fetch asks where to read, reads the headers of batches there without holding the window, and offers
+//! them. Another fetch may have taken the records by then, so it asks again until it has enough.
+
+use std::ops::Range;
+
+use super::runs::{Lock, RecordState, Status};
+use super::{Holder, Rules, Window, length_of};
+
+/// The offsets of a batch in the log.
+#[derive(Debug, Clone)]
+pub(in crate::share) struct BatchSpan {
+    pub offsets: Range<i64>,
+    /// False for a marker, for a batch without records, and for an aborted batch under read_committed.
+    pub is_deliverable: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AcquiredRange {
+    pub offsets: Range<i64>,
+    pub delivery_count: i16,
+}
+
+/// What one fetch may take of one partition, and what it has taken.
+#[derive(Debug)]
+pub(in crate::share) struct Acquisition {
+    holder: Holder,
+    records_left: i64,
+    /// If this is false, the last batch is taken whole.
+    is_exact: bool,
+    /// A range that has this many records ends with its batch.
+    batch_size: i64,
+    /// The delivery count of the records, if they have failed so often that they go out by themselves.
+    failing_count: Option<i16>,
+    /// Nothing below this offset is taken any more, so the ranges ascend.
+    cursor: i64,
+    pub ranges: Vec<AcquiredRange>,
+}
+
+impl Acquisition {
+    pub(in crate::share) fn new(holder: Holder, max_records: i64, batch_size: i64, is_exact: bool) -> Self {
+        Self {
+            holder,
+            records_left: max_records,
+            is_exact,
+            batch_size: if is_exact || batch_size <= 0 {
+                i64::MAX
+            } else {
+                batch_size
+            },
+            failing_count: None,
+            cursor: 0,
+            ranges: Vec::new(),
+        }
+    }
+
+    pub(in crate::share) fn records_left(&self) -> i64 {
+        self.records_left
+    }
+
+    /// A record that keeps failing may take others with it. So after half of the deliveries the portion is
+    /// halved each time, and the last delivery is of one record.
+    fn admits(&mut self, status: &Status, rules: &Rules, is_first: bool) -> bool {
+        let (count, limit) = (status.delivery_count, rules.delivery_count_limit);
+        let threshold = ((limit + 1) / 2).max(2);
+        match self.failing_count {
+            Some(failing_count) => failing_count == count,
+            None if count < threshold => true,
+            None if !is_first => false,
+            None => {
+                let portion = match count >= limit - 1 {
+                    true => 1,
+                    false => status.first_portion >> (count - threshold + 1).min(62),
+                };
+                self.records_left = self.records_left.min(portion.max(1));
+                (self.failing_count, self.is_exact) = (Some(count), true);
+                true
+            }
+        }
+    }
+}
+
+impl Window {
+    /// The next offsets that can be acquired, if the log has them.
+    pub(in crate::share) fn next_available(&self, rules: &Rules) -> Option<Range<i64>> {
+        self.available_from(0, rules)
+    }
+
+    /// Where the fetch should read next.
+    pub(in crate::share) fn wanted_by(&self, acquisition: &Acquisition, rules: &Rules) -> Option<Range<i64>> {
+        let wanted = self.available_from(acquisition.cursor, rules);
+        wanted.filter(|_| acquisition.records_left > 0)
+    }
+
+    fn available_from(&self, cursor: i64, rules: &Rules) -> Option<Range<i64>> {
+        let (end, limit) = (self.runs.end(), self.limit(rules));
+        let runs = self.runs.overlapping(cursor..end);
+        let available = runs.filter(|run| run.status.is_available()).map(|run| {
+            let first = run.first.max(cursor);
+            match run.status.delivery_count {
+                0 if run.end == end => first..limit,
+                0 => first..run.end.min(limit),
+                _ => first..run.end,
+            }
+        });
+        let beyond_end = std::iter::once(end.max(cursor)..limit);
+        available.chain(beyond_end).find(|offsets| !offsets.is_empty())
+    }
+
+    fn limit(&self, rules: &Rules) -> i64 {
+        self.runs.start().saturating_add(rules.record_locks_max)
+    }
+
+    /// `batches` are what the log holds from the offset `from` on, in order and with none left out.
+    pub(in crate::share) fn acquire(
+        &mut self,
+        acquisition: &mut Acquisition,
+        (from, batches): (i64, &[BatchSpan]),
+        rules: &Rules,
+        now_ms: i64,
+    ) {
+        let Some(last) = batches.last() else { return };
+        self.runs.extend_to(last.offsets.end);
+        self.archive_offsets_without_records(from, batches);
+        let ranges = self.choose(acquisition, batches, rules);
+        let lock = Lock {
+            holder: acquisition.holder,
+            deadline_ms: now_ms.saturating_add(rules.lock_duration_ms.into()),
+        };
+        let changes = ranges.iter().map(|range| (range.offsets.clone(), range));
+        self.runs.change(changes, |status, range| {
+            if status.delivery_count == 0 {
+                status.first_portion = length_of(&range.offsets);
+            }
+            status.state = RecordState::Acquired(lock);
+            status.delivery_count = range.delivery_count;
+        });
+        acquisition.cursor = last.offsets.end;
+        acquisition.ranges.extend(ranges);
+    }
+
+    /// This needs no write, because the next leader finds the same in its log.
+    fn archive_offsets_without_records(&mut self, from: i64, batches: &[BatchSpan]) {
+        let mut next = from;
+        let empty = batches.iter().map(|batch| {
+            let first = std::mem::replace(&mut next, batch.offsets.end);
+            match batch.is_deliverable {
+                true => (first..batch.offsets.start, ()),
+                false => (first..batch.offsets.end, ()),
+            }
+        });
+        self.runs.change(empty, |status, ()| {
+            if status.is_available() {
+                status.state = RecordState::Archived;
+            }
+        });
+    }
+
+    fn choose(
+        &self,
+        acquisition: &mut Acquisition,
+        batches: &[BatchSpan],
+        rules: &Rules,
+    ) -> Vec<AcquiredRange> {
+        let limit = self.limit(rules);
+        let mut ranges: Vec<AcquiredRange> = Vec::new();
+        for batch in batches.iter().filter(|batch| batch.is_deliverable) {
+            let runs = self.runs.overlapping(batch.offsets.clone());
+            let mut has_begun = false;
+            for run in runs.filter(|run| run.status.is_available()) {
+                let mut offsets = run.first.max(batch.offsets.start)..run.end.min(batch.offsets.end);
+                let is_new = run.status.delivery_count == 0;
+                let is_rounded_up = has_begun && !acquisition.is_exact;
+                if is_new && offsets.start >= limit && !is_rounded_up {
+                    continue;
+                }
+                let is_first = ranges.is_empty() && acquisition.ranges.is_empty();
+                let has_room = acquisition.records_left > 0 || is_rounded_up;
+                if !has_room || !acquisition.admits(&run.status, rules, is_first) {
+                    acquisition.records_left = 0;
+                    return ranges;
+                }
+                if acquisition.is_exact {
+                    let end = offsets.start.saturating_add(acquisition.records_left);
+                    offsets.end = offsets.end.min(if is_new { end.min(limit) } else { end });
+                }
+                acquisition.records_left -= length_of(&offsets);
+                let delivery_count = run.status.delivery_count.saturating_add(1);
+                match ranges.last_mut() {
+                    Some(last)
+                        if (last.offsets.end, last.delivery_count) == (offsets.start, delivery_count)
+                            && (has_begun || length_of(&last.offsets) < acquisition.batch_size) =>
+                    {
+                        last.offsets.end = offsets.end;
+                    }
+                    _ => ranges.push(AcquiredRange {
+                        offsets,
+                        delivery_count,
+                    }),
+                }
+                has_begun = true;
+            }
+        }
+        ranges
+    }
+
+    /// Undoes an acquisition whose records were not sent, so that it does not count as a delivery.
+    pub(in crate::share) fn take_back(&mut self, holder: Holder, ranges: &[AcquiredRange]) {
+        let changes = ranges
+            .iter()
+            .map(|range| (range.offsets.clone(), range.delivery_count));
+        self.runs.change(changes, |status, count| {
+            if status.lock().is_some_and(|lock| lock.holder == holder) && status.delivery_count == *count {
+                status.state = RecordState::Available;
+                status.delivery_count -= 1;
+            }
+        });
+    }
+}

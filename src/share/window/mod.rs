@@ -1,0 +1,165 @@
+//! The records of one partition that are in flight in one share group. Pure.
+//!
+//! ```text
+//!                  acquire              accept
+//!    available  ----------->  acquired --------> acknowledged
+//!        ^                     |    |
+//!        +---------------------+    +----------> archiving ------------> archived
+//!     release, the lock expires,     reject, or a release     the dead letter
+//!     the session ends               at the delivery limit    is written
+//! ```
+//!
+//! A group without a dead-letter topic skips "archiving". An offset without a record is archived at once.
+//!
+//! Acquiring is not stored. Every way out of "acquired" is, and until then the record cannot be acquired and
+//! the start does not pass it. So a delivery count is never more than one above the stored count. That
+//! matters because the higher count wins at the share coordinator: a write that timed out and arrives after
+//! a reload cannot undo an acceptance.
+
+mod acknowledge;
+mod acquire;
+mod runs;
+mod writes;
+
+use std::ops::Range;
+
+pub(crate) use acknowledge::{AcknowledgeType, Acknowledgement};
+pub(crate) use acquire::AcquiredRange;
+pub(super) use acquire::{Acquisition, BatchSpan};
+use runs::{RecordState, Runs, Storage};
+use writes::Progress;
+pub(super) use writes::Write;
+
+/// The settings of a group that the window follows. They may change between any two calls.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rules {
+    pub lock_duration_ms: i32,
+    pub delivery_count_limit: i16,
+    /// No record is delivered for the first time that lies this far beyond the start.
+    pub record_locks_max: i64,
+    pub allows_renewal: bool,
+    pub has_dead_letters: bool,
+}
+
+/// Stands for a member as long as it has a session on this broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Holder(pub u64);
+
+/// Why a record gets a dead letter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Rejected,
+    DeliveryCountLimit,
+}
+
+/// A record that is stored as "archiving".
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct DeadLetter {
+    pub offset: i64,
+    pub delivery_count: i16,
+    pub cause: Cause,
+}
+
+#[derive(Debug)]
+pub(super) struct Window {
+    runs: Runs,
+    stored: Progress,
+    /// What the write in flight reports.
+    sent: Option<Progress>,
+    /// An acknowledgement waits for the next write, even if that carries no batch.
+    is_write_awaited: bool,
+}
+
+impl Window {
+    pub(super) fn start_offset(&self) -> i64 {
+        self.runs.start()
+    }
+
+    /// The number of offsets that the window spans, and the number of runs that they form.
+    pub(super) fn size(&self) -> (i64, usize) {
+        (self.runs.end() - self.runs.start(), self.runs.iter().len())
+    }
+
+    pub(super) fn next_expiry_ms(&self) -> Option<i64> {
+        let locks = self.runs.iter().filter_map(|run| run.status.lock());
+        locks.map(|lock| lock.deadline_ms).min()
+    }
+
+    /// Releases the records whose locks have run out, and returns their number.
+    pub(super) fn expire(&mut self, now_ms: i64, rules: &Rules) -> i64 {
+        let mut expired = 0;
+        self.runs.change_all(|length, status| {
+            if status.lock().is_some_and(|lock| lock.deadline_ms <= now_ms) {
+                status.state = RecordState::released(status.delivery_count, rules);
+                status.storage = Storage::Due(None);
+                expired += length;
+            }
+        });
+        expired
+    }
+
+    /// Releases all records of a member whose session has ended.
+    pub(super) fn release_all(&mut self, holder: Holder, rules: &Rules) {
+        self.runs.change_all(|_, status| {
+            if status.lock().is_some_and(|lock| lock.holder == holder) {
+                status.state = RecordState::released(status.delivery_count, rules);
+                status.storage = Storage::Due(None);
+            } else if let Storage::Due(Some(lock)) | Storage::Sent(Some(lock)) = &mut status.storage
+                && lock.holder == holder
+            {
+                // If the member's last acknowledgement fails, its lock comes back expired.
+                lock.deadline_ms = i64::MIN;
+            }
+        });
+    }
+
+    /// Gives up the records that the log no longer has. Those that wait for a write or a dead letter stay.
+    pub(super) fn skip_below(&mut self, log_start_offset: i64) {
+        if log_start_offset <= self.runs.start() {
+            return;
+        }
+        self.runs.extend_to(log_start_offset);
+        let deleted = self.runs.start()..log_start_offset;
+        self.runs.change([(deleted, ())], |status, ()| {
+            if status.is_available() || status.lock().is_some() {
+                status.state = RecordState::Archived;
+            }
+        });
+    }
+
+    pub(super) fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> + '_ {
+        let due = self.runs.iter().filter_map(|run| match run.status.state {
+            RecordState::Archiving(cause) if run.status.storage == Storage::Settled => Some((run, cause)),
+            _ => None,
+        });
+        due.flat_map(|(run, cause)| {
+            (run.first..run.end).map(move |offset| DeadLetter {
+                offset,
+                delivery_count: run.status.delivery_count,
+                cause,
+            })
+        })
+    }
+
+    /// Finishes the records whose dead letters are written or given up. They must be in ascending order.
+    pub(super) fn archive(&mut self, letters: &[DeadLetter]) {
+        let offsets = letters
+            .iter()
+            .map(|letter| (letter.offset..letter.offset + 1, ()));
+        self.runs.change(offsets, |status, ()| {
+            if matches!(status.state, RecordState::Archiving(_)) {
+                status.state = RecordState::Archived;
+                status.storage = Storage::Due(None);
+            }
+        });
+    }
+}
+
+fn length_of(offsets: &Range<i64>) -> i64 {
+    offsets.end - offsets.start
+}
+
+#[cfg(test)]
+mod model_test;
+#[cfg(test)]
+mod window_test;

@@ -1,0 +1,186 @@
+//! Keeps the status of each offset of a window, as runs of equal neighbours. Pure.
+//!
+//! The runs are sorted and leave no holes. After every change equal neighbours are one run again, and the
+//! finished runs at the front are gone. A change takes one pass, however many ranges it names.
+
+use std::ops::Range;
+
+use super::{Cause, Holder, Rules};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Lock {
+    pub holder: Holder,
+    pub deadline_ms: i64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RecordState {
+    Available,
+    Acquired(Lock),
+    Acknowledged,
+    Archiving(Cause),
+    Archived,
+}
+
+impl RecordState {
+    pub(super) fn released(delivery_count: i16, rules: &Rules) -> Self {
+        match delivery_count < rules.delivery_count_limit {
+            true => Self::Available,
+            false => Self::undeliverable(Cause::DeliveryCountLimit, rules),
+        }
+    }
+
+    pub(super) fn undeliverable(cause: Cause, rules: &Rules) -> Self {
+        match rules.has_dead_letters {
+            true => Self::Archiving(cause),
+            false => Self::Archived,
+        }
+    }
+
+    pub(super) fn is_finished(self) -> bool {
+        matches!(self, Self::Acknowledged | Self::Archived)
+    }
+}
+
+/// How far a state is on its way to the share coordinator. If the write fails, an acknowledgement is undone,
+/// which puts the lock back. Any other change is written again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Storage {
+    /// The state is stored, or needs no write.
+    Settled,
+    Due(Option<Lock>),
+    Sent(Option<Lock>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Status {
+    pub state: RecordState,
+    pub storage: Storage,
+    pub delivery_count: i16,
+    /// The number of records with which this one was first delivered. Smaller portions are parts of that.
+    pub first_portion: i64,
+}
+
+impl Status {
+    const UNDELIVERED: Self = Self {
+        state: RecordState::Available,
+        storage: Storage::Settled,
+        delivery_count: 0,
+        first_portion: 0,
+    };
+
+    pub(super) fn is_available(&self) -> bool {
+        self.state == RecordState::Available && self.storage == Storage::Settled
+    }
+
+    pub(super) fn lock(&self) -> Option<Lock> {
+        match self.state {
+            RecordState::Acquired(lock) => Some(lock),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Run {
+    pub first: i64,
+    /// The offset after the last one.
+    pub end: i64,
+    pub status: Status,
+}
+
+#[derive(Debug)]
+pub(super) struct Runs {
+    start: i64,
+    runs: Vec<Run>,
+}
+
+impl Runs {
+    pub(super) fn starting_at(start: i64) -> Self {
+        let runs = Vec::new();
+        Self { start, runs }
+    }
+
+    pub(super) fn start(&self) -> i64 {
+        self.start
+    }
+
+    pub(super) fn end(&self) -> i64 {
+        self.runs.last().map_or(self.start, |run| run.end)
+    }
+
+    pub(super) fn iter(&self) -> std::slice::Iter<'_, Run> {
+        self.runs.iter()
+    }
+
+    /// The whole runs that have an offset in the range.
+    pub(super) fn overlapping(&self, offsets: Range<i64>) -> impl Iterator<Item = &Run> {
+        let index = self.runs.partition_point(|run| run.end <= offsets.start);
+        let from_start = self.runs[index..].iter();
+        from_start.take_while(move |run| run.first.max(offsets.start) < offsets.end)
+    }
+
+    /// Adds offsets that have not been delivered.
+    pub(super) fn extend_to(&mut self, end: i64) {
+        let (first, status) = (self.end(), Status::UNDELIVERED);
+        if first < end {
+            self.runs.push(Run { first, end, status });
+        }
+    }
+
+    /// Applies a change to each of the ranges, which must ascend and must not overlap.
+    pub(super) fn change<T>(
+        &mut self,
+        changes: impl IntoIterator<Item = (Range<i64>, T)>,
+        mut apply: impl FnMut(&mut Status, &T),
+    ) {
+        let changes = changes.into_iter().filter(|(offsets, _)| !offsets.is_empty());
+        let mut changes = changes.peekable();
+        if changes.peek().is_none() {
+            return self.tidy();
+        }
+        let mut changed = Vec::with_capacity(self.runs.len() + 2);
+        for run in &self.runs {
+            let mut first = run.first;
+            while first < run.end {
+                while changes.next_if(|(offsets, _)| offsets.end <= first).is_some() {}
+                let mut status = run.status;
+                let end = match changes.peek() {
+                    Some((offsets, change)) if offsets.start <= first => {
+                        apply(&mut status, change);
+                        offsets.end.min(run.end)
+                    }
+                    Some((offsets, _)) => offsets.start.min(run.end),
+                    None => run.end,
+                };
+                changed.push(Run { first, end, status });
+                first = end;
+            }
+        }
+        self.runs = changed;
+        self.tidy();
+    }
+
+    /// `apply` gets the length and the status of each run.
+    pub(super) fn change_all(&mut self, mut apply: impl FnMut(i64, &mut Status)) {
+        for run in &mut self.runs {
+            apply(run.end - run.first, &mut run.status);
+        }
+        self.tidy();
+    }
+
+    fn tidy(&mut self) {
+        self.runs.dedup_by(|next, run| {
+            let is_equal = next.status == run.status;
+            if is_equal {
+                run.end = next.end;
+            }
+            is_equal
+        });
+        let is_done = |run: &&Run| run.status.state.is_finished() && run.status.storage == Storage::Settled;
+        let done = self.runs.iter().take_while(is_done).count();
+        if let Some(last) = self.runs.drain(..done).next_back() {
+            self.start = last.end;
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Turns stored state into a window, and a window's changes into writes. Pure.
+//!
+//! One write is in flight at a time, and it carries all changes that have waited. It names the start that
+//! holds once it is applied, so records that are accepted in order need no batch at all.
+
+use super::runs::{RecordState, Runs, Storage};
+use super::{Cause, Rules, Window};
+use crate::coordinator::share::StateBatch;
+
+const AVAILABLE: i8 = 0;
+const ACKNOWLEDGED: i8 = 2;
+const ARCHIVING: i8 = 3;
+const ARCHIVED: i8 = 4;
+
+/// The two numbers from which a group's lag follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Progress {
+    pub start_offset: i64,
+    /// The finished records above the start.
+    delivery_complete_count: i32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::share) struct Write {
+    pub start_offset: i64,
+    pub delivery_complete_count: i32,
+    pub batches: Vec<StateBatch>,
+}
+
+impl Window {
+    /// A window whose start is not stored yet.
+    pub(in crate::share) fn starting_at(start_offset: i64) -> Self {
+        Self {
+            runs: Runs::starting_at(start_offset),
+            stored: Progress {
+                start_offset: -1,
+                delivery_complete_count: 0,
+            },
+            sent: None,
+            is_write_awaited: false,
+        }
+    }
+
+    /// The batches must ascend and must not overlap. An offset between them has not been delivered.
+    pub(in crate::share) fn load(start_offset: i64, batches: &[StateBatch], rules: &Rules) -> Self {
+        let mut window = Self::starting_at(start_offset);
+        let offsets_of =
+            |batch: &StateBatch| batch.first_offset.max(start_offset)..batch.last_offset.saturating_add(1);
+        let end = batches.iter().map(|batch| offsets_of(batch).end).max();
+        window.runs.extend_to(end.unwrap_or(start_offset));
+        let changes = batches.iter().map(|batch| (offsets_of(batch), batch));
+        window.runs.change(changes, |status, batch| {
+            status.delivery_count = batch.delivery_count.max(0);
+            status.first_portion = super::length_of(&offsets_of(batch));
+            status.state = match batch.delivery_state {
+                ACKNOWLEDGED => RecordState::Acknowledged,
+                // The cause is not stored. Kafka guesses it in the same way.
+                ARCHIVING if batch.delivery_count < rules.delivery_count_limit => {
+                    RecordState::Archiving(Cause::Rejected)
+                }
+                ARCHIVING => RecordState::Archiving(Cause::DeliveryCountLimit),
+                ARCHIVED => RecordState::Archived,
+                _ => RecordState::Available,
+            };
+        });
+        window.stored = Progress {
+            start_offset,
+            ..window.progress()
+        };
+        window
+    }
+
+    /// The progress once all changes are stored.
+    fn progress(&self) -> Progress {
+        let unfinished = self.runs.iter().find(|run| !run.status.state.is_finished());
+        let start_offset = unfinished.map_or(self.runs.end(), |run| run.first);
+        let above = self.runs.overlapping(start_offset..i64::MAX);
+        let finished = above.filter(|run| run.status.state.is_finished());
+        let count: i64 = finished.map(|run| run.end - run.first).sum();
+        Progress {
+            start_offset,
+            delivery_complete_count: i32::try_from(count).unwrap_or(i32::MAX),
+        }
+    }
+
+    /// Progress alone is not written while records are acquired, because their acknowledgement carries it.
+    pub(in crate::share) fn has_write(&self) -> bool {
+        let mut runs = self.runs.iter();
+        self.is_write_awaited
+            || runs.any(|run| matches!(run.status.storage, Storage::Due(_)))
+            || self.next_expiry_ms().is_none() && self.progress() != self.sent.unwrap_or(self.stored)
+    }
+
+    /// Returns `None` if there is nothing to write, or if a write is in flight.
+    pub(in crate::share) fn begin_write(&mut self) -> Option<Write> {
+        if self.sent.is_some() || !self.has_write() {
+            return None;
+        }
+        let progress = self.progress();
+        let mut batches: Vec<StateBatch> = Vec::new();
+        let above = self.runs.overlapping(progress.start_offset..i64::MAX);
+        for run in above.filter(|run| matches!(run.status.storage, Storage::Due(_))) {
+            let delivery_state = match run.status.state {
+                RecordState::Available | RecordState::Acquired(_) => AVAILABLE,
+                RecordState::Acknowledged => ACKNOWLEDGED,
+                RecordState::Archiving(_) => ARCHIVING,
+                RecordState::Archived => ARCHIVED,
+            };
+            let delivery_count = run.status.delivery_count;
+            match batches.last_mut() {
+                Some(last)
+                    if last.last_offset + 1 == run.first
+                        && (last.delivery_state, last.delivery_count) == (delivery_state, delivery_count) =>
+                {
+                    last.last_offset = run.end - 1;
+                }
+                _ => batches.push(StateBatch {
+                    first_offset: run.first,
+                    last_offset: run.end - 1,
+                    delivery_state,
+                    delivery_count,
+                }),
+            }
+        }
+        self.runs.change_all(|_, status| {
+            if let Storage::Due(lock) = status.storage {
+                status.storage = Storage::Sent(lock);
+            }
+        });
+        (self.sent, self.is_write_awaited) = (Some(progress), false);
+        Some(Write {
+            start_offset: progress.start_offset,
+            delivery_complete_count: progress.delivery_complete_count,
+            batches,
+        })
+    }
+
+    /// A write that is not confirmed may still have been applied.
+    pub(in crate::share) fn end_write(&mut self, is_confirmed: bool) {
+        self.stored = self.sent.take().filter(|_| is_confirmed).unwrap_or(self.stored);
+        self.runs.change_all(|_, status| match status.storage {
+            Storage::Sent(_) if is_confirmed => status.storage = Storage::Settled,
+            Storage::Sent(Some(lock)) => {
+                status.state = RecordState::Acquired(lock);
+                status.storage = Storage::Settled;
+            }
+            Storage::Sent(None) => status.storage = Storage::Due(None),
+            Storage::Settled | Storage::Due(_) => {}
+        });
+    }
+}
