@@ -36,6 +36,7 @@ mod restart;
 mod restart_topics;
 mod roles;
 mod sasl;
+mod share;
 mod support;
 mod takeover;
 mod tidy;

@@ -32,6 +32,12 @@ const SETTINGS: &[(&str, &str)] = &[
     ("auto.create.topics.enable", "false"),
     ("offsets.topic.num.partitions", "1"),
     ("transaction.state.log.num.partitions", "1"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
+    ("share.coordinator.write.timeout.ms", "1500"),
+    ("group.share.initialize.retry.interval.ms", "2000"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    ("group.share.record.lock.duration.ms", "1000"),
+    ("group.share.partition.max.record.locks", "100"),
     ("controller.quorum.election.backoff.max.ms", "300"),
     ("controller.quorum.election.timeout.ms", "300"),
     ("controller.quorum.fetch.timeout.ms", "1200"),
@@ -194,6 +200,7 @@ impl Setup {
         let levels = [
             ("metadata.version", metadata_version),
             ("eligible.leader.replicas.version", self.has_elr.into()),
+            ("share.version", 2),
             ("transaction.version", 2 * i16::from(self.has_transactions_v2)),
         ];
         let levels = levels.into_iter().filter(|(_, level)| *level > 0);

@@ -238,6 +238,12 @@ impl PartitionInvariants {
         }
     }
 
+    /// The epoch in which this broker believes that it leads.
+    pub fn epoch_led_by(&self, id: i32) -> Option<i32> {
+        let partition = &self.replicas.get(&id)?.partition;
+        partition.is_leader().then(|| partition.leader_epoch())
+    }
+
     /// The log of a broker that runs and has loaded it.
     pub fn log(&self, id: i32) -> Option<Arc<UnifiedLog>> {
         Some(self.replicas.get(&id)?.partition.log())

@@ -103,7 +103,7 @@ impl Client {
         self.leaders.clear();
     }
 
-    fn guess_leader(&self, partition: &TopicPartition) -> i32 {
+    pub fn guess_leader(&self, partition: &TopicPartition) -> i32 {
         let invariants = self.invariants.borrow();
         let registration = registration(&invariants.metadata, partition).unwrap();
         match registration.has_leader() && fastrand::u8(..4) > 0 {

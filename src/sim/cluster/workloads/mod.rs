@@ -7,6 +7,7 @@ pub mod client;
 mod offsets;
 pub mod producers;
 mod reading;
+mod share_groups;
 mod transactions;
 
 use std::cell::Cell;
@@ -30,6 +31,7 @@ pub fn choose() -> Vec<Box<dyn Workload>> {
         Box::new(producers::Plain),
         Box::new(producers::Compacted),
         Box::new(offsets::OffsetCommits),
+        Box::new(share_groups::ShareGroup::default()),
         Box::new(transactions::Transactions::default()),
     ];
     fastrand::shuffle(&mut all);

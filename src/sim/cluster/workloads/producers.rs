@@ -157,7 +157,7 @@ impl Client {
     }
 }
 
-async fn keep_producing(
+pub async fn keep_producing(
     mut client: Client,
     activity: &Activity,
     name: TopicPartition,
