@@ -117,9 +117,12 @@ pub static TABLE: &[ApiRow] = table! {
     WriteShareGroupState 0 to 1 on broker => share::write_share_group_state,
     DeleteShareGroupState 0 to 0 on broker => share::delete_share_group_state,
     ReadShareGroupStateSummary 0 to 1 on broker => share::read_share_group_state_summary,
+    StreamsGroupHeartbeat 0 to 1 on broker => groups::streams_group_heartbeat,
+    StreamsGroupDescribe 0 to 1 on broker => groups::streams_group_describe,
     DescribeShareGroupOffsets 0 to 1 on broker => share::describe_share_group_offsets,
     AlterShareGroupOffsets 0 to 0 on broker => share::alter_share_group_offsets,
     DeleteShareGroupOffsets 0 to 0 on broker => share::delete_share_group_offsets,
+    StreamsGroupTopologyDescriptionUpdate 0 to 0 on broker => groups::streams_group_topology_description_update,
     UnregisterController 0 to 0 on forwarded => cluster::unregister_controller,
 };
 

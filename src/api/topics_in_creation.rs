@@ -1,11 +1,29 @@
 //! What a node remembers between the requests that create topics on first use (`topics/auto_topic_creation`).
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use parking_lot::Mutex;
+
+use crate::protocol::ApiError;
+
+/// Beyond this number a failure is forgotten at once, so that its topic is only tried again sooner.
+const FAILURES_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
 pub struct AutoTopicCreation {
     pub(super) in_flight: Mutex<HashSet<String>>,
+    /// For each topic of a streams group that could not be created: why, and when that is forgotten.
+    pub(super) failures: Mutex<HashMap<String, (String, i64)>>,
     pub(super) next_warning_ms: Mutex<i64>,
+}
+
+impl AutoTopicCreation {
+    pub(super) fn remember(&self, failures: &[(String, ApiError)], now_ms: i64, memory_ms: i64) {
+        let mut known = self.failures.lock();
+        known.retain(|_, (_, until_ms)| now_ms < *until_ms);
+        for (topic, error) in failures.iter().take(FAILURES_MAX.saturating_sub(known.len())) {
+            let reason = error.message_or_default().to_owned();
+            known.insert(topic.clone(), (reason, now_ms.saturating_add(memory_ms)));
+        }
+    }
 }

@@ -233,6 +233,24 @@ pub const ACTED_ON: &[&str] = &[
     "group.max.session.timeout.ms",
     "group.max.size",
     "group.min.session.timeout.ms",
+    "group.streams.acceptable.recovery.lag",
+    "group.streams.assignment.interval.ms",
+    "group.streams.assignors",
+    "group.streams.heartbeat.interval.ms",
+    "group.streams.initial.rebalance.delay.ms",
+    "group.streams.max.assignment.interval.ms",
+    "group.streams.max.heartbeat.interval.ms",
+    "group.streams.max.session.timeout.ms",
+    "group.streams.max.size",
+    "group.streams.max.standby.replicas",
+    "group.streams.min.assignment.interval.ms",
+    "group.streams.min.heartbeat.interval.ms",
+    "group.streams.min.session.timeout.ms",
+    "group.streams.min.task.offset.interval.ms",
+    "group.streams.num.standby.replicas",
+    "group.streams.rack.aware.assignment.tags",
+    "group.streams.session.timeout.ms",
+    "group.streams.task.offset.interval.ms",
     "offset.metadata.max.bytes",
     "offsets.commit.timeout.ms",
     "offsets.load.buffer.size",
@@ -373,6 +391,11 @@ pub const REFUSED: &[RefusedKey] = &[
     ),
     // Monitoring
     refused(
+        DESCRIPTION_PLUGIN,
+        &["org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"],
+        "this Java class would not run, so it would get no descriptions of topologies",
+    ),
+    refused(
         "metric.reporters",
         &[JMX_REPORTER],
         "these Java classes would not run, so their readers would get no metrics",
@@ -383,6 +406,9 @@ pub const REFUSED: &[RefusedKey] = &[
         "these Java classes would not run, so their readers would get no metrics",
     ),
 ];
+
+/// kavka acts on this key if it names the built-in plug-in, and refuses it otherwise.
+const DESCRIPTION_PLUGIN: &str = "group.streams.topology.description.plugin.class";
 
 /// `listener.name.<listener>.<key>` sets a key for one listener. A SASL key also names its mechanism.
 const LISTENER_PREFIX: &str = "listener.name.";
@@ -479,7 +505,9 @@ fn is_harmless(refused: &RefusedKey, key: &ConfigKey, text: &str) -> bool {
 
 /// The keys among `properties` that kavka accepts but does not act on.
 pub fn neglected(properties: &BTreeMap<String, String>) -> Vec<&str> {
-    let is_neglected = |name: &str| base_key(name).is_some_and(|key| !ACTED_ON.contains(&key.name));
+    let is_neglected = |name: &str| {
+        name != DESCRIPTION_PLUGIN && base_key(name).is_some_and(|key| !ACTED_ON.contains(&key.name))
+    };
     properties
         .keys()
         .map(String::as_str)
@@ -538,6 +566,16 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
         if group_config::built_in_assignor(entry).is_none() {
             warnings.push(format!(
                 "The assignor {entry} of group.consumer.assignors is left out, because kavka cannot load Java classes."
+            ));
+        }
+    }
+    for entry in config
+        .get::<Vec<String>>("group.streams.assignors")
+        .unwrap_or_default()
+    {
+        if entry != "sticky" && !entry.ends_with(".streams.assignor.StickyTaskAssignor") {
+            warnings.push(format!(
+                "The assignor {entry} of group.streams.assignors is left out, because kavka cannot load Java classes."
             ));
         }
     }

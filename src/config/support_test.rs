@@ -171,6 +171,18 @@ fn common_mistakes_are_named() {
 }
 
 #[test]
+fn only_the_built_in_plug_in_for_topology_descriptions_is_accepted() {
+    let built_in = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin";
+    let config = load(&[(DESCRIPTION_PLUGIN, built_in)]).unwrap();
+    assert!(config.warnings().is_empty() && neglected(config.file_properties()).is_empty());
+    assert!(
+        load(&[(DESCRIPTION_PLUGIN, "a.B")])
+            .unwrap_err()
+            .contains("would not run")
+    );
+}
+
+#[test]
 fn heartbeat_interval_must_be_below_the_session_timeout() {
     for kind in ["consumer", "share", "streams"] {
         let [min, session] = ["min.", ""].map(|min| format!("group.{kind}.{min}session.timeout.ms"));

@@ -32,7 +32,7 @@ pub const FEATURES: &[Feature] = &[
     Feature::new(GROUP_VERSION, true, &[22]),
     Feature::new(ELIGIBLE_LEADER_REPLICAS_VERSION, true, &[26]),
     Feature::new("share.version", true, &[28, 31]),
-    Feature::new("streams.version", false, &[29]),
+    Feature::new("streams.version", true, &[29]),
 ];
 
 /// The levels that this build serves, sorted by name. A feature without a served level above 0 is absent.

@@ -45,6 +45,10 @@ impl DynamicConfigPublisher {
         self.log_manager
             .set_producer_id_expiration_ms(now.producer_id_expiration_ms);
         self.log_manager.set_cordoned_log_dirs(now.cordoned_log_dirs());
+        if let Ok(interval_ms) = now.get("group.streams.assignment.interval.ms") {
+            self.group_coordinator
+                .set_streams_assignment_interval_ms(interval_ms);
+        }
         self.replica_manager.fetchers().resize(now.num_replica_fetchers);
         self.replica_manager
             .set_transaction_verification(now.transaction_partition_verification_enable);

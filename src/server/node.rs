@@ -345,6 +345,7 @@ impl Node {
                 controller.collect_metrics(page);
             }
             if broker.config.is_broker() {
+                broker.group_coordinator.collect_metrics(page);
                 broker.replica_manager.log_manager().collect_metrics(page);
                 broker.replica_manager.collect_metrics(page);
                 broker.share_coordinator.collect_metrics(page);

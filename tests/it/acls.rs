@@ -20,7 +20,7 @@ use crate::support::topic;
 const AUTHORIZER: (&str, &str) = ("authorizer.class.name", STANDARD_AUTHORIZER);
 const OPEN: (&str, &str) = ("allow.everyone.if.no.acl.found", "true");
 
-fn allow(
+pub fn allow(
     client: &mut Client,
     operation: AclOperation,
     resource_type: ResourceType,

@@ -37,6 +37,7 @@ mod restart_topics;
 mod roles;
 mod sasl;
 mod share;
+mod streams_groups;
 mod support;
 mod takeover;
 mod tidy;

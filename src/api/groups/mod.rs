@@ -13,4 +13,7 @@ pub mod list_groups;
 pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
+pub(super) mod streams_group_describe;
+pub(super) mod streams_group_heartbeat;
+pub(super) mod streams_group_topology_description_update;
 pub mod sync_group;

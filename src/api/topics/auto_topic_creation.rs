@@ -1,5 +1,5 @@
 //! Creates topics on first use (Kafka's `AutoTopicCreationManager`): unknown topics that a Metadata request
-//! names, and the topics of the coordinators.
+//! names, the topics of the coordinators, and the internal topics of streams groups.
 //!
 //! The client does not wait for the creation. It gets a retriable error and asks again.
 
@@ -27,59 +27,99 @@ const WARNING_INTERVAL_MS: i64 = 10_000;
 
 /// Creates topics with the permissions and the quota of the client.
 pub fn create(context: &RequestContext, names: Vec<String>) {
-    start(&context.broker, names, |request| {
+    let topics = names
+        .iter()
+        .map(|name| creatable_topic(&context.broker.config, name));
+    start(&context.broker, topics, None, |request| {
         forwarding::forward(context, &request, CREATE_TOPICS_VERSION)
     });
+}
+
+/// Like [`create`], for topics with settings of their own. A topic that has failed is not tried again for
+/// `memory_ms`. Returns those topics, each with the reason.
+pub(in crate::api) fn create_whole(
+    context: &RequestContext,
+    mut topics: Vec<CreatableTopic>,
+    memory_ms: i64,
+) -> Vec<(String, String)> {
+    let (broker, mut failed) = (&context.broker, Vec::new());
+    let now_ms = broker.clock.monotonic_ms();
+    topics.retain(|topic| {
+        match broker
+            .auto_topic_creation
+            .failures
+            .lock()
+            .get(topic.name.as_str())
+        {
+            Some((reason, until_ms)) if now_ms < *until_ms => {
+                failed.push((topic.name.to_string(), reason.clone()));
+                false
+            }
+            _ => true,
+        }
+    });
+    start(broker, topics, Some(memory_ms), |request| {
+        forwarding::forward(context, &request, CREATE_TOPICS_VERSION)
+    });
+    failed
 }
 
 /// Creates the topic of a coordinator, for which a client needs no permission.
 pub fn create_as_broker(broker: &Arc<Broker>, name: &str) {
     let channel = broker.controller_channel.clone();
-    start(broker, vec![name.to_owned()], |request| async move {
-        let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
-        channel.send(timeout, |_| request).await.map_err(ApiError::from)
-    });
+    start(
+        broker,
+        [creatable_topic(&broker.config, name)],
+        None,
+        |request| async move {
+            let timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
+            channel.send(timeout, |_| request).await.map_err(ApiError::from)
+        },
+    );
 }
 
-/// Starts to create those of `names` that are not being created yet. The names must be valid.
+/// Starts to create those of `topics` that are not being created yet. Their names must be valid.
 fn start<Response>(
     broker: &Arc<Broker>,
-    mut names: Vec<String>,
+    topics: impl IntoIterator<Item = CreatableTopic>,
+    memory_ms: Option<i64>,
     send: impl FnOnce(CreateTopicsRequest) -> Response,
 ) where
     Response: Future<Output = Result<CreateTopicsResponse, ApiError>> + Send + 'static,
 {
-    names.retain(|name| {
+    let topics = topics.into_iter().filter(|topic| {
         let mut in_flight = broker.auto_topic_creation.in_flight.lock();
-        in_flight.len() < TOPICS_IN_FLIGHT_MAX && in_flight.insert(name.clone())
+        in_flight.len() < TOPICS_IN_FLIGHT_MAX && in_flight.insert(topic.name.to_string())
     });
+    let request = CreateTopicsRequest::default()
+        .with_timeout_ms(broker.config.request_timeout_ms)
+        .with_topics(topics.collect());
+    let names: Vec<String> = request
+        .topics
+        .iter()
+        .map(|topic| topic.name.to_string())
+        .collect();
     if names.is_empty() {
         return;
     }
-    let request = CreateTopicsRequest::default()
-        .with_timeout_ms(broker.config.request_timeout_ms)
-        .with_topics(
-            names
-                .iter()
-                .map(|name| creatable_topic(&broker.config, name))
-                .collect(),
-        );
     let response = send(request);
     let broker = broker.clone();
     tokio::spawn(async move {
-        let failure = first_failure(response.await, &names[0]);
-        let creation = &broker.auto_topic_creation;
+        let failures = failures_in(response.await, &names);
+        let (creation, now_ms) = (&broker.auto_topic_creation, broker.clock.monotonic_ms());
+        if let Some(memory_ms) = memory_ms {
+            creation.remember(&failures, now_ms, memory_ms);
+        }
         for name in &names {
             creation.in_flight.lock().remove(name);
         }
-        let now_ms = broker.clock.monotonic_ms();
         let mut next_warning_ms = creation.next_warning_ms.lock();
-        if let Some((topic, error)) = failure
+        if let Some((topic, error)) = failures.into_iter().next()
             && now_ms >= *next_warning_ms
         {
             *next_warning_ms = now_ms + WARNING_INTERVAL_MS;
             let advice = match error.code {
-                ErrorCode::InvalidReplicationFactor => {
+                ErrorCode::InvalidReplicationFactor if memory_ms.is_none() => {
                     format!(" Start more brokers or lower {}.", replication_factor_key(&topic))
                 }
                 ErrorCode::TopicAuthorizationFailed if is_internal(&topic) => {
@@ -92,19 +132,21 @@ fn start<Response>(
     });
 }
 
-fn first_failure(
+fn failures_in(
     response: Result<CreateTopicsResponse, ApiError>,
-    first_name: &str,
-) -> Option<(String, ApiError)> {
-    match response {
-        Err(error) => Some((first_name.to_owned(), error)),
-        Ok(response) => response.topics.into_iter().find_map(|topic| {
-            let code = ErrorCode::from_code(topic.error_code);
-            let message = topic.error_message.map(|message| message.to_string());
-            (code.is_error() && code != ErrorCode::TopicAlreadyExists)
-                .then(|| (topic.name.to_string(), ApiError { code, message }))
-        }),
-    }
+    names: &[String],
+) -> Vec<(String, ApiError)> {
+    let topics = match response {
+        Ok(response) => response.topics.into_iter(),
+        Err(error) => return names.iter().map(|name| (name.clone(), error.clone())).collect(),
+    };
+    let failures = topics.filter_map(|topic| {
+        let code = ErrorCode::from_code(topic.error_code);
+        let message = topic.error_message.map(|message| message.to_string());
+        (code.is_error() && code != ErrorCode::TopicAlreadyExists)
+            .then(|| (topic.name.to_string(), ApiError { code, message }))
+    });
+    failures.collect()
 }
 
 fn replication_factor_key(topic: &str) -> &'static str {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use super::assignor::Assignor;
 use super::share::ShareGroupConfig;
+use super::streams::config::StreamsConfig;
 use crate::config::KafkaConfig;
 use crate::config::group_config::built_in_assignor;
 use crate::metadata::MetadataImage;
@@ -100,6 +101,7 @@ pub struct GroupConfig {
     pub offsets_load_buffer_size: usize,
     pub offsets_topic_num_partitions: i32,
     pub offsets_topic_compression: Compression,
+    pub(crate) streams: StreamsConfig,
 }
 
 /// The settings that one group can override with its own configs.
@@ -191,6 +193,7 @@ impl GroupConfig {
                 4 => Compression::Zstd,
                 _ => Compression::None,
             },
+            streams: StreamsConfig::new(config),
         }
     }
 }

@@ -10,12 +10,13 @@
 //! | `classic/` | the classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | `consumer/` | the consumer protocol (KIP-848): ConsumerGroupHeartbeat |
 //! | `share/` | the members of share groups (KIP-932), and the partitions that have state |
+//! | `streams/` | streams groups (KIP-1071): topologies, and the assignment of tasks |
 //! | `assignor/` | the assignors of the consumer protocol |
 //! | `migration/` | groups with members of both protocols, and the conversion in each direction |
 //! | `offsets/` | committing, fetching, deleting and expiring offsets |
-//! | `unserved_group` | streams groups, which are stored but not served |
 //! | `records` | the records of classic groups and of offsets |
 //! | `subscription_regex` | regular expressions in Kafka's syntax |
+//! | `metrics` | counts the groups by type and state |
 //! | `config` | the settings |
 
 mod assignor;
@@ -24,6 +25,7 @@ mod config;
 mod consumer;
 mod kind;
 mod membership;
+mod metrics;
 mod migration;
 mod offloading;
 mod offsets;
@@ -31,12 +33,13 @@ mod records;
 mod service;
 mod shard;
 mod share;
+mod streams;
 pub mod subscription_regex;
-mod unserved_group;
 
 pub use classic::join::JoiningClient;
 pub use config::GroupConfig;
 pub use service::{GroupCoordinatorService, random_uuid};
+pub(crate) use streams::service::{HeartbeatResult, StreamsClient};
 
 use std::collections::BTreeMap;
 

@@ -17,6 +17,7 @@ use super::offsets::DeletedTopic;
 use super::shard::groups::MemberClaim;
 use super::shard::{GroupOutcome, GroupReply, GroupShard};
 use super::share::ShareGroupWork;
+use super::streams::service::StreamsCounters;
 use crate::coordinator::runtime::driver::AppendConfig;
 use crate::coordinator::runtime::{
     CoordinatorRuntime, OperationContext, Outcome, PartitionLog, RuntimeConfig, TopicChanges, TransactionEnd,
@@ -41,6 +42,7 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 pub struct GroupCoordinatorService {
     node_id: i32,
+    pub(super) streams_counters: StreamsCounters,
     pub(super) config: Arc<GroupConfig>,
     pub(super) metadata: MetadataCache,
     partitions: CoordinatorPartitions,
@@ -83,6 +85,7 @@ impl GroupCoordinatorService {
         );
         Arc::new(Self {
             node_id,
+            streams_counters: StreamsCounters::default(),
             partitions: CoordinatorPartitions::new(
                 GROUP_METADATA_TOPIC,
                 config.offsets_topic_num_partitions,

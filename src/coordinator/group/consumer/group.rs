@@ -1,4 +1,4 @@
-//! The data of one consumer group (KIP-848): its membership, and what its members subscribe to and hold. Pure.
+//! The data of one consumer group (KIP-848): its members, and what they subscribe to and hold. Pure.
 //!
 //! The group changes only through [`ConsumerGroup::swap`]. That method keeps the counts and indexes (the
 //! fields from `server_assignors` to `partition_epochs`) in step with the members.

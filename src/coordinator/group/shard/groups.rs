@@ -10,7 +10,7 @@ use crate::coordinator::group::consumer::group::ConsumerGroup;
 use crate::coordinator::group::kind::GroupKind;
 use crate::coordinator::group::records::GroupRecord;
 use crate::coordinator::group::share::ShareGroup;
-use crate::coordinator::group::unserved_group::StreamsGroup;
+use crate::coordinator::group::streams::group::StreamsGroup;
 use crate::coordinator::runtime::OperationContext;
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 

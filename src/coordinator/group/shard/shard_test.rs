@@ -15,7 +15,7 @@ use crate::coordinator::group::records::GroupRecord;
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::group::shard::timers::{ClassicTimer, GroupTimer};
 use crate::coordinator::group::share::ShareGroup;
-use crate::coordinator::group::unserved_group::StreamsGroup;
+use crate::coordinator::group::streams::group::StreamsGroup;
 use crate::coordinator::runtime::{CoordinatorShard, OperationContext, TimerEvent};
 use crate::metadata::MetadataImage;
 use crate::protocol::ErrorCode;

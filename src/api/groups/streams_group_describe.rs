@@ -1,0 +1,108 @@
+//! StreamsGroupDescribe (key 89), versions 0-1: returns the topology and the members of streams groups
+//! (KIP-1071).
+//!
+//! Version 1 adds the assignor's name and the description of the topology (KIP-1331). The request needs
+//! `streams.version` 1.
+
+use crate::api::pipeline::repeats::{as_named, each_once};
+use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
+use crate::protocol::messages::streams_group_describe_response::DescribedGroup;
+use crate::protocol::messages::{GroupId, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
+use crate::protocol::{Encodable, ErrorCode};
+use crate::security::acl::{AclOperation, ResourceType};
+
+const HIDDEN_TOPICS_MESSAGE: &str =
+    "The described group uses topics that the client is not authorized to describe.";
+/// A topology can be large in a group without members, so a repeated description is measured by its bytes.
+const BYTES_PER_ENTRY: usize = 100;
+
+pub async fn handle(
+    context: &RequestContext,
+    mut request: StreamsGroupDescribeRequest,
+) -> Result<Reply<StreamsGroupDescribeResponse>, ApiError> {
+    let coordinator = &context.broker.group_coordinator;
+    if !coordinator.serves_streams_protocol() {
+        return Err(ErrorCode::UnsupportedVersion.into());
+    }
+    let denied = context.take_unauthorized(
+        AclOperation::Describe,
+        ResourceType::Group,
+        &mut request.group_ids,
+        |id| id.as_str(),
+    );
+    let described = coordinator.describe_streams_groups(
+        each_once(&request.group_ids),
+        request.include_topology_description,
+    );
+    let mut groups = described.await;
+    for group in groups.iter_mut().filter(|group| group.error_code == 0) {
+        if names_hidden_topic(context, group) {
+            *group = failed(&group.group_id, ErrorCode::TopicAuthorizationFailed)
+                .with_error_message(Some(HIDDEN_TOPICS_MESSAGE.into()));
+        } else if request.include_authorized_operations {
+            group.authorized_operations = context.authorized_operations(ResourceType::Group, &group.group_id);
+        }
+    }
+    if groups.len() < request.group_ids.len() {
+        let (named, nameless): (Vec<GroupId>, Vec<GroupId>) =
+            request.group_ids.into_iter().partition(|id| !id.is_empty());
+        let all = nameless
+            .into_iter()
+            .map(|id| id.0)
+            .chain(coordinator.in_response_order(named));
+        let entries = |group: &DescribedGroup| {
+            let alone = StreamsGroupDescribeResponse::default().with_groups(vec![group.clone()]);
+            alone.compute_size(context.api_version).unwrap_or(0) / BYTES_PER_ENTRY
+        };
+        groups = as_named(groups, all, |group| &group.group_id, entries)?;
+    }
+    groups.splice(
+        ..0,
+        denied
+            .iter()
+            .map(|id| failed(id, ErrorCode::GroupAuthorizationFailed)),
+    );
+    Ok(Reply::Value(
+        StreamsGroupDescribeResponse::default().with_groups(groups),
+    ))
+}
+
+fn names_hidden_topic(context: &RequestContext, group: &DescribedGroup) -> bool {
+    let subtopologies = group
+        .topology
+        .iter()
+        .flat_map(|topology| &topology.subtopologies)
+        .flatten();
+    let mut topics = subtopologies.flat_map(|subtopology| {
+        let internal = subtopology
+            .repartition_source_topics
+            .iter()
+            .chain(&subtopology.state_changelog_topics);
+        let plain = subtopology
+            .source_topics
+            .iter()
+            .chain(&subtopology.repartition_sink_topics);
+        plain.chain(internal.map(|topic| &topic.name))
+    });
+    topics.any(|topic| !context.is_authorized(AclOperation::Describe, ResourceType::Topic, topic))
+}
+
+fn failed(group_id: &GroupId, error: ErrorCode) -> DescribedGroup {
+    DescribedGroup::default()
+        .with_group_id(group_id.clone())
+        .with_error_code(error.code())
+}
+
+impl ErrorResponse<StreamsGroupDescribeRequest> for StreamsGroupDescribeResponse {
+    fn error_response(
+        _context: &RequestContext,
+        request: &StreamsGroupDescribeRequest,
+        error: &ApiError,
+    ) -> Self {
+        let groups = request
+            .group_ids
+            .iter()
+            .map(|group_id| failed(group_id, error.code));
+        Self::default().with_groups(groups.collect())
+    }
+}

@@ -1,0 +1,106 @@
+//! The metrics of the group coordinator, under the names of Kafka's `group-coordinator-metrics`.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use super::service::GroupCoordinatorService;
+use super::shard::GroupShard;
+use crate::metrics::Page;
+
+/// A shard that hangs on its disk must not hold up the page. Its groups are left out after this long.
+const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Kafka's states of each type of group. No group is ever Dead here, but dashboards ask for that state.
+const STATES: &[(&str, &[&str])] = &[
+    (
+        "classic",
+        &[
+            "Empty",
+            "PreparingRebalance",
+            "CompletingRebalance",
+            "Stable",
+            "Dead",
+        ],
+    ),
+    (
+        "consumer",
+        &["Empty", "Assigning", "Reconciling", "Stable", "Dead"],
+    ),
+    ("share", &["Empty", "Stable", "Dead"]),
+    (
+        "streams",
+        &["Empty", "NotReady", "Assigning", "Reconciling", "Stable", "Dead"],
+    ),
+];
+
+/// The number of groups by type and state.
+type GroupCounts = BTreeMap<(&'static str, &'static str), usize>;
+
+impl GroupShard {
+    fn count_groups(&self) -> GroupCounts {
+        let mut counts = GroupCounts::new();
+        for group in self.groups.values() {
+            *counts.entry((group.type_name(), group.state_name())).or_default() += 1;
+        }
+        counts
+    }
+}
+
+impl GroupCoordinatorService {
+    /// Blocks until the shards have answered, so it must not be called from a task.
+    pub(crate) fn collect_metrics(&self, page: &mut Page) {
+        let counts = self.executor.block_on(self.count_groups());
+        let count =
+            |kind: &'static str, state: &'static str| counts.get(&(kind, state)).copied().unwrap_or(0) as f64;
+        let mut write = |name: &str, samples: Vec<(Vec<(&str, &str)>, f64)>| {
+            let samples = samples.iter().map(|(labels, value)| (&labels[..], *value));
+            page.gauge(("kafka.server", "group-coordinator-metrics", name), samples);
+        };
+        let totals = STATES.iter().map(|&(kind, states)| {
+            (
+                vec![("protocol", kind)],
+                states.iter().map(|state| count(kind, state)).sum(),
+            )
+        });
+        write("group-count", totals.collect());
+        for &(kind, states) in STATES {
+            let by_state = states
+                .iter()
+                .map(|&state| (vec![("state", state)], count(kind, state)));
+            write(&format!("{kind}-group-count"), by_state.collect());
+        }
+        let streams = &self.streams_counters;
+        for (name, counter) in [
+            ("streams-group-rebalance", &streams.rebalances),
+            (
+                "streams-group-topology-description-set-success",
+                &streams.descriptions_stored,
+            ),
+            (
+                "streams-group-topology-description-set-error",
+                &streams.descriptions_refused,
+            ),
+            (
+                "streams-group-topology-description-get-success",
+                &streams.descriptions_read,
+            ),
+        ] {
+            let sample = (&[][..], counter.load(Relaxed) as f64);
+            page.counter(("kafka.server", "group-coordinator-metrics", name), [sample]);
+        }
+    }
+
+    async fn count_groups(&self) -> GroupCounts {
+        let (mut counts, deadline) = (GroupCounts::new(), tokio::time::Instant::now() + SHARDS_TIMEOUT);
+        for partition in self.runtime.partition_ids() {
+            let read = self.runtime.read(partition, |shard, _| shard.count_groups());
+            if let Ok(Ok(found)) = tokio::time::timeout_at(deadline, read).await {
+                for (key, count) in found {
+                    *counts.entry(key).or_default() += count;
+                }
+            }
+        }
+        counts
+    }
+}

@@ -1,0 +1,140 @@
+//! The description of a group's processors and stores, which a member pushes when it is asked to (KIP-1331).
+//! Pure.
+//!
+//! This is Kafka's `InMemoryTopologyDescriptionPlugin`. The description lives and ends with its group's
+//! memory, so a new coordinator asks for it again. Kafka's does not, and has none from then on.
+
+use indexmap::IndexSet;
+
+use super::group::StreamsGroup;
+use super::records;
+use crate::coordinator::group::owned;
+use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
+use crate::protocol::messages::streams_group_describe_response::{
+    TopologyDescription, TopologyDescriptionGlobalStore, TopologyDescriptionNode,
+    TopologyDescriptionSubtopology,
+};
+use crate::protocol::messages::streams_group_topology_description_update_request as pushed;
+use crate::protocol::messages::{StreamsGroupTopologyDescriptionUpdateRequest, TopicName};
+use crate::protocol::{ApiError, Encodable, ErrorCode, StrBytes};
+
+/// The bound on the request that brings a description.
+pub const DESCRIPTION_BYTES_MAX: usize = 1024 * 1024;
+/// As in Kafka, the time until another member is asked doubles within these limits.
+const FIRST_BACKOFF_MS: i64 = 30_000;
+const BACKOFF_MAX_MS: i64 = 3_600_000;
+
+const SOURCE: i8 = 1;
+const PROCESSOR: i8 = 2;
+const SINK: i8 = 3;
+
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct DescriptionMemory {
+    pub stored: Option<TopologyDescription>,
+    asked_ms: i64,
+    backoff_ms: i64,
+}
+
+impl DescriptionMemory {
+    /// True if the sender of this heartbeat is to push the description.
+    pub fn should_ask(&mut self, now_ms: i64) -> bool {
+        if self.stored.is_some() || (self.asked_ms..self.asked_ms + self.backoff_ms).contains(&now_ms) {
+            return false;
+        }
+        (self.asked_ms, self.backoff_ms) = (
+            now_ms,
+            (2 * self.backoff_ms).clamp(FIRST_BACKOFF_MS, BACKOFF_MAX_MS),
+        );
+        true
+    }
+}
+
+impl GroupShard {
+    /// The inner error refuses the description for good, which the group's record then says.
+    pub fn update_topology_description(
+        &self,
+        request: &StreamsGroupTopologyDescriptionUpdateRequest,
+    ) -> Result<GroupOutcome<Result<(), ApiError>>, ApiError> {
+        let group: &StreamsGroup = self.known_group(&request.group_id)?;
+        group.known_member(&request.member_id)?;
+        let (pushed, current) = (
+            request.topology_epoch,
+            group.topology().map_or(-1, |topology| topology.epoch),
+        );
+        if pushed != current {
+            let message = format!(
+                "Topology epoch {pushed} does not match the group's current topology epoch {current}."
+            );
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        }
+        let mut details = group.details().clone();
+        let result = if request
+            .compute_size(0)
+            .is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX)
+        {
+            group.memory.borrow_mut().description.stored =
+                Some(description_of(&request.topology_description)?);
+            details.stored_description_epoch = pushed;
+            Ok(())
+        } else {
+            details.failed_description_epoch = pushed;
+            let message = format!("The topology description is larger than {DESCRIPTION_BYTES_MAX} bytes.");
+            Err(ApiError::new(
+                ErrorCode::StreamsTopologyDescriptionUpdateFailed,
+                message,
+            ))
+        };
+        let record = (details != *group.details()).then(|| {
+            records::group_epoch(
+                group.group_id(),
+                group.group_epoch(),
+                group.metadata_hash(),
+                &details,
+            )
+        });
+        Ok(GroupOutcome::with_records(Vec::from_iter(record), result))
+    }
+}
+
+fn description_of(pushed: &pushed::TopologyDescription) -> Result<TopologyDescription, ApiError> {
+    let mut description = TopologyDescription::default();
+    for subtopology in &pushed.subtopologies {
+        let nodes = subtopology.nodes.iter().map(node_of).collect::<Result<_, _>>()?;
+        let described =
+            TopologyDescriptionSubtopology::default().with_subtopology_id(owned(&subtopology.subtopology_id));
+        description.subtopologies.push(described.with_nodes(nodes));
+    }
+    for store in &pushed.global_stores {
+        let (source, processor) = (node_of(&store.source)?, node_of(&store.processor)?);
+        if (source.node_type, processor.node_type) != (SOURCE, PROCESSOR) {
+            let message = "Global store must be composed of a source and a processor node.";
+            return Err(ApiError::new(ErrorCode::InvalidRequest, message));
+        }
+        let described = TopologyDescriptionGlobalStore::default().with_source(source);
+        description
+            .global_stores
+            .push(described.with_processor(processor));
+    }
+    Ok(description)
+}
+
+/// Keeps only the fields that a node of its type has.
+fn node_of(pushed: &pushed::TopologyDescriptionNode) -> Result<TopologyDescriptionNode, ApiError> {
+    fn each_once<'a>(names: impl Iterator<Item = &'a StrBytes>) -> impl Iterator<Item = StrBytes> {
+        names.collect::<IndexSet<_>>().into_iter().map(owned)
+    }
+    let node = TopologyDescriptionNode::default()
+        .with_name(owned(&pushed.name))
+        .with_node_type(pushed.node_type)
+        .with_successors(each_once(pushed.successors.iter()).collect());
+    let topics = pushed.source_topics.iter().map(|topic| &topic.0);
+    match pushed.node_type {
+        SOURCE => Ok(node.with_source_topics(each_once(topics).map(TopicName).collect())),
+        PROCESSOR => Ok(node.with_stores(each_once(pushed.stores.iter()).collect())),
+        SINK => Ok(node.with_sink_topic(pushed.sink_topic.as_ref().map(|topic| TopicName(owned(topic))))),
+        other => Err(ApiError::new(
+            ErrorCode::InvalidRequest,
+            format!("Unknown topology node type: {other}"),
+        )),
+    }
+}

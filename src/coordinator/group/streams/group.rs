@@ -1,0 +1,187 @@
+//! The data of one streams group: its membership, its topology, and who holds which task. Pure.
+//!
+//! Apart from its [`GroupMemory`], the group changes only through [`StreamsGroup::swap`].
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::mem::swap;
+use std::ops::{Deref, Range};
+use std::sync::Arc;
+
+use super::config::AssignmentConfigs;
+use super::description::DescriptionMemory;
+use super::member::StreamsMember;
+use super::partition_counts::ConfiguredTopology;
+use super::tasks::{Task, TaskId, TaskOffsets, TaskRole};
+use super::topology::StreamsTopology;
+use crate::coordinator::group::membership::{Membership, MembershipChange};
+use crate::protocol::StrBytes;
+
+/// What the record of the group epoch has beside that epoch and the metadata hash.
+#[derive(Debug, Clone, PartialEq)]
+pub struct EpochDetails {
+    /// The topology's epoch if the topics fit it, and otherwise -1.
+    pub validated_topology_epoch: i32,
+    pub assignment_configs: AssignmentConfigs,
+    /// The topology epoch whose description the plug-in has stored, or a negative number.
+    pub stored_description_epoch: i32,
+    /// The topology epoch whose description the plug-in has refused for good, or -1.
+    pub failed_description_epoch: i32,
+}
+
+/// What one record sets in a streams group.
+#[derive(Debug, Clone, PartialEq)]
+pub enum StreamsChange {
+    Membership(MembershipChange<StreamsMember>),
+    Epoch(MembershipChange<StreamsMember>, EpochDetails),
+    Topology(Option<Arc<StreamsTopology>>),
+}
+
+/// How far a member has restored the state on its disk, and where the changelogs end.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct ReportedOffsets {
+    pub offsets: Arc<TaskOffsets>,
+    pub end_offsets: Arc<TaskOffsets>,
+}
+
+/// What is not in the log. Heartbeats restore it after a load.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct GroupMemory {
+    pub configured: Option<Arc<ConfiguredTopology>>,
+    /// The time in which a group that was empty waits for more members.
+    pub initial_delay_ms: Range<i64>,
+    /// By member id.
+    pub reported: HashMap<StrBytes, ReportedOffsets>,
+    /// The first member that asked all to shut down. The request lasts until the group is empty.
+    pub shutdown_requester: Option<StrBytes>,
+    /// Rises when the endpoint or the tasks of a member with an endpoint change.
+    pub endpoint_epoch: i32,
+    pub description: DescriptionMemory,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct TaskHolder {
+    role: TaskRole,
+    member_id: StrBytes,
+    process_id: StrBytes,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct StreamsGroup {
+    membership: Membership<StreamsMember>,
+    details: EpochDetails,
+    topology: Option<Arc<StreamsTopology>>,
+    /// Follows from the members alone, whatever the order of their records. While a compacted log is
+    /// replayed, a task can have two active holders for a while.
+    holders: HashMap<TaskId, Vec<TaskHolder>>,
+    pub(super) memory: RefCell<GroupMemory>,
+}
+
+impl Deref for StreamsGroup {
+    type Target = Membership<StreamsMember>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.membership
+    }
+}
+
+impl StreamsGroup {
+    /// `membership` has no members yet.
+    pub(super) fn of(membership: Membership<StreamsMember>) -> Self {
+        Self {
+            membership,
+            details: EpochDetails {
+                validated_topology_epoch: -1,
+                assignment_configs: AssignmentConfigs::new(),
+                stored_description_epoch: -1,
+                failed_description_epoch: -1,
+            },
+            topology: None,
+            holders: HashMap::new(),
+            memory: RefCell::default(),
+        }
+    }
+
+    pub(super) fn details(&self) -> &EpochDetails {
+        &self.details
+    }
+
+    pub(super) fn topology(&self) -> Option<&Arc<StreamsTopology>> {
+        self.topology.as_ref()
+    }
+
+    pub fn state(&self) -> &'static str {
+        let epoch = self.topology.as_ref().map(|topology| topology.epoch);
+        match self.is_empty() || epoch == Some(self.details.validated_topology_epoch) {
+            true => self.membership.state(),
+            false => "NotReady",
+        }
+    }
+
+    /// True if another member's hold keeps this one from the task: a task is active once in the group, and
+    /// present once in a process.
+    pub(super) fn is_blocked(
+        &self,
+        (role, task): &Task,
+        member_id: &StrBytes,
+        process_id: &StrBytes,
+    ) -> bool {
+        let mut holders = self.holders.get(task).into_iter().flatten();
+        holders.any(|holder| {
+            let are_both_active = *role == TaskRole::Active && holder.role == TaskRole::Active;
+            holder.member_id != *member_id && (are_both_active || holder.process_id == *process_id)
+        })
+    }
+
+    /// Applies a change and returns the change that undoes it.
+    pub(super) fn swap(&mut self, mut change: StreamsChange) -> StreamsChange {
+        match &mut change {
+            StreamsChange::Membership(change) => {
+                if let MembershipChange::Member(member_id, member) = change {
+                    self.on_member_change(member_id, member.as_deref());
+                }
+                self.membership.swap(change);
+            }
+            StreamsChange::Epoch(change, details) => {
+                self.membership.swap(change);
+                swap(&mut self.details, details);
+            }
+            StreamsChange::Topology(topology) => {
+                swap(&mut self.topology, topology);
+                self.memory.get_mut().configured = None;
+            }
+        }
+        change
+    }
+
+    fn on_member_change(&mut self, member_id: &StrBytes, member: Option<&StreamsMember>) {
+        let previous = self.membership.member(member_id);
+        for (_, task) in previous.iter().flat_map(|previous| previous.held_tasks()) {
+            if let Some(holders) = self.holders.get_mut(task) {
+                holders.retain(|holder| holder.member_id != *member_id);
+                if holders.is_empty() {
+                    self.holders.remove(task);
+                }
+            }
+        }
+        let Some(member) = member else {
+            let memory = self.memory.get_mut();
+            memory.reported.remove(member_id);
+            if self.membership.len() == usize::from(previous.is_some()) {
+                memory.shutdown_requester = None;
+                memory.reported.shrink_to_fit();
+                self.holders.shrink_to_fit();
+            }
+            return;
+        };
+        for (role, task) in member.held_tasks() {
+            let holders = self.holders.entry(task.clone()).or_default();
+            holders.push(TaskHolder {
+                role: *role,
+                member_id: member_id.clone(),
+                process_id: member.process_id.clone(),
+            });
+            holders.sort();
+        }
+    }
+}

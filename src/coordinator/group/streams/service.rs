@@ -1,0 +1,227 @@
+//! The async entry of the requests of streams groups, with the checks that need no group.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+pub use super::heartbeat::StreamsClient;
+use super::partition_counts::TASKS_MAX;
+pub use super::response::HeartbeatResult;
+use crate::coordinator::group::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH};
+use crate::coordinator::group::service::GroupCoordinatorService;
+use crate::coordinator::group::shard::GroupShard;
+use crate::coordinator::runtime::coordinator_error;
+use crate::protocol::messages::streams_group_describe_response::DescribedGroup;
+use crate::protocol::messages::streams_group_heartbeat_request::Topology;
+use crate::protocol::messages::{
+    GroupId, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+};
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+/// The bound on a topology's subtopologies, topics, topic configs and copartitioned topics together. It keeps
+/// the work in the shard's turn short.
+const TOPOLOGY_ENTRIES_MAX: usize = 20_000;
+
+/// What has happened since this node started, for its metrics.
+#[derive(Debug, Default)]
+pub struct StreamsCounters {
+    pub rebalances: AtomicU64,
+    pub descriptions_stored: AtomicU64,
+    pub descriptions_refused: AtomicU64,
+    pub descriptions_read: AtomicU64,
+}
+
+fn invalid<T>(message: &str) -> Result<T, ApiError> {
+    Err(ApiError::new(ErrorCode::InvalidRequest, message))
+}
+
+fn check_not_blank(field: &str, text: Option<&StrBytes>) -> Result<(), ApiError> {
+    match text.is_some_and(|text| text.trim().is_empty()) {
+        true => invalid(&format!("{field} can't be empty.")),
+        false => Ok(()),
+    }
+}
+
+/// The checks are in Kafka's order, so that a request with several faults gets the same message.
+pub fn validate_heartbeat(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
+    let mut subtopologies = request
+        .topology
+        .iter()
+        .flat_map(|topology| &topology.subtopologies);
+    if subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty()) {
+        return invalid("Regular expressions for source topics are not supported yet.");
+    }
+    check_not_blank("MemberId", Some(&request.member_id))?;
+    check_not_blank("GroupId", Some(&request.group_id.0))?;
+    check_not_blank("InstanceId", request.instance_id.as_ref())?;
+    check_not_blank("RackId", request.rack_id.as_ref())?;
+    let epoch = request.member_epoch;
+    let lists = [
+        &request.active_tasks,
+        &request.standby_tasks,
+        &request.warmup_tasks,
+    ];
+    if epoch == JOIN_GROUP_MEMBER_EPOCH {
+        if request.rebalance_timeout_ms == -1 {
+            return invalid("RebalanceTimeoutMs must be provided in first request.");
+        }
+        for (name, list) in ["ActiveTasks", "StandbyTasks", "WarmupTasks"]
+            .into_iter()
+            .zip(lists)
+        {
+            if list.as_ref().is_none_or(|list| !list.is_empty()) {
+                return invalid(&format!("{name} must be empty when (re-)joining."));
+            }
+        }
+        return match &request.topology {
+            Some(topology) => validate_topology(topology),
+            None => invalid("Topology must be non-null when (re-)joining."),
+        };
+    }
+    let owned = lists.into_iter().flatten().flatten();
+    if epoch == LEAVE_GROUP_STATIC_MEMBER_EPOCH && request.instance_id.is_none() {
+        invalid("InstanceId can't be null.")
+    } else if epoch < LEAVE_GROUP_STATIC_MEMBER_EPOCH {
+        invalid(&format!(
+            "MemberEpoch is {epoch}, but must be greater than or equal to -2."
+        ))
+    } else if lists
+        .iter()
+        .any(|list| list.is_some() != request.active_tasks.is_some())
+    {
+        invalid("If one task-type is non-null, all must be non-null.")
+    } else if request.topology.is_some() {
+        invalid("Topology can only be provided when (re-)joining.")
+    } else if owned.map(|ids| ids.partitions.len()).sum::<usize>() > TASKS_MAX {
+        invalid(&format!("A member cannot own more than {TASKS_MAX} tasks."))
+    } else {
+        Ok(())
+    }
+}
+
+fn validate_topology(topology: &Topology) -> Result<(), ApiError> {
+    let mut entries = topology.subtopologies.len();
+    for subtopology in &topology.subtopologies {
+        let changelogs = &subtopology.state_changelog_topics;
+        if let Some(topic) = changelogs.iter().find(|topic| topic.partitions != 0) {
+            let message = format!(
+                "Changelog topic {} must have an undefined partition count, but it is set to {}.",
+                topic.name.0, topic.partitions
+            );
+            return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, message));
+        }
+        let internal = changelogs.iter().chain(&subtopology.repartition_source_topics);
+        let groups = subtopology.copartition_groups.iter();
+        entries += subtopology.source_topics.len() + subtopology.repartition_sink_topics.len();
+        entries += internal.map(|topic| 1 + topic.topic_configs.len()).sum::<usize>();
+        entries += groups
+            .map(|group| 1 + group.source_topics.len() + group.repartition_source_topics.len())
+            .sum::<usize>();
+    }
+    if entries > TOPOLOGY_ENTRIES_MAX {
+        let message = format!(
+            "The topology names {entries} subtopologies, topics and configs, but at most {TOPOLOGY_ENTRIES_MAX} are allowed."
+        );
+        return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, message));
+    }
+    Ok(())
+}
+
+/// As in Kafka, clients get no details of an internal error or of a failed append.
+fn code_and_message(error: &ApiError) -> (i16, Option<StrBytes>) {
+    let code = coordinator_error(error.code);
+    let has_message = code == error.code && code != ErrorCode::UnknownServerError;
+    (
+        code.code(),
+        has_message.then(|| error.message_or_default().to_owned().into()),
+    )
+}
+
+impl GroupCoordinatorService {
+    pub(crate) fn serves_streams_protocol(&self) -> bool {
+        self.metadata.image().features.level("streams.version") >= 1 && self.config.streams.is_served
+    }
+
+    /// `group.streams.assignment.interval.ms`, for groups that have none of their own.
+    pub(crate) fn set_streams_assignment_interval_ms(&self, interval_ms: i32) {
+        self.config.streams.assignment_interval.set(interval_ms);
+    }
+
+    pub(crate) async fn streams_group_heartbeat(
+        &self,
+        client: StreamsClient,
+        request: StreamsGroupHeartbeatRequest,
+    ) -> HeartbeatResult {
+        let written = async {
+            validate_heartbeat(&request)?;
+            let group_id = request.group_id.0.clone();
+            let written = self.write_assigning(&group_id, move |shard, context| {
+                shard.streams_group_heartbeat(context, &client, &request)
+            });
+            written.await
+        };
+        let result = written.await.unwrap_or_else(|error| {
+            let mut response = StreamsGroupHeartbeatResponse::default();
+            (response.error_code, response.error_message) = code_and_message(&error);
+            HeartbeatResult::of(response)
+        });
+        self.streams_counters
+            .rebalances
+            .fetch_add(u64::from(result.is_new_epoch), Relaxed);
+        result
+    }
+
+    pub(crate) async fn describe_streams_groups(
+        &self,
+        group_ids: Vec<GroupId>,
+        wants_description: bool,
+    ) -> Vec<DescribedGroup> {
+        let failed = |id, code| DescribedGroup::default().with_group_id(id).with_error_code(code);
+        let (named, nameless): (Vec<GroupId>, Vec<GroupId>) =
+            group_ids.into_iter().partition(|id| !id.is_empty());
+        let nameless = nameless.into_iter();
+        let mut described: Vec<_> = nameless
+            .map(|id| failed(id, ErrorCode::InvalidGroupId.code()))
+            .collect();
+        let describe =
+            move |shard: &GroupShard, id: &StrBytes| shard.describe_streams_group(id, wants_description);
+        described.extend(self.describe_each(named, describe, failed).await);
+        let read = described
+            .iter()
+            .filter(|group| group.topology_description.is_some());
+        self.streams_counters
+            .descriptions_read
+            .fetch_add(read.count() as u64, Relaxed);
+        described
+    }
+
+    pub(crate) async fn update_topology_description(
+        &self,
+        request: StreamsGroupTopologyDescriptionUpdateRequest,
+    ) -> StreamsGroupTopologyDescriptionUpdateResponse {
+        let updated = async {
+            if !self.config.streams.stores_descriptions {
+                let message = "The broker has no streams group topology description plugin configured.";
+                return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+            }
+            check_not_blank("MemberId", Some(&request.member_id))?;
+            check_not_blank("GroupId", Some(&request.group_id.0))?;
+            let partition = self.partition_for(&request.group_id);
+            let written = self.runtime.write(partition, move |shard, _| {
+                shard.update_topology_description(&request)
+            });
+            let result = written.await?;
+            let counter = match result {
+                Ok(()) => &self.streams_counters.descriptions_stored,
+                Err(_) => &self.streams_counters.descriptions_refused,
+            };
+            counter.fetch_add(1, Relaxed);
+            result
+        };
+        let mut response = StreamsGroupTopologyDescriptionUpdateResponse::default();
+        if let Err(error) = updated.await {
+            (response.error_code, response.error_message) = code_and_message(&error);
+        }
+        response
+    }
+}
