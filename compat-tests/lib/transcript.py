@@ -31,6 +31,7 @@ MAIN_CLASSES = {
     "log-dirs": "LogDirsCommand",
     "metadata-quorum": "MetadataQuorumCommand",
     "reassign-partitions": "reassign.ReassignPartitionsCommand",
+    "streams-groups": "streams.StreamsGroupCommand",
     "topics": "TopicCommand",
 }
 

@@ -24,8 +24,15 @@ public class CountWords {
         // Every count is told, not the last one of many.
         config.put("statestore.cache.max.bytes", "0");
         config.put("repartition.purge.interval.ms", "500");
-        config.put("consumer.session.timeout.ms", "6000");
-        config.put("consumer.heartbeat.interval.ms", "300");
+        String protocol = System.getenv().getOrDefault("GROUP_PROTOCOL", "classic");
+        config.put("group.protocol", protocol);
+        // A streams group has these settings from the broker.
+        if (protocol.equals("classic")) {
+            config.put("consumer.session.timeout.ms", "6000");
+            config.put("consumer.heartbeat.interval.ms", "300");
+        } else {
+            config.put("num.stream.threads", "2");
+        }
         KafkaStreams streams = new KafkaStreams(builder.build(), config);
         streams.setUncaughtExceptionHandler(error -> {
             System.out.println("goes on after " + error);

@@ -21,6 +21,7 @@ import org.apache.kafka.streams.kstream.*;
 public class WordCount {
     static final short BROKERS = Short.parseShort(System.getenv().getOrDefault("BROKERS", "1"));
     static final String BOOTSTRAP = System.getenv("BOOTSTRAP");
+    static final String PROTOCOL = System.getenv().getOrDefault("GROUP_PROTOCOL", "classic");
     static final String RUN = UUID.randomUUID().toString().substring(0, 12);
     static final String APPLICATION = "word-count-" + RUN;
     static final String INPUT = "streams-lines-" + RUN;
@@ -47,7 +48,7 @@ public class WordCount {
             detail = error.toString().replaceAll("\\s+", " ");
             failed = true;
         }
-        System.out.println("RESULT\tkafka streams 4.4\t" + feature + "\t" + outcome + "\t" + detail);
+        System.out.println("RESULT\t" + (PROTOCOL.equals("streams") ? "streams groups" : "kafka streams 4.4") + "\t" + feature + "\t" + outcome + "\t" + detail);
     }
 
     static void await(String what, Callable<Boolean> condition) throws Exception {
@@ -81,8 +82,11 @@ public class WordCount {
         properties.put("processing.guarantee", "at_least_once");
         properties.put("commit.interval.ms", "200");
         properties.put("repartition.purge.interval.ms", "500");
-        properties.put("consumer.session.timeout.ms", "10000");
-        properties.put("consumer.heartbeat.interval.ms", "500");
+        properties.put("group.protocol", PROTOCOL);
+        if (PROTOCOL.equals("classic")) {
+            properties.put("consumer.session.timeout.ms", "10000");
+            properties.put("consumer.heartbeat.interval.ms", "500");
+        }
         properties.put("internal.leave.group.on.close", "true");
         KafkaStreams streams = new KafkaStreams(topology(), properties);
         streams.start();

@@ -1,11 +1,13 @@
 """A word count of Kafka Streams with exactly_once_v2 while its instances and the node are killed: it tells of each word 1, 2, 3 ..., and the truth at the end.
 
     SEED, STREAMS_ROUNDS (4): an instance, the node, an instance whose directory goes too, the node, and so on
+    GROUP_PROTOCOL=streams: a streams group with standbys, in which an instance is paused beyond its session instead of losing its directory
 """
 import os
 import pathlib
 import random
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -22,10 +24,21 @@ from results import BROKERS, check, finish
 HERE = pathlib.Path(__file__).resolve().parent
 KIND = os.environ.get("COMPAT_AGAINST", "kavka")
 SEED = int(os.environ.get("SEED", random.randrange(1 << 30)))
-ROUNDS = int(os.environ.get("STREAMS_ROUNDS", 4))
+IS_STREAMS_GROUP = os.environ.get("GROUP_PROTOCOL") == "streams"
+ROUNDS = int(os.environ.get("STREAMS_ROUNDS", 3 if IS_STREAMS_GROUP else 4))
 PATIENCE_SECONDS = 90
 WORDS = ["jackdaw", "rook", "crow", "raven", "magpie", "jay", "chough"]
 INPUT, OUTPUT, APPLICATION = "lines", "counts", "count-words"
+PROPERTIES = {
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
+    "group.streams.num.standby.replicas": 1,
+    "group.streams.initial.rebalance.delay.ms": 500,
+    "group.streams.min.heartbeat.interval.ms": 300,
+    "group.streams.heartbeat.interval.ms": 300,
+    "group.streams.min.session.timeout.ms": 4000,
+    "group.streams.session.timeout.ms": 4000,
+    "group.streams.topology.description.plugin.class": "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin",
+}
 
 
 class Feeder(threading.Thread):
@@ -91,13 +104,24 @@ class Counts:
             self.read()
 
 
+def is_stable(cluster, processes):
+    """Whether the streams group has so many processes, with standbys if it can. The description of its topology must have arrived."""
+    for broker in cluster.live_brokers():
+        group = broker.ask("StreamsGroupDescribe", 1, groupIds=[APPLICATION], includeTopologyDescription=True)["groups"][0]
+        if group["groupState"] == "Stable":
+            standbys = sum(len(tasks["partitions"]) for member in group["members"] for tasks in member["assignment"]["standbyTasks"])
+            found = len({member["processId"] for member in group["members"]})
+            return (found, standbys) == (processes, 3 * (processes - 1)) and (KIND != "kavka" or group["topologyDescription"] is not None)
+    return False
+
+
 def run(work, rng):
     libs = servers.maven_libs(f"streams-{servers.APACHE_VERSION}", "streams")
     subprocess.run(["javac", "-nowarn", "-cp", f"{libs}/*", "-d", work, HERE / "CountWords.java"], check=True)
     config = servers.ROOT / "compat-tests" / "apache" / "log4j2.xml"
     command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Dlog4j2.configurationFile={config}", "-Dcompat.log.level=error",
                "-cp", f"{work}:{libs}/*", "CountWords"]
-    cluster = uniform_cluster(KINDS.get(KIND, KINDS["kavka"]), BROKERS, {"transaction.abort.timed.out.transaction.cleanup.interval.ms": 500}, work)
+    cluster = uniform_cluster(KINDS.get(KIND, KINDS["kavka"]), BROKERS, PROPERTIES, work)
     cluster.format()
     cluster.start()
     os.environ["BOOTSTRAP"] = cluster.bootstrap
@@ -111,6 +135,8 @@ def run(work, rng):
         for number in range(ROUNDS):
             before = counts.total()
             counts.until("more counts", lambda: counts.total() > before + 200)
+            if IS_STREAMS_GROUP:
+                counts.until("two processes with standbys", lambda: is_stable(cluster, 2))
             time.sleep(rng.uniform(0, 0.5))
             if number % 2:
                 print(f"round {number}: the node at {counts.total()} counts", flush=True)
@@ -119,6 +145,13 @@ def run(work, rng):
                 cluster.start()
                 continue
             instance = rng.choice(instances)
+            if IS_STREAMS_GROUP and number % 4 == 2:
+                print(f"round {number}: a pause at {counts.total()} counts", flush=True)
+                instance.process.send_signal(signal.SIGSTOP)
+                counts.until("the other instance to take over", lambda: is_stable(cluster, 1))
+                instance.process.send_signal(signal.SIGCONT)
+                counts.until("the paused instance to return", lambda: is_stable(cluster, 2))
+                continue
             instance.kill()
             if number % 4 == 2:
                 shutil.rmtree(instance.directory)
@@ -152,5 +185,5 @@ def test():
 
 
 if __name__ == "__main__":
-    check("kafka streams 4.4", "exactly once: instances and node killed", test)
+    check("streams groups" if IS_STREAMS_GROUP else "kafka streams 4.4", "exactly once: instances and node killed", test)
     sys.exit(finish())
