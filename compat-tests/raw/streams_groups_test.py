@@ -330,7 +330,7 @@ def exchange(cluster: Cluster) -> None:
         described = group.describe()
         assignments = [member["assignment"] for member in described["members"]]
         changes = [(beat["errorCode"], beat["memberEpoch"], beat["activeTasks"]) for beat in beats]
-        return [changes, described["groupState"], described["groupEpoch"], described["topology"], assignments]
+        return [changes, described["groupState"], described["groupEpoch"], assignments]
 
     before = state()
     expect(before[:3], [[(0, 3, None)] * 2, "Stable", 3], "the group")

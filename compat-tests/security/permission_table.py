@@ -141,6 +141,24 @@ def groups(ids: TopicIds) -> Iterator[Case]:
     yield case("DeleteGroups", (0, 3), BROKER, delete, groupsNames=[*names, "hidden"])
 
 
+def streams_groups() -> Iterator[Case]:
+    member = {"groupId": "pipeline", "memberId": "a"}
+    read_group = "Read Group pipeline"
+    joining: Struct = {
+        "rebalanceTimeoutMs": 600_000,
+        "activeTasks": [],
+        "standbyTasks": [],
+        "warmupTasks": [],
+    }
+    for sources in (["orders", "hidden"], ["orders", "absent"]):
+        topology = {"subtopologies": [{"subtopologyId": "0", "sourceTopics": sources}]}
+        beat = {"topology": topology, **joining, **member}
+        yield case("StreamsGroupHeartbeat", (1,), BROKER, read_group, DESCRIBE_TOPICS, **beat)
+    asked = {"groupIds": ["pipeline", "hidden"], "includeAuthorizedOperations": True}
+    yield case("StreamsGroupDescribe", (1,), BROKER, "Describe Group pipeline", DESCRIBE_TOPICS, **asked)
+    yield case("StreamsGroupTopologyDescriptionUpdate", (0,), BROKER, read_group, **member)
+
+
 def transactions(ids: TopicIds) -> Iterator[Case]:
     names = ["payments", "hidden", "absent"]
     keys = {"keyType": 1, "key": "payments", "coordinatorKeys": names}
@@ -285,5 +303,5 @@ def between_nodes() -> Iterator[Case]:
 
 
 def table(ids: TopicIds) -> list[Case]:
-    of_clients = [*records(ids), *metadata(ids), *groups(ids), *transactions(ids)]
+    of_clients = [*records(ids), *metadata(ids), *groups(ids), *transactions(ids), *streams_groups()]
     return [*of_clients, *topic_changes(ids), *configs(), *operations(), *security(), *between_nodes()]

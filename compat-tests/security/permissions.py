@@ -26,6 +26,7 @@ ERRORS = wire.error_names()
 # Of these fields only the presence is compared, because their values differ from run to run.
 VARYING = re.compile(r"producerId|sessionId|hmac|tokenId|(total|usable)Bytes|.*Timestamp(Ms)?|.*StartTimeMs")
 PROPERTIES = {
+    "group.streams.initial.rebalance.delay.ms": 0,
     **AUTHORIZER,
     "controller.listener.names": "CONTROLLER,OPERATORS",
     "delegation.token.secret.key": "of this test",

@@ -350,7 +350,6 @@ impl Node {
                 broker.replica_manager.collect_metrics(page);
                 broker.share_coordinator.collect_metrics(page);
                 broker.share_partitions.collect_metrics(page);
-                broker.group_coordinator.collect_share_group_metrics(page);
             }
         });
         registry

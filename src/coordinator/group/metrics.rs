@@ -72,6 +72,7 @@ impl GroupCoordinatorService {
         }
         let streams = &self.streams_counters;
         for (name, counter) in [
+            ("share-group-rebalance", &self.share.rebalances),
             ("streams-group-rebalance", &streams.rebalances),
             (
                 "streams-group-topology-description-set-success",

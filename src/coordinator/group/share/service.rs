@@ -1,34 +1,28 @@
-//! The async entry of ShareGroupHeartbeat and ShareGroupDescribe, and the metrics of share groups.
+//! The async entry of ShareGroupHeartbeat and ShareGroupDescribe.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::claims::StateClaims;
-use super::group::ShareGroup;
 use super::heartbeat::{Heartbeat, HeartbeatResult};
-use crate::coordinator::group::kind::GroupKind;
 use crate::coordinator::group::membership::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH};
 use crate::coordinator::group::service::GroupCoordinatorService;
 use crate::coordinator::group::shard::GroupShard;
-use crate::coordinator::group::shard::groups::GroupVariant;
 use crate::coordinator::runtime::coordinator_error;
 use crate::coordinator::share::SharePersister;
-use crate::metrics::Page;
 use crate::protocol::messages::share_group_describe_response::DescribedGroup;
 use crate::protocol::messages::{GroupId, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 /// A heartbeat waits this long for the state of new partitions, so that its response can assign them.
 const STATE_WAIT: Duration = Duration::from_millis(500);
-/// The metrics page does not wait longer for a shard whose disk hangs.
-const METRICS_WAIT: Duration = Duration::from_secs(1);
 
 /// What the service keeps for share groups, outside of the shards.
 #[derive(Default)]
 pub struct ShareGroupWork {
     pub(super) claims: StateClaims,
-    rebalances: AtomicU64,
+    pub(in crate::coordinator::group) rebalances: AtomicU64,
 }
 
 /// The checks are in Kafka's order, so that a request with several faults gets the same message.
@@ -119,29 +113,5 @@ impl GroupCoordinatorService {
                 .await,
         );
         described
-    }
-
-    /// It blocks, so it must not run on a worker. Groups that are being loaded are not counted.
-    pub(crate) fn collect_share_group_metrics(&self, page: &mut Page) {
-        let mut states = Vec::new();
-        let count = async {
-            for partition in self.runtime.partition_ids() {
-                let read = self.runtime.read(partition, |shard, _| {
-                    let groups = shard.groups.values().filter_map(ShareGroup::of);
-                    groups.map(GroupKind::state_name).collect::<Vec<_>>()
-                });
-                states.extend(read.await.unwrap_or_default());
-            }
-        };
-        let is_complete = self
-            .executor
-            .block_on(async { tokio::time::timeout(METRICS_WAIT, count).await.is_ok() });
-        let name = |name| ("kafka.server", "group-coordinator-metrics", name);
-        let labels = ["Empty", "Stable", "Dead"].map(|state| [("state", state)]);
-        let count = |state: &str| states.iter().filter(|other| **other == state).count() as f64;
-        let samples = labels.iter().map(|labels| (&labels[..], count(labels[0].1)));
-        page.gauge(name("share-group-count"), samples.filter(|_| is_complete));
-        let rebalances = self.share.rebalances.load(Ordering::Relaxed) as f64;
-        page.counter(name("share-group-rebalance"), [(&[][..], rebalances)]);
     }
 }

@@ -141,10 +141,7 @@ impl StreamsOperation<'_> {
         let updated = self.reconcile(updated, target.epoch, &target.tasks, owned_tasks.as_ref())?;
         self.effects
             .push(group.session_deadline(&updated.member_id, self.settings.common));
-        if reported != ReportedOffsets::default()
-            || request.task_offsets.is_some()
-            || request.task_end_offsets.is_some()
-        {
+        if request.task_offsets.is_some() || request.task_end_offsets.is_some() {
             group
                 .memory
                 .borrow_mut()
