@@ -18,6 +18,7 @@ ERRORS = wire.error_names()
 PASSING = ("COORDINATOR_NOT_AVAILABLE", "NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS")
 PROPERTIES = {
     "offsets.topic.num.partitions": 1,
+    "log.cleaner.backoff.ms": 100,
     "group.streams.initial.rebalance.delay.ms": 0,
     "group.streams.assignment.interval.ms": 0,
     "group.streams.max.size": 3,
@@ -321,9 +322,31 @@ def tool(cluster: Cluster) -> Lines:
         yield shell("streams-groups --describe --group tool")
 
 
+def compact_offsets(cluster: Cluster) -> None:
+    """Commits one offset until the first of these commits, and so all before it, has been cleaned."""
+    group = Group(cluster, "filler")
+    settings = {"segment.ms": "100", "min.cleanable.dirty.ratio": "0"}
+    configs = [{"name": key, "configOperation": 0, "value": value} for key, value in settings.items()]
+    resource = {"resourceType": 2, "resourceName": "__consumer_offsets", "configs": configs}
+    expect(group.ask("IncrementalAlterConfigs", 1, resources=[resource])["responses"][0]["errorCode"], 0)
+
+    def fetch(offset: int) -> Struct:
+        partitions = [{"fetchOffset": offset, "partitionMaxBytes": 1 << 20}]
+        answer = group.ask("Fetch", 12, topics=[{"topic": "__consumer_offsets", "partitions": partitions}])
+        return dict(answer["responses"][0]["partitions"][0])
+
+    first = fetch(0)["highWatermark"]
+
+    def is_cleaned() -> bool | None:
+        group.commit("", -1, 0)
+        return wire.read_batches(fetch(first)["records"])[0][0] > first or None
+
+    wait_for("the compaction of __consumer_offsets", is_cleaned)
+
+
 def exchange(cluster: Cluster) -> None:
-    """The group of `hand_over` is stable, and must stay as it is with either software."""
-    group = Group(cluster, "app")
+    """The group of `hand_over` is stable, and must stay as it is when either software loads its compacted log."""
+    group = Group(cluster, "app", part("0", "two", state=[topic("state")]))
 
     def state() -> list[Any]:
         beats = [group.beat("a", 3), group.beat("c", 3, instanceId="i")]
@@ -335,6 +358,7 @@ def exchange(cluster: Cluster) -> None:
     before = state()
     expect(before[:3], [[(0, 3, None)] * 2, "Stable", 3], "the group")
     for kind in (APACHE, KAVKA):
+        compact_offsets(cluster)
         cluster.exchange(1, kind)
         expect(state(), before, f"the group under {kind}")
         # The other software loads these records next.
