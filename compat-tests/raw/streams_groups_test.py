@@ -345,7 +345,7 @@ def compact_offsets(cluster: Cluster) -> None:
 
 
 def exchange(cluster: Cluster) -> None:
-    """The group of `hand_over` is stable, and must stay as it is when either software loads its compacted log."""
+    """The stable group of `hand_over` stays as it is when either software loads its compacted log."""
     group = Group(cluster, "app", part("0", "two", state=[topic("state")]))
 
     def state() -> list[Any]:
