@@ -120,7 +120,7 @@ impl LetterWriter {
             self.source.partition.topic_partition(),
         );
         let (first_offset, count) = (letters[0].offset, letters.len());
-        tracing::warn!(group, %partition, first_offset, count, reason, "records are archived without a dead letter");
+        tracing::warn!(group, %partition, first_offset, count, reason, "dead letters are given up");
         self.service.meters.dropped_letters.add(count as i64);
         count
     }

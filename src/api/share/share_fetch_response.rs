@@ -1,4 +1,4 @@
-//! Encodes a ShareFetch response by hand, so that its records stay in their files. Versions 1 and 2 are alike.
+//! Encodes a ShareFetch response by hand, so that its records stay in their files. Both versions are alike.
 
 use bytes::{BufMut, BytesMut};
 
