@@ -18,8 +18,10 @@ use crate::coordinator::share::{StateUpdate, merge_batches};
 use crate::log::FetchIsolation;
 use crate::protocol::{ApiError, ErrorCode};
 use crate::replica::{OffsetSpec, PartitionListener};
+use crate::telemetry::log_limiter::LogLimiter;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+static REFUSALS: LogLimiter = LogLimiter::new(1, 10_000);
 
 pub(super) fn start(
     service: Arc<SharePartitionService>,
@@ -57,6 +59,7 @@ fn may_pass(error: &ApiError) -> bool {
 enum Step {
     /// The flag is true if no write follows.
     Write(Write, Vec<oneshot::Sender<Outcome>>, bool),
+    Verify,
     Sleep(Duration),
     End,
 }
@@ -88,7 +91,12 @@ impl Keeper {
                 &*self.shared.key.group_id,
                 self.shared.partition.topic_partition(),
             );
-            tracing::debug!(group, %partition, %error, "a share partition is given up");
+            // Its clients get this code without the cause.
+            if error.code == ErrorCode::UnknownServerError && REFUSALS.admits_now() {
+                tracing::warn!(group, %partition, %error, "the share coordinator refuses a share partition");
+            } else {
+                tracing::debug!(group, %partition, %error, "a share partition is given up");
+            }
             self.shared.close(error.code);
         }
     }
@@ -163,11 +171,35 @@ impl Keeper {
         written.await.map_err(for_client)
     }
 
+    /// Fails if the stored state is no longer this window's. The coordinator would not always fence a write,
+    /// because the state epochs of a new group with the same name begin again.
+    async fn verify(&self) -> Outcome {
+        let is_due = std::mem::take(&mut self.shared.state.lock().must_verify);
+        if !is_due {
+            return Ok(());
+        }
+        let persister = &self.service.parts.persister;
+        let read = persister
+            .read_state(&self.shared.key, self.shared.leader_epoch)
+            .await;
+        let state = &mut *self.shared.state.lock();
+        state.must_verify |= read.is_err();
+        let stored = read.map_err(for_client)?;
+        let start_offset = state.window.as_ref().map(Window::stored_start_offset);
+        match stored.state_epoch == self.state_epoch && Some(stored.start_offset) >= start_offset {
+            true => Ok(()),
+            false => Err(ErrorCode::NotLeaderOrFollower.into()),
+        }
+    }
+
     async fn serve(&self) -> Outcome {
         loop {
             match self.next_step() {
                 Step::Write(write, unconfirmed, is_last) => {
-                    let outcome = self.write(write).await;
+                    let outcome = match self.verify().await {
+                        Ok(()) => self.write(write).await,
+                        failed => failed,
+                    };
                     self.end_write(&outcome);
                     for acknowledgement in unconfirmed {
                         let _ = acknowledgement.send(outcome.clone());
@@ -178,6 +210,10 @@ impl Keeper {
                         outcome => return outcome,
                     }
                 }
+                Step::Verify => match self.verify().await {
+                    Err(error) if may_pass(&error) => sleep(RETRY_BACKOFF).await,
+                    outcome => outcome?,
+                },
                 Step::Sleep(duration) => {
                     if timeout(duration, self.shared.wake_keeper.notified())
                         .await
@@ -203,6 +239,8 @@ impl Keeper {
         if now_ms >= state.alarm_ms {
             let rules = self.service.settings_of(&self.shared.key.group_id).rules;
             self.shared.expired_locks.add(window.expire(now_ms, &rules));
+            // Dead letters that cannot be written must not outlive their group.
+            state.must_verify |= state.is_retired && state.is_writing_letters;
             // A lock that is taken from now on ends after this time, so a fetch need not wake this task.
             state.alarm_ms = next_expiry_ms(window).min(now_ms + i64::from(rules.lock_duration_ms));
         }
@@ -219,6 +257,9 @@ impl Keeper {
         }
         if state.closed.is_some() || state.is_retired && !state.is_writing_letters {
             return Step::End;
+        }
+        if state.must_verify {
+            return Step::Verify;
         }
         Step::Sleep(Duration::from_millis(
             state.alarm_ms.saturating_sub(now_ms).max(0) as u64,

@@ -12,7 +12,7 @@ use super::window::BatchSpan;
 use crate::io::disk::FileSlice;
 use crate::log::{BatchScanner, FetchIsolation, HEADER_READ_BYTES, LogError, ScanError};
 use crate::protocol::ErrorCode;
-use crate::record::{BatchHeader, RecordError};
+use crate::record::{BatchHeader, RecordError, crc_is_valid};
 use crate::replica::partition::{PartitionRead, ReadLimits};
 use crate::replica::{AbortedTransaction, FetchParams, FetchPartition, ReplicaError};
 
@@ -152,7 +152,16 @@ impl Batches {
             length: header.size_in_bytes(),
             ..self.slice.clone()
         };
-        Ok(Some(LogBatch { header, span, slice }))
+        let batch = LogBatch { header, span, slice };
+        // Such a batch is skipped, so no client would notice that only damage makes it look like one.
+        if (batch.header.is_control() || batch.header.records_count == 0) && !crc_is_valid(&batch.read()?) {
+            return if is_first {
+                Err(ErrorCode::CorruptMessage)
+            } else {
+                Ok(None)
+            };
+        }
+        Ok(Some(batch))
     }
 
     fn is_aborted(&mut self, header: &BatchHeader) -> bool {

@@ -99,8 +99,17 @@ impl SharePartitionService {
         member: &(StrBytes, StrBytes),
         connection_id: u64,
     ) -> Result<Arc<Session>, ErrorCode> {
-        let sessions = &mut self.table.lock().sessions;
-        sessions.open((&member.0, &member.1), connection_id, self.defaults.sessions_max)
+        let table = &mut *self.table.lock();
+        let session =
+            table
+                .sessions
+                .open((&member.0, &member.1), connection_id, self.defaults.sessions_max)?;
+        // The session of a member whose host has died can keep the windows of an empty group alive.
+        for partition in table.partitions_of(&member.0) {
+            partition.state.lock().must_verify = true;
+            partition.wake_keeper.notify_one();
+        }
+        Ok(session)
     }
 
     pub(crate) fn resume_session(

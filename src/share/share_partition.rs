@@ -57,6 +57,8 @@ pub(super) struct State {
     pub window: Option<Window>,
     /// The group has no session left. The keeper ends once the writes and the dead letters are done.
     pub is_retired: bool,
+    /// The group may have been reset or deleted meanwhile, so the stored state is read before the next write.
+    pub must_verify: bool,
     /// The error that requests get from now on.
     pub closed: Option<ErrorCode>,
     /// The acknowledgements that the next write carries.

@@ -500,6 +500,26 @@ fn group_reads_again_after_a_reset_and_starts_anew_after_its_deletion() {
     assert_eq!(a.fetch_within(FOR_EVER_MS), [(0, 9, 1)]);
 }
 
+/// The connection of a member whose host has died stays open long after its group is empty.
+#[test]
+fn session_that_outlives_its_group_does_not_pass_its_progress_on_to_a_new_group_of_that_name() {
+    let mut queue = Queue::start(&[], &[("share.auto.offset.reset", "earliest")]);
+    let mut dead = queue.member("dead");
+    queue.produce(10);
+    assert_eq!(dead.fetch(), [(0, 9, 1)]);
+    dead.acknowledge(&[(0, 9, &[ACCEPT])]);
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(GROUP))]);
+    assert_eq!(queue.admin.call(2, &request).results[0].error_code, 0);
+    initialize(&mut queue.admin, 1);
+
+    let mut a = Member::new(queue.node.address(), queue.topic_id, "a");
+    wait_until("the new group gets the first records", || {
+        a.send_fetch(100);
+        let partition = a.receive_partition();
+        partition.error_code == 0 && acquired(&partition) == [(0, 9, 1)]
+    });
+}
+
 /// Writes so many batches of ten records in one transaction.
 fn transact(client: &mut Client, batches: i32, commits: bool) {
     let id = TransactionalId(text("writer"));

@@ -6,6 +6,7 @@
 //! throttled response has no records. Kafka leaves them locked then, and kavka makes them available again.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,13 +56,19 @@ pub(crate) async fn handle(
     } else if !request.is_renew_ack {
         answers = fetch(context, &request, (&session, &settings), partitions).await?;
     }
-    let outcomes = pending.outcomes(context).await;
+    let mut stored = pin!(pending.outcomes(context));
+    // The locks run while the acknowledgements wait for a share coordinator. Other members can use the time.
+    let patience = Duration::from_millis(settings.rules.lock_duration_ms.max(0) as u64 / 3);
+    let outcomes = match tokio::time::timeout(patience, &mut stored).await {
+        Ok(outcomes) => outcomes,
+        Err(_) => {
+            withhold(&mut answers);
+            stored.await
+        }
+    };
 
     if context.throttle_fetch(|| encode(context, &settings, &answers)) {
-        let withheld = std::mem::take(&mut answers)
-            .into_values()
-            .filter_map(|answer| answer.delivery);
-        withheld.for_each(|delivery| delivery.withhold());
+        withhold(&mut answers);
     }
     answers
         .retain(|key, answer| session.must_list(*key, answer.error.is_error()) || answer.delivery.is_some());
@@ -74,6 +81,13 @@ pub(crate) async fn handle(
         answer.acknowledged = outcome;
     }
     Ok(Reply::Encoded(encode(context, &settings, &answers)))
+}
+
+fn withhold(answers: &mut Answers) {
+    let deliveries = std::mem::take(answers)
+        .into_values()
+        .filter_map(|answer| answer.delivery);
+    deliveries.for_each(|delivery| delivery.withhold());
 }
 
 fn take_partitions(request: &mut ShareFetchRequest) -> BTreeMap<PartitionKey, Vec<Acknowledgement>> {
@@ -107,7 +121,7 @@ async fn find_session(
     let service = &context.broker.share_partitions;
     let session = match request.share_session_epoch {
         INITIAL_EPOCH if has_acknowledgements => Err(ErrorCode::InvalidRequest),
-        INITIAL_EPOCH => service.open_session(member, context.connection.id),
+        INITIAL_EPOCH => open_session(context, member).await,
         epoch => service.resume_session(member, epoch),
     };
     if let Err(ErrorCode::ShareSessionLimitReached) = session {
@@ -115,6 +129,33 @@ async fn find_session(
         tokio::time::sleep(max_wait(request)).await;
     }
     session
+}
+
+/// Closes a session unless it is taken out first.
+struct Unclaimed<'a>(&'a RequestContext, Option<Arc<Session>>);
+
+impl Drop for Unclaimed<'_> {
+    fn drop(&mut self) {
+        if let Some(session) = &self.1 {
+            self.0.broker.share_partitions.close_session(session);
+        }
+    }
+}
+
+/// A bulky request runs on for a moment after its connection has closed, and nothing would end its session.
+/// Its task is dropped at the next yield.
+async fn open_session(
+    context: &RequestContext,
+    member: &(StrBytes, StrBytes),
+) -> Result<Arc<Session>, ErrorCode> {
+    let session = context
+        .broker
+        .share_partitions
+        .open_session(member, context.connection.id)?;
+    let mut unclaimed = Unclaimed(context, Some(session.clone()));
+    tokio::task::yield_now().await;
+    unclaimed.1.take();
+    Ok(session)
 }
 
 fn update_partitions(

@@ -113,7 +113,7 @@ impl Window {
         });
     }
 
-    /// Gives up the records that the log no longer has. Those that wait for a write or a dead letter stay.
+    /// Gives up the available records that the log no longer has. A member may still reject one that it holds.
     pub(super) fn skip_below(&mut self, log_start_offset: i64) {
         if log_start_offset <= self.runs.start() {
             return;
@@ -121,7 +121,7 @@ impl Window {
         self.runs.extend_to(log_start_offset);
         let deleted = self.runs.start()..log_start_offset;
         self.runs.change([(deleted, ())], |status, ()| {
-            if status.is_available() || status.lock().is_some() {
+            if status.is_available() {
                 status.state = RecordState::Archived;
             }
         });

@@ -103,7 +103,7 @@ impl Model {
     fn fetch(&mut self, holder: Holder) {
         self.window.skip_below(self.log_start);
         for status in &mut self.array[..self.log_start as usize] {
-            if status.is_available() || status.lock().is_some() {
+            if status.is_available() {
                 status.state = RecordState::Archived;
             }
         }

@@ -218,7 +218,7 @@ fn holes_in_stored_state_are_delivered_and_the_start_may_lie_inside_a_batch() {
 }
 
 #[test]
-fn risen_log_start_ends_locks_but_keeps_dead_letters() {
+fn risen_log_start_keeps_locks_and_dead_letters() {
     let mut it = Fixture::with_batches_of(10, 100);
     it.rules.has_dead_letters = true;
     it.fetch(A, 10, false);
@@ -226,9 +226,14 @@ fn risen_log_start_ends_locks_but_keeps_dead_letters() {
     assert_eq!(it.window.dead_letters().count(), 0);
     it.store();
     it.window.skip_below(505);
+    let rest: [(i64, i64, &[i8]); 3] = [(0, 4, &[ACCEPT]), (6, 6, &[REJECT]), (7, 9, &[RELEASE])];
+    assert_eq!(it.acknowledge(A, &rest), Ok(true));
+    it.store();
     assert_eq!(it.window.start_offset(), 5);
     let letters = Vec::from_iter(it.window.dead_letters());
+    assert_eq!(Vec::from_iter(letters.iter().map(|letter| letter.offset)), [5, 6]);
     it.window.archive(&letters);
+    it.window.skip_below(505);
     assert_eq!(it.store().start_offset, 505);
     assert_eq!(it.acknowledge(A, &[(0, 4, &[ACCEPT])]), Ok(false));
     assert_eq!(it.fetch(B, 1, false), [(505, 509, 1)]);

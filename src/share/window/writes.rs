@@ -70,6 +70,10 @@ impl Window {
         window
     }
 
+    pub(in crate::share) fn stored_start_offset(&self) -> i64 {
+        self.stored.start_offset
+    }
+
     /// The progress once all changes are stored.
     fn progress(&self) -> Progress {
         let unfinished = self.runs.iter().find(|run| !run.status.state.is_finished());
