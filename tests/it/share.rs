@@ -581,8 +581,9 @@ fn aborted_and_deleted_records_longer_than_the_window_are_finished() {
         queue.admin.call(2, &request).topics[0].partitions[0].error_code,
         0
     );
+    a.acknowledge(&[(312, 316, &[RELEASE])]);
     assert_eq!(a.fetch(), [(610, 616, 1)]);
-    a.acknowledge(&[(312, 316, &[RELEASE]), (610, 616, &[ACCEPT])]);
+    a.acknowledge(&[(312, 316, &[ACCEPT]), (610, 616, &[ACCEPT])]);
     queue.wait_for_lag(0);
 }
 
@@ -632,11 +633,10 @@ fn dead_letters_wait_for_their_topic_and_survive_a_crash() {
     );
     queue.member("a").close();
     let headers = |offset, count, message| {
+        let source = format!("topic=jobs partition=0 offset={offset} group={GROUP}");
         (
             None,
-            format!(
-                "topic=jobs partition=0 offset={offset} group={GROUP} delivery.count={count} message=Offset {message}."
-            ),
+            format!("{source} delivery.count={count} message=Offset {message}."),
         )
     };
     let expected = [
