@@ -113,7 +113,7 @@ impl Window {
         });
     }
 
-    /// Gives up the available records that the log no longer has. A member may still reject one that it holds.
+    /// Gives up the available records that the log no longer has. A member may still reject a held one.
     pub(super) fn skip_below(&mut self, log_start_offset: i64) {
         if log_start_offset <= self.runs.start() {
             return;
