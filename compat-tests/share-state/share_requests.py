@@ -35,7 +35,7 @@ class ShareClient:
         self.cluster.wait_for_metadata()
 
     def text(self, value: Any) -> str:
-        """Error codes and topic ids get their names. Lists of topics are sorted, since their order is chance."""
+        """Names error codes and topic ids, and sorts lists of topics, whose order is chance."""
         if isinstance(value, dict):
             named = {**value, "errorCode": ERRORS[value["errorCode"]]} if "errorCode" in value else value
             fields = (f"{key}={self.text(each)}" for key, each in named.items() if key != "throttleTimeMs")

@@ -8,10 +8,11 @@ cluster that is Apache Kafka throughout.
 import random
 from typing import Any
 
+from share_requests import DELETE, INITIALIZE, READ, SUMMARY, WRITE, ShareClient, batches
+
 import wire
 from cluster import APACHE, BROKER, TEST_PROPERTIES, Cluster, Kind, Node, wait_for
 from results import check, expect, finish
-from share_requests import DELETE, INITIALIZE, READ, SUMMARY, WRITE, ShareClient, batches
 from transcript import KIND, Lines, compare
 
 PROPERTIES = {
@@ -46,12 +47,20 @@ def state_requests(client: ShareClient) -> Lines:
     yield from (ask(INITIALIZE, stateEpoch=1), ask(READ, leaderEpoch=-1), ask(READ, leaderEpoch=3), ask(READ))
     for state_epoch, leader_epoch in ((-1, -1), (-1, 3), (1, 2), (1, 3), (9, 9)):
         yield ask(WRITE, stateEpoch=state_epoch, leaderEpoch=leader_epoch, startOffset=4)
-    written = {"stateEpoch": 2, "leaderEpoch": 3, "stateBatches": batches((0, 9, 2, 1), (7, 12, 0, 2))}
+    written: dict[str, Any] = {
+        "stateEpoch": 2,
+        "leaderEpoch": 3,
+        "stateBatches": batches((0, 9, 2, 1), (7, 12, 0, 2)),
+    }
     for version, start, count in ((1, 5, 3), (1, 5, 2), (1, 4, 9), (1, -1, 9), (0, 5, -1), (0, 6, -1)):
         yield ask((WRITE[0], version), startOffset=start, deliveryCompleteCount=count, **written)
         yield ask(SUMMARY)
     yield from (ask(READ, leaderEpoch=3), ask((SUMMARY[0], 0)))
-    yield from (ask(INITIALIZE, stateEpoch=2, startOffset=1), ask(READ, leaderEpoch=2), ask(READ, leaderEpoch=3))
+    yield from (
+        ask(INITIALIZE, stateEpoch=2, startOffset=1),
+        ask(READ, leaderEpoch=2),
+        ask(READ, leaderEpoch=3),
+    )
     yield from (ask(SUMMARY), ask(DELETE), ask(SUMMARY), ask(INITIALIZE), ask(READ))
 
     topic_id = client.topic_ids["t"]
@@ -95,15 +104,22 @@ def write_random_keys(client: ShareClient, turn: int) -> Lines:
             "deliveryCompleteCount": generator.randrange(20),
             "stateBatches": batches(*ranges),
         }
-        expect(client.state(WRITE, group, "random", partition, **fields)["errorCode"], 0, "the error of a write")
+        expect(
+            client.state(WRITE, group, "random", partition, **fields)["errorCode"], 0, "the error of a write"
+        )
     yield from read_random_keys(client, turn)
 
 
 def wait_until_pruned(cluster: Cluster) -> None:
     def has_moved(partition: int) -> Any:
-        asked = [{"name": "__share_group_state", "partitions": [{"partitionIndex": partition, "timestamp": -2}]}]
+        asked = [
+            {"name": "__share_group_state", "partitions": [{"partitionIndex": partition, "timestamp": -2}]}
+        ]
         leader = cluster[cluster.leader("__share_group_state", partition)]
-        return leader.ask("ListOffsets", 7, replicaId=-1, topics=asked)["topics"][0]["partitions"][0]["offset"] > 0
+        return (
+            leader.ask("ListOffsets", 7, replicaId=-1, topics=asked)["topics"][0]["partitions"][0]["offset"]
+            > 0
+        )
 
     wait_for("the logs to be pruned", lambda: all(map(has_moved, range(4))), 30)
 
@@ -113,7 +129,9 @@ def describe(client: ShareClient, *groups: str, **fields: Any) -> str:
     return client.text(client.ask_group(groups[0], "ShareGroupDescribe", 1, groupIds=names, **fields))
 
 
-def offsets(client: ShareClient, group: str, topics: dict[str, list[int]] | None = None, version: int = 1) -> str:
+def offsets(
+    client: ShareClient, group: str, topics: dict[str, list[int]] | None = None, version: int = 1
+) -> str:
     asked = topics and [{"topicName": client.name(name), "partitions": each} for name, each in topics.items()]
     groups = [{"groupId": client.name(group), "topics": asked}]
     answer = client.ask_group(group, "DescribeShareGroupOffsets", version, groups=groups)
@@ -124,7 +142,9 @@ def alter(client: ShareClient, group: str, topics: dict[str, dict[int, int]]) ->
     asked = [
         {
             "topicName": client.name(name),
-            "partitions": [{"partitionIndex": index, "startOffset": start} for index, start in starts.items()],
+            "partitions": [
+                {"partitionIndex": index, "startOffset": start} for index, start in starts.items()
+            ],
         }
         for name, starts in topics.items()
     ]
@@ -139,7 +159,9 @@ def delete_offsets(client: ShareClient, group: str, *topics: str) -> str:
 
 
 def delete_group(client: ShareClient, group: str) -> str:
-    return f"delete: {client.text(client.ask_group(group, 'DeleteGroups', 2, groupsNames=[client.name(group)]))}"
+    return (
+        f"delete: {client.text(client.ask_group(group, 'DeleteGroups', 2, groupsNames=[client.name(group)]))}"
+    )
 
 
 def summaries(client: ShareClient, group: str, topic: str, partitions: int) -> str:
@@ -166,7 +188,11 @@ def members(client: ShareClient) -> Lines:
     yield client.text(client.settle("g", "a", 0, ["t"], 1))
     yield from (beat("g", "a", 3), beat("g", "a", 2), beat("g", "a", 1), beat("g", "a", 4))
     yield from (beat("g", "b", 3), beat("g", "b", -1), beat("g", "a", 0, ["t"]))
-    yield from (beat("g", "b", 0, ["t", "unknown"], rackId="rack"), beat("g", "c", 0, ["t"]), beat("g", "a", 3))
+    yield from (
+        beat("g", "b", 0, ["t", "unknown"], rackId="rack"),
+        beat("g", "c", 0, ["t"]),
+        beat("g", "a", 3),
+    )
     yield client.text(client.settle("g", "a", 4, ["t", "u"], 2))
     yield from (beat("g", "b", 4, []), beat("g", "b", -1), beat("g", "a", 6))
     yield describe(client, "g", "g", includeAuthorizedOperations=True)
@@ -180,17 +206,28 @@ def state_of_groups(client: ShareClient) -> Lines:
     client.create_topic("t", 6)
     client.create_topic("u", 1)
     for partition in (0, 1):
-        data = [{"name": client.name("t"), "partitionData": [{"index": partition, "records": wire.batch(["v"] * 10)}]}]
+        data = [
+            {
+                "name": client.name("t"),
+                "partitionData": [{"index": partition, "records": wire.batch(["v"] * 10)}],
+            }
+        ]
         cluster[1 + partition].ask("Produce", 9, acks=-1, timeoutMs=5000, topicData=data)
     yield from (offsets(client, group), offsets(client, group, {"t": [0], "unknown": [0]}))
     yield from (offsets(client, group, {"t": []}), offsets(client, group, {"t": [-1]}))
-    yield from (delete_offsets(client, group, "t"), delete_offsets(client, "", "t"), alter(client, "", {"t": {0: 1}}))
+    yield from (
+        delete_offsets(client, group, "t"),
+        delete_offsets(client, "", "t"),
+        alter(client, "", {"t": {0: 1}}),
+    )
 
     epoch = client.settle(group, "a", 0, ["t"], 6)["memberEpoch"]
     yield summaries(client, group, "t", 6)
     for partition in (0, 1):
         client.state(READ, group, "t", partition, leaderEpoch=4)
-        client.state(WRITE, group, "t", partition, stateEpoch=2, leaderEpoch=4, startOffset=2, deliveryCompleteCount=3)
+        client.state(
+            WRITE, group, "t", partition, stateEpoch=2, leaderEpoch=4, startOffset=2, deliveryCompleteCount=3
+        )
     grown = [{"name": client.name("t"), "count": 7, "assignments": [{"brokerIds": [1]}]}]
     cluster[1].ask("CreatePartitions", 3, topics=grown, timeoutMs=5000)
     client.settle(group, "a", epoch, ["t"], 7)
@@ -204,7 +241,11 @@ def state_of_groups(client: ShareClient) -> Lines:
     yield from (offsets(client, group), summaries(client, group, "t", 7))
     yield client.text(client.settle(group, "a", 0, ["t", "u"], 8))
     client.heartbeat(group, "a", -1)
-    yield from (delete_group(client, group), summaries(client, group, "t", 7), summaries(client, group, "u", 1))
+    yield from (
+        delete_group(client, group),
+        summaries(client, group, "t", 7),
+        summaries(client, group, "u", 1),
+    )
     yield from (describe(client, group), client.text(client.settle(group, "a", 0, ["u"], 1)))
 
     yield from (alter(client, "new", {"unknown": {0: 1}}), describe(client, "new"))
@@ -221,10 +262,16 @@ def stored_groups(prefixes: list[str], cluster: Cluster) -> Lines:
     for prefix in prefixes:
         client = ShareClient(cluster, prefix)
         for group in ("g", "new", "with:colon"):
-            described = client.ask_group(group, "ShareGroupDescribe", 1, groupIds=[client.name(group)])["groups"][0]
+            described = client.ask_group(group, "ShareGroupDescribe", 1, groupIds=[client.name(group)])[
+                "groups"
+            ][0]
             asked = [{"groupId": client.name(group), "topics": None}]
-            topics = client.ask_group(group, "DescribeShareGroupOffsets", 1, groups=asked)["groups"][0]["topics"]
-            starts = {topic["topicName"]: [each["startOffset"] for each in topic["partitions"]] for topic in topics}
+            topics = client.ask_group(group, "DescribeShareGroupOffsets", 1, groups=asked)["groups"][0][
+                "topics"
+            ]
+            starts = {
+                topic["topicName"]: [each["startOffset"] for each in topic["partitions"]] for topic in topics
+            }
             yield client.text([group, described["errorCode"], sorted(starts.items())])
 
 
@@ -236,13 +283,22 @@ def denials(client: ShareClient) -> Lines:
 
     def forbid(resource_type: int, name: str) -> None:
         acl = {"resourceType": resource_type, "resourceName": name, "principal": "User:*", "host": "*"}
-        answer = cluster[1].ask("CreateAcls", 3, creations=[{**acl, "operation": everything, "permissionType": deny}])
+        answer = cluster[1].ask(
+            "CreateAcls", 3, creations=[{**acl, "operation": everything, "permissionType": deny}]
+        )
         expect(answer["results"][0]["errorCode"], 0, "the error of CreateAcls")
 
     def of_group() -> Lines:
         yield client.text(client.heartbeat("g", "a", 0, ["t", "secret"]))
-        yield from (describe(client, "g"), offsets(client, "g"), offsets(client, "g", {"t": [0], "secret": [0]}))
-        yield from (alter(client, "g", {"t": {0: 1}, "secret": {0: 1}}), delete_offsets(client, "g", "t", "secret"))
+        yield from (
+            describe(client, "g"),
+            offsets(client, "g"),
+            offsets(client, "g", {"t": [0], "secret": [0]}),
+        )
+        yield from (
+            alter(client, "g", {"t": {0: 1}, "secret": {0: 1}}),
+            delete_offsets(client, "g", "t", "secret"),
+        )
 
     forbid(topic, client.name("secret"))
     cluster.wait_for_metadata()
@@ -262,12 +318,18 @@ def denials(client: ShareClient) -> Lines:
 def switched_off(client: ShareClient) -> Lines:
     def set_level(level: int) -> None:
         update = {"feature": "share.version", "maxVersionLevel": level, "upgradeType": 1 if level else 2}
-        expect(client.cluster[1].ask("UpdateFeatures", 2, featureUpdates=[update])["errorCode"], 0, "the error")
+        expect(
+            client.cluster[1].ask("UpdateFeatures", 2, featureUpdates=[update])["errorCode"], 0, "the error"
+        )
         client.cluster.wait_for_metadata()
 
     client.create_topic("t", 1)
     set_level(0)
-    yield from (client.text(client.heartbeat("g", "a", 0, ["t"])), describe(client, "g"), offsets(client, "g"))
+    yield from (
+        client.text(client.heartbeat("g", "a", 0, ["t"])),
+        describe(client, "g"),
+        offsets(client, "g"),
+    )
     yield from (alter(client, "g", {"t": {0: 1}}), delete_offsets(client, "g", "t"))
     yield client.text(client.state(INITIALIZE, "g", "t", 0))
     set_level(2)

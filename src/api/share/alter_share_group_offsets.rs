@@ -1,5 +1,5 @@
-//! AlterShareGroupOffsets (key 91), version 0: sets the start offsets of an empty share group, and forgets what
-//! it has delivered (KIP-932). It creates the group if there is none.
+//! AlterShareGroupOffsets (key 91), version 0: sets the start offsets of an empty share group, and forgets
+//! what it has delivered (KIP-932). It creates the group if there is none.
 
 use indexmap::IndexMap;
 

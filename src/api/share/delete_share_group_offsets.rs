@@ -1,5 +1,5 @@
-//! DeleteShareGroupOffsets (key 92), version 0: deletes the state that an empty share group has for some topics
-//! (KIP-932).
+//! DeleteShareGroupOffsets (key 92), version 0: deletes the state that an empty share group has for some
+//! topics (KIP-932).
 
 use uuid::Uuid;
 

@@ -1,7 +1,7 @@
 //! DescribeShareGroupOffsets (key 90), versions 0-1: returns how far share groups have come (KIP-932).
 //!
-//! Version 1 adds the lag: the records from the start offset on that are not finished (KIP-1226). As in Kafka,
-//! a partition whose state is missing or cannot be read has the start offset -1 and no error.
+//! Version 1 adds the lag: the records from the start offset on that are not finished (KIP-1226). As in
+//! Kafka, a partition whose state is missing or cannot be read has the start offset -1 and no error.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;

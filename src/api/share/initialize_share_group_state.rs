@@ -15,13 +15,8 @@ pub async fn handle(
     request: InitializeShareGroupStateRequest,
 ) -> Result<Reply<InitializeShareGroupStateResponse>, ApiError> {
     state_operations::authorize(context)?;
-    let operations = operations(&request);
-    // Unlike the other four, this request may have topics without partitions, which are answered too.
-    let named = operations.iter().filter(|_| !request.group_id.is_empty());
-    let mut results: Results = named
-        .map(|(topic_id, _)| (*topic_id, Default::default()))
-        .collect();
-    results.extend(state_operations::execute_each(context, &request.group_id, operations).await);
+    // Unlike in the other four requests, a topic without partitions is only skipped.
+    let results = state_operations::execute_each(context, &request.group_id, operations(&request)).await;
     Ok(Reply::Value(response(results)))
 }
 

@@ -30,6 +30,10 @@ pub(crate) trait RequestEntry: Sized + Send + Sync + 'static {
     type Answer: Send + 'static;
 
     fn key(&self) -> Self::Key;
+    /// False if one request cannot carry both entries.
+    fn goes_with(&self, _other: &Self) -> bool {
+        true
+    }
     fn send(
         peer: &mut Peer,
         timeout: Duration,
@@ -129,9 +133,10 @@ async fn send_until_empty<E: RequestEntry>(
     loop {
         let (batch, connection) = {
             let mut destination = destination.lock();
-            let batch = destination
-                .queue
-                .take_batch(|(entry, caller)| (!caller.is_closed()).then(|| entry.key()));
+            let batch = destination.queue.take_batch(
+                |(entry, caller)| (!caller.is_closed()).then(|| entry.key()),
+                |(entry, _), (other, _)| entry.goes_with(other),
+            );
             if batch.is_empty() {
                 destination.has_sending_task = false;
                 return;

@@ -23,13 +23,19 @@ impl<T> RequestQueue<T> {
         }
     }
 
-    /// Takes the oldest entries with distinct keys. `key_of` returns `None` to discard an entry.
-    pub fn take_batch<K: Hash + Eq>(&mut self, key_of: impl Fn(&T) -> Option<K>) -> Vec<T> {
+    /// Takes the oldest entries with distinct keys. `key_of` returns `None` to discard an entry. An entry
+    /// waits unless it `goes_with` the oldest one.
+    pub fn take_batch<K: Hash + Eq>(
+        &mut self,
+        key_of: impl Fn(&T) -> Option<K>,
+        goes_with: impl Fn(&T, &T) -> bool,
+    ) -> Vec<T> {
         let (mut batch, mut keys, mut postponed) = (Vec::new(), HashSet::new(), Vec::new());
         while batch.len() < BATCH_MAX
             && let Some(entry) = self.0.pop_front()
         {
-            match key_of(&entry).map(|key| keys.insert(key)) {
+            let fits = batch.first().is_none_or(|oldest| goes_with(&entry, oldest));
+            match key_of(&entry).map(|key| fits && keys.insert(key)) {
                 Some(true) => batch.push(entry),
                 Some(false) => postponed.push(entry),
                 None => {}

@@ -32,29 +32,27 @@ impl RequestEntry for StateEntry {
         self.key.clone()
     }
 
-    /// Sends one request for each group and kind of operation.
+    fn goes_with(&self, other: &Self) -> bool {
+        self.key.group_id == other.key.group_id && self.operation.api_key() == other.operation.api_key()
+    }
+
     async fn send(peer: &mut Peer, timeout: Duration, entries: &[Self]) -> Result<Answers, ClientError> {
-        let mut requests: BTreeMap<(ApiKey, &StrBytes), Vec<&Self>> = BTreeMap::new();
-        for entry in entries {
-            let kind = (entry.operation.api_key(), &entry.key.group_id);
-            requests.entry(kind).or_default().push(entry);
+        let Some(StateEntry { key, operation }) = entries.first() else {
+            return Ok(Answers::new());
+        };
+        let request = GroupRequest {
+            api_key: operation.api_key(),
+            group_id: &key.group_id,
+            entries,
+            timeout,
+        };
+        match operation {
+            StateOperation::Initialize { .. } => request.initialize(peer).await,
+            StateOperation::Read { .. } => request.read(peer).await,
+            StateOperation::Write(_) => request.write(peer).await,
+            StateOperation::Delete => request.delete(peer).await,
+            StateOperation::ReadSummary => request.read_summary(peer).await,
         }
-        let mut answers = Answers::with_capacity(entries.len());
-        for ((api_key, group_id), entries) in requests {
-            let request = GroupRequest {
-                api_key,
-                group_id,
-                entries,
-                timeout,
-            };
-            match request.send(peer).await {
-                Ok(answered) => answers.extend(answered),
-                Err(error) if answers.is_empty() => return Err(error),
-                // The callers of the remaining entries try again.
-                Err(_) => break,
-            }
-        }
-        Ok(answers)
     }
 }
 
@@ -62,7 +60,7 @@ impl RequestEntry for StateEntry {
 struct GroupRequest<'a> {
     api_key: ApiKey,
     group_id: &'a StrBytes,
-    entries: Vec<&'a StateEntry>,
+    entries: &'a [StateEntry],
     timeout: Duration,
 }
 
@@ -105,7 +103,7 @@ impl GroupRequest<'_> {
         to_wire: impl Fn(i32, &StateOperation) -> Option<P>,
     ) -> btree_map::IntoIter<Uuid, Vec<P>> {
         let mut topics: BTreeMap<Uuid, Vec<P>> = BTreeMap::new();
-        for StateEntry { key, operation } in &self.entries {
+        for StateEntry { key, operation } in self.entries {
             topics
                 .entry(key.topic_id)
                 .or_default()
@@ -122,16 +120,6 @@ impl GroupRequest<'_> {
                 code,
                 message: message.map(str::to_owned),
             }),
-        }
-    }
-
-    async fn send(&self, peer: &mut Peer) -> Result<Answers, ClientError> {
-        match self.entries[0].operation {
-            StateOperation::Initialize { .. } => self.initialize(peer).await,
-            StateOperation::Read { .. } => self.read(peer).await,
-            StateOperation::Write(_) => self.write(peer).await,
-            StateOperation::Delete => self.delete(peer).await,
-            StateOperation::ReadSummary => self.read_summary(peer).await,
         }
     }
 

@@ -25,7 +25,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_BACKOFF: Backoff = Backoff::new(5, 200);
 /// A request names one group, and a connection serves one request at a time. So the groups are spread over
 /// this many connections to each broker, which are opened when they are needed.
-const CONNECTIONS: i32 = 8;
+const CONNECTIONS: i32 = 16;
 
 #[derive(Clone)]
 pub(crate) struct SharePersister(Arc<Routes>);

@@ -63,7 +63,7 @@ impl ShareRecord {
         Ok((key.encode()?, value.transpose()?))
     }
 
-    /// Returns `None` for a record of an unknown type, and for the tombstone of an update, which means nothing.
+    /// Returns `None` for a record of an unknown type, and for the tombstone of an update.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, WireError> {
         let key = ShareRecordKey::decode(key)?;
         let record_type = key.record_type();

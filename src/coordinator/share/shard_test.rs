@@ -28,6 +28,8 @@ pub fn topic(name: &str, topic_id: Uuid, partitions: i32) -> Vec<MetadataRecord>
         replicas: vec![1],
         isr: vec![1],
         leader: 1,
+        leader_epoch: 0,
+        partition_epoch: 0,
         ..Default::default()
     };
     let partitions = (0..partitions).map(|index| partition(index).into());

@@ -69,8 +69,8 @@ impl GroupShard {
                     continue;
                 };
                 let known = before.initialized.get(&topic.id);
-                // A partition that is added to a topic in use is read whole, whatever `share.auto.offset.reset`
-                // says. Otherwise its first records would be skipped.
+                // A partition that is added to a topic in use is read whole, whatever
+                // `share.auto.offset.reset` says. Otherwise its first records would be skipped.
                 let start_offset = if known.is_some() { 0 } else { NO_OFFSET };
                 for partition in topic.partitions.keys() {
                     if !known.is_some_and(|known| known.partitions.contains(partition)) {
