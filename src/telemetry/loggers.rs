@@ -44,7 +44,10 @@ const OF_KAFKA: &[(&str, &[&str])] = &[
     ("kafka.coordinator.group", &["kavka::coordinator::group"]),
     (
         "kafka.coordinator.transaction",
-        &["kavka::coordinator::transaction"],
+        &[
+            "kavka::coordinator::transaction",
+            "kavka::coordinator::broker_channel",
+        ],
     ),
     ("kafka.log", &["kavka::log"]),
     ("kafka.log.LogCleaner", &[CLEANER]),

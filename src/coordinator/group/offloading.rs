@@ -2,8 +2,8 @@
 //!
 //! The request that needs an assignment waits for it and is then run again (`membership/assignor_slot.rs`).
 //! Other heartbeats of its group wait in line behind it, or each join would make the result stale. Clients
-//! therefore get the same responses as if the assignor had run in the shard's turn, as it does in Kafka 4.4,
-//! whose `*.assignor.offload.enable` settings have no effect yet.
+//! therefore get the responses of Kafka 4.4, whose `*.assignor.offload.enable` settings have no effect yet.
+//! The deadlines of members run on, so the wait counts against a session as a delay in the network does.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

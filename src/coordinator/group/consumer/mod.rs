@@ -76,6 +76,10 @@ impl GroupShard {
                 validate_upgrade(classic, &self.config)?;
                 // As in Kafka, parked requests are told to join again even if the upgrade then fails.
                 replies = fail_parked_requests(classic, ErrorCode::RebalanceInProgress);
+                // The classic group has changed now. Its timers would remove those members while a job ran.
+                if !replies.is_empty() {
+                    self.assignor_slot = AssignorSlot::Inline;
+                }
                 upgrade(classic, &self.image, &mut self.topic_hashes).map(|outcome| outcome.map(Some))
             }
             Some(_) => Err(wrong_kind::<ConsumerGroup>(&group_id)),

@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::coordinator::group::config::{GroupConfig, MigrationPolicy};
 use crate::coordinator::group::consumer_fixture_test::*;
 use crate::coordinator::group::fixture_test::*;
+use crate::coordinator::group::membership::assignor_slot::{AssignorSlot, INLINE_SIZE_MAX};
 use crate::coordinator::group::migration::embedded_protocol as embedded;
 use crate::coordinator::group::shard::GroupOutcome;
 use crate::coordinator::group::shard::groups::Group;
@@ -296,6 +297,17 @@ fn members_that_wait_for_a_rebalance_are_told_to_join_again() {
     // No timer of the classic group fires into the new one.
     fixture.sleep(9_000);
     assert!(fixture.group().member(&first.member_id).is_some());
+}
+
+/// Between two attempts, the classic group's timers would remove the members whose joins were answered.
+#[test]
+fn upgrade_that_answers_waiting_members_takes_one_turn_however_large_it_is() {
+    let mut fixture = Fixture::new();
+    classic_group(&mut fixture, INLINE_SIZE_MAX as i32 + 1);
+    fixture.join(classic("", &[]));
+    fixture.shard.assignor_slot = AssignorSlot::Repeatable(None);
+    assert_eq!(fixture.beat(&joining("c", &["one"])).error_code, 0);
+    assert_eq!(fixture.group().len(), 3);
 }
 
 #[test]
