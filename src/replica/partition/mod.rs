@@ -1,6 +1,6 @@
 //! One hosted partition: its log, its role, and the requests that wait for it.
 //!
-//! This file changes the role. The rules are in `replica_state`, and the other jobs have a file each:
+//! This file changes the role. The rules are in `isr/replica_state`, and the other jobs have a file each:
 //!
 //! | file | job |
 //! | --- | --- |

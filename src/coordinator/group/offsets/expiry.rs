@@ -1,4 +1,6 @@
 //! Removes expired offsets and groups. A round goes over all of them in slices. Pure.
+//!
+//! Each kind of group says when the retention of an offset starts: `GroupKind::retention_start_ms`.
 
 use super::{OffsetAndMetadata, OffsetKey};
 use crate::coordinator::group::records::GroupRecord;
