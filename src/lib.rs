@@ -21,6 +21,7 @@ pub mod network;
 pub mod api;
 mod share;
 
+mod client_metrics;
 pub mod controller;
 pub mod coordinator;
 pub mod metadata;

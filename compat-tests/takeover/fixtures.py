@@ -196,7 +196,7 @@ def store_quota_user_and_subscription(cluster: Cluster) -> list[str]:
     }
     ask_any(cluster.brokers, "AlterUserScramCredentials", 0, upsertions=[user])
     set_configs(cluster[1], CLIENT_METRICS_RESOURCE, "latencies", {"interval.ms": 60_000})
-    return ["quotas of client-id=greedy", "accounting", "them: latencies"]
+    return ["quotas of client-id=greedy", "accounting", "subscriptions: latencies"]
 
 
 def create_unserved_groups(cluster: Cluster) -> list[str]:

@@ -52,8 +52,9 @@ class Takeover:
             *(old_disks.FINDINGS if old_disks else ()),
         ]
         cluster.wait_for_metadata()
-        self.shells[1].expect_findings(1, [*self.findings, "OBSTACLE  telemetry"])
-        self.accept("telemetry,offline" if old_disks else "telemetry")
+        if old_disks:
+            self.shells[1].expect_findings(1, self.findings)
+            self.accept("offline")
 
     def accept(self, subjects: str) -> None:
         for shell in self.shells.values():

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
 use crate::client::ControllerChannel;
+use crate::client_metrics::ClientMetrics;
 use crate::config::{CurrentConfig, KafkaConfig};
 use crate::controller::{ControllerContext, ControllerService, HeartbeatConnection};
 use crate::coordinator::group::GroupCoordinatorService;
@@ -51,6 +52,7 @@ pub struct Broker {
     pub replica_manager: Arc<ReplicaManager>,
     pub producer_ids: Arc<ProducerIdManager>,
     pub quotas: Arc<ClientQuotas>,
+    pub(crate) client_metrics: ClientMetrics,
     pub group_coordinator: Arc<GroupCoordinatorService>,
     pub transaction_coordinator: Arc<TransactionCoordinatorService>,
     pub transaction_verifier: TransactionVerifier,

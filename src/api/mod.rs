@@ -15,6 +15,7 @@
 //! | `security/` | logins, ACLs, SCRAM users, delegation tokens |
 //! | `cluster/` | versions and features, envelopes, what nodes tell the active controller |
 //! | `quorum/` | KRaft |
+//! | `clients/` | the metrics that clients push |
 //!
 //! The rest is the machinery. A line imports only those below it, and only `table` imports handlers.
 //!
@@ -31,6 +32,7 @@
 //! ```
 
 mod before_login;
+pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod configs;
 pub mod context;

@@ -71,8 +71,8 @@ It only reads, so Apache Kafka may be running.
   --request-metrics FILE            checks the request versions that clients have sent; give one for each broker.
                                     FILE is a Prometheus page, or the output of kafka-jmx.sh --one-time true
                                     --report-format properties --object-name 'kafka.network:name=RequestsPerSec,*'
-  --accept SUBJECT,...              accepts obstacles about groups, telemetry, requests, replication, offline,
-                                    overrides, peers or tls
+  --accept SUBJECT,...              accepts obstacles about groups, requests, replication, offline, overrides,
+                                    peers or tls
   --wait-in-sync SECONDS            checks nothing else, but waits until the restarted node has caught up
 
 kavka health [--bootstrap-server HOST:PORT,... | --bootstrap-controller HOST:PORT,...] [FLAG]...

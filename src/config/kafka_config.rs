@@ -213,6 +213,7 @@ typed_fields! {
     socket_receive_buffer_bytes: i32,
     socket_request_max_bytes: i32,
     socket_send_buffer_bytes: i32,
+    telemetry_max_bytes: i32,
     transaction_abort_timed_out_transaction_cleanup_interval_ms: i32,
     transaction_max_timeout_ms: i32,
     transaction_partition_verification_enable: bool,

@@ -200,6 +200,8 @@ pub const ACTED_ON: &[&str] = &[
     "replica.socket.timeout.ms",
     "replication.quota.window.num",
     "replication.quota.window.size.seconds",
+    // Client metrics
+    "telemetry.max.bytes",
     // kavka's own
     "kavka.auto.format.enable",
     "kavka.fast.failover.enable",

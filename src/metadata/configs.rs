@@ -89,6 +89,15 @@ impl ConfigsImage {
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<String, String>>)> {
         self.by_resource.iter()
     }
+
+    /// The subscriptions to client metrics by name. The configs of topics and groups are not visited.
+    pub(crate) fn client_metrics(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<BTreeMap<String, String>>)> {
+        let kind = ConfigResourceType::ClientMetrics;
+        self.by_resource
+            .range(ConfigResource::new(kind, "")..)
+            .take_while(move |(resource, _)| resource.resource_type == kind)
+            .map(|(resource, settings)| (&resource.name, settings))
+    }
 }
 
 impl ConfigsImage {

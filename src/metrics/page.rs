@@ -60,6 +60,11 @@ impl Page {
         }
     }
 
+    /// For metrics that are no MBeans. The caller must write whole lines, under names of its own.
+    pub(crate) fn text_mut(&mut self) -> &mut String {
+        &mut self.text
+    }
+
     pub fn into_text(self) -> String {
         self.text
     }

@@ -350,6 +350,7 @@ impl Node {
                 broker.replica_manager.collect_metrics(page);
                 broker.share_coordinator.collect_metrics(page);
                 broker.share_partitions.collect_metrics(page);
+                broker.client_metrics.collect_metrics(page);
             }
         });
         registry

@@ -6,6 +6,7 @@ use super::NodeEnvironment;
 use super::control_plane::ControlPlane;
 use super::storage::Storage;
 use crate::api::{Broker, auto_topic_creation};
+use crate::client_metrics::ClientMetrics;
 use crate::config::{CurrentConfig, LogConfig};
 use crate::coordinator::group::{GroupConfig, GroupCoordinatorService};
 use crate::coordinator::runtime::ReplicaLog;
@@ -107,6 +108,7 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         current_config,
         tls: node.security.tls.clone(),
         clock: clock.clone(),
+        client_metrics: ClientMetrics::new(cache.clone(), clock.clone(), config.telemetry_max_bytes),
         metadata: cache,
         authorizer: Authorizer::from_config(config).map(Arc::new),
         denial_log: Default::default(),

@@ -7,6 +7,7 @@ mod acls;
 mod addresses;
 mod bad_input;
 mod check;
+mod client_metrics;
 mod configs;
 mod coordinators;
 mod cordons;

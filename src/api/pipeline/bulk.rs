@@ -32,6 +32,8 @@ pub(in crate::api) fn is_bulky(context: &RequestContext, body: &Bytes) -> bool {
         ApiKey::Produce => body.len() >= BULKY_BYTES && elements(api_key, version, body) > BULKY_ELEMENTS,
         _ if body.len() >= BULKY_BYTES => true,
         ApiKey::Metadata => lists_many_partitions(&context.broker.metadata.load().topics, version, body),
+        // A small push may inflate to `telemetry.max.bytes`.
+        ApiKey::PushTelemetry => true,
         // These are rare, and their answers grow with the cluster.
         ApiKey::ConsumerGroupDescribe
         | ApiKey::DescribeAcls

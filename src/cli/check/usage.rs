@@ -51,10 +51,11 @@ pub(super) fn check(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
             "No running broker lists client metrics subscriptions.",
         ),
         Some(None) => report.ok(Subject::Telemetry, "There are no client metrics subscriptions."),
-        Some(Some(names)) => report.obstacle(
+        Some(Some(names)) => report.note(
             Subject::Telemetry,
-            format!("kavka would keep these client metrics subscriptions, but not act on them: {names}."),
-            "Delete them with `kafka-configs.sh --alter --delete-config`.",
+            format!(
+                "kavka will show on its metrics page what clients push for these subscriptions: {names}."
+            ),
         ),
     }
 }

@@ -1,0 +1,25 @@
+import java.util.List;
+import java.util.Map;
+import org.apache.kafka.common.metrics.KafkaMetric;
+import org.apache.kafka.common.metrics.MetricsReporter;
+import org.apache.kafka.common.telemetry.internals.ClientTelemetryUtils;
+import org.apache.kafka.server.telemetry.ClientTelemetryExporter;
+import org.apache.kafka.server.telemetry.ClientTelemetryExporterProvider;
+
+/** Starts Apache Kafka with this class at hand: a reporter that reads each push and keeps nothing. */
+public class ReportingBroker implements MetricsReporter, ClientTelemetryExporterProvider {
+    public static void main(String[] arguments) {
+        kafka.Kafka.main(arguments);
+    }
+
+    @Override
+    public ClientTelemetryExporter clientTelemetryExporter() {
+        return (context, payload) -> ClientTelemetryUtils.deserializeMetricsData(payload.data());
+    }
+
+    @Override public void configure(Map<String, ?> configs) {}
+    @Override public void init(List<KafkaMetric> metrics) {}
+    @Override public void metricChange(KafkaMetric metric) {}
+    @Override public void metricRemoval(KafkaMetric metric) {}
+    @Override public void close() {}
+}

@@ -1,0 +1,110 @@
+//! Client metrics (KIP-714): tells clients which metrics to push, and shows them on the metrics page.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `subscriptions.rs` | which metrics a client is asked for, and how often |
+//! | `instances.rs` | the clients that this broker knows, and which of their requests it accepts |
+//! | `otlp.rs` | reads what a client has pushed |
+//! | `series.rs` | turns it into lines of the page, within bounds |
+//!
+//! This file holds the lock, under which no push is inflated or read, and no page is written.
+
+mod instances;
+mod otlp;
+mod series;
+mod subscriptions;
+
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
+
+pub(crate) use self::instances::{Caller, Push};
+pub(crate) use self::subscriptions::{Client, Terms};
+
+use self::instances::Instances;
+use self::series::{DropReason, Points};
+use crate::io::clock::Clock;
+use crate::metadata::MetadataCache;
+use crate::metrics::Page;
+use crate::protocol::ErrorCode;
+use crate::record::{Compression, compression};
+
+pub(crate) struct ClientMetrics {
+    metadata: MetadataCache,
+    clock: Arc<dyn Clock>,
+    /// `telemetry.max.bytes`, which bounds a push both as it is sent and inflated.
+    push_bytes_max: usize,
+    instances: Mutex<Instances>,
+}
+
+impl ClientMetrics {
+    pub(crate) fn new(metadata: MetadataCache, clock: Arc<dyn Clock>, telemetry_max_bytes: i32) -> Self {
+        Self {
+            metadata,
+            clock,
+            push_bytes_max: usize::try_from(telemetry_max_bytes).unwrap_or(0),
+            instances: Mutex::default(),
+        }
+    }
+
+    /// The image is read under the lock, so that an older one never follows a newer one.
+    fn current_instances(&self) -> MutexGuard<'_, Instances> {
+        let mut instances = self.instances.lock();
+        instances.follow(self.metadata.load().configs.client_metrics());
+        instances
+    }
+
+    pub(crate) fn subscribe(&self, caller: &Caller<'_>) -> Result<Arc<Terms>, ErrorCode> {
+        self.current_instances()
+            .subscribe(caller, self.clock.monotonic_ms())
+    }
+
+    pub(crate) fn push(&self, caller: &Caller<'_>, push: &Push<'_>) -> Result<(), ErrorCode> {
+        let now_ms = self.clock.monotonic_ms();
+        let (terms, codec) = self
+            .current_instances()
+            .admit(caller, push, self.push_bytes_max, now_ms)?;
+        if push.payload.is_empty() {
+            return Ok(());
+        }
+        let points = self.read(push.payload, codec, &terms);
+        self.instances.lock().store(&caller.client, points)
+    }
+
+    fn read(&self, payload: &[u8], codec: Compression, terms: &Terms) -> Option<Points> {
+        let inflated = compression::decompress(codec, payload, self.push_bytes_max).ok()?;
+        Points::read(&inflated, |name| terms.requests(name))
+    }
+
+    pub(crate) fn collect_metrics(&self, page: &mut Page) {
+        let (instance_count, counts, clients) = {
+            let mut instances = self.instances.lock();
+            instances.remove_ended(self.clock.monotonic_ms());
+            (instances.count(), instances.counts, instances.pushed())
+        };
+        let of_kafka = |name| ("kafka.server", "client-metrics", name);
+        let of_kavka = |name| ("kavka.server", "client-metrics", name);
+        page.gauge(of_kafka("instance-count"), [(&[][..], instance_count as f64)]);
+        for (name, count) in [
+            ("unknown-subscription-request", counts.unknown_subscriptions),
+            ("throttle", counts.throttled),
+            ("plugin-export", counts.stored_pushes),
+            ("plugin-error", counts.unreadable_pushes),
+        ] {
+            page.counter(of_kafka(name), [(&[][..], count as f64)]);
+        }
+        let series_count: usize = clients.iter().map(|client| client.count()).sum();
+        page.gauge(of_kavka("series"), [(&[][..], series_count as f64)]);
+        page.counter(of_kavka("EvictionsPerSec"), [(&[][..], counts.evicted as f64)]);
+        let reasons = DropReason::NAMES.map(|name| [("reason", name)]);
+        let dropped = reasons.iter().zip(counts.dropped);
+        page.counter(
+            of_kavka("DroppedPointsPerSec"),
+            dropped.map(|(labels, count)| (&labels[..], count as f64)),
+        );
+        series::write_lines(&clients, page.text_mut());
+    }
+}
+
+#[cfg(test)]
+mod client_metrics_test;
