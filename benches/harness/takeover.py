@@ -20,7 +20,7 @@ Samples = dict[tuple[str, str], list[float]]
 @bench("takeover", rounds=1, seconds=180, systems=("apache",), starts=True)
 def takeover(round: Round, system: System) -> None:
     """CPU, memory and p99 of one load before a takeover (column Kafka) and after each node (column kavka)."""
-    properties = {"min.insync.replicas": 2, "kavka.unserved.features.allowed": "true"}
+    properties = {"min.insync.replicas": 2}
     with running_cluster(system, [COMBINED] * NODES, properties) as cluster:
         create_replicated(round.system, cluster, TOPIC, PARTITIONS)
         options = {"consumers": 1, "batch_records": 4, "rate": LATENCY_RATE, "skip_ms": 500}

@@ -25,8 +25,8 @@ def replication(text: str) -> str:
     return sorted_lines(re.sub(r"Leader|Follower", "Voter", rows)) + f"\n{text.count('Leader')} leader"
 
 
-def served_features(text: str) -> str:
-    return re.sub(r"Epoch: \d+", "Epoch: N", re.sub(r".* (share|streams)\.version.*\n", "", text))
+def without_epoch(text: str) -> str:
+    return re.sub(r"Epoch: \d+", "Epoch: N", text)
 
 
 def directory_id(node: Node) -> str:
@@ -60,7 +60,7 @@ def add_controllers(cluster: Cluster, shell: Shell) -> Lines:
 
 
 def features(cluster: Cluster, shell: Shell) -> Lines:
-    yield shell("features describe", served_features)
+    yield shell("features describe", without_epoch)
     yield shell("features upgrade --feature metadata.version=33 --dry-run")
     yield shell("features upgrade --feature metadata.version=33")
     yield shell("features upgrade --feature metadata.version=99").replace(
@@ -72,8 +72,8 @@ def features(cluster: Cluster, shell: Shell) -> Lines:
     yield shell("features downgrade --feature metadata.version=25")
     yield shell("features downgrade --feature kraft.version=0")
     yield shell("features downgrade --feature transaction.version=1")
-    yield shell("features describe", served_features)
-    yield shell(f"features {through_controller(cluster, 12)} describe", served_features)
+    yield shell("features describe", without_epoch)
+    yield shell(f"features {through_controller(cluster, 12)} describe", without_epoch)
 
 
 def metadata_shell(cluster: Cluster, _: Shell) -> Lines:
@@ -141,7 +141,7 @@ def static_to_dynamic(cluster: Cluster, shell: Shell) -> Lines:
     for node_id in cluster.nodes:
         cluster.stop(node_id)
         cluster.start(node_id)
-    yield shell("features describe", served_features)
+    yield shell("features describe", without_epoch)
     yield shell("topics --create --topic dynamic --replication-factor 3")
 
 

@@ -48,7 +48,6 @@ PROPERTIES = {
     "request.timeout.ms": 4000,
     "log.cleaner.backoff.ms": 1000,
     "min.insync.replicas": 2,
-    "kavka.unserved.features.allowed": "true",
 }
 
 
@@ -225,23 +224,11 @@ def quorum(mix: str, static_quorum: bool, faults: Sequence[tuple[Fault, int]]) -
 
 
 def join_default_cluster() -> None:
-    """Apache Kafka enables features that kavka does not serve. The advice in kavka's refusal must work."""
-    if TESTED != KAVKA:
-        raise Absent("Apache Kafka serves all of its features")
-    stock, joining = Node(1, APACHE), Node(2, KAVKA, BROKER)
+    """A broker joins a cluster that Apache Kafka has formatted with its default features."""
+    stock, joining = Node(1, APACHE), Node(2, TESTED, BROKER)
     with contextlib.closing(Network([stock, joining])), Cluster([stock]) as cluster:
         cluster.add(joining)
         cluster.format(joining.id)
-        cluster.start(joining.id, wait=False)
-        assert joining.process
-        wait_for("kavka to refuse to start", joining.process.poll)
-        cluster.kill(joining.id)
-        advice = re.search(r"kafka-features\.sh .*(downgrade(?: --feature [\w.]+=0)+)", joining.log())
-        assert advice, joining.log_tail()
-        with contextlib.closing(jvm.Tools()) as tools:
-            arguments = ("--bootstrap-server", stock.address, *advice[1].split())
-            code, printed = tools.run("org.apache.kafka.tools.FeatureCommand", *arguments)
-        assert code == 0, printed
         cluster.start()
         cluster.create_topic("joined", replicas=[[1, 2], [2, 1]])
         cluster.wait_for_full_isr("joined")

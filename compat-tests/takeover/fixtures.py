@@ -197,22 +197,3 @@ def store_quota_user_and_subscription(cluster: Cluster) -> list[str]:
     ask_any(cluster.brokers, "AlterUserScramCredentials", 0, upsertions=[user])
     set_configs(cluster[1], CLIENT_METRICS_RESOURCE, "latencies", {"interval.ms": 60_000})
     return ["quotas of client-id=greedy", "accounting", "subscriptions: latencies"]
-
-
-def create_unserved_groups(cluster: Cluster) -> list[str]:
-    """Returns what `kavka check` must say about them."""
-    topology = {"subtopologies": [{"subtopologyId": "0", "sourceTopics": ["load-gzip"]}]}
-    tasks: Struct = {"activeTasks": [], "standbyTasks": [], "warmupTasks": []}
-    joins: list[tuple[str, int, str, Struct]] = [
-        ("ShareGroupHeartbeat", 1, "queue", {"subscribedTopicNames": ["load-gzip"]}),
-        (
-            "StreamsGroupHeartbeat",
-            0,
-            "pipeline",
-            {"rebalanceTimeoutMs": 60_000, "topology": topology, "processId": "process", **tasks},
-        ),
-    ]
-    for api, version, group, fields in joins:
-        ask_any(cluster.brokers, api, version, groupId=group, memberId="member", **fields)
-        ask_any(cluster.brokers, api, version, groupId=group, memberId="member", memberEpoch=-1)
-    return ["queue (share, ", "pipeline (streams, "]

@@ -36,7 +36,6 @@ class Shell:
         programs = {
             "kavka": [str(servers.kavka_binary())],
             "kafka-server-start.sh": jvm.command("kafka.Kafka", version=version, log_level="info"),
-            "kafka-features.sh": jvm.command("org.apache.kafka.tools.FeatureCommand", version=version),
             "kafka-jmx.sh": jvm.command("org.apache.kafka.tools.JmxTool", version=version),
         }
         folder = node.directory / "bin"

@@ -60,18 +60,6 @@ class Takeover:
         for shell in self.shells.values():
             shell.flags += ["--accept", subjects]
 
-    @contextlib.contextmanager
-    def without_share_and_streams_groups(self) -> Iterator[None]:
-        groups = fixtures.create_unserved_groups(self.cluster)
-        findings = [*groups, "OBSTACLE  features", "share.version=2 and streams.version=1"]
-        self.shells[1].expect_findings(1, [*findings, "OBSTACLE  groups"])
-        self.accept("groups")
-        self.shells[1].follow("Turn off share and streams groups")
-        yield
-        self.shells[1].follow("Turn share and streams groups on again")
-        self.cluster.wait_for_metadata()
-        self.shells[1].expect_findings(1, findings)
-
     def there_and_back(self, ids: Sequence[int], killed: Sequence[int] = ()) -> None:
         """Each program has to finish the transaction and the moves that the other has begun."""
         for way, kind, order in (("there", KAVKA, ids), ("back", self.stock, ids[::-1])):
@@ -146,10 +134,7 @@ def dedicated_nodes(controllers: Sequence[int]) -> Cluster:
 
 
 def brokers() -> None:
-    with (
-        under_load("brokers", dedicated_nodes([11])) as takeover,
-        takeover.without_share_and_streams_groups(),
-    ):
+    with under_load("brokers", dedicated_nodes([11])) as takeover:
         takeover.there_and_back([1, 2, 3])
 
 
@@ -158,8 +143,7 @@ def six_nodes() -> None:
     with under_load("six nodes", cluster, has_old_disks=True) as takeover:
         active = cluster.active_controller()
         standbys = [node.id for node in cluster.controllers if node.id != active]
-        with takeover.without_share_and_streams_groups():
-            takeover.there_and_back([1, 2, 3, *standbys, active], killed=[2, active])
+        takeover.there_and_back([1, 2, 3, *standbys, active], killed=[2, active])
 
 
 def from_3_9() -> None:
@@ -185,8 +169,6 @@ def from_3_9() -> None:
 def from_release(title: str, version: str) -> None:
     cluster = Cluster([Node(node_id, apache(version)) for node_id in (1, 2, 3)], properties=PROPERTIES)
     with under_load(title, cluster) as takeover:
-        if is_enabled(cluster, "share.version"):
-            takeover.shells[1].follow("Turn off share and streams groups")
         takeover.there_and_back([1, 2, 3], killed=[3])
 
 
@@ -194,10 +176,7 @@ def secured() -> None:
     # Only the JVM's second compiler uses the processor's AES instructions.
     flags = [flag for flag in jvm.quick_flags() if "TieredStopAtLevel" not in flag]
     nodes = [Node(node_id, APACHE, jvm_flags=flags) for node_id in (1, 2, 3)]
-    features = ["--feature", "share.version=0", "--feature", "streams.version=0"]
-    with under_load(
-        "secured", SecuredCluster(nodes, properties=PROPERTIES, format_arguments=features)
-    ) as takeover:
+    with under_load("secured", SecuredCluster(nodes, properties=PROPERTIES)) as takeover:
         takeover.there_and_back([1, 2, 3])
 
 

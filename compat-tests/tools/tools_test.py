@@ -239,13 +239,10 @@ def alter_configs():
 
 
 def features():
-    """Levels that both sides serve; what else there is differs."""
     command, elr = "FeatureCommand", "eligible.leader.replicas.version"
 
     def described():
-        lines = on_node(command, "describe").splitlines()
-        shown = [line for line in lines if any(f" {name} " in line for name in (elr, "kraft.version", "metadata.version"))]
-        return re.sub(r"Epoch: \d+", "Epoch: <epoch>", "\n".join(shown))
+        return re.sub(r"Epoch: \d+", "Epoch: <epoch>", "\n".join(on_node(command, "describe").splitlines()))
 
     return {}, [
         described(),

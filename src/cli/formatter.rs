@@ -263,13 +263,13 @@ fn plan(
     })
 }
 
-/// A feature that kavka does not serve stays off unless the options ask for it.
+/// Kafka's defaults for this `metadata.version`, unless the options name another level.
 fn feature_levels(
     options: &FormatOptions,
     version: MetadataVersion,
 ) -> Result<Vec<(&'static str, i16)>, CliError> {
     let mut levels = BTreeMap::new();
-    for feature in FEATURES.iter().filter(|feature| feature.is_served) {
+    for feature in FEATURES {
         levels.insert(feature.name, feature.default_level(version));
     }
     for (name, level) in &options.features {

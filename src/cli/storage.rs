@@ -205,7 +205,7 @@ fn parse_release(text: &str) -> Result<MetadataVersion, CliError> {
     Ok(version)
 }
 
-/// Prints the levels that Apache Kafka gives a new cluster, including those that kavka does not serve.
+/// Prints the levels that a new cluster gets.
 fn version_mapping(release_version: Option<&str>, out: &mut dyn Write) -> Result<(), CliError> {
     let latest = MetadataVersion::LATEST_PRODUCTION.release_name();
     let text = release_version.or(latest).unwrap_or_default();

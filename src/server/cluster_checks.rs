@@ -8,8 +8,8 @@ use crate::raft::{ReplicaKey, VoterSet};
 
 /// Describes the finalized features that kavka does not serve and how to switch them off.
 ///
-/// Clients and other brokers take a finalized feature as served by every broker. A share or streams group
-/// would stop working as soon as its coordinator moved to this broker.
+/// Clients and other brokers take a finalized feature as served by every broker. A feature of a later release
+/// of Apache Kafka would stop working as soon as its work moved to this broker.
 pub(crate) fn unserved_features<'a>(
     finalized: impl IntoIterator<Item = (&'a String, &'a i16)>,
 ) -> Option<String> {

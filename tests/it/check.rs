@@ -97,7 +97,7 @@ fn request_metrics_reveal_old_clients() {
         (
             "requests_total{request=\"ShareFetch\",version=\"1\"} 7",
             0,
-            "lacks: ShareFetch",
+            "No request version",
         ),
         ("Connection refused", 1, "has no metric"),
     ] {

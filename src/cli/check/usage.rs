@@ -1,4 +1,4 @@
-//! Judges which of the features that kavka lacks a cluster is using.
+//! Judges whether kavka serves the features, groups and settings that a cluster is using.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ pub(super) fn check(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
             &advice,
         ),
     }
-    check_groups(&usage.groups, level(GROUP_VERSION), report);
+    check_groups(&usage.groups, &level, report);
     check_access(config, usage, report);
     match usage.subscriptions.as_ref().map(some_of) {
         None => report.unseen(
@@ -95,12 +95,19 @@ fn check_access(config: &KafkaConfig, usage: &Usage, report: &mut Report) {
     }
 }
 
-fn check_groups(groups: &[ListedGroup], group_version: i16, report: &mut Report) {
+fn check_groups(groups: &[ListedGroup], level: &dyn Fn(&str) -> i16, report: &mut Report) {
+    // A feature that was switched off leaves empty groups, which do no harm. Those of the early access in
+    // Apache Kafka 4.0 have records that later releases cannot read.
+    let is_4_1 = MetadataVersion::from_name("4.1-IV0")
+        .is_some_and(|first| level(MetadataVersion::FEATURE_NAME) >= first.0);
+    let is_left_over = |group: &ListedGroup| is_4_1 && group.group_state.eq_ignore_ascii_case("empty");
     let is_served = |group: &ListedGroup| match &*group.group_type.to_lowercase() {
         // Brokers before 3.8 report no type, and have only classic groups.
         "" | "classic" => true,
-        // The preview in Apache Kafka 3.9 serves these without the feature.
-        "consumer" => group_version >= 1,
+        // The previews in Apache Kafka 3.9 to 4.1 may serve these without their features.
+        "consumer" => level(GROUP_VERSION) >= 1,
+        "share" => level("share.version") >= 1 || is_left_over(group),
+        "streams" => level("streams.version") >= 1 || is_left_over(group),
         _ => false,
     };
     let unserved = groups.iter().filter(|group| !is_served(group));

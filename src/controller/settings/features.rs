@@ -141,8 +141,7 @@ impl ControllerState {
         match name {
             MetadataVersion::FEATURE_NAME => check_metadata_downgrade(current, level, upgrade_type)?,
             KRAFT_VERSION => return update_kraft_version(current, level, upgrade_type),
-            // Only level 0 of a feature that kavka does not serve gets here. A downgrade to a release asks
-            // for that.
+            // A finalized feature that kavka does not know gets here with level 0, to be switched off.
             _ if Feature::find(name).is_none() && !self.image().features.finalized.contains_key(name) => {
                 return invalid(&format!("Feature {name} not found."));
             }

@@ -333,13 +333,16 @@ fn many_names_take_no_longer_each_and_the_last_of_a_name_counts() {
     );
 }
 
+/// The fixture's broker registers without these features, as a kavka from before share groups does.
 #[test]
-fn feature_of_kafka_that_is_not_served_can_be_set_to_level_0_only() {
+fn feature_that_a_broker_lacks_can_be_set_to_level_0_only() {
     for name in ["share.version", "streams.version"] {
         for upgrade_type in [UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE] {
             let written = update(&mut Fixture::with_brokers(1), &[(name, 0, upgrade_type)]);
             assert_eq!(written, Ok(vec![(name.to_owned(), 0)]));
         }
-        assert!(refused(&[(name, 1, UPGRADE)]).ends_with("does not support this feature."));
+        assert!(refused(&[(name, 1, UPGRADE)]).ends_with("Broker 1 does not support this feature."));
+        let written = update(&mut Fixture::with_brokers(0), &[(name, 1, UPGRADE)]);
+        assert_eq!(written, Ok(vec![(name.to_owned(), 1)]));
     }
 }

@@ -18,7 +18,7 @@ public class Record {
         "-s -f metadata.version=24", "-s -f metadata.version=3", "-s -r 4.0 -f metadata.version=25",
         "-s -f transaction.version=1 -f group.version=0", "-s -f kraft.version=0", "-N -f kraft.version=1",
         "-s -r 3.9 -f eligible.leader.replicas.version=1", "-s -r 3.9 -f transaction.version=2",
-        "-s -f group.version=0 -f group.version=1", "-s -f share.version=2 -f streams.version=1",
+        "-s -f group.version=0 -f group.version=1", "-s -f share.version=1 -f streams.version=0",
         "-s" + SCRAM, "-N -r 3.4" + SCRAM);
 
     public static void main(String[] arguments) throws Exception {
@@ -41,13 +41,11 @@ public class Record {
             + roles.replace("broker", "PLAINTEXT://:9092").replace("controller", "C://:9093")
             + "\ncontroller.quorum." + quorum + "\n" + more;
         Files.writeString(file, config.replace("DIR", dir.toString()));
-        // These two features are the only ones that kavka leaves off by default.
-        String unserved = flags.contains("share") ? "" : " -f share.version=0 -f streams.version=0";
         flags = flags.replace("-I ", "--initial-controllers=");
         Map<String, Object> result = new TreeMap<>(Map.of("config", config, "flags", flags));
         ByteArrayOutputStream printed = new ByteArrayOutputStream();
         try {
-            String command = "format -t 4L6g3nShT-eMCtK--X86sw -c " + file + " " + flags + unserved;
+            String command = "format -t 4L6g3nShT-eMCtK--X86sw -c " + file + " " + flags;
             kafka.tools.StorageTool.execute(command.split(" +"), new PrintStream(printed));
             result.put("output", printed.toString().replace(dir.toString(), "DIR"));
         } catch (Exception error) {
