@@ -24,6 +24,7 @@ MAIN_CLASSES = {
     "broker-api-versions": "BrokerApiVersionsCommand",
     "cluster": "ClusterTool",
     "configs": "ConfigCommand",
+    "console-share-consumer": "consumer.ConsoleShareConsumer",
     "delegation-tokens": "DelegationTokenCommand",
     "features": "FeatureCommand",
     "get-offsets": "GetOffsetShell",
@@ -32,6 +33,7 @@ MAIN_CLASSES = {
     "metadata-quorum": "MetadataQuorumCommand",
     "reassign-partitions": "reassign.ReassignPartitionsCommand",
     "streams-groups": "streams.StreamsGroupCommand",
+    "share-groups": "consumer.group.ShareGroupCommand",
     "topics": "TopicCommand",
 }
 

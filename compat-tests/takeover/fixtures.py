@@ -1,13 +1,12 @@
 """Gives a cluster the state that clusters have in practice, and checks that this state survives."""
 
 import shutil
-from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
 
 import replicas
 import servers
 import wire
+from asking import ask_any, produce, reassign, set_configs
 from cluster import Cluster, Node, Struct, wait_for
 
 OLD_SEGMENT = servers.ROOT / "tests/golden/old-formats/data/mixed-0/00000000000000000000.log"
@@ -16,53 +15,6 @@ BROKER_RESOURCE, CLIENT_METRICS_RESOURCE = 4, 16
 # Copying BATCHES of BATCH_BYTES at the slow rate takes longer than any scenario.
 BATCHES, BATCH_BYTES, SLOW_RATE, FAST_RATE = 100, 500_000, 100_000, 1 << 30
 RATES = ("follower.replication.throttled.rate", "replica.alter.log.dirs.io.max.bytes.per.second")
-
-
-def _errors(value: object) -> Iterator[object]:
-    if isinstance(value, dict):
-        yield from (code for key, code in value.items() if key.endswith("rrorCode") and code)
-        value = list(value.values())
-    if isinstance(value, list):
-        for each in value:
-            yield from _errors(each)
-
-
-def ask_any(nodes: list[Node], api: str, version: int, /, **fields: Any) -> Struct:
-    """Asks the nodes in turn until one, such as the leader or the coordinator, answers without an error."""
-
-    def attempt() -> Struct:
-        answers = []
-        for node in nodes:
-            answers.append(node.ask(api, version, **fields))
-            if not any(_errors(answers[-1])):
-                return answers[-1]
-        raise OSError(answers)
-
-    return wait_for(f"{api} to succeed", attempt)
-
-
-def set_configs(node: Node, resource_type: int, name: str, values: Mapping[str, object]) -> None:
-    configs = [{"name": key, "value": str(value)} for key, value in values.items()]
-    resource = {"resourceType": resource_type, "resourceName": name, "configs": configs}
-    ask_any([node], "IncrementalAlterConfigs", 1, resources=[resource])
-
-
-def produce(cluster: Cluster, topic: str, batch: bytes, transactional_id: str | None = None) -> None:
-    data = [{"name": topic, "partitionData": [{"index": 0, "records": batch}]}]
-    ask_any(
-        cluster.brokers,
-        "Produce",
-        9,
-        transactionalId=transactional_id,
-        acks=-1,
-        timeoutMs=20_000,
-        topicData=data,
-    )
-
-
-def reassign(cluster: Cluster, topic: str, brokers: list[int]) -> None:
-    topics = [{"name": topic, "partitions": [{"partitionIndex": 0, "replicas": brokers}]}]
-    ask_any(cluster.brokers, "AlterPartitionReassignments", 0, topics=topics)
 
 
 def folders(node: Node, pattern: str) -> list[Path]:

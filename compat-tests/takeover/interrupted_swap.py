@@ -8,6 +8,7 @@ from pathlib import Path
 
 import fixtures
 import wire
+from asking import ask_any, produce, set_configs
 from cluster import APACHE, BROKER, CONTROLLER, KAVKA, Cluster, Node, wait_for
 from results import expect
 
@@ -32,16 +33,16 @@ def give_back() -> None:
         (target,) = set(log_dirs) - {source}
         wait_for("the first assignment", lambda: _mentions(controller, source) > 1)
         # At this rate the move itself copies nothing after the first record.
-        fixtures.set_configs(broker, fixtures.BROKER_RESOURCE, "1", dict.fromkeys(fixtures.RATES, 1))
+        set_configs(broker, fixtures.BROKER_RESOURCE, "1", dict.fromkeys(fixtures.RATES, 1))
         cluster.wait_for_metadata()
 
         cluster.pause(controller.id)
         move = {"path": str(target), "topics": [{"name": "orders", "partitions": [0]}]}
-        fixtures.ask_any([broker], "AlterReplicaLogDirs", 2, dirs=[move])
+        ask_any([broker], "AlterReplicaLogDirs", 2, dirs=[move])
         wait_for("the broker to send its assignment", lambda: "waits for the controller" in broker.log())
         values = [str(number) for number in range(100)]
         for value in values:
-            fixtures.produce(cluster, "orders", wire.batch([value]))
+            produce(cluster, "orders", wire.batch([value]))
         cluster.pause(broker.id)
         cluster.resume(controller.id)
         wait_for("the controller to accept the target", lambda: _mentions(controller, target) > 1)
@@ -49,6 +50,6 @@ def give_back() -> None:
 
         cluster.exchange(broker.id, APACHE)
         assert "abandoned future log" in broker.log(), "Apache Kafka did not adopt the copy"
-        fixtures.produce(cluster, "orders", wire.batch(["last"]))
+        produce(cluster, "orders", wire.batch(["last"]))
         with broker.connect() as connection:
             expect(list(wire.committed_values(connection, "orders")), [*values, "last"], "the records")

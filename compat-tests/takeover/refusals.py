@@ -4,6 +4,7 @@ import contextlib
 
 import fixtures
 import manual
+from asking import ask_any, set_configs
 from cluster import APACHE, KAVKA, Cluster, Node, apache
 
 # Apache Kafka loads a class before it stores its name, so this is one that exists.
@@ -16,8 +17,8 @@ def hidden_authorizer() -> None:
     node = Node(1, APACHE, properties={"authorizer.class.name": authorizer, "super.users": "User:ANONYMOUS"})
     with Cluster([node]) as cluster:
         acl = {"resourceType": 2, "resourceName": "orders", "principal": "User:app", "host": "*"}
-        fixtures.ask_any([node], "CreateAcls", 3, creations=[acl | {"operation": 3, "permissionType": 3}])
-        fixtures.set_configs(
+        ask_any([node], "CreateAcls", 3, creations=[acl | {"operation": 3, "permissionType": 3}])
+        set_configs(
             node, fixtures.BROKER_RESOURCE, "1", {"listener.name.other.ssl.engine.factory.class": JAVA_CLASS}
         )
         cluster.wait_for_metadata()
@@ -32,10 +33,10 @@ def features_of_3_9() -> None:
     with Cluster([node], static_quorum=True) as cluster:
         configs = {"segment.bytes": 100_001, "message.timestamp.difference.max.ms": 60_000}
         cluster.create_topic("orders", configs=configs)
-        fixtures.ask_any([node], "FindCoordinator", 3, key="preview")
+        ask_any([node], "FindCoordinator", 3, key="preview")
         member = {"rebalanceTimeoutMs": 60_000, "subscribedTopicNames": ["orders"], "topicPartitions": []}
-        fixtures.ask_any([node], "ConsumerGroupHeartbeat", 0, groupId="preview", **member)
-        fixtures.set_configs(node, fixtures.BROKER_RESOURCE, "", {"log.segment.bytes": 100_001})
+        ask_any([node], "ConsumerGroupHeartbeat", 0, groupId="preview", **member)
+        set_configs(node, fixtures.BROKER_RESOURCE, "", {"log.segment.bytes": 100_001})
         cluster.wait_for_metadata()
         findings = [
             "no longer allow segment.bytes=100001 of orders",
