@@ -3,7 +3,7 @@
 import contextlib
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import jvm
 import servers
@@ -16,6 +16,7 @@ JAVA_LOAD = servers.ROOT / "compat-tests" / "mixed-cluster" / "Load.java"
 class Clients:
     def __init__(self, cluster: Cluster, group_protocols: Sequence[str]) -> None:
         self._kills: dict[str, int] = {}
+        self.further_waits: list[Callable[[], None]] = []
         self._history = History(cluster)
         java = jvm.command(JAVA_LOAD, cluster.bootstrap, 3, *group_protocols, flags=cluster.client_jvm_flags)
         self._java_log = cluster.directory / "java-clients.log"
@@ -27,6 +28,8 @@ class Clients:
     def wait_for_progress(self) -> None:
         self._history.wait_for_load()
         self._tell_java("progress")
+        for wait in self.further_waits:
+            wait()
 
     def begin_step(self, name: str, kills: int = 0) -> None:
         print(time.strftime("%T"), name, flush=True)

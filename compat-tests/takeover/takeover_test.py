@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 
 import fixtures
+import group_loads
 import interrupted_swap
 import jvm
 import manual
@@ -134,7 +135,9 @@ def dedicated_nodes(controllers: Sequence[int]) -> Cluster:
 
 
 def brokers() -> None:
-    with under_load("brokers", dedicated_nodes([11])) as takeover:
+    cluster = dedicated_nodes([11])
+    cluster.properties |= group_loads.PROPERTIES
+    with under_load("brokers", cluster) as takeover, group_loads.at_work(cluster, takeover.clients):
         takeover.there_and_back([1, 2, 3])
 
 
