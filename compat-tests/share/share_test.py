@@ -123,7 +123,7 @@ def administration(cluster: Cluster, shell: Shell) -> Lines:
 
 def main() -> None:
     agents = {
-        "librdkafka": [programs.python_with("librdkafka"), HERE / "librdkafka_agent.py"],
+        "librdkafka": [programs.python_with("librdkafka"), HERE / "librdkafka_member.py"],
         "franz-go": [programs.build_go(HERE / "franz-go", "share-franz-go")],
     }
     with uniform_cluster(KIND, BROKERS, share_groups.properties(BROKERS)) as cluster:
