@@ -59,11 +59,10 @@ def build_load() -> Path:
 
 
 @functools.cache
-def build_franz_go() -> Path:
-    binary = servers.CACHE.resolve() / "franz-go-bench"
-    subprocess.run(
-        ["go", "build", "-buildvcs=false", "-o", binary, "."], cwd=ROOT / "benches" / "franz-go", check=True
-    )
+def build_franz_go(folder: str = "") -> Path:
+    source = ROOT / "benches" / "franz-go" / folder
+    binary = servers.CACHE.resolve() / f"{source.name}-bench"
+    subprocess.run(["go", "build", "-buildvcs=false", "-o", binary, "."], cwd=source, check=True)
     return binary
 
 
