@@ -414,3 +414,33 @@ fn damaged_payloads_are_refused_or_give_distinct_series() {
         "{counts:?}"
     );
 }
+
+#[test]
+fn another_principal_cannot_speak_for_an_instance() {
+    let mut fixture = Fixture::asking_for("*");
+    let subscription_id = fixture.subscribe(2).unwrap().subscription_id;
+    let push = Push {
+        subscription_id,
+        is_terminating: true,
+        compression_type: 0,
+        payload: &[],
+    };
+    let mut other = fixture.caller(2);
+    other.client.principal = "User:other".to_owned();
+    let refused = Some(ErrorCode::InvalidRequest);
+    assert_eq!(
+        fixture.instances.admit(&other, &push, BYTES_MAX, 0).err(),
+        refused
+    );
+    assert_eq!(fixture.instances.subscribe(&other, 0).err(), refused);
+    assert_eq!(fixture.admit(2, push), Ok(()));
+}
+
+#[test]
+fn long_lines_count_several_times() {
+    let mut fixture = Fixture::asking_for("*");
+    fixture
+        .push(2, &gauge("g", 1.0, &[("k", &"\"".repeat(1_000))]))
+        .unwrap();
+    assert_eq!(fixture.instances.pushed()[0].count(), 5);
+}

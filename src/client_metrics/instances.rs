@@ -49,6 +49,7 @@ pub(super) struct Counts {
 struct Instance {
     terms: Arc<Terms>,
     subscriptions_version: u64,
+    principal: String,
     connection: Weak<dyn Any + Send + Sync>,
     /// Its key in `Instances::by_last_request`.
     last_request: u64,
@@ -66,6 +67,7 @@ impl Instance {
         Self {
             terms: Arc::new(subscriptions.terms_for(&caller.client)),
             subscriptions_version: subscriptions.version,
+            principal: caller.client.principal.clone(),
             connection: caller.connection.clone(),
             last_request: 0,
             expires_ms: NEVER_MS,
@@ -136,6 +138,7 @@ impl Instances {
     }
 
     pub(super) fn subscribe(&mut self, caller: &Caller<'_>, now_ms: i64) -> Result<Arc<Terms>, ErrorCode> {
+        self.check_owner(&caller.client, now_ms)?;
         let terms = self.instance_of(caller, now_ms).subscribe(now_ms);
         self.counts.throttled += u64::from(terms.is_err());
         terms
@@ -153,6 +156,7 @@ impl Instances {
         if caller.client.instance_id.as_u128() <= 1 {
             return Err(ErrorCode::InvalidRequest);
         }
+        self.check_owner(&caller.client, now_ms)?;
         let instance = self.instance_of(caller, now_ms);
         let admitted = instance.admit(push, bytes_max, now_ms);
         instance.must_subscribe = matches!(
@@ -206,6 +210,16 @@ impl Instances {
         let ended: Vec<Uuid> = ended.map(|(id, _)| *id).collect();
         for id in ended {
             self.remove(id);
+        }
+    }
+
+    /// The ids stand on the metrics page, so knowing one must not be enough to speak for its client.
+    fn check_owner(&self, client: &Client<'_>, now_ms: i64) -> Result<(), ErrorCode> {
+        match self.by_id.get(&client.instance_id) {
+            Some(known) if !known.has_ended(now_ms) && known.principal != client.principal => {
+                Err(ErrorCode::InvalidRequest)
+            }
+            _ => Ok(()),
         }
     }
 

@@ -14,6 +14,8 @@ use super::subscriptions::Client;
 /// The lines that all clients together, and one of them, may have on the page.
 pub(super) const SERIES_MAX: usize = 50_000;
 pub(super) const CLIENT_SERIES_MAX: usize = 2_000;
+/// A longer line counts several times towards `SERIES_MAX`, which thereby bounds the bytes of the page.
+const LINE_BYTES: usize = 512;
 const NAME_BYTES_MAX: usize = 200;
 /// These two count the attributes of a point and those of its resource together.
 const LABELS_MAX: usize = 16;
@@ -223,20 +225,23 @@ impl ClientSeries {
         for (total, count) in dropped.iter_mut().zip(points.dropped) {
             *total += count;
         }
+        let identity = identity_of(client);
         let (mut kept, mut count) = (Vec::new(), 0);
         for (key, (mut value, is_delta)) in points.by_key {
-            if count + lines_of(&value) > room {
+            let line_bytes = key.name.len() + identity.len() + key.labels.len();
+            let weight = lines_of(&value) * line_bytes.div_ceil(LINE_BYTES);
+            if count + weight > room {
                 dropped[DropReason::BrokerFull as usize] += 1;
                 continue;
             }
             if is_delta && let Some(earlier) = before.and_then(|before| before.by_key.get(&key)) {
                 accumulate(&mut value, earlier);
             }
-            count += lines_of(&value);
+            count += weight;
             kept.push((key, value));
         }
         Self {
-            identity: identity_of(client),
+            identity,
             by_key: kept.into_iter().collect(),
             count,
         }
