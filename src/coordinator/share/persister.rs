@@ -22,6 +22,8 @@ use crate::protocol::{ApiError, ErrorCode};
 /// The time for a partition leader's read or write. It outlasts the fail-over of a broker, and ends before a
 /// client gives up its request.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
+/// An operation that begins late, behind others that have used up their common deadline, still gets this long.
+const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Backoff = Backoff::new(5, 200);
 /// A request names one group, and a connection serves one request at a time. So the groups are spread over
 /// this many connections to each broker, which are opened when they are needed.
@@ -90,6 +92,7 @@ impl SharePersister {
         operation: StateOperation,
         deadline: Instant,
     ) -> Result<StateAnswer, ApiError> {
+        let deadline = deadline.max(Instant::now() + ATTEMPT_TIME_MIN);
         let mut backoff = RETRY_BACKOFF;
         while Instant::now() < deadline {
             let attempt = tokio::time::timeout_at(deadline, self.attempt(key, operation.clone()));
@@ -125,6 +128,10 @@ impl SharePersister {
         operation: StateOperation,
     ) -> Result<StateAnswer, ApiError> {
         let routes = &*self.0;
+        // Too few brokers may be running to create the topic. A group must be deletable all the same.
+        if matches!(operation, StateOperation::Delete | StateOperation::ReadSummary) && !self.has_topic() {
+            return Ok(StateAnswer::default());
+        }
         let partition = routes.local.partition_for(&key.to_string());
         let leader = self
             .leader_of(partition)
@@ -136,6 +143,11 @@ impl SharePersister {
         let channel = &routes.remote[partition_for(&key.group_id, CONNECTIONS) as usize];
         let answer = channel.send(leader, StateEntry { key, operation }).await;
         answer.ok_or(ErrorCode::CoordinatorNotAvailable)?
+    }
+
+    fn has_topic(&self) -> bool {
+        let image = self.0.brokers.metadata.load();
+        image.topics.by_name(SHARE_GROUP_STATE_TOPIC).is_some()
     }
 
     fn leader_of(&self, partition: i32) -> Option<i32> {

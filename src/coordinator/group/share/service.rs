@@ -78,6 +78,11 @@ impl GroupCoordinatorService {
             return Ok(first.response);
         }
         self.start_initialization(persister, &group_id);
+        // If the response is lost, the member retries with its old epoch, which may lag by only one step.
+        let epoch = heartbeat.request.member_epoch;
+        if epoch != JOIN_GROUP_MEMBER_EPOCH && epoch != first.response.member_epoch {
+            return Ok(first.response);
+        }
         if tokio::time::timeout(STATE_WAIT, self.share.claims.released(&group_id))
             .await
             .is_err()

@@ -25,6 +25,8 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// A request that has waited this long for the claim is told to try again.
 const CLAIM_WAIT: Duration = Duration::from_secs(10);
+/// How often a change that waits for a share coordinator checks that this node still coordinates its group.
+const LEADERSHIP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 type Results = BTreeMap<PartitionId, Result<StateAnswer, ApiError>>;
 
@@ -51,7 +53,10 @@ impl StateChange {
         written.await.map_err(for_client)
     }
 
+    /// The retries end with the leadership. A deletion has no epoch, so a late one would remove the state
+    /// that the next coordinator has initialized.
     async fn execute(&self, operations: Vec<(PartitionId, StateOperation)>) -> Results {
+        let ids: Vec<PartitionId> = operations.iter().map(|(id, _)| *id).collect();
         let deadline = Instant::now() + self.service.config.share.state_timeout;
         let executions = operations
             .into_iter()
@@ -66,7 +71,21 @@ impl StateChange {
                     self.persister.execute(&key, operation, deadline).await,
                 )
             });
-        join_all(executions.collect()).await.into_iter().collect()
+        tokio::select! {
+            biased;
+            results = join_all(executions.collect()) => results.into_iter().collect(),
+            error = self.deposed() => ids.into_iter().map(|id| (id, Err(error.into()))).collect(),
+        }
+    }
+
+    async fn deposed(&self) -> ErrorCode {
+        let partition = self.service.partition_for(&self.group_id);
+        loop {
+            tokio::time::sleep(LEADERSHIP_CHECK_INTERVAL).await;
+            if let Err(error) = self.service.runtime.confirm_leadership(partition).await {
+                return error;
+            }
+        }
     }
 
     async fn initialize(

@@ -103,10 +103,19 @@ impl GroupShard {
         topics: &[(StrBytes, Vec<(i32, i64)>)],
     ) -> Result<GroupOutcome<Initialization>, ApiError> {
         let (mut state, mut state_epoch) = (StatePartitions::default(), FIRST_GROUP_EPOCH);
+        let mut records = Vec::new();
         if self.groups.contains_key(group_id) {
             let group = self.known_group::<ShareGroup>(group_id)?;
             group.check_is_empty()?;
             (state, state_epoch) = (group.state_partitions().clone(), group.group_epoch());
+            // An earlier request may still be on its way, and must not arrive in the same epoch.
+            let mut named = topics
+                .iter()
+                .filter_map(|(name, _)| self.image.topics.id_of(name));
+            if named.any(|topic_id| state.initializing.contains_key(&topic_id)) {
+                state_epoch = state_epoch.saturating_add(1);
+                records.push(records::group_epoch(group_id, state_epoch, group.metadata_hash()));
+            }
         }
         let (mut start_offsets, mut names_a_topic) = (BTreeMap::new(), false);
         for (name, partitions) in topics {
@@ -121,9 +130,9 @@ impl GroupShard {
                 }
             }
         }
-        let record = names_a_topic.then(|| records::state_partitions(group_id, &state));
+        records.extend(names_a_topic.then(|| records::state_partitions(group_id, &state)));
         Ok(GroupOutcome::with_records(
-            Vec::from_iter(record),
+            records,
             Initialization {
                 state_epoch,
                 start_offsets,

@@ -66,6 +66,20 @@ fn repeated_initialization_fences_the_earlier_one_and_keeps_its_start_offset() {
 }
 
 #[test]
+fn repeated_altering_fences_the_earlier_one() {
+    let topics = [(text("t"), vec![(1, 7)])];
+    let alter = |fixture: &mut Fixture| fixture.share_step(|shard, id| shard.begin_altering(id, &topics));
+    let mut fixture = Fixture::new();
+    fixture.topic("t", 1, 2);
+    assert_eq!(alter(&mut fixture), Ok(initialization(1, &[(1, 1, 7)])));
+    let mut fixture = fixture.reloaded();
+    let repeated = alter(&mut fixture).unwrap();
+    assert_eq!(repeated, initialization(2, &[(1, 1, 7)]));
+    fixture.end_initializing(&repeated);
+    assert_eq!(alter(&mut fixture), Ok(repeated));
+}
+
+#[test]
 fn altering_needs_an_empty_group_and_creates_a_missing_one() {
     let topics = [
         (text("t"), vec![(1, 7), (2, 7), (-1, 7)]),
