@@ -142,11 +142,12 @@ impl StreamsOperation<'_> {
         self.effects
             .push(group.session_deadline(&updated.member_id, self.settings.common));
         if request.task_offsets.is_some() || request.task_end_offsets.is_some() {
-            group
-                .memory
-                .borrow_mut()
-                .reported
-                .insert(updated.member_id.clone(), reported);
+            let all_reported = &mut group.memory.borrow_mut().reported;
+            if group.member(&updated.member_id).is_none() {
+                // A join whose records were refused has left its entry behind.
+                all_reported.retain(|member_id, _| group.member(member_id).is_some());
+            }
+            all_reported.insert(updated.member_id.clone(), reported);
         }
         let step = MemberStep {
             before: &member,

@@ -345,3 +345,53 @@ fn description_is_asked_for_until_it_is_stored_or_refused() {
     assert_eq!(refused, Err(ErrorCode::StreamsTopologyDescriptionUpdateFailed));
     assert!(!is_asked(&mut loaded.reloaded()));
 }
+
+#[test]
+fn member_that_has_missed_a_response_is_sent_its_tasks_again() {
+    let mut fixture = Fixture::for_streams(2, "0");
+    let (epoch, _) = fixture.step(&joining("a"));
+    fixture.word_count_topics(3);
+    let beat = owning("a", epoch, &tasks(ALL));
+    let lost = fixture.step(&beat);
+    assert_eq!(lost, has(epoch + 1, "0_0 0_1 0_2 1_0 1_1 1_2"));
+    assert_eq!(fixture.step(&beat), lost);
+}
+
+#[test]
+fn joins_that_are_never_written_leave_no_reported_offsets_behind() {
+    let mut fixture = Fixture::for_streams(2, "0");
+    fixture.step(&joining("a"));
+    let client = super::StreamsClient {
+        client_id: "client".into(),
+        client_host: "/127.0.0.1".into(),
+        api_version: 1,
+    };
+    for member_id in ["b", "c", "d"] {
+        let (context, request) = (
+            fixture.context(),
+            joining(member_id).with_task_offsets(Some(Vec::new())),
+        );
+        assert!(
+            fixture
+                .shard
+                .streams_group_heartbeat(&context, &client, &request)
+                .is_ok()
+        );
+    }
+    assert_eq!(fixture.streams_group().memory.borrow().reported.len(), 1);
+}
+
+#[test]
+fn negative_topology_epochs_and_long_subtopology_ids_are_refused() {
+    let long = subtopology(&"0".repeat(256), &["lines"], &[], &[]);
+    for (topology, code) in [
+        (word_count().with_epoch(-1), ErrorCode::UnknownServerError),
+        (
+            word_count().with_subtopologies(vec![long]),
+            ErrorCode::InvalidRequest,
+        ),
+    ] {
+        let refused = super::super::service::validate_heartbeat(&joining("a").with_topology(Some(topology)));
+        assert_eq!(refused.unwrap_err().code, code);
+    }
+}

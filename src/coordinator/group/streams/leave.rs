@@ -6,6 +6,7 @@ use super::group::StreamsGroup;
 use super::records;
 use crate::coordinator::group::membership::LEAVE_GROUP_STATIC_MEMBER_EPOCH;
 use crate::coordinator::group::membership::deadlines::cancel_deadlines;
+use crate::coordinator::group::owned;
 use crate::coordinator::group::shard::GroupOutcome;
 use crate::protocol::messages::{StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse};
 use crate::protocol::{ApiError, StrBytes};
@@ -14,11 +15,14 @@ pub fn leave(
     group: &StreamsGroup,
     request: &StreamsGroupHeartbeatRequest,
 ) -> Result<GroupOutcome<StreamsGroupHeartbeatResponse>, ApiError> {
-    let member = group.sender(&request.member_id, request.instance_id.as_ref())?;
-    if request.shutdown_application {
+    // As in Kafka, the request also counts if its member was expelled.
+    if request.shutdown_application && !group.is_empty() {
         let mut memory = group.memory.borrow_mut();
-        memory.shutdown_requester.get_or_insert(member.member_id.clone());
+        memory
+            .shutdown_requester
+            .get_or_insert_with(|| owned(&request.member_id));
     }
+    let member = group.sender(&request.member_id, request.instance_id.as_ref())?;
     let response = StreamsGroupHeartbeatResponse::default()
         .with_member_id(member.member_id.clone())
         .with_member_epoch(request.member_epoch);

@@ -286,6 +286,9 @@ impl<'a> PartitionCounts<'a> {
                 return Err(malformed());
             }
             for topic in subtopology.internal_topics() {
+                if topic.partitions < 0 {
+                    return Err(malformed());
+                }
                 let mut topic = topic.clone();
                 if topic.partitions == 0 {
                     topic.partitions = self.decided.get(&topic.name).copied().unwrap_or(0);

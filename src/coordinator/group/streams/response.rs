@@ -86,7 +86,9 @@ impl StreamsOperation<'_> {
             .with_acceptable_recovery_lag(settings.acceptable_recovery_lag)
             .with_status(Some(self.statuses(step, topology, configured)));
         let has_other_tasks = member.assigned != step.before.assigned;
-        if has_other_tasks || self.request.member_epoch == JOIN_GROUP_MEMBER_EPOCH {
+        // Kafka sends no tasks to a member that has missed a response, so nobody runs its new ones.
+        let has_missed_a_response = self.request.member_epoch < step.before.member_epoch;
+        if has_other_tasks || has_missed_a_response || self.request.member_epoch == JOIN_GROUP_MEMBER_EPOCH {
             let entry = |id, partitions| {
                 TaskIds::default()
                     .with_subtopology_id(id)

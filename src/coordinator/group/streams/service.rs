@@ -21,6 +21,8 @@ use crate::protocol::{ApiError, ErrorCode, StrBytes};
 /// The bound on a topology's subtopologies, topics, topic configs and copartitioned topics together. It keeps
 /// the work in the shard's turn short.
 const TOPOLOGY_ENTRIES_MAX: usize = 20_000;
+/// Sorting tasks compares these ids. Those of Kafka Streams are numbers.
+const SUBTOPOLOGY_ID_BYTES_MAX: usize = 255;
 
 /// What has happened since this node started, for its metrics.
 #[derive(Debug, Default)]
@@ -61,6 +63,13 @@ pub fn validate_heartbeat(request: &StreamsGroupHeartbeatRequest) -> Result<(), 
         &request.standby_tasks,
         &request.warmup_tasks,
     ];
+    check_subtopology_ids(
+        lists
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|ids| &ids.subtopology_id),
+    )?;
     if epoch == JOIN_GROUP_MEMBER_EPOCH {
         if request.rebalance_timeout_ms == -1 {
             return invalid("RebalanceTimeoutMs must be provided in first request.");
@@ -99,7 +108,26 @@ pub fn validate_heartbeat(request: &StreamsGroupHeartbeatRequest) -> Result<(), 
     }
 }
 
+fn check_subtopology_ids<'a>(mut ids: impl Iterator<Item = &'a StrBytes>) -> Result<(), ApiError> {
+    match ids.any(|id| id.len() > SUBTOPOLOGY_ID_BYTES_MAX) {
+        true => invalid(&format!(
+            "A subtopology id cannot have more than {SUBTOPOLOGY_ID_BYTES_MAX} bytes."
+        )),
+        false => Ok(()),
+    }
+}
+
 fn validate_topology(topology: &Topology) -> Result<(), ApiError> {
+    // Kafka throws an exception. An empty topology would count as stale, and bypass the ACLs of the topics.
+    if topology.epoch < 0 {
+        return Err(ErrorCode::UnknownServerError.into());
+    }
+    check_subtopology_ids(
+        topology
+            .subtopologies
+            .iter()
+            .map(|subtopology| &subtopology.subtopology_id),
+    )?;
     let mut entries = topology.subtopologies.len();
     for subtopology in &topology.subtopologies {
         let changelogs = &subtopology.state_changelog_topics;
