@@ -22,7 +22,7 @@ use crate::protocol::{ApiError, ErrorCode};
 /// The time for a partition leader's read or write. It outlasts the fail-over of a broker, and ends before a
 /// client gives up its request.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
-/// An operation that begins late, behind others that have used up their common deadline, still gets this long.
+/// An operation that begins late, when others have used up their common deadline, still gets this long.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF: Backoff = Backoff::new(5, 200);
 /// A request names one group, and a connection serves one request at a time. So the groups are spread over
