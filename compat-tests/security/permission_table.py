@@ -159,6 +159,43 @@ def streams_groups() -> Iterator[Case]:
     yield case("StreamsGroupTopologyDescriptionUpdate", (0,), BROKER, read_group, **member)
 
 
+def share_groups(ids: TopicIds) -> Iterator[Case]:
+    """These need the group `queue`, with stored state for `orders` and `hidden`."""
+    group = {"groupId": "queue"}
+    member = {"memberId": "AAAAAAAAAAAAAAAAAAAAAg", **group}
+    read_group, describe_group = "Read Group queue", "Describe Group queue"
+    for subscribed in (["orders", "absent"], ["orders", "hidden"]):
+        beat = {"memberEpoch": 5, "subscribedTopicNames": subscribed, **member}
+        yield case("ShareGroupHeartbeat", (1,), BROKER, read_group, DESCRIBE_TOPICS, **beat)
+    asked = {"groupIds": ["queue", "hidden"], "includeAuthorizedOperations": True}
+    yield case("ShareGroupDescribe", (1,), BROKER, describe_group, **asked)
+    for wanted in (None, named("topicName", partitions=[0])):
+        both = [{"groupId": name, "topics": wanted} for name in ("queue", "hidden")]
+        yield case("DescribeShareGroupOffsets", (1,), BROKER, describe_group, DESCRIBE_TOPICS, groups=both)
+    topics = named("topicName", partitions=[{}])
+    yield case("AlterShareGroupOffsets", (0,), BROKER, read_group, READ_TOPICS, topics=topics, **group)
+    yield case("ShareAcknowledge", (2,), BROKER, read_group, shareSessionEpoch=1, **member)
+    limits = {"maxWaitMs": 30_000, "minBytes": 1, "maxRecords": 1, "batchSize": 1}
+    topics = [{"topicId": ids[name], "partitions": [{}]} for name in TOPICS]
+    yield case("ShareFetch", (2,), BROKER, read_group, READ_TOPICS, topics=topics, **limits, **member)
+    needs = ("Delete Group queue", READ_TOPICS)
+    yield case("DeleteShareGroupOffsets", (0,), BROKER, *needs, topics=named("topicName"), **group)
+    topics = [{"topicId": ids["absent"], "partitions": [{}]}]
+    for api, version in {
+        "InitializeShareGroupState": 0,
+        "ReadShareGroupState": 0,
+        "WriteShareGroupState": 1,
+        "DeleteShareGroupState": 0,
+        "ReadShareGroupStateSummary": 1,
+    }.items():
+        yield case(api, (version,), BROKER, CLUSTER_ACTION, topics=topics, **group)
+
+
+def client_metrics() -> Iterator[Case]:
+    yield case("GetTelemetrySubscriptions", (0,), BROKER, clientInstanceId=uuid.UUID(int=7))
+    yield case("PushTelemetry", (0,), BROKER)
+
+
 def transactions(ids: TopicIds) -> Iterator[Case]:
     names = ["payments", "hidden", "absent"]
     keys = {"keyType": 1, "key": "payments", "coordinatorKeys": names}
@@ -304,4 +341,5 @@ def between_nodes() -> Iterator[Case]:
 
 def table(ids: TopicIds) -> list[Case]:
     of_clients = [*records(ids), *metadata(ids), *groups(ids), *transactions(ids), *streams_groups()]
+    of_clients += client_metrics()
     return [*of_clients, *topic_changes(ids), *configs(), *operations(), *security(), *between_nodes()]

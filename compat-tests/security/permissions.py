@@ -11,7 +11,7 @@ from typing import Any
 
 import wire
 from cluster import Struct, wait_for
-from permission_table import ANY_ACL, Case, table
+from permission_table import ANY_ACL, Case, share_groups, table
 from secured import AUTHORIZER, SecuredNode, plain
 from transcript import KIND, Lines, compare
 
@@ -33,6 +33,9 @@ PROPERTIES = {
     "group.consumer.session.timeout.ms": 600_000,
     "group.consumer.max.session.timeout.ms": 600_000,
     "offsets.topic.num.partitions": 1,
+    "share.coordinator.state.topic.min.isr": 1,
+    "share.coordinator.state.topic.num.partitions": 1,
+    "share.coordinator.state.topic.replication.factor": 1,
     "transaction.state.log.num.partitions": 1,
 }
 
@@ -178,9 +181,30 @@ def answers_to(node: AuthorizingNode, case: Case) -> Lines:
     node.wait_for_metadata()
 
 
+def share_requests(node: AuthorizingNode) -> Lines:
+    starts = [{"topicName": name, "partitions": [{}]} for name in ("orders", "hidden")]
+
+    def has_state() -> bool:
+        answer = node.node.ask("AlterShareGroupOffsets", 0, groupId="queue", topics=starts)
+        return "errorcode" not in node.shown(answer).lower()
+
+    wait_for("the state of the share group", has_state)
+    for case in share_groups(node.topic_ids):
+        yield from answers_to(node, case)
+    yield "# A session does not let a member acknowledge the records of a topic that it may not read"
+    member = {"groupId": "queue", "memberId": "AAAAAAAAAAAAAAAAAAAAAw"}
+    partitions = [{"acknowledgementBatches": [{"acknowledgeTypes": [1]}]}]
+    topics = [{"topicId": node.topic_ids["hidden"], "partitions": partitions}]
+    with node.client_with("Read Group queue") as client:
+        client.ask("ShareFetch", 2, **member)
+        yield node.answer(client, "ShareAcknowledge", 2, shareSessionEpoch=1, topics=topics, **member)
+        yield node.answer(client, "ShareFetch", 2, shareSessionEpoch=2, topics=topics, **member)
+
+
 def requests(node: AuthorizingNode) -> Lines:
     for case in table(node.topic_ids):
         yield from answers_to(node, case)
+    yield from share_requests(node)
     yield "# The topics that exist in the end"
     for name in ("first-use", "second-use"):
         node.wait_for_partitions(name, "to be created on first use", bool)
