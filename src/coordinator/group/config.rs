@@ -92,7 +92,7 @@ pub struct GroupConfig {
     pub consumer_group_migration_policy: MigrationPolicy,
     /// True if `group.coordinator.rebalance.protocols` contains `consumer`.
     pub serves_consumer_protocol: bool,
-    pub(crate) share: ShareGroupConfig,
+    pub share: ShareGroupConfig,
     pub offset_metadata_max_bytes: usize,
     pub offsets_retention_ms: i64,
     pub offsets_retention_check_interval_ms: i64,
@@ -101,7 +101,7 @@ pub struct GroupConfig {
     pub offsets_load_buffer_size: usize,
     pub offsets_topic_num_partitions: i32,
     pub offsets_topic_compression: Compression,
-    pub(crate) streams: StreamsConfig,
+    pub streams: StreamsConfig,
 }
 
 /// The settings that one group can override with its own configs.
