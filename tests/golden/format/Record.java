@@ -29,6 +29,7 @@ public class Record {
                     for (String flags : FOR_EACH_NODE) out.println(format(roles, quorum, flags, ""));
             for (String flags : FOR_ONE_NODE) out.println(format("controller", "bootstrap.servers=a:9093", flags, ""));
             out.println(format("broker", "bootstrap.servers=a:9093", SCRAM, ""));
+            // Kafka prints two directories in the order of their hashes. Keep a run in which DIR/a comes first.
             for (String more : List.of("metadata.log.dir=DIR/m\n", "advertised.listeners=C://x:1\n",
                     "listeners=C://a:1,D://b:2\ncontroller.listener.names=D,C\n"))
                 out.println(format("controller", "bootstrap.servers=a:9093", "-s", more));
