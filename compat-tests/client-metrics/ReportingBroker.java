@@ -1,10 +1,12 @@
+import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.common.metrics.KafkaMetric;
 import org.apache.kafka.common.metrics.MetricsReporter;
-import org.apache.kafka.common.telemetry.internals.ClientTelemetryUtils;
 import org.apache.kafka.server.telemetry.ClientTelemetryExporter;
 import org.apache.kafka.server.telemetry.ClientTelemetryExporterProvider;
+import org.apache.kafka.shaded.io.opentelemetry.proto.metrics.v1.MetricsData;
 
 /** Starts Apache Kafka with this class at hand: a reporter that reads each push and keeps nothing. */
 public class ReportingBroker implements MetricsReporter, ClientTelemetryExporterProvider {
@@ -14,7 +16,13 @@ public class ReportingBroker implements MetricsReporter, ClientTelemetryExporter
 
     @Override
     public ClientTelemetryExporter clientTelemetryExporter() {
-        return (context, payload) -> ClientTelemetryUtils.deserializeMetricsData(payload.data());
+        return (context, payload) -> {
+            try {
+                MetricsData.parseFrom(payload.data());
+            } catch (IOException error) {
+                throw new UncheckedIOException(error);
+            }
+        };
     }
 
     @Override public void configure(Map<String, ?> configs) {}

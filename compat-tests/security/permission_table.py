@@ -176,7 +176,8 @@ def share_groups(ids: TopicIds) -> Iterator[Case]:
     yield case("AlterShareGroupOffsets", (0,), BROKER, read_group, READ_TOPICS, topics=topics, **group)
     yield case("ShareAcknowledge", (2,), BROKER, read_group, shareSessionEpoch=1, **member)
     limits = {"maxWaitMs": 30_000, "minBytes": 1, "maxRecords": 1, "batchSize": 1}
-    topics = [{"topicId": ids[name], "partitions": [{}]} for name in TOPICS]
+    # With an authorizer, Apache Kafka fails the whole fetch at an unknown topic id.
+    topics = [{"topicId": ids[name], "partitions": [{}]} for name in ("orders", "hidden")]
     yield case("ShareFetch", (2,), BROKER, read_group, READ_TOPICS, topics=topics, **limits, **member)
     needs = ("Delete Group queue", READ_TOPICS)
     yield case("DeleteShareGroupOffsets", (0,), BROKER, *needs, topics=named("topicName"), **group)
