@@ -7,7 +7,7 @@ import replicas
 import servers
 import wire
 from asking import ask_any, produce, reassign, set_configs
-from cluster import Cluster, Node, Struct, wait_for
+from cluster import Cluster, Node, wait_for
 
 OLD_SEGMENT = servers.ROOT / "tests/golden/old-formats/data/mixed-0/00000000000000000000.log"
 LOG_DIRS = ("data", "data-2", "data-3")
