@@ -8,6 +8,7 @@ cluster that is Apache Kafka throughout.
 import random
 from typing import Any
 
+from share_fetches import fetches
 from share_requests import DELETE, INITIALIZE, READ, SUMMARY, WRITE, ShareClient, batches
 
 import wire
@@ -345,6 +346,7 @@ def main() -> None:
     nodes = [Node(1, KIND), Node(2, KIND, BROKER)]
     with Cluster(nodes, properties=PROPERTIES, format_arguments=["--feature", "share.version=2"]) as cluster:
         compare(cluster, "state-requests", state_requests(ShareClient(cluster, "requests-")))
+        compare(cluster, "fetches", fetches(ShareClient(cluster, "fetches-")))
         sections = {"members": members, "state-of-groups": state_of_groups}
         answers: dict[str, list[str]] = {name: [] for name in sections}
         for name, section in sections.items():
