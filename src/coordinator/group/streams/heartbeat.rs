@@ -152,6 +152,7 @@ impl StreamsOperation<'_> {
         let step = MemberStep {
             before: &member,
             after: &updated,
+            owned: owned_tasks.as_ref(),
             delay: target.delay,
         };
         let mut result = self.respond(step, &topology, &configured);

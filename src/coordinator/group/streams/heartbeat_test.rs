@@ -355,6 +355,8 @@ fn member_that_has_missed_a_response_is_sent_its_tasks_again() {
     let lost = fixture.step(&beat);
     assert_eq!(lost, has(epoch + 1, "0_0 0_1 0_2 1_0 1_1 1_2"));
     assert_eq!(fixture.step(&beat), lost);
+    // A hand-over grants a task without a new epoch.
+    assert_eq!(fixture.step(&owning("a", epoch + 1, &tasks(ALL))), lost);
 }
 
 #[test]

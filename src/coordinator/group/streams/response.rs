@@ -7,7 +7,7 @@ use super::heartbeat::StreamsOperation;
 use super::member::{StreamsMember, StreamsMemberState};
 use super::partition_counts::ConfiguredTopology;
 use super::target_assignment::AssignmentDelay;
-use super::tasks::{TaskRole, by_subtopology};
+use super::tasks::{TaskRole, Tasks, by_subtopology};
 use super::topology::{InternalTopic, StreamsTopology};
 use crate::coordinator::group::membership::JOIN_GROUP_MEMBER_EPOCH;
 use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -67,6 +67,8 @@ impl HeartbeatResult {
 pub struct MemberStep<'a> {
     pub before: &'a StreamsMember,
     pub after: &'a StreamsMember,
+    /// The tasks that the sender says it runs. A client reports them again after each failure.
+    pub owned: Option<&'a Tasks>,
     pub delay: Option<AssignmentDelay>,
 }
 
@@ -87,7 +89,9 @@ impl StreamsOperation<'_> {
             .with_status(Some(self.statuses(step, topology, configured)));
         let has_other_tasks = member.assigned != step.before.assigned;
         // Kafka sends no tasks to a member that has missed a response, so nobody runs its new ones.
-        let has_missed_a_response = self.request.member_epoch < step.before.member_epoch;
+        let lacks_a_task = |owned: &Tasks| member.assigned.keys().any(|task| !owned.contains(task));
+        let has_missed_a_response =
+            self.request.member_epoch < step.before.member_epoch || step.owned.is_some_and(lacks_a_task);
         if has_other_tasks || has_missed_a_response || self.request.member_epoch == JOIN_GROUP_MEMBER_EPOCH {
             let entry = |id, partitions| {
                 TaskIds::default()
