@@ -185,8 +185,8 @@ impl Keeper {
         let state = &mut *self.shared.state.lock();
         state.must_verify |= read.is_err();
         let stored = read.map_err(for_client)?;
-        let start_offset = state.window.as_ref().map(Window::stored_start_offset);
-        match stored.state_epoch == self.state_epoch && Some(stored.start_offset) >= start_offset {
+        let is_reflected = |window: &Window| window.is_reflected_in(stored.start_offset, &stored.batches);
+        match stored.state_epoch == self.state_epoch && state.window.as_ref().is_none_or(is_reflected) {
             true => Ok(()),
             false => Err(ErrorCode::NotLeaderOrFollower.into()),
         }
@@ -249,6 +249,8 @@ impl Keeper {
             tokio::spawn(dead_letters::write_all(self.service.clone(), self.shared.clone()));
         }
         if let Some(write) = window.begin_write() {
+            // No member waits for this write, so the group may be gone.
+            state.must_verify |= state.unconfirmed.is_empty();
             return Step::Write(
                 write,
                 std::mem::take(&mut state.unconfirmed),

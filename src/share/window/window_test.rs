@@ -238,3 +238,15 @@ fn risen_log_start_keeps_locks_and_dead_letters() {
     assert_eq!(it.acknowledge(A, &[(0, 4, &[ACCEPT])]), Ok(false));
     assert_eq!(it.fetch(B, 1, false), [(505, 509, 1)]);
 }
+
+#[test]
+fn state_of_a_new_group_with_the_same_start_does_not_reflect_the_window() {
+    let mut it = Fixture::with_batches_of(10, 100);
+    it.fetch(A, 10, false);
+    it.acknowledge(A, &[(0, 1, &[ACCEPT]), (3, 9, &[ACCEPT])])
+        .unwrap();
+    let written = it.store();
+    assert!(it.window.is_reflected_in(2, &written.batches));
+    assert!(!it.window.is_reflected_in(2, &[]));
+    assert!(!it.window.is_reflected_in(0, &written.batches));
+}

@@ -70,8 +70,21 @@ impl Window {
         window
     }
 
-    pub(in crate::share) fn stored_start_offset(&self) -> i64 {
-        self.stored.start_offset
+    /// False if stored state lacks the start or the first acceptance that this window has had confirmed.
+    pub(in crate::share) fn is_reflected_in(&self, start_offset: i64, batches: &[StateBatch]) -> bool {
+        let mut settled = self
+            .runs
+            .iter()
+            .filter(|run| run.status.storage == Storage::Settled);
+        let accepted = settled.find(|run| run.status.state == RecordState::Acknowledged);
+        let is_stored = |offset: i64| {
+            let mut accepted = batches
+                .iter()
+                .filter(|batch| batch.delivery_state == ACKNOWLEDGED);
+            offset < start_offset
+                || accepted.any(|batch| (batch.first_offset..=batch.last_offset).contains(&offset))
+        };
+        start_offset >= self.stored.start_offset && accepted.is_none_or(|run| is_stored(run.first))
     }
 
     /// The progress once all changes are stored.
