@@ -53,6 +53,13 @@ impl BrokerProducer {
         let destination = self.destination(leader);
         // The semaphore is never closed.
         let _turn = destination.turns.acquire().await;
+        // Behind a broker that hangs, each of many waiters would otherwise try it long after its fencing.
+        if self
+            .leader_of(target)
+            .is_none_or(|(current, _)| current != leader)
+        {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
         let idle = destination.idle.lock().pop();
         let mut peer = idle
             .filter(|peer| *peer.address() == address)
