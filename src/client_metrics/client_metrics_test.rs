@@ -427,7 +427,7 @@ fn another_principal_cannot_speak_for_an_instance() {
     };
     let mut other = fixture.caller(2);
     other.client.principal = "User:other".to_owned();
-    let refused = Some(ErrorCode::InvalidRequest);
+    let refused = Some(ErrorCode::ThrottlingQuotaExceeded);
     assert_eq!(
         fixture.instances.admit(&other, &push, BYTES_MAX, 0).err(),
         refused

@@ -217,7 +217,8 @@ impl Instances {
     fn check_owner(&self, client: &Client<'_>, now_ms: i64) -> Result<(), ErrorCode> {
         match self.by_id.get(&client.instance_id) {
             Some(known) if !known.has_ended(now_ms) && known.principal != client.principal => {
-                Err(ErrorCode::InvalidRequest)
+                // The owner may be the one who comes second. At INVALID_REQUEST it would stop for good.
+                Err(ErrorCode::ThrottlingQuotaExceeded)
             }
             _ => Ok(()),
         }
