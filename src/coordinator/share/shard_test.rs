@@ -291,7 +291,7 @@ fn upkeep_works_in_slices_and_deletes_the_state_of_deleted_topics() {
 
 #[test]
 fn replay_equals_the_live_state_after_failed_appends_and_from_every_pruned_start() {
-    for seed in 0..100 {
+    crate::sim::seeds::run_seeds(100, |seed| {
         let mut random = fastrand::Rng::with_seed(seed);
         let mut fixture = Fixture::new(random.u32(0..6));
         for _ in 0..80 {
@@ -328,7 +328,7 @@ fn replay_equals_the_live_state_after_failed_appends_and_from_every_pruned_start
                 "seed {seed} from {start}"
             );
         }
-    }
+    });
 }
 
 /// Each record that Apache Kafka wrote is turned back into its request, which must give the same bytes.

@@ -405,8 +405,7 @@ impl Model {
 
 #[test]
 fn window_agrees_with_an_array_of_offsets() {
-    for seed in 0..80 {
-        println!("seed {seed}");
+    crate::sim::seeds::run_seeds(80, |seed| {
         let mut model = Model::new(seed);
         for _ in 0..400 {
             model.step();
@@ -416,5 +415,5 @@ fn window_agrees_with_an_array_of_offsets() {
         assert_eq!(model.stored_start, OFFSETS);
         let mut records = (model.log_start..OFFSETS).filter(|offset| model.has_record(*offset));
         assert_eq!(records.find(|offset| !model.delivered.contains(offset)), None);
-    }
+    });
 }

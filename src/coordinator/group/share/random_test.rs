@@ -97,7 +97,7 @@ fn assert_settles(fixture: &mut Fixture, seed: u64) {
 
 #[test]
 fn replay_equals_the_live_group_and_the_group_settles() {
-    for seed in 0..60 {
+    crate::sim::seeds::run_seeds(60, |seed| {
         let (mut fixture, mut random) = (Fixture::new(), fastrand::Rng::with_seed(seed));
         for step in 0..100 {
             fixture.fail = (random.u8(..8) == 0).then_some(ErrorCode::KafkaStorageError);
@@ -117,5 +117,5 @@ fn replay_equals_the_live_group_and_the_group_settles() {
         }
         fixture.fail = None;
         assert_settles(&mut fixture, seed);
-    }
+    });
 }
