@@ -22,6 +22,7 @@ const MODULES: &[&str] = &[
     "kavka::api",
     "kavka::cli",
     "kavka::client",
+    "kavka::client_metrics",
     "kavka::config",
     "kavka::controller",
     "kavka::coordinator",
@@ -34,6 +35,7 @@ const MODULES: &[&str] = &[
     "kavka::replica",
     "kavka::security",
     "kavka::server",
+    "kavka::share",
 ];
 
 /// The loggers of Kafka's default `log4j2.yaml` and of its earlier versions, and its main packages.

@@ -42,11 +42,14 @@ pub(in crate::api) fn is_bulky(context: &RequestContext, body: &Bytes) -> bool {
         | ApiKey::DescribeGroups
         | ApiKey::DescribeLogDirs
         | ApiKey::DescribeProducers
+        | ApiKey::DescribeShareGroupOffsets
         | ApiKey::DescribeTopicPartitions
         | ApiKey::DescribeUserScramCredentials
         | ApiKey::ListConfigResources
         | ApiKey::ListGroups
-        | ApiKey::ListTransactions => true,
+        | ApiKey::ListTransactions
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::StreamsGroupDescribe => true,
         _ => false,
     }
 }
