@@ -46,28 +46,8 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
     replica_manager.read_removals_from(plane.raft.clone());
     replica_manager.set_session_timeout_ms(config.broker_session_timeout_ms);
     let coordinator_log = Arc::new(ReplicaLog::new(replica_manager.clone()));
-    let group_coordinator = GroupCoordinatorService::new(
-        config.node_id,
-        GroupConfig::new(config),
-        coordinator_log.clone(),
-        clock.clone(),
-        cache.clone(),
-        node.data.clone(),
-    );
-    let share_coordinator = ShareCoordinatorService::new(
-        config.node_id,
-        ShareCoordinatorConfig::new(config),
-        coordinator_log.clone(),
-        clock.clone(),
-        cache.clone(),
-        node.data.clone(),
-    );
-    let allocator = ControllerProducerIdAllocator {
-        controller: plane.channel.with_own_connection(),
-        metadata: cache.clone(),
-        node_id: config.node_id,
-    };
-    let producer_ids = ProducerIdManager::new(Arc::new(allocator), clock.clone());
+    let (group_coordinator, share_coordinator) = build_group_coordinators(node, &coordinator_log, &cache);
+    let producer_ids = build_producer_ids(node, plane);
     let markers = Arc::new(LocalMarkerWriter::new(
         replica_manager.clone(),
         group_coordinator.clone(),
@@ -134,6 +114,42 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         transaction_coordinator,
         markers,
     }
+}
+
+fn build_group_coordinators(
+    node: &NodeEnvironment,
+    log: &Arc<ReplicaLog>,
+    cache: &MetadataCache,
+) -> (Arc<GroupCoordinatorService>, Arc<ShareCoordinatorService>) {
+    let NodeEnvironment {
+        config, clock, data, ..
+    } = node;
+    let groups = GroupCoordinatorService::new(
+        config.node_id,
+        GroupConfig::new(config),
+        log.clone(),
+        clock.clone(),
+        cache.clone(),
+        data.clone(),
+    );
+    let share_state = ShareCoordinatorService::new(
+        config.node_id,
+        ShareCoordinatorConfig::new(config),
+        log.clone(),
+        clock.clone(),
+        cache.clone(),
+        data.clone(),
+    );
+    (groups, share_state)
+}
+
+fn build_producer_ids(node: &NodeEnvironment, plane: &ControlPlane) -> Arc<ProducerIdManager> {
+    let allocator = ControllerProducerIdAllocator {
+        controller: plane.channel.with_own_connection(),
+        metadata: plane.loader.cache().clone(),
+        node_id: node.config.node_id,
+    };
+    ProducerIdManager::new(Arc::new(allocator), node.clock.clone())
 }
 
 fn build_replica_manager(
