@@ -90,8 +90,7 @@ impl StreamsOperation<'_> {
         let has_other_tasks = member.assigned != step.before.assigned;
         // Kafka sends no tasks to a member that has missed a response, so nobody runs its new ones.
         let lacks_a_task = |owned: &Tasks| member.assigned.keys().any(|task| !owned.contains(task));
-        let has_missed_a_response =
-            self.request.member_epoch < step.before.member_epoch || step.owned.is_some_and(lacks_a_task);
+        let has_missed_a_response = step.owned.is_some_and(lacks_a_task);
         if has_other_tasks || has_missed_a_response || self.request.member_epoch == JOIN_GROUP_MEMBER_EPOCH {
             let entry = |id, partitions| {
                 TaskIds::default()
