@@ -43,19 +43,25 @@ pub(super) async fn write_all(service: Arc<SharePartitionService>, source: Arc<S
         &*writer.source.key.group_id,
         writer.source.partition.topic_partition(),
     );
-    let mut failures = 0;
+    let (mut failures, mut logged_cause) = (0, None);
     while let Some(letters) = writer.next_letters() {
         match writer.write_some(&letters).await {
             Ok(count) => {
                 failures = 0;
+                if logged_cause.take().is_some() {
+                    tracing::info!(group, %partition, "dead letters no longer wait");
+                }
                 if let Some(window) = writer.source.state.lock().open_window() {
                     window.archive(&letters[..count]);
                 }
                 writer.source.wake_keeper.notify_one();
             }
             Err(error) => {
-                if failures % 30 == ATTEMPTS_BEFORE_WARNING {
+                // An operator who has mended one cause looks for the next.
+                let is_news = logged_cause.as_ref().is_some_and(|logged| *logged != error);
+                if is_news || failures % 30 == ATTEMPTS_BEFORE_WARNING {
                     tracing::warn!(group, %partition, %error, "dead letters wait, and so may the group");
+                    logged_cause = Some(error);
                 }
                 let backoff = BACKOFF_MIN * 2u32.pow(failures.min(ATTEMPTS_BEFORE_WARNING));
                 tokio::time::sleep(backoff.min(BACKOFF_MAX)).await;
