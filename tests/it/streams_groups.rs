@@ -3,7 +3,7 @@
 //! `compat-tests/raw/streams_groups_test.py` compares the answers with Apache Kafka's.
 
 use kavka::config::authorizer_config::STANDARD_AUTHORIZER;
-use kavka::protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
+use kavka::protocol::messages::streams_group_heartbeat_request::{Subtopology, TaskIds, TopicInfo, Topology};
 use kavka::protocol::messages::{
     FindCoordinatorRequest, GroupId, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,
@@ -104,13 +104,20 @@ fn group_gets_its_changelog_shows_in_the_metrics_and_outlives_a_restart() {
     }
     node.kill();
     node.start_again();
-    let request = joining(0).with_member_epoch(epoch).with_topology(None);
-    let response = beat_until(
-        &mut Client::connect(node.address()),
-        &request,
-        fails_with(ErrorCode::None),
-    );
+    let without_tasks = joining(0).with_member_epoch(epoch).with_topology(None);
+    let tasks = TaskIds::default()
+        .with_subtopology_id("0".into())
+        .with_partitions(vec![0, 1]);
+    let request = without_tasks.clone().with_active_tasks(Some(vec![tasks]));
+    let mut client = Client::connect(node.address());
+    let response = beat_until(&mut client, &request, fails_with(ErrorCode::None));
     assert_eq!((response.member_epoch, response.active_tasks), (epoch, None));
+    // Unlike Kafka, kavka repeats the tasks to a member that has not heard of them.
+    assert!(has_tasks(&beat_until(
+        &mut client,
+        &without_tasks,
+        fails_with(ErrorCode::None)
+    )));
 }
 
 #[test]
