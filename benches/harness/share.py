@@ -32,7 +32,7 @@ def share(round: Round, system: System) -> None:
             run("acknowledge", records=scaled(records / 4), **options)
 
     run("fill", records=scaled(MILLION))
-    # Half of the usual limit keeps a round near five minutes.
+    # With half of the usual limit, a round of Apache Kafka still takes over six minutes on two cores.
     until_steady(system.kind, [system.pid], warm_up_step, round.scale / 2)
     for _ in range(SAMPLES):
         for name, (records, options) in LOADS.items():
