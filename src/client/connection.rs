@@ -10,11 +10,13 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::dial::{DialedName, dial};
+use super::error::HandshakeFailed;
 use super::stream::Stream;
 use super::{Address, ClientError, Connector, codec};
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::protocol::{ApiKey, ErrorCode, Request, StrBytes};
 use crate::security::Socket;
+use crate::security::tls::HandshakeError;
 
 const SIZE_PREFIX_BYTES: usize = 4;
 /// Most responses arrive with one read of this size.
@@ -68,7 +70,8 @@ impl Connection {
         connection.api_versions = match connection.ask_for_api_versions().await {
             // With TLS 1.3, a client learns only now that its certificate was refused.
             Err(ClientError::Disconnected { address, source }) if connection.stream.is_tls() => {
-                let source = handshake_failed(source);
+                let is_refusal = source.kind() == io::ErrorKind::InvalidData;
+                let source = handshake_failed(source, is_refusal);
                 return Err(ClientError::Connect { address, source });
             }
             result => result?,
@@ -80,7 +83,8 @@ impl Connection {
         let request = codec::api_versions_request();
         for version in API_VERSIONS_VERSIONS {
             let frame = codec::encode_request(&request, version, 0, Some(self.client_id.clone()))?;
-            let response = self.exchange(frame).await?;
+            self.write_frame(frame).await?;
+            let response = self.read_frame().await?;
             // A refusal is encoded in version 0 (KIP-511). In each version the error code follows the header.
             if response.get(4..6) != Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {
                 return codec::decode_response::<ApiVersionsRequest>(response, version, 0);
@@ -125,6 +129,16 @@ impl Connection {
         max_version: i16,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
+        let (version, correlation_id) = self.write_request(max_version, build).await?;
+        codec::decode_response::<R>(self.read_frame().await?, version, correlation_id)
+    }
+
+    /// Returns the version and the correlation id with which the response must be decoded.
+    pub(super) async fn write_request<R: Request>(
+        &mut self,
+        max_version: i16,
+        build: impl FnOnce(i16) -> R,
+    ) -> Result<(i16, i32), ClientError> {
         let version = codec::choose_version(R::KEY, max_version, &self.api_versions.api_keys)?;
         self.correlation_id = self.correlation_id.checked_add(1).unwrap_or(0);
         let frame = codec::encode_request(
@@ -133,11 +147,11 @@ impl Connection {
             self.correlation_id,
             Some(self.client_id.clone()),
         )?;
-        let response = self.exchange(frame).await?;
-        codec::decode_response::<R>(response, version, self.correlation_id)
+        self.write_frame(frame).await?;
+        Ok((version, self.correlation_id))
     }
 
-    async fn exchange(&mut self, request: Bytes) -> Result<Bytes, ClientError> {
+    async fn write_frame(&mut self, request: Bytes) -> Result<(), ClientError> {
         let size = i32::try_from(request.len())
             .map_err(ClientError::invalid_request)?
             .to_be_bytes();
@@ -145,11 +159,16 @@ impl Connection {
             .stream
             .write_all_buf(&mut Buf::chain(&size[..], request))
             .await;
-        written.map_err(|source| self.disconnected(source))?;
+        written.map_err(|source| self.disconnected(source))
+    }
+
+    /// Nothing leaves the buffer before the whole frame has arrived, so a cancelled call can be repeated.
+    pub(super) async fn read_frame(&mut self) -> Result<Bytes, ClientError> {
         self.receive(SIZE_PREFIX_BYTES).await?;
-        let size = usize::try_from(self.received.get_i32())
+        let size = usize::try_from((&self.received[..]).get_i32())
             .map_err(|_| ClientError::invalid_response("its size is negative"))?;
-        self.receive(size).await?;
+        self.receive(SIZE_PREFIX_BYTES + size).await?;
+        self.received.advance(SIZE_PREFIX_BYTES);
         Ok(self.received.split_to(size).freeze())
     }
 
@@ -207,8 +226,11 @@ impl Connection {
 }
 
 /// The error's kind is dropped. A node that breaks a handshake off is alive, and must not be taken for gone.
-fn handshake_failed(error: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("the TLS handshake failed: {error}"))
+fn handshake_failed(error: impl ToString, is_refusal: bool) -> io::Error {
+    io::Error::other(HandshakeFailed {
+        reason: error.to_string(),
+        is_refusal,
+    })
 }
 
 async fn connect(
@@ -225,7 +247,10 @@ async fn connect(
     if let Some(tls) = &connector.tls {
         Box::pin(tls.connect(&mut socket, &address.host))
             .await
-            .map_err(handshake_failed)?;
+            .map_err(|error| {
+                let is_refusal = !matches!(error, HandshakeError::Io(_) | HandshakeError::TimedOut);
+                handshake_failed(error, is_refusal)
+            })?;
     }
     Ok(socket)
 }

@@ -38,7 +38,25 @@ pub enum ClientError {
     InvalidResponse { reason: String },
 }
 
+/// The source of a [`ClientError::Connect`] that TLS has caused.
+#[derive(Debug, thiserror::Error)]
+#[error("the TLS handshake failed: {reason}")]
+pub(super) struct HandshakeFailed {
+    pub(super) reason: String,
+    /// False if the connection merely broke.
+    pub(super) is_refusal: bool,
+}
+
 impl ClientError {
+    /// True if one side has refused the other's certificate, version of TLS or ciphers.
+    pub(crate) fn is_tls_refusal(&self) -> bool {
+        let Self::Connect { source, .. } = self else {
+            return false;
+        };
+        let failure = source.get_ref().and_then(|error| error.downcast_ref());
+        failure.is_some_and(|failure: &HandshakeFailed| failure.is_refusal)
+    }
+
     /// True if the other host refused, reset or closed the connection, as it does when the process has died.
     /// A timeout or an unreachable host says nothing about the process.
     pub fn is_peer_gone(&self) -> bool {

@@ -3,6 +3,7 @@
 //! ```text
 //! controller_channel   the one door to the active controller, in this process or elsewhere
 //! peer                 one other node: connects when needed, with one request in flight
+//! pipeline             one connection with several requests in flight
 //! connection           one socket and the API versions of the node at its other end
 //! dial, names          the addresses of a host name, and which of them to connect to
 //! probe                finds out whether anybody listens at an address
@@ -22,6 +23,7 @@ mod error;
 mod missing_permission;
 mod names;
 mod peer;
+mod pipeline;
 mod probe;
 mod sasl;
 mod stream;
@@ -35,4 +37,5 @@ pub use error::ClientError;
 pub use missing_permission::{MISSING_PERMISSION_ADVICE, warn_if_denied};
 pub(crate) use names::look_up_ahead;
 pub use peer::{Connector, Peer};
+pub(crate) use pipeline::{InFlight, Pipeline};
 pub(crate) use probe::Probe;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::connection::Connection;
-use super::{Address, ClientError, sasl};
+use super::{Address, ClientError, Pipeline, sasl};
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::{Request, StrBytes};
 use crate::security::sasl::SaslClient;
@@ -153,6 +153,21 @@ impl Peer {
         tokio::time::timeout(timeout, attempt)
             .await
             .unwrap_or(Err(ClientError::TimedOut))
+    }
+
+    /// Connects and logs in now, unless there is a connection that can carry a request.
+    pub(crate) async fn open(&mut self, timeout: Duration) -> Result<(), ClientError> {
+        let connection = tokio::time::timeout(timeout, self.take_connection()).await;
+        self.connection = Some(connection.unwrap_or(Err(ClientError::TimedOut))?);
+        Ok(())
+    }
+
+    /// Makes a new connection on which several requests may be in flight.
+    pub(crate) async fn into_pipeline(mut self, timeout: Duration) -> Result<Pipeline, ClientError> {
+        let connection = tokio::time::timeout(timeout, Box::pin(self.connect())).await;
+        connection
+            .unwrap_or(Err(ClientError::TimedOut))
+            .map(Pipeline::new)
     }
 
     /// Returns what the node said that it serves when the present connection was made.
