@@ -14,6 +14,7 @@
 //! `ARCHITECTURE.md` is the map of all modules.
 
 pub mod cli;
+mod cluster_client;
 pub mod server;
 
 pub mod network;

@@ -27,6 +27,7 @@ mod record_json;
 mod scram;
 mod start;
 mod storage;
+mod tools;
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -54,6 +55,15 @@ impl CliError {
     }
 }
 
+/// Like [`run`], but a `program` such as `/usr/bin/kafka-topics.sh` runs the stock tool of that name.
+pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let Some(tool) = tools::linked_as(program) else {
+        return run(arguments);
+    };
+    crate::security::sasl::gssapi::restart_with_java_krb5_conf();
+    tool.run(tools::Manner::Stock, arguments.collect())
+}
+
 /// Runs the command named by `arguments` (without the program's name).
 pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     crate::security::sasl::gssapi::restart_with_java_krb5_conf();
@@ -61,6 +71,9 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let command = arguments.first().and_then(|first| first.to_str());
     let command = command.unwrap_or_default();
     let rest: Vec<OsString> = arguments.iter().skip(1).cloned().collect();
+    if let Some(tool) = tools::named(command) {
+        return tool.run(tools::Manner::Kavka, rest);
+    }
     let wants_help = arguments.iter().any(|flag| flag == "--help" || flag == "-h");
     let result = match command {
         "help" => print(&help::text(

@@ -1,0 +1,56 @@
+//! The tools that talk to a cluster: Apache Kafka's stock tools, and kavka's own for what Kafka lacks.
+//!
+//! `shell/` is what all of them share: the command line, the client's settings, output and exit codes. Each
+//! other folder holds the tools for one subject, and lists them in its `TOOLS`.
+//!
+//! A stock tool prints to stdout what Apache Kafka 4.4's prints, and exits with its code, because scripts
+//! read both. `compat-tests/stock-tools` compares them.
+
+/// Prints a line to a tool's stdout.
+macro_rules! say {
+    ($call:expr) => {
+        $call.out.line("")
+    };
+    ($call:expr, $($text:tt)*) => {
+        $call.out.line(&format!($($text)*))
+    };
+}
+
+/// Ends the tool with a line on stderr and the exit code 1.
+macro_rules! fail {
+    ($($message:tt)*) => {
+        return Err($crate::cli::tools::shell::ToolError::Failed(format!($($message)*)))
+    };
+}
+
+/// Like `fail!`, for a wrong command line.
+macro_rules! misuse {
+    ($($message:tt)*) => {
+        return Err($crate::cli::tools::shell::ToolError::Usage(format!($($message)*)))
+    };
+}
+
+mod shell;
+
+use std::path::Path;
+
+pub(super) use shell::Manner;
+use shell::Tool;
+
+const FOLDERS: &[&[Tool]] = &[
+    // One line for each folder.
+];
+
+fn all() -> impl Iterator<Item = &'static Tool> {
+    FOLDERS.iter().copied().flatten()
+}
+
+pub(super) fn named(name: &str) -> Option<&'static Tool> {
+    all().find(|tool| tool.name == name)
+}
+
+/// The stock tool that a link such as `kafka-topics.sh` or `kafka-topics` stands for.
+pub(super) fn linked_as(program: &Path) -> Option<&'static Tool> {
+    let name = program.file_name()?.to_str()?.strip_prefix("kafka-")?;
+    named(name.strip_suffix(".sh").unwrap_or(name)).filter(|tool| !tool.classes.is_empty())
+}

@@ -1,0 +1,43 @@
+//! Orders and formats values as Java does, where that shows in the output of Kafka's tools. Pure.
+
+use std::fmt::Display;
+
+pub(in crate::cli::tools) use crate::config::java_order::{java_hash, sort_as_java_hash_map};
+use crate::log::TopicPartition;
+
+/// `new HashMap<>()` begins with this many buckets.
+pub(in crate::cli::tools) const DEFAULT_CAPACITY: usize = 16;
+
+/// Puts entries, given in the order of their insertion, into the order of `new HashMap<>(capacity)`.
+pub(in crate::cli::tools) fn sort_by_hash<T>(entries: &mut [T], capacity: usize, hash: impl Fn(&T) -> u32) {
+    // A table is grown when it is more than three quarters full.
+    let buckets = entries
+        .len()
+        .saturating_mul(4)
+        .div_ceil(3)
+        .max(capacity)
+        .next_power_of_two();
+    entries.sort_by_cached_key(|entry| {
+        let hash = hash(entry);
+        (hash ^ (hash >> 16)) as usize & (buckets - 1)
+    });
+}
+
+/// `TopicPartition.hashCode`.
+pub(in crate::cli::tools) fn partition_hash(partition: &TopicPartition) -> u32 {
+    let hash = partition.partition.cast_unsigned().wrapping_add(31);
+    hash.wrapping_mul(31).wrapping_add(java_hash(&partition.topic))
+}
+
+pub(in crate::cli::tools) fn joined(
+    values: impl IntoIterator<Item = impl Display>,
+    separator: &str,
+) -> String {
+    let texts: Vec<String> = values.into_iter().map(|value| value.to_string()).collect();
+    texts.join(separator)
+}
+
+/// A collection's `toString`: `[a, b]`.
+pub(in crate::cli::tools) fn list(values: impl IntoIterator<Item = impl Display>) -> String {
+    format!("[{}]", joined(values, ", "))
+}

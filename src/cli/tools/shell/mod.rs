@@ -1,0 +1,25 @@
+//! What all tools share.
+//!
+//! ```text
+//! tool          describes a tool, runs it, and turns its result into an exit code
+//! syntax        reads a command line as the parser of Kafka's tool would
+//! flags         declares flags, and gives their values
+//! connection    the flags and files that lead to a cluster
+//! output        stdout and stderr, as text or JSON
+//! files         reads the files that flags name
+//! java_style    orders and formats values as Java does
+//! ```
+
+pub(super) mod connection;
+pub(super) mod files;
+pub(super) mod flags;
+pub(super) mod java_style;
+mod output;
+mod syntax;
+mod tool;
+
+pub(super) use flags::Flags;
+pub(super) use output::Output;
+pub(super) use syntax::Syntax;
+pub(super) use tool::{Call, ToolError, ToolResult};
+pub(in crate::cli) use tool::{Manner, Tool};

@@ -1,0 +1,154 @@
+//! A tool's stdout and stderr.
+//!
+//! Printing never fails, so that a reader who leaves cannot stop a change half way. A tool that would print
+//! for ever asks [`Output::is_closed`].
+
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal, Write};
+
+use super::Manner;
+
+const BUFFER_BYTES: usize = 64 << 10;
+
+#[derive(Debug)]
+pub(in crate::cli::tools) struct Output {
+    /// Only records are held back. Text goes out at once.
+    records: RefCell<Vec<u8>>,
+    write_error: RefCell<Option<io::Error>>,
+    is_json: bool,
+    escapes: bool,
+    has_failed: Cell<bool>,
+}
+
+impl Output {
+    pub(super) fn new(manner: Manner) -> Self {
+        Self {
+            records: RefCell::default(),
+            write_error: RefCell::default(),
+            is_json: false,
+            // A script that was written for Kafka's tool gets its bytes.
+            escapes: manner == Manner::Kavka || io::stdout().is_terminal(),
+            has_failed: Cell::new(false),
+        }
+    }
+
+    pub(super) fn set_json(&mut self, is_json: bool) {
+        self.is_json = is_json;
+    }
+
+    /// If so, the tool prints its result with [`Self::json`], and all its other text goes to stderr.
+    pub(in crate::cli::tools) fn is_json(&self) -> bool {
+        self.is_json
+    }
+
+    pub(in crate::cli::tools) fn print(&self, text: &str) {
+        if self.is_json {
+            let _ = io::stderr().write_all(escaped(text).as_bytes());
+            return;
+        }
+        let text = if self.escapes { escaped(text) } else { text.into() };
+        self.raw(text.as_bytes());
+        self.flush();
+    }
+
+    pub(in crate::cli::tools) fn line(&self, text: &str) {
+        self.print(&format!("{text}\n"));
+    }
+
+    /// Prints one document on one line.
+    pub(in crate::cli::tools) fn json(&self, document: &serde_json::Value) {
+        self.raw(escaped(&format!("{document}\n")).as_bytes());
+        self.flush();
+    }
+
+    /// Prints a failure to stdout, where Kafka's tool has it. With JSON it also makes the exit code 1.
+    pub(in crate::cli::tools) fn problem(&self, text: &str) {
+        self.has_failed.set(true);
+        self.line(text);
+    }
+
+    /// Like [`Self::problem`], but on stderr.
+    pub(in crate::cli::tools) fn problem_on_stderr(&self, text: &str) {
+        self.has_failed.set(true);
+        self.note(text);
+    }
+
+    /// Prints a line to stderr.
+    pub(in crate::cli::tools) fn note(&self, text: &str) {
+        self.flush();
+        note(text);
+    }
+
+    /// Prints records that the user has asked for, unchanged. They may wait until [`Self::flush`].
+    pub(in crate::cli::tools) fn raw(&self, bytes: &[u8]) {
+        let mut records = self.records.borrow_mut();
+        records.extend_from_slice(bytes);
+        if records.len() >= BUFFER_BYTES {
+            drop(records);
+            self.flush();
+        }
+    }
+
+    pub(in crate::cli::tools) fn flush(&self) {
+        let (mut records, mut error) = (self.records.borrow_mut(), self.write_error.borrow_mut());
+        if error.is_none() && !records.is_empty() {
+            let mut stdout = io::stdout().lock();
+            *error = stdout.write_all(&records).and_then(|()| stdout.flush()).err();
+        }
+        records.clear();
+    }
+
+    /// True if something that was printed did not reach stdout.
+    pub(in crate::cli::tools) fn is_closed(&self) -> bool {
+        self.write_error.borrow().is_some()
+    }
+
+    /// Returns the exit code of a tool that has ended with `code`.
+    pub(super) fn finish(self, code: u8) -> u8 {
+        self.flush();
+        let lost = self
+            .write_error
+            .take()
+            .filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
+        if let Some(error) = &lost {
+            note(&format!("Cannot write to stdout: {error}"));
+        }
+        let has_failed = lost.is_some() || (self.is_json && self.has_failed.get());
+        code.max(has_failed.into())
+    }
+}
+
+pub(super) fn note(text: &str) {
+    crate::cli::print_error(&escaped(text));
+}
+
+/// Writes each character that could steer a terminal as JSON would, so JSON stays valid.
+fn escaped(text: &str) -> Cow<'_, str> {
+    let steers = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
+    if !text.contains(steers) {
+        return text.into();
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        let _ = match steers(letter) {
+            true => write!(escaped, "\\u{:04x}", u32::from(letter)),
+            false => escaped.write_char(letter),
+        };
+    }
+    escaped.into()
+}
+
+#[cfg(test)]
+mod output_test {
+    use super::*;
+
+    #[test]
+    fn only_tabs_and_line_feeds_reach_a_terminal() {
+        assert_eq!(
+            escaped("a\u{1b}[2J\u{9b}\r\tä\n"),
+            "a\\u001b[2J\\u009b\\u000d\tä\n"
+        );
+    }
+}

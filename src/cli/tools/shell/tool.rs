@@ -1,0 +1,182 @@
+//! Describes a tool, runs it, and turns its result into an exit code.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::Command;
+use clap::error::ErrorKind;
+use futures_util::future::LocalBoxFuture;
+
+use super::flags::{switch, value};
+use super::{Flags, Output, Syntax, syntax};
+use crate::cli::CliError;
+use crate::cluster_client::ClusterError;
+use crate::config::ConfigError;
+
+/// What the stock tools print for `--version`.
+const KAFKA_VERSION: &str = "4.4.0";
+
+pub(in crate::cli) struct Tool {
+    /// As in `kavka NAME` and `kafka-NAME.sh`.
+    pub(in crate::cli::tools) name: &'static str,
+    /// The main classes of Kafka's tool, today's first. kavka's own tools have none.
+    pub(in crate::cli::tools) classes: &'static [&'static str],
+    /// One line, as in "creates, lists, describes, changes and deletes topics".
+    pub(in crate::cli::tools) summary: &'static str,
+    pub(in crate::cli::tools) syntax: Syntax,
+    /// Pairs of an old spelling and today's. The tool sees only today's.
+    pub(in crate::cli::tools) old_spellings: &'static [(&'static str, &'static str)],
+    /// True if the tool takes `--output json`.
+    pub(in crate::cli::tools) has_json: bool,
+    /// Adds the tool's flags and subcommands.
+    pub(in crate::cli::tools) flags: fn(Command) -> Command,
+    pub(in crate::cli::tools) main: for<'a> fn(&'a Call) -> LocalBoxFuture<'a, ToolResult>,
+}
+
+/// How a tool was called.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum Manner {
+    /// As `kavka topics`.
+    Kavka,
+    /// As `kafka-topics.sh`, probably by a script that was written for Apache Kafka.
+    Stock,
+}
+
+/// One run of a tool.
+pub(in crate::cli::tools) struct Call {
+    pub(in crate::cli::tools) flags: Flags,
+    pub(in crate::cli::tools) out: Output,
+    pub(in crate::cli::tools) manner: Manner,
+}
+
+pub(in crate::cli::tools) type ToolResult<T = ()> = Result<T, ToolError>;
+
+/// The exit code is 1 unless it is given, and the text goes to stderr.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::cli::tools) enum ToolError {
+    #[error("{0}")]
+    Usage(String),
+    #[error("{0}")]
+    Failed(String),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// The tool has already said what went wrong.
+    #[error("the tool exits with {0}")]
+    Exit(u8),
+}
+
+impl From<CliError> for ToolError {
+    fn from(error: CliError) -> Self {
+        Self::Failed(error.0)
+    }
+}
+
+impl Tool {
+    pub(in crate::cli) fn run(&self, manner: Manner, arguments: Vec<OsString>) -> ExitCode {
+        let words = arguments.iter().map(|word| word.to_string_lossy().into_owned());
+        let mut out = Output::new(manner);
+        let result = match self.parse(manner, words.collect(), &out) {
+            Ok(flags) => {
+                out.set_json(
+                    flags
+                        .texts("output")
+                        .last()
+                        .is_some_and(|format| format == "json")
+                        && self.has_json,
+                );
+                let call = Call { flags, out, manner };
+                let result = self.block_on(&call);
+                out = call.out;
+                result
+            }
+            Err(error) => Err(error),
+        };
+        let code = match result {
+            Ok(()) => 0,
+            Err(ToolError::Exit(code)) => code,
+            Err(ToolError::Usage(message)) => {
+                out.note(&format!(
+                    "{message}\n`{} --help` lists the flags.",
+                    self.title(manner)
+                ));
+                1
+            }
+            Err(error) => {
+                out.note(&error.to_string());
+                1
+            }
+        };
+        ExitCode::from(out.finish(code))
+    }
+
+    pub(in crate::cli::tools) fn command(&self, manner: Manner) -> Command {
+        let mut command = Command::new(self.name)
+            .bin_name(self.title(manner))
+            .about(format!("{} {}.", self.title(manner), self.summary))
+            .no_binary_name(true)
+            .max_term_width(110);
+        if self.has_json {
+            let output = value(
+                "output",
+                "FORMAT",
+                "With json, stdout is JSON and any failure exits with 1.",
+            );
+            command = command.arg(output.value_parser(["text", "json"]).global(true));
+        }
+        command = (self.flags)(command);
+        let has_version = command.get_arguments().any(|flag| flag.get_id() == "version");
+        if self.syntax == Syntax::Jopt && !has_version {
+            command = command.arg(switch(
+                "version",
+                "Prints the version of Apache Kafka that this tool follows.",
+            ));
+        }
+        self.syntax.configure(command)
+    }
+
+    fn title(&self, manner: Manner) -> String {
+        match manner {
+            Manner::Kavka => format!("kavka {}", self.name),
+            Manner::Stock => format!("kafka-{}.sh", self.name),
+        }
+    }
+
+    fn parse(&self, manner: Manner, words: Vec<String>, out: &Output) -> ToolResult<Flags> {
+        let command = self.command(manner);
+        let normalized = syntax::normalize(self.syntax, &command, self.old_spellings, words)?;
+        normalized.warnings.iter().for_each(|warning| out.note(warning));
+        let error = match command.try_get_matches_from(normalized.words) {
+            Ok(matches) => {
+                let flags = Flags::of(&matches, self.syntax);
+                if self.syntax == Syntax::Jopt && flags.has("version") {
+                    out.line(KAFKA_VERSION);
+                    return Err(ToolError::Exit(0));
+                }
+                return Ok(flags);
+            }
+            Err(error) => error,
+        };
+        // Kafka's tools with this syntax treat even a wish for help as a mistake.
+        let helps_on_stdout = manner == Manner::Kavka || self.syntax != Syntax::Jopt;
+        if error.kind() == ErrorKind::DisplayHelp && helps_on_stdout {
+            out.print(&error.to_string());
+            return Err(ToolError::Exit(0));
+        }
+        out.note(error.to_string().trim_end());
+        Err(ToolError::Exit(1))
+    }
+
+    fn block_on(&self, call: &Call) -> ToolResult {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let result = runtime.block_on((self.main)(call));
+        // A look-up of a name or a read of stdin may still block a thread.
+        runtime.shutdown_background();
+        result
+    }
+}

@@ -1,0 +1,167 @@
+//! Describes and changes the configs of topics, brokers, loggers, groups and subscriptions to metrics.
+
+use std::collections::BTreeMap;
+
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
+use crate::metadata::{ConfigResource, ConfigResourceType};
+use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
+use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use crate::protocol::messages::{
+    DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+};
+
+/// This keeps a response at about a megabyte.
+const RESOURCES_PER_REQUEST: usize = 500;
+
+pub(crate) type ConfigEntry = DescribeConfigsResourceResult;
+pub(crate) type ByResource<T> = BTreeMap<ConfigResource, ClusterResult<T>>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ConfigChange {
+    Set(String, String),
+    Delete(String),
+    /// Adds entries to a list.
+    Append(String, String),
+    /// Takes entries from a list.
+    Subtract(String, String),
+}
+
+impl ConfigChange {
+    fn encode(&self) -> AlterableConfig {
+        let (operation, name, value) = match self {
+            Self::Set(name, value) => (0, name, Some(value)),
+            Self::Delete(name) => (1, name, None),
+            Self::Append(name, value) => (2, name, Some(value)),
+            Self::Subtract(name, value) => (3, name, Some(value)),
+        };
+        AlterableConfig::default()
+            .with_name(text(name))
+            .with_config_operation(operation)
+            .with_value(value.map(|value| text(value)))
+    }
+}
+
+impl Cluster {
+    /// Describes the configs that `keys` names, or all.
+    pub(crate) async fn describe_configs(
+        &self,
+        resources: &[ConfigResource],
+        keys: Option<&[&str]>,
+        with_synonyms: bool,
+    ) -> ClusterResult<ByResource<Vec<ConfigEntry>>> {
+        let encode = |resource: &&ConfigResource| {
+            DescribeConfigsResource::default()
+                .with_resource_type(resource.resource_type.id())
+                .with_resource_name(text(&resource.name))
+                .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| text(key)).collect()))
+        };
+        let read = |response: DescribeConfigsResponse| {
+            let results = response.results.into_iter().map(|it| {
+                let result = check(it.error_code, it.error_message.as_ref()).map(|()| it.configs);
+                (resource_of(it.resource_type, &it.resource_name), result)
+            });
+            unless_misrouted(results.collect())
+        };
+        let mut described = BTreeMap::new();
+        for (node, resources) in by_node(resources, |_| true) {
+            for some in resources.chunks(RESOURCES_PER_REQUEST) {
+                let request = |_| {
+                    DescribeConfigsRequest::default()
+                        .with_resources(some.iter().map(encode).collect())
+                        .with_include_synonyms(with_synonyms)
+                };
+                let route = node.map_or(Route::Any, Route::Node);
+                described.extend(self.call(route, request, read).await?);
+            }
+        }
+        Ok(described)
+    }
+
+    /// Describes all configs of one resource, with their synonyms.
+    pub(crate) async fn configs_of(&self, resource: &ConfigResource) -> ClusterResult<Vec<ConfigEntry>> {
+        let resources = std::slice::from_ref(resource);
+        only(self.describe_configs(resources, None, true).await?)
+    }
+
+    /// The changes of each resource are made together or not at all.
+    pub(crate) async fn alter_configs(
+        &self,
+        changes: &BTreeMap<ConfigResource, Vec<ConfigChange>>,
+    ) -> ClusterResult<ByResource<()>> {
+        let encode = |resource: &&ConfigResource| {
+            AlterConfigsResource::default()
+                .with_resource_type(resource.resource_type.id())
+                .with_resource_name(text(&resource.name))
+                .with_configs(changes[*resource].iter().map(ConfigChange::encode).collect())
+        };
+        let read = |response: IncrementalAlterConfigsResponse| {
+            let results = response.responses.iter().map(|it| {
+                let result = check(it.error_code, it.error_message.as_ref());
+                (resource_of(it.resource_type, &it.resource_name), result)
+            });
+            unless_misrouted(results.collect())
+        };
+        // A broker checks its own configs before it forwards them. Among controllers, only the active one writes.
+        let asks_its_node = |resource: &ConfigResource| {
+            !self.settings().uses_controllers || resource.resource_type == ConfigResourceType::BrokerLogger
+        };
+        let mut altered = BTreeMap::new();
+        for (node, resources) in by_node(changes.keys(), asks_its_node) {
+            for some in resources.chunks(RESOURCES_PER_REQUEST) {
+                let request = |_| {
+                    IncrementalAlterConfigsRequest::default()
+                        .with_resources(some.iter().map(encode).collect())
+                };
+                let route = node.map_or(Route::Any, Route::Node);
+                altered.extend(self.call(route, request, read).await?);
+            }
+        }
+        Ok(altered)
+    }
+
+    pub(crate) async fn alter_configs_of(
+        &self,
+        resource: &ConfigResource,
+        changes: Vec<ConfigChange>,
+    ) -> ClusterResult<()> {
+        only(self.alter_configs(&[(resource.clone(), changes)].into()).await?)
+    }
+}
+
+fn resource_of(resource_type: i8, name: &str) -> ConfigResource {
+    ConfigResource::new(ConfigResourceType::from_id(resource_type), name)
+}
+
+/// Resources that any node can be asked about are listed under `None`.
+fn by_node<'a>(
+    resources: impl IntoIterator<Item = &'a ConfigResource>,
+    asks_its_node: impl Fn(&ConfigResource) -> bool,
+) -> BTreeMap<Option<i32>, Vec<&'a ConfigResource>> {
+    let mut by_node = BTreeMap::<_, Vec<_>>::new();
+    for resource in resources {
+        let is_node = matches!(
+            resource.resource_type,
+            ConfigResourceType::Broker | ConfigResourceType::BrokerLogger
+        );
+        let node = resource
+            .name
+            .parse()
+            .ok()
+            .filter(|_| is_node && asks_its_node(resource));
+        by_node.entry(node).or_default().push(resource);
+    }
+    by_node
+}
+
+fn unless_misrouted<T>(results: ByResource<T>) -> ClusterResult<ByResource<T>> {
+    let mut errors = results.values().filter_map(|result| result.as_ref().err());
+    let misrouted = errors.find(|error| error.is_misrouted()).cloned();
+    misrouted.map_or(Ok(results), Err)
+}
+
+fn only<T>(results: ByResource<T>) -> ClusterResult<T> {
+    let missing = || ClusterError::Invalid("The response says nothing about the resource.".to_owned());
+    results.into_values().next().ok_or_else(missing)?
+}

@@ -1,0 +1,111 @@
+//! Describes the log directories of a broker, and moves replicas between them.
+
+use std::collections::BTreeMap;
+
+use crate::cluster_client::{
+    ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, text,
+};
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
+use crate::protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use crate::protocol::messages::{
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
+};
+
+#[derive(Debug, Clone)]
+pub(crate) struct LogDir {
+    pub(crate) path: String,
+    /// Set if the directory is offline.
+    pub(crate) error: Option<ClusterError>,
+    /// The sizes of its file system, if the broker knows them.
+    pub(crate) total_bytes: Option<u64>,
+    pub(crate) usable_bytes: Option<u64>,
+    pub(crate) is_cordoned: bool,
+    pub(crate) replicas: Vec<StoredReplica>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct StoredReplica {
+    pub(crate) partition: TopicPartition,
+    pub(crate) size_bytes: i64,
+    pub(crate) offset_lag: i64,
+    /// True while it is a copy that will replace the replica in another directory.
+    pub(crate) is_future: bool,
+}
+
+impl LogDir {
+    fn of(result: &DescribeLogDirsResult) -> Self {
+        let mut replicas = Vec::new();
+        for topic in &result.topics {
+            let name = std::sync::Arc::<str>::from(topic.name.as_str());
+            replicas.extend(topic.partitions.iter().map(|it| StoredReplica {
+                partition: TopicPartition::new(name.clone(), it.partition_index),
+                size_bytes: it.partition_size,
+                offset_lag: it.offset_lag,
+                is_future: it.is_future_key,
+            }));
+        }
+        Self {
+            path: result.log_dir.to_string(),
+            error: check(result.error_code, None).err(),
+            total_bytes: result.total_bytes.try_into().ok(),
+            usable_bytes: result.usable_bytes.try_into().ok(),
+            is_cordoned: result.is_cordoned,
+            replicas,
+        }
+    }
+}
+
+impl Cluster {
+    /// Directories and replicas are in the order of the response.
+    pub(crate) async fn describe_log_dirs(&self, broker: i32) -> ClusterResult<Vec<LogDir>> {
+        let request = |_| DescribeLogDirsRequest::default().with_topics(None);
+        let read = |response: DescribeLogDirsResponse| {
+            check(response.error_code, None)?;
+            // Older versions have no error code, and refuse with an empty list.
+            if response.results.is_empty() {
+                return Err(ErrorCode::ClusterAuthorizationFailed.into());
+            }
+            Ok(response.results.iter().map(LogDir::of).collect())
+        };
+        self.call(Route::Node(broker), request, read).await
+    }
+
+    /// Tells a broker in which of its directories each of these partitions belongs.
+    pub(crate) async fn move_to_log_dirs(
+        &self,
+        broker: i32,
+        targets: &BTreeMap<TopicPartition, String>,
+    ) -> ClusterResult<ByPartition<()>> {
+        let mut by_path = BTreeMap::<&str, Vec<&TopicPartition>>::new();
+        for (partition, path) in targets {
+            by_path.entry(path).or_default().push(partition);
+        }
+        let encode = |(path, partitions): (&&str, &Vec<&TopicPartition>)| {
+            let topics = by_topic(partitions.iter().map(|it| (*it, it.partition))).map(|(name, indexes)| {
+                AlterReplicaLogDirTopic::default()
+                    .with_name(name)
+                    .with_partitions(indexes)
+            });
+            AlterReplicaLogDir::default()
+                .with_path(text(path))
+                .with_topics(topics.collect())
+        };
+        let request =
+            |_| AlterReplicaLogDirsRequest::default().with_dirs(by_path.iter().map(encode).collect());
+        let read = |response: AlterReplicaLogDirsResponse| {
+            let mut results = ByPartition::new();
+            for topic in &response.results {
+                for it in &topic.partitions {
+                    let partition = TopicPartition::new(topic.topic_name.as_str(), it.partition_index);
+                    results.insert(partition, check(it.error_code, None));
+                }
+            }
+            Ok(results)
+        };
+        self.call(Route::Node(broker), request, read).await
+    }
+}

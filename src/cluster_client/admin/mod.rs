@@ -1,0 +1,10 @@
+//! Typed calls of [`Cluster`](super::Cluster), one file for each subject. They return values and never print.
+//!
+//! A call that changes metadata returns when the controller has committed the change. Call
+//! [`settle`](super::Cluster::settle) before anything relies on the brokers to show it.
+
+pub(crate) mod configs;
+pub(crate) mod log_dirs;
+pub(crate) mod offsets;
+pub(crate) mod quorum;
+pub(crate) mod reassignments;

@@ -1,0 +1,54 @@
+//! Asks the leaders of partitions for offsets.
+
+use crate::cluster_client::{ByPartition, Cluster, ClusterResult, by_topic, check};
+use crate::log::TopicPartition;
+use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
+
+/// These stand in the place of a timestamp.
+pub(crate) const LATEST: i64 = -1;
+pub(crate) const EARLIEST: i64 = -2;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IsolationLevel {
+    ReadUncommitted = 0,
+    ReadCommitted = 1,
+}
+
+impl Cluster {
+    /// The offset of the first record at or after `timestamp`, or -1 if there is none.
+    pub(crate) async fn list_offsets(
+        &self,
+        partitions: impl IntoIterator<Item = TopicPartition>,
+        timestamp: i64,
+        isolation_level: IsolationLevel,
+    ) -> ClusterResult<ByPartition<i64>> {
+        let build = |_, partitions: &[TopicPartition]| {
+            let wanted = ListOffsetsPartition::default().with_timestamp(timestamp);
+            let entries = partitions
+                .iter()
+                .map(|it| (it, wanted.clone().with_partition_index(it.partition)));
+            let topics = by_topic(entries).map(|(name, entries)| {
+                ListOffsetsTopic::default()
+                    .with_name(name)
+                    .with_partitions(entries)
+            });
+            ListOffsetsRequest::default()
+                .with_replica_id(BrokerId(-1))
+                .with_isolation_level(isolation_level as i8)
+                .with_topics(topics.collect())
+                .with_timeout_ms(self.timeout_ms())
+        };
+        let read = |response: ListOffsetsResponse| {
+            let mut offsets = ByPartition::new();
+            for topic in &response.topics {
+                for it in &topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
+                    offsets.insert(partition, check(it.error_code, None).map(|()| it.offset));
+                }
+            }
+            offsets
+        };
+        self.call_leaders(partitions, build, read).await
+    }
+}

@@ -1,0 +1,136 @@
+//! Moves replicas between brokers, and leaderships between replicas.
+
+use std::collections::BTreeMap;
+
+use crate::cluster_client::{
+    ByPartition, Cluster, ClusterError, ClusterResult, Route, broker_ids, by_topic, check,
+};
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use crate::protocol::messages::elect_leaders_request::TopicPartitions;
+use crate::protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId, ElectLeadersRequest,
+    ElectLeadersResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Reassignment {
+    /// The target, followed by the replicas that are being removed.
+    pub(crate) replicas: Vec<i32>,
+    pub(crate) adding: Vec<i32>,
+    pub(crate) removing: Vec<i32>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ElectionType {
+    Preferred = 0,
+    Unclean = 1,
+}
+
+impl Cluster {
+    pub(crate) async fn list_reassignments(&self) -> ClusterResult<BTreeMap<TopicPartition, Reassignment>> {
+        let request = |_| {
+            ListPartitionReassignmentsRequest::default()
+                .with_timeout_ms(self.timeout_ms())
+                .with_topics(None)
+        };
+        let read = |response: ListPartitionReassignmentsResponse| {
+            check(response.error_code, response.error_message.as_ref())?;
+            let mut reassignments = BTreeMap::new();
+            for topic in &response.topics {
+                for it in &topic.partitions {
+                    let reassignment = Reassignment {
+                        replicas: broker_ids(&it.replicas),
+                        adding: broker_ids(&it.adding_replicas),
+                        removing: broker_ids(&it.removing_replicas),
+                    };
+                    reassignments.insert(
+                        TopicPartition::new(topic.name.as_str(), it.partition_index),
+                        reassignment,
+                    );
+                }
+            }
+            Ok(reassignments)
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    /// A target of `None` cancels the partition's reassignment.
+    pub(crate) async fn reassign(
+        &self,
+        targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
+        allows_replication_factor_change: bool,
+    ) -> ClusterResult<ByPartition<()>> {
+        let request = |_| {
+            let entries = targets.iter().map(|(partition, target)| {
+                let replicas = target
+                    .as_ref()
+                    .map(|ids| ids.iter().copied().map(BrokerId).collect());
+                let entry = ReassignablePartition::default().with_partition_index(partition.partition);
+                (partition, entry.with_replicas(replicas))
+            });
+            let topics = by_topic(entries).map(|(name, entries)| {
+                ReassignableTopic::default()
+                    .with_name(name)
+                    .with_partitions(entries)
+            });
+            AlterPartitionReassignmentsRequest::default()
+                .with_timeout_ms(self.timeout_ms())
+                .with_allow_replication_factor_change(allows_replication_factor_change)
+                .with_topics(topics.collect())
+        };
+        let read = |response: AlterPartitionReassignmentsResponse| {
+            check(response.error_code, response.error_message.as_ref())?;
+            let mut results = ByPartition::new();
+            for topic in &response.responses {
+                for it in &topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
+                    results.insert(partition, check(it.error_code, it.error_message.as_ref()));
+                }
+            }
+            Ok(results)
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    /// Without `partitions`, it elects wherever that is needed, and the result lists only those partitions.
+    pub(crate) async fn elect_leaders(
+        &self,
+        election_type: ElectionType,
+        partitions: Option<&[TopicPartition]>,
+    ) -> ClusterResult<ByPartition<()>> {
+        let request = |_| {
+            let topics = partitions.map(|partitions| {
+                by_topic(partitions.iter().map(|it| (it, it.partition)))
+                    .map(|(name, indexes)| {
+                        TopicPartitions::default()
+                            .with_topic(name)
+                            .with_partitions(indexes)
+                    })
+                    .collect()
+            });
+            ElectLeadersRequest::default()
+                .with_election_type(election_type as i8)
+                .with_topic_partitions(topics)
+                .with_timeout_ms(self.timeout_ms())
+        };
+        let read = |response: ElectLeadersResponse| {
+            check(response.error_code, None)?;
+            let mut results = ByPartition::new();
+            for topic in &response.replica_election_results {
+                for it in &topic.partition_result {
+                    if it.error_code == ErrorCode::NotController.code() {
+                        return Err(ClusterError::from(ErrorCode::NotController));
+                    }
+                    let partition = TopicPartition::new(topic.topic.as_str(), it.partition_id);
+                    results.insert(partition, check(it.error_code, it.error_message.as_ref()));
+                }
+            }
+            Ok(results)
+        };
+        self.call(Route::Any, request, read).await
+    }
+}

@@ -1,0 +1,364 @@
+//! Routes a request to the node that is in charge of it, and repeats it until it arrives or its time is up.
+//!
+//! A request may arrive twice, as it may from Kafka's admin client. Calls may run side by side: each takes a
+//! connection of its own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+
+use super::nodes::Nodes;
+use super::{ClientSettings, ClusterError, ClusterResult, Metadata, Node, Retry, check, text, topic_name};
+use crate::client::{Address, ClientError, Peer};
+use crate::protocol::messages::metadata_request::MetadataRequestTopic;
+use crate::protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest};
+use crate::protocol::{ErrorCode, Request};
+
+/// A node that has not accepted a connection after this time gets a rival.
+const NEXT_CANDIDATE_DELAY: Duration = Duration::from_millis(250);
+const SLOW_CONTACT: Duration = Duration::from_secs(2);
+/// A user who was just created may be unknown for a moment. More attempts could lock an account.
+const SECOND_LOGIN_DELAY: Duration = Duration::from_millis(200);
+const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum CoordinatorKind {
+    Group = 0,
+    Transaction = 1,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Route<'a> {
+    /// Any broker, which forwards what is meant for the controller. For a client of the controllers, the
+    /// active one.
+    Any,
+    Node(i32),
+    Coordinator(CoordinatorKind, &'a str),
+}
+
+/// Clones share their connections and what they know.
+#[derive(Debug, Clone)]
+pub(crate) struct Cluster {
+    settings: Arc<ClientSettings>,
+    nodes: Arc<Mutex<Nodes>>,
+}
+
+impl Cluster {
+    /// Nothing connects before the first call.
+    pub(crate) fn new(settings: ClientSettings) -> Self {
+        Self {
+            settings: Arc::new(settings),
+            nodes: Arc::default(),
+        }
+    }
+
+    pub(crate) fn settings(&self) -> &ClientSettings {
+        &self.settings
+    }
+
+    /// The same client, with other limits for all attempts of a call and for one of them.
+    pub(crate) fn with_timeouts(&self, call_timeout: Duration, request_timeout: Duration) -> Self {
+        let mut settings = ClientSettings::clone(&self.settings);
+        settings.first_contact_timeout = settings.first_contact_timeout.min(call_timeout);
+        (settings.call_timeout, settings.request_timeout) = (call_timeout, request_timeout);
+        Self {
+            settings: Arc::new(settings),
+            nodes: self.nodes.clone(),
+        }
+    }
+
+    /// The value for the `timeout_ms` of a request. It lets the node's answer arrive before we give up.
+    pub(crate) fn timeout_ms(&self) -> i32 {
+        let timeout = self.settings.request_timeout.min(self.settings.call_timeout);
+        i32::try_from((timeout * 9 / 10).as_millis()).unwrap_or(i32::MAX)
+    }
+
+    pub(crate) fn retry(&self) -> Retry {
+        Retry::new(self.settings.call_timeout)
+    }
+
+    /// Sends the request that `build` makes for the highest version that both sides know, and returns what
+    /// `read` makes of the response. It tries again while the error [is a matter of
+    /// routing](ClusterError::is_misrouted), so `read` must pass such errors on.
+    pub(crate) async fn call<R: Request, T>(
+        &self,
+        route: Route<'_>,
+        build: impl Fn(i16) -> R,
+        read: impl Fn(R::Response) -> ClusterResult<T>,
+    ) -> ClusterResult<T> {
+        self.call_up_to(i16::MAX, route, build, read).await
+    }
+
+    pub(crate) async fn call_up_to<R: Request, T>(
+        &self,
+        max_version: i16,
+        route: Route<'_>,
+        build: impl Fn(i16) -> R,
+        read: impl Fn(R::Response) -> ClusterResult<T>,
+    ) -> ClusterResult<T> {
+        self.make_first_contact().await?;
+        let mut retry = self.retry();
+        loop {
+            let attempt = self.send_once(max_version, route, &build);
+            let response = tokio::time::timeout(retry.time_left(), attempt).await;
+            let response = response.unwrap_or_else(|_| Err(ClientError::TimedOut.into()));
+            match response.and_then(&read) {
+                Err(error) if error.is_misrouted() => {
+                    self.forget_route(route);
+                    retry.pause(&error).await?;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// One attempt, for callers that decide by themselves what follows a failure.
+    pub(crate) async fn send_once<R: Request>(
+        &self,
+        max_version: i16,
+        route: Route<'_>,
+        build: impl FnOnce(i16) -> R,
+    ) -> ClusterResult<R::Response> {
+        let peer = self.connect(route).await?;
+        self.exchange(peer, max_version, build).await
+    }
+
+    /// Makes the next request on this route find its node anew.
+    pub(crate) fn forget_route(&self, route: Route<'_>) {
+        let mut nodes = self.nodes.lock();
+        match route {
+            Route::Any => nodes.active_controller = None,
+            Route::Node(_) => {}
+            Route::Coordinator(kind, key) => nodes.set_coordinator(kind, key, None),
+        }
+    }
+
+    /// Describes these topics, or all. It never creates one.
+    pub(crate) async fn metadata(&self, topics: Option<&[&str]>) -> ClusterResult<Metadata> {
+        self.ask_for_metadata(topics, false).await
+    }
+
+    /// Like [`Self::metadata`], but a broker that creates topics on demand begins to create the missing ones.
+    pub(crate) async fn metadata_creating(&self, topics: &[&str]) -> ClusterResult<Metadata> {
+        self.ask_for_metadata(Some(topics), true).await
+    }
+
+    /// The brokers that are not fenced. For a client of the controllers, the controllers.
+    pub(crate) async fn nodes(&self) -> ClusterResult<Vec<Node>> {
+        self.make_first_contact().await?;
+        let mut retry = self.retry();
+        loop {
+            match self.discover().await {
+                Err(error) if error.is_misrouted() => retry.pause(&error).await?,
+                result => return result,
+            }
+        }
+    }
+
+    pub(crate) async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> ClusterResult<Node> {
+        self.make_first_contact().await?;
+        let mut retry = self.retry();
+        loop {
+            match self.find_coordinator(kind, key).await {
+                Err(error) if error.is_misrouted() => retry.pause(&error).await?,
+                result => return result,
+            }
+        }
+    }
+
+    /// Makes one attempt to connect. The caller may keep the peer, for requests that wait at the node.
+    pub(crate) async fn connect(&self, route: Route<'_>) -> ClusterResult<Peer> {
+        let id = match route {
+            Route::Any if !self.settings.uses_controllers => return self.connect_to_any().await,
+            Route::Any => {
+                if self.nodes.lock().active_controller.is_none() {
+                    self.discover().await?;
+                }
+                let active = self.nodes.lock().active_controller;
+                active.ok_or(ClientError::NoController)?
+            }
+            Route::Node(id) => id,
+            Route::Coordinator(kind, key) => {
+                let coordinator = self.find_coordinator(kind, key).await?;
+                return self.connect_to(coordinator.address).await;
+            }
+        };
+        if self.nodes.lock().address_of(id).is_none() {
+            self.discover().await?;
+        }
+        let address = self.nodes.lock().address_of(id);
+        let missing = || ClusterError::Unanswered(format!("node {id} is not among the running nodes"));
+        self.connect_to(address.ok_or_else(missing)?).await
+    }
+
+    /// Waits until a node answers, since a script may start a tool before its node.
+    pub(crate) async fn make_first_contact(&self) -> ClusterResult<()> {
+        if self.nodes.lock().has_had_contact {
+            return Ok(());
+        }
+        let mut retry = Retry::new(self.settings.first_contact_timeout);
+        let mut on_slow_contact = self.settings.on_slow_contact;
+        let mut has_tried_login = false;
+        loop {
+            let attempt = tokio::time::timeout(retry.time_left().max(SLOW_CONTACT), self.discover()).await;
+            let failure = match attempt.unwrap_or_else(|_| Err(self.silence())) {
+                Ok(_) => return Ok(()),
+                Err(ClusterError::Login(_)) if !std::mem::replace(&mut has_tried_login, true) => {
+                    tokio::time::sleep(SECOND_LOGIN_DELAY).await;
+                    continue;
+                }
+                Err(ClusterError::Unsupported { api: "Metadata" }) => {
+                    let message = "This is a controller's port, but the address of a broker is needed.";
+                    return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
+                }
+                Err(error) if error.is_misrouted() => error,
+                Err(error) => return Err(error),
+            };
+            if !self.has_resolvable_bootstrap().await {
+                return Err(ClusterError::Invalid(failure.to_string()));
+            }
+            let is_slow = retry.elapsed() >= SLOW_CONTACT && retry.time_left() >= SLOW_CONTACT;
+            if let Some(report) = on_slow_contact.take_if(|_| is_slow) {
+                report(&failure.to_string());
+            }
+            retry.pause(&failure).await?;
+        }
+    }
+
+    fn silence(&self) -> ClusterError {
+        let addresses: Vec<String> = self.settings.bootstrap.iter().map(Address::to_string).collect();
+        ClusterError::Unanswered(format!("no answer came from {}", addresses.join(", ")))
+    }
+
+    async fn has_resolvable_bootstrap(&self) -> bool {
+        for Address { host, port } in &self.settings.bootstrap {
+            if tokio::net::lookup_host((host.as_str(), *port)).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn ask_for_metadata(&self, topics: Option<&[&str]>, creates: bool) -> ClusterResult<Metadata> {
+        let request = |_| metadata_request(topics, creates);
+        let read = |response| self.remember(Metadata::of(response)?);
+        self.call(Route::Any, request, read).await
+    }
+
+    fn remember(&self, metadata: Metadata) -> ClusterResult<Metadata> {
+        if metadata.brokers.is_empty() {
+            // This node may be the only one that thinks so.
+            self.nodes.lock().preferred = None;
+            let reason = "no broker is registered and unfenced";
+            return Err(ClusterError::Unanswered(reason.to_owned()));
+        }
+        let mut nodes = self.nodes.lock();
+        nodes.replace(&metadata.brokers);
+        nodes.has_had_contact = true;
+        Ok(metadata)
+    }
+
+    /// Makes one attempt to learn the nodes.
+    async fn discover(&self) -> ClusterResult<Vec<Node>> {
+        let peer = self.connect_to_any().await?;
+        if !self.settings.uses_controllers {
+            let request = |_| metadata_request(Some(&[]), false);
+            let response = self.exchange(peer, i16::MAX, request).await?;
+            return Ok(self.remember(Metadata::of(response)?)?.brokers);
+        }
+        let request = |_| DescribeClusterRequest::default().with_endpoint_type(CONTROLLER_ENDPOINT_TYPE);
+        let response = self.exchange(peer, i16::MAX, request).await?;
+        check(response.error_code, response.error_message.as_ref())?;
+        let controllers = response.brokers.iter();
+        let controllers = controllers.map(|it| Node::new(it.broker_id, &it.host, it.port, it.rack.as_ref()));
+        let controllers = controllers.collect::<ClusterResult<Vec<Node>>>()?;
+        let mut nodes = self.nodes.lock();
+        nodes.replace(&controllers);
+        nodes.active_controller = Some(response.controller_id.0).filter(|id| *id >= 0);
+        nodes.has_had_contact = true;
+        Ok(controllers)
+    }
+
+    async fn find_coordinator(&self, kind: CoordinatorKind, key: &str) -> ClusterResult<Node> {
+        let known = self.nodes.lock().coordinator(kind, key);
+        if let Some(node) = known {
+            return Ok(node);
+        }
+        let request = FindCoordinatorRequest::default()
+            .with_key_type(kind as i8)
+            .with_coordinator_keys(vec![text(key)]);
+        let peer = self.connect_to_any().await?;
+        let response = self.exchange(peer, i16::MAX, |_| request).await?;
+        let found = response.coordinators.first();
+        let found = found.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        check(found.error_code, found.error_message.as_ref())?;
+        let node = Node::new(found.node_id, &found.host, found.port, None)?;
+        self.nodes.lock().set_coordinator(kind, key, Some(node.clone()));
+        Ok(node)
+    }
+
+    async fn connect_to_any(&self) -> ClusterResult<Peer> {
+        let mut candidates = self.nodes.lock().candidates(&self.settings.bootstrap).into_iter();
+        let (mut attempts, mut failures) = (FuturesUnordered::new(), Vec::new());
+        loop {
+            attempts.extend(candidates.next().map(|address| self.connect_to(address)));
+            match tokio::time::timeout(NEXT_CANDIDATE_DELAY, attempts.next()).await {
+                Ok(Some(Ok(peer))) => {
+                    self.nodes.lock().preferred = Some(peer.address().clone());
+                    return Ok(peer);
+                }
+                Ok(Some(Err(ClusterError::Unanswered(reason)))) => failures.push(reason),
+                Ok(Some(Err(error))) => return Err(error),
+                Ok(None) => return Err(ClusterError::Unanswered(failures.join("; "))),
+                Err(_) => {}
+            }
+        }
+    }
+
+    async fn connect_to(&self, address: Address) -> ClusterResult<Peer> {
+        let idle = self.nodes.lock().take_idle(&address);
+        let mut peer = idle.unwrap_or_else(|| self.settings.connector.peer(address));
+        match peer.open(self.settings.request_timeout).await {
+            Ok(()) => Ok(peer),
+            Err(error) => Err(self.failed(peer.address(), error)),
+        }
+    }
+
+    async fn exchange<R: Request>(
+        &self,
+        mut peer: Peer,
+        max_version: i16,
+        build: impl FnOnce(i16) -> R,
+    ) -> ClusterResult<R::Response> {
+        let response = peer
+            .send_up_to(max_version, self.settings.request_timeout, build)
+            .await;
+        let response = response.map_err(|error| self.failed(peer.address(), error))?;
+        self.nodes.lock().keep_idle(peer);
+        Ok(response)
+    }
+
+    fn failed(&self, address: &Address, error: ClientError) -> ClusterError {
+        let mut nodes = self.nodes.lock();
+        if error.is_retriable() {
+            nodes.forget(address);
+        }
+        match error {
+            ClientError::TimedOut => ClusterError::Unanswered(format!("no answer came from {address}")),
+            // A listener with another security protocol closes the connection without a word.
+            ClientError::Disconnected { .. } if !nodes.has_had_contact => ClusterError::Unanswered(format!(
+                "{error}; if that listener uses TLS or SASL, give its security.protocol with --command-config"
+            )),
+            error => error.into(),
+        }
+    }
+}
+
+fn metadata_request(topics: Option<&[&str]>, creates: bool) -> MetadataRequest {
+    let topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
+    MetadataRequest::default()
+        .with_topics(topics.map(|names| names.iter().map(topic).collect()))
+        .with_allow_auto_topic_creation(creates)
+}

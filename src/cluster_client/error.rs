@@ -1,0 +1,162 @@
+//! Why a call to a cluster failed. Scripts read these texts in the output of Kafka's tools, so an error can
+//! also show itself as the exception that the Java client would throw. Pure.
+
+use crate::client::ClientError;
+use crate::protocol::{ApiError, ErrorCode, StrBytes};
+
+pub(crate) type ClusterResult<T> = Result<T, ClusterError>;
+
+/// The text is what Java's `getMessage` returns, wherever a node has sent the error.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ClusterError {
+    /// A node has answered with an error code.
+    #[error("{}", .0.message_or_default())]
+    Api(ApiError),
+    /// No answer came, but one may come if the request is repeated.
+    #[error("{0}")]
+    Unanswered(String),
+    /// The last failure before the deadline of a call.
+    #[error("Timed out: {0}")]
+    TimedOut(String),
+    #[error("{0}")]
+    Login(String),
+    #[error("{0}")]
+    Tls(String),
+    #[error("The node does not support {api}")]
+    Unsupported { api: &'static str },
+    /// An address, a request or a response makes no sense.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+/// Turns the error code and the message of a response into a result.
+pub(crate) fn check(error_code: i16, message: Option<&StrBytes>) -> ClusterResult<()> {
+    ApiError::check(error_code).map_err(|mut error| {
+        error.message = message.filter(|text| !text.is_empty()).map(ToString::to_string);
+        error.into()
+    })
+}
+
+impl ClusterError {
+    pub(crate) fn api(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self::Api(ApiError::new(code, message))
+    }
+
+    pub(crate) fn code(&self) -> ErrorCode {
+        match self {
+            Self::Api(error) => error.code,
+            Self::Unanswered(_) => ErrorCode::NetworkException,
+            Self::TimedOut(_) => ErrorCode::RequestTimedOut,
+            Self::Login(_) | Self::Tls(_) => ErrorCode::SaslAuthenticationFailed,
+            Self::Unsupported { .. } => ErrorCode::UnsupportedVersion,
+            Self::Invalid(_) => ErrorCode::UnknownServerError,
+        }
+    }
+
+    /// True if the request may not have reached the node that is in charge of it.
+    pub(crate) fn is_misrouted(&self) -> bool {
+        matches!(
+            self.code(),
+            ErrorCode::NetworkException
+                | ErrorCode::NotController
+                | ErrorCode::NotCoordinator
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::RebootstrapRequired
+        )
+    }
+
+    /// What Java's `toString` returns: the class of the exception, and its message.
+    pub(crate) fn java_text(&self) -> String {
+        format!("{}: {self}", self.java_class())
+    }
+
+    pub(crate) fn java_class(&self) -> String {
+        let name = match self {
+            Self::Invalid(_) => return "org.apache.kafka.common.KafkaException".to_owned(),
+            _ if self.code() == ErrorCode::InvalidRecord => {
+                return "org.apache.kafka.common.InvalidRecordException".to_owned();
+            }
+            Self::Tls(_) => "SslAuthenticationException".to_owned(),
+            _ => exception_name(self.code()),
+        };
+        format!("org.apache.kafka.common.errors.{name}")
+    }
+}
+
+fn exception_name(code: ErrorCode) -> String {
+    let name = format!("{code:?}");
+    let stem = match code {
+        ErrorCode::OffsetMetadataTooLarge
+        | ErrorCode::NetworkException
+        | ErrorCode::InvalidTopicException
+        | ErrorCode::InvalidRegularExpression => return name,
+        ErrorCode::UnknownServerError => "UnknownServer",
+        ErrorCode::CorruptMessage => "CorruptRecord",
+        ErrorCode::RequestTimedOut => "Timeout",
+        ErrorCode::MessageTooLarge => "RecordTooLarge",
+        ErrorCode::StaleControllerEpoch => "ControllerMoved",
+        ErrorCode::RecordListTooLarge => "RecordBatchTooLarge",
+        ErrorCode::TopicAlreadyExists => "TopicExists",
+        ErrorCode::InvalidConfig => "InvalidConfiguration",
+        ErrorCode::OutOfOrderSequenceNumber => "OutOfOrderSequence",
+        ErrorCode::DuplicateSequenceNumber => "DuplicateSequence",
+        ErrorCode::InvalidProducerIdMapping => "InvalidPidMapping",
+        ErrorCode::InvalidTransactionTimeout => "InvalidTxnTimeout",
+        ErrorCode::KafkaStorageError => "KafkaStorage",
+        ErrorCode::DelegationTokenAuthDisabled => "DelegationTokenDisabled",
+        ErrorCode::DelegationTokenRequestNotAllowed => "UnsupportedByAuthentication",
+        ErrorCode::NonEmptyGroup => "GroupNotEmpty",
+        ErrorCode::PrincipalDeserializationFailure => "PrincipalDeserialization",
+        ErrorCode::FetchSessionTopicIdError => "FetchSessionTopicId",
+        _ if name.ends_with("AuthorizationFailed") || name.ends_with("AuthenticationFailed") => {
+            name.trim_end_matches("Failed")
+        }
+        _ => &name,
+    };
+    format!("{stem}Exception")
+}
+
+impl From<ApiError> for ClusterError {
+    fn from(error: ApiError) -> Self {
+        Self::Api(error)
+    }
+}
+
+impl From<ErrorCode> for ClusterError {
+    fn from(code: ErrorCode) -> Self {
+        Self::Api(code.into())
+    }
+}
+
+impl From<ClientError> for ClusterError {
+    fn from(error: ClientError) -> Self {
+        let message = error.to_string();
+        match error {
+            ClientError::Login { .. } => Self::Login(message),
+            ClientError::UnsupportedVersion { api } => Self::Unsupported { api },
+            _ if error.is_tls_refusal() => Self::Tls(message),
+            _ if error.is_retriable() => Self::Unanswered(message),
+            _ => Self::Invalid(message),
+        }
+    }
+}
+
+#[cfg(test)]
+mod error_test {
+    use super::*;
+
+    #[test]
+    fn errors_are_named_as_in_java() {
+        for (code, name) in [
+            (ErrorCode::GroupIdNotFound, "GroupIdNotFoundException"),
+            (ErrorCode::NonEmptyGroup, "GroupNotEmptyException"),
+            (ErrorCode::TopicAuthorizationFailed, "TopicAuthorizationException"),
+            (ErrorCode::GroupDeletionFailed, "GroupDeletionFailedException"),
+            (ErrorCode::InvalidTopicException, "InvalidTopicException"),
+        ] {
+            let expected = format!("org.apache.kafka.common.errors.{name}: {}", code.message());
+            assert_eq!(ClusterError::from(code).java_text(), expected);
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! A client of a whole cluster, for the tools. It works with kavka, and with Apache Kafka from 3.9 on.
+//!
+//! ```text
+//! admin/               typed calls that return values
+//! producer/            batches, partitioning and idempotence
+//! consumer/            the fetcher, and the members of groups
+//! leaders, settle      requests to the leaders of partitions; the wait until all brokers show a change
+//! cluster, retry       routes a request to its node, and repeats it until a deadline
+//! nodes                what is known about the nodes, and the idle connections to them
+//! metadata             brokers, topics and partitions as values
+//! settings, error      a client's properties; why a call failed, in the words of Kafka's Java client
+//! ```
+//!
+//! Nothing here prints, and nothing reads the command line.
+
+pub(crate) mod admin;
+mod cluster;
+mod error;
+mod leaders;
+mod metadata;
+mod nodes;
+mod retry;
+mod settings;
+mod settle;
+
+pub(crate) use cluster::{Cluster, CoordinatorKind, Route};
+pub(crate) use error::{ClusterError, ClusterResult, check};
+pub(crate) use leaders::{ByPartition, by_topic};
+pub(crate) use metadata::{Metadata, Node, Partition, Topic, broker_ids, text, topic_name};
+pub(crate) use retry::Retry;
+pub(crate) use settings::{ClientSettings, Properties};

@@ -1,0 +1,146 @@
+//! Reads the properties that all of Kafka's clients share: addresses, time limits, TLS and SASL.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::{Address, Connector};
+use crate::config::listeners::parse_host_port;
+use crate::config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol};
+use crate::security::sasl::SaslClient;
+use crate::security::tls::TlsClient;
+
+/// A client's settings by the names that Kafka's Java clients use.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Properties(pub(crate) BTreeMap<String, String>);
+
+impl Properties {
+    pub(crate) fn text(&self, key: &str) -> Option<&str> {
+        self.0.get(key).map(|value| value.trim())
+    }
+
+    pub(crate) fn number<T: FromStr>(&self, key: &str) -> Result<Option<T>, ConfigError> {
+        let invalid = |text| ConfigError::invalid(key, text, "expected a whole number in its range");
+        let parse = |text: &str| text.parse().map_err(|_| invalid(text.to_owned()));
+        self.text(key).map(parse).transpose()
+    }
+
+    pub(crate) fn milliseconds(&self, key: &str, default_ms: u32) -> Result<Duration, ConfigError> {
+        // The bound keeps sums with the present time from overflowing.
+        let milliseconds: u64 = self.number(key)?.unwrap_or(default_ms.into());
+        Ok(Duration::from_millis(milliseconds.min(1 << 40)))
+    }
+
+    pub(crate) fn boolean(&self, key: &str) -> Result<Option<bool>, ConfigError> {
+        let parse = |text: &str| {
+            let invalid = |_| ConfigError::invalid(key, text, "Expected value to be either true or false");
+            text.to_ascii_lowercase().parse().map_err(invalid)
+        };
+        self.text(key).map(parse).transpose()
+    }
+
+    pub(crate) fn set(&mut self, key: &str, value: impl ToString) {
+        self.0.insert(key.to_owned(), value.to_string());
+    }
+
+    pub(crate) fn set_if_absent(&mut self, key: &str, value: impl ToString) {
+        self.0.entry(key.to_owned()).or_insert_with(|| value.to_string());
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct ClientSettings {
+    pub(crate) bootstrap: Vec<Address>,
+    /// True if the bootstrap addresses are those of controllers (KIP-919).
+    pub(crate) uses_controllers: bool,
+    pub(crate) connector: Connector,
+    /// `request.timeout.ms`: one attempt.
+    pub(crate) request_timeout: Duration,
+    /// `default.api.timeout.ms`: all attempts of a call.
+    pub(crate) call_timeout: Duration,
+    /// Replaces `call_timeout` until a node has answered for the first time.
+    pub(crate) first_contact_timeout: Duration,
+    /// Is told once why no node answers, when the first contact has taken a while.
+    pub(crate) on_slow_contact: Option<fn(&str)>,
+}
+
+impl ClientSettings {
+    pub(crate) fn new(properties: &Properties) -> Result<Self, ConfigError> {
+        let uses_controllers = properties.text("bootstrap.controllers").is_some();
+        let key = match uses_controllers {
+            true => "bootstrap.controllers",
+            false => "bootstrap.servers",
+        };
+        let client_id = properties.text("client.id").unwrap_or("adminclient-1");
+        let connect_timeout = properties.milliseconds("socket.connection.setup.timeout.ms", 10_000)?;
+        let call_timeout = properties.milliseconds("default.api.timeout.ms", 60_000)?;
+        Ok(Self {
+            bootstrap: addresses(key, properties.text(key).unwrap_or_default())?,
+            uses_controllers,
+            connector: Self::secure(properties, Connector::new(client_id, connect_timeout))?,
+            request_timeout: properties.milliseconds("request.timeout.ms", 30_000)?,
+            call_timeout,
+            first_contact_timeout: call_timeout,
+            on_slow_contact: None,
+        })
+    }
+
+    /// Gives `connector` the TLS and SASL settings among `properties`.
+    pub(crate) fn secure(
+        properties: &Properties,
+        mut connector: Connector,
+    ) -> Result<Connector, ConfigError> {
+        let config = KafkaConfig::of_client(&properties.0)?;
+        let settings = ListenerSettings::new(&config, "client");
+        let name = settings.text("security.protocol").unwrap_or("PLAINTEXT");
+        let protocol = SecurityProtocol::from_name(name).ok_or_else(|| {
+            ConfigError::invalid(
+                "security.protocol",
+                name,
+                "expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
+            )
+        })?;
+        if protocol.uses_tls() {
+            connector = connector.with_tls(Arc::new(TlsClient::new(&settings)?));
+        }
+        let mechanism = settings.text("sasl.mechanism").unwrap_or("GSSAPI");
+        let login = protocol.uses_sasl().then(|| {
+            SaslClient::new(&settings, mechanism)
+                .map_err(|error| ConfigError::rule(format!("with sasl.mechanism={mechanism}: {error}")))
+        });
+        Ok(connector.with_sasl(login.transpose()?))
+    }
+}
+
+/// Like Java, this ignores a listener's name in front of an address, as in `PLAINTEXT://host:9092`.
+fn addresses(key: &str, list: &str) -> Result<Vec<Address>, ConfigError> {
+    let invalid = || ConfigError::invalid(key, list, "expected HOST:PORT, or several with commas between");
+    let mut addresses = Vec::new();
+    for entry in list.split([',', ' ']).filter(|entry| !entry.is_empty()) {
+        let entry = entry.split_once("://").map_or(entry, |(_, address)| address);
+        // Scripts write `:9092` for this machine.
+        let host = if entry.starts_with(':') { "localhost" } else { "" };
+        let (host, port) = parse_host_port(&format!("{host}{entry}")).ok_or_else(invalid)?;
+        addresses.push(Address::new(host, port));
+    }
+    match addresses.is_empty() {
+        true => Err(invalid()),
+        false => Ok(addresses),
+    }
+}
+
+#[cfg(test)]
+mod settings_test {
+    use super::*;
+
+    #[test]
+    fn addresses_are_read_as_people_type_them() {
+        let found = addresses("key", "PLAINTEXT://a:1, [::1]:2,:3,").unwrap();
+        let expected = [("a", 1), ("::1", 2), ("localhost", 3)].map(|(host, port)| Address::new(host, port));
+        assert_eq!(found, expected);
+        for list in ["", "host", "host:port", "host:70000"] {
+            assert!(addresses("key", list).is_err(), "{list}");
+        }
+    }
+}

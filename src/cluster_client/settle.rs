@@ -1,0 +1,54 @@
+//! Waits until the brokers show a change of metadata.
+//!
+//! A Java tool takes a second to start, so a script never sees a broker that has not yet applied what the
+//! previous tool changed. A tool that starts in milliseconds would.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::{Cluster, ClusterResult, Route};
+use crate::client::api_versions_request;
+
+/// A broker that takes longer is in trouble, and is not worth a script's wait.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// A client that may not describe the quorum gives the quickest broker this time to apply the change.
+const BLIND_WAIT: Duration = Duration::from_millis(200);
+
+impl Cluster {
+    /// Returns when each running node has applied the metadata that is committed now, or after a short time.
+    pub(crate) async fn settle(&self) {
+        // The change was made, so a failure here is none of the caller's.
+        let _ = tokio::time::timeout(SETTLE_TIMEOUT, self.wait_for_nodes()).await;
+    }
+
+    async fn wait_for_nodes(&self) -> ClusterResult<()> {
+        let nodes = self.nodes().await?;
+        let committed = match self.describe_quorum().await {
+            Ok(quorum) => quorum.partition.high_watermark.saturating_sub(1),
+            Err(_) => {
+                tokio::time::sleep(BLIND_WAIT).await;
+                let offsets = join_all(nodes.iter().map(|node| self.applied_offset(node.id))).await;
+                offsets.into_iter().flatten().max().unwrap_or_default()
+            }
+        };
+        let wait_for = |id: i32| async move {
+            while self
+                .applied_offset(id)
+                .await
+                .is_ok_and(|offset| offset < committed)
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        join_all(nodes.iter().map(|node| wait_for(node.id))).await;
+        Ok(())
+    }
+
+    /// The epoch of a node's features is the offset of its metadata image.
+    async fn applied_offset(&self, id: i32) -> ClusterResult<i64> {
+        let response = self.send_once(i16::MAX, Route::Node(id), |_| api_versions_request());
+        Ok(response.await?.finalized_features_epoch)
+    }
+}
