@@ -4,6 +4,7 @@
 //! [`settle`](super::Cluster::settle) before anything relies on the brokers to show it.
 
 pub(crate) mod configs;
+pub(crate) mod groups;
 pub(crate) mod log_dirs;
 pub(crate) mod offsets;
 pub(crate) mod quorum;
