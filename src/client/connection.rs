@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::dial::{DialedName, dial};
-use super::error::HandshakeFailed;
+use super::error::{HandshakeFailed, OtherProtocol};
 use super::stream::Stream;
 use super::{Address, ClientError, Connector, codec};
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
@@ -84,6 +84,10 @@ impl Connection {
         for version in API_VERSIONS_VERSIONS {
             let frame = codec::encode_request(&request, version, 0, Some(self.client_id.clone()))?;
             self.write_frame(frame).await?;
+            self.receive(SIZE_PREFIX_BYTES).await?;
+            if let Some(protocol) = OtherProtocol::of_first_answer(&self.received) {
+                return Err(self.disconnected(io::Error::other(protocol)));
+            }
             let response = self.read_frame().await?;
             // A refusal is encoded in version 0 (KIP-511). In each version the error code follows the header.
             if response.get(4..6) != Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes()) {

@@ -47,7 +47,39 @@ pub(super) struct HandshakeFailed {
     pub(super) is_refusal: bool,
 }
 
+/// The source of a [`ClientError::Disconnected`] whose first answer was not in Kafka's protocol.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OtherProtocol {
+    #[error("an HTTP server answers there, not a Kafka node")]
+    Http,
+    #[error("that listener uses TLS, so security.protocol must be SSL or SASL_SSL")]
+    Tls,
+}
+
+impl OtherProtocol {
+    /// As the size of a response, each of these beginnings would announce hundreds of megabytes.
+    pub(super) fn of_first_answer(bytes: &[u8]) -> Option<Self> {
+        match bytes {
+            [b'H', b'T', b'T', b'P', ..] => Some(Self::Http),
+            [0x15, 3, ..] => Some(Self::Tls),
+            _ => None,
+        }
+    }
+}
+
 impl ClientError {
+    pub(crate) fn is_other_protocol(&self) -> bool {
+        matches!(self, Self::Disconnected { source, .. }
+            if source.get_ref().is_some_and(|error| error.is::<OtherProtocol>()))
+    }
+
+    /// True if the connection ended during the handshake of TLS, as it does at a plaintext listener.
+    pub(crate) fn is_broken_handshake(&self) -> bool {
+        !self.is_tls_refusal()
+            && matches!(self, Self::Connect { source, .. }
+                if source.get_ref().is_some_and(|error| error.is::<HandshakeFailed>()))
+    }
+
     /// True if one side has refused the other's certificate, version of TLS or ciphers.
     pub(crate) fn is_tls_refusal(&self) -> bool {
         let Self::Connect { source, .. } = self else {

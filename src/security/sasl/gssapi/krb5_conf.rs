@@ -16,8 +16,11 @@ pub fn restart_with_java_krb5_conf() {
     if let Some(path) = system_property(PROPERTY).filter(|path| !is_in_force(path))
         && let Ok(program) = env::current_exe()
     {
+        let mut arguments = env::args_os();
+        // The name of a link such as `kafka-topics.sh` says which tool runs.
         let _ = Command::new(program)
-            .args(env::args_os().skip(1))
+            .arg0(arguments.next().unwrap_or_default())
+            .args(arguments)
             .env(VARIABLE, path)
             .exec();
     }
