@@ -31,6 +31,7 @@ macro_rules! misuse {
 }
 
 mod shell;
+mod topics;
 
 use std::path::Path;
 
@@ -39,6 +40,7 @@ use shell::Tool;
 
 const FOLDERS: &[&[Tool]] = &[
     // One line for each folder.
+    topics::TOOLS,
 ];
 
 fn all() -> impl Iterator<Item = &'static Tool> {

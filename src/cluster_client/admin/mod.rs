@@ -9,3 +9,4 @@ pub(crate) mod log_dirs;
 pub(crate) mod offsets;
 pub(crate) mod quorum;
 pub(crate) mod reassignments;
+pub(crate) mod topics;

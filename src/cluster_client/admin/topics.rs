@@ -1,0 +1,266 @@
+//! Creates, describes, grows and deletes topics.
+
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+use crate::cluster_client::{
+    Cluster, ClusterError, ClusterResult, Partition, Route, Topic, broker_ids, check, text, topic_name,
+};
+use crate::protocol::messages::create_partitions_request::{
+    CreatePartitionsAssignment, CreatePartitionsTopic,
+};
+use crate::protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use crate::protocol::messages::delete_topics_request::DeleteTopicState;
+use crate::protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use crate::protocol::messages::describe_topic_partitions_response::{
+    DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
+};
+use crate::protocol::messages::{
+    BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeTopicPartitionsRequest,
+};
+use crate::protocol::{ErrorCode, StrBytes};
+
+/// By default a broker describes no more partitions in one response.
+pub(crate) const PARTITIONS_PER_RESPONSE: i32 = 2000;
+
+pub(crate) type ByTopic<T> = BTreeMap<String, ClusterResult<T>>;
+
+/// The cluster's defaults apply to what is left out.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NewTopic {
+    pub(crate) name: String,
+    pub(crate) partitions: Option<i32>,
+    pub(crate) replication_factor: Option<i16>,
+    /// The replicas of each partition, in place of the two numbers.
+    pub(crate) assignment: Vec<Vec<i32>>,
+    pub(crate) configs: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct NewPartitions {
+    /// The number of partitions afterwards.
+    pub(crate) count: i32,
+    /// The replicas of the added partitions.
+    pub(crate) assignment: Option<Vec<Vec<i32>>>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct TopicDescription {
+    pub(crate) id: Uuid,
+    pub(crate) is_internal: bool,
+    /// In the order of their indexes.
+    pub(crate) partitions: Vec<PartitionDescription>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct PartitionDescription {
+    pub(crate) state: Partition,
+    /// The eligible leader replicas. Metadata does not tell them.
+    pub(crate) elr: Option<Vec<i32>>,
+    pub(crate) last_known_elr: Option<Vec<i32>>,
+}
+
+impl From<Topic> for TopicDescription {
+    fn from(topic: Topic) -> Self {
+        let describe = |state| PartitionDescription {
+            state,
+            elr: None,
+            last_known_elr: None,
+        };
+        Self {
+            id: topic.id,
+            is_internal: topic.is_internal,
+            partitions: topic.partitions.into_iter().map(describe).collect(),
+        }
+    }
+}
+
+impl Cluster {
+    pub(crate) async fn create_topic(&self, topic: &NewTopic) -> ClusterResult<()> {
+        if topic.name.is_empty() {
+            let message = "The given topic name '' cannot be represented in a request.";
+            return Err(ClusterError::api(ErrorCode::InvalidTopicException, message));
+        }
+        let assignments = (0..).zip(&topic.assignment).map(|(index, replicas)| {
+            CreatableReplicaAssignment::default()
+                .with_partition_index(index)
+                .with_broker_ids(brokers(replicas))
+        });
+        let configs = topic.configs.iter().map(|(name, value)| {
+            CreatableTopicConfig::default()
+                .with_name(text(name))
+                .with_value(Some(text(value)))
+        });
+        let creatable = CreatableTopic::default()
+            .with_name(topic_name(&topic.name))
+            .with_num_partitions(topic.partitions.unwrap_or(-1))
+            .with_replication_factor(topic.replication_factor.unwrap_or(-1))
+            .with_assignments(assignments.collect())
+            .with_configs(configs.collect());
+        let request = |_| {
+            CreateTopicsRequest::default()
+                .with_topics(vec![creatable.clone()])
+                .with_timeout_ms(self.timeout_ms())
+        };
+        let read = |response: CreateTopicsResponse| {
+            let missing = || ClusterError::Invalid("The response says nothing about the topic.".to_owned());
+            let result = response.topics.first().ok_or_else(missing)?;
+            check(result.error_code, result.error_message.as_ref())
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    pub(crate) async fn create_partitions(
+        &self,
+        topics: &BTreeMap<&str, NewPartitions>,
+    ) -> ClusterResult<ByTopic<()>> {
+        let encode = |(name, new): (&&str, &NewPartitions)| {
+            let assign = |ids: &Vec<i32>| CreatePartitionsAssignment::default().with_broker_ids(brokers(ids));
+            CreatePartitionsTopic::default()
+                .with_name(topic_name(name))
+                .with_count(new.count)
+                .with_assignments(new.assignment.as_ref().map(|it| it.iter().map(assign).collect()))
+        };
+        let request = |_| {
+            CreatePartitionsRequest::default()
+                .with_topics(topics.iter().map(encode).collect())
+                .with_timeout_ms(self.timeout_ms())
+        };
+        let read = |response: CreatePartitionsResponse| {
+            let results = response.results.iter();
+            by_name(results.map(|it| (it.name.as_str(), it.error_code, it.error_message.as_ref())))
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    pub(crate) async fn delete_topics(&self, names: &[&str]) -> ClusterResult<ByTopic<()>> {
+        let request = |version| {
+            let names = names.iter().map(|name| topic_name(name));
+            let request = DeleteTopicsRequest::default().with_timeout_ms(self.timeout_ms());
+            if version < 6 {
+                return request.with_topic_names(names.collect());
+            }
+            let topics = names.map(|name| DeleteTopicState::default().with_name(Some(name)));
+            request.with_topics(topics.collect())
+        };
+        let read = |response: DeleteTopicsResponse| {
+            let results = response.responses.iter();
+            by_name(results.filter_map(|it| {
+                Some((
+                    it.name.as_ref()?.as_str(),
+                    it.error_code,
+                    it.error_message.as_ref(),
+                ))
+            }))
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    pub(crate) async fn describe_topics(
+        &self,
+        names: &[&str],
+        partitions_per_response: i32,
+    ) -> ClusterResult<ByTopic<TopicDescription>> {
+        match self.describe_in_pages(names, partitions_per_response).await {
+            Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
+                let topics = self.metadata(Some(names)).await?.topics.into_iter();
+                Ok(topics.map(|(name, it)| (name, it.map(Into::into))).collect())
+            }
+            described => described,
+        }
+    }
+
+    async fn describe_in_pages(
+        &self,
+        names: &[&str],
+        limit: i32,
+    ) -> ClusterResult<ByTopic<TopicDescription>> {
+        let mut names = names.to_vec();
+        names.sort_unstable();
+        names.dedup();
+        // Each topic has a partition, so a response could not hold more topics.
+        let names_per_request = limit.clamp(1, PARTITIONS_PER_RESPONSE).unsigned_abs() as usize;
+        let (mut described, mut left, mut cursor) = (ByTopic::new(), names.as_slice(), None::<Cursor>);
+        while !left.is_empty() {
+            let (asked, later) = left.split_at(left.len().min(names_per_request));
+            let topic = |name: &&str| TopicRequest::default().with_name(topic_name(name));
+            let request = |_| {
+                DescribeTopicPartitionsRequest::default()
+                    .with_topics(asked.iter().map(topic).collect())
+                    .with_response_partition_limit(limit)
+                    .with_cursor(cursor.clone())
+            };
+            let response = self.call(Route::Any, request, Ok).await?;
+            for topic in &response.topics {
+                add_page(&mut described, topic);
+            }
+            let Some(next) = response.next_cursor else {
+                (left, cursor) = (later, None);
+                continue;
+            };
+            let finished = asked.partition_point(|name| *name < next.topic_name.as_str());
+            if finished == 0 && next.partition_index <= cursor.map_or(0, |it| it.partition_index) {
+                let message = "The cursor of DescribeTopicPartitions does not advance.";
+                return Err(ClusterError::Invalid(message.to_owned()));
+            }
+            left = left.split_at(finished).1;
+            let at_topic = Cursor::default().with_topic_name(next.topic_name);
+            cursor = Some(at_topic.with_partition_index(next.partition_index));
+        }
+        for topic in described.values_mut().flatten() {
+            topic.partitions.sort_by_key(|partition| partition.state.index);
+        }
+        Ok(described)
+    }
+}
+
+fn add_page(described: &mut ByTopic<TopicDescription>, page: &DescribeTopicPartitionsResponseTopic) {
+    let Some(name) = page.name.as_ref().map(|name| name.to_string()) else {
+        return;
+    };
+    if let Err(error) = check(page.error_code, None) {
+        described.insert(name, Err(error));
+        return;
+    }
+    let empty = TopicDescription {
+        id: page.topic_id,
+        is_internal: page.is_internal,
+        partitions: Vec::new(),
+    };
+    if let Ok(topic) = described.entry(name).or_insert(Ok(empty)) {
+        topic.partitions.extend(page.partitions.iter().map(partition_of));
+    }
+}
+
+fn partition_of(partition: &DescribeTopicPartitionsResponsePartition) -> PartitionDescription {
+    PartitionDescription {
+        state: Partition {
+            index: partition.partition_index,
+            leader: Some(partition.leader_id.0).filter(|id| *id >= 0),
+            leader_epoch: partition.leader_epoch,
+            replicas: broker_ids(&partition.replica_nodes),
+            isr: broker_ids(&partition.isr_nodes),
+            offline_replicas: broker_ids(&partition.offline_replicas),
+        },
+        elr: partition.eligible_leader_replicas.as_deref().map(broker_ids),
+        last_known_elr: partition.last_known_elr.as_deref().map(broker_ids),
+    }
+}
+
+fn brokers(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().copied().map(BrokerId).collect()
+}
+
+fn by_name<'a>(
+    results: impl Iterator<Item = (&'a str, i16, Option<&'a StrBytes>)>,
+) -> ClusterResult<ByTopic<()>> {
+    let checked = results.map(|(name, error_code, message)| match check(error_code, message) {
+        Err(error) if error.is_misrouted() => Err(error),
+        result => Ok((name.to_owned(), result)),
+    });
+    checked.collect()
+}
