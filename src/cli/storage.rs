@@ -111,7 +111,7 @@ fn format(disk: &Arc<dyn Disk>, arguments: StorageArguments, out: &mut dyn Write
     formatter::format(disk, &config, &arguments.format, now_ms, super::random, out)
 }
 
-fn parse_feature(text: &str) -> Result<(String, i16), CliError> {
+pub(super) fn parse_feature(text: &str) -> Result<(String, i16), CliError> {
     let Some((name, level)) = text.split_once('=') else {
         refuse!("Can't parse feature=level string {text}: equals sign not found.");
     };
@@ -197,7 +197,7 @@ fn check_directory(
     }
 }
 
-fn parse_release(text: &str) -> Result<MetadataVersion, CliError> {
+pub(super) fn parse_release(text: &str) -> Result<MetadataVersion, CliError> {
     let Some(version) = MetadataVersion::from_name(text) else {
         let names = METADATA_VERSION_NAMES.join(", ");
         refuse!("Unknown metadata.version '{text}'. Supported metadata.version are: {names}");

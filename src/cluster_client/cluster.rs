@@ -13,7 +13,9 @@ use super::nodes::Nodes;
 use super::{ClientSettings, ClusterError, ClusterResult, Metadata, Node, Retry, check, text, topic_name};
 use crate::client::{Address, ClientError, Peer};
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;
-use crate::protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest};
+use crate::protocol::messages::{
+    ApiVersionsResponse, DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest,
+};
 use crate::protocol::{ErrorCode, Request};
 
 /// A node that has not accepted a connection after this time gets a rival.
@@ -21,7 +23,10 @@ const NEXT_CANDIDATE_DELAY: Duration = Duration::from_millis(250);
 const SLOW_CONTACT: Duration = Duration::from_secs(2);
 /// A user who was just created may be unknown for a moment. More attempts could lock an account.
 const SECOND_LOGIN_DELAY: Duration = Duration::from_millis(200);
-const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
+pub(super) const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
+
+/// Says why a request to this address got no response.
+type Wording = fn(&Address, &ClientError) -> String;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum CoordinatorKind {
@@ -43,6 +48,9 @@ pub(crate) enum Route<'a> {
 pub(crate) struct Cluster {
     settings: Arc<ClientSettings>,
     nodes: Arc<Mutex<Nodes>>,
+    /// See [`Self::only_at`].
+    only_address: Option<Address>,
+    wording: Option<Wording>,
 }
 
 impl Cluster {
@@ -51,7 +59,24 @@ impl Cluster {
         Self {
             settings: Arc::new(settings),
             nodes: Arc::default(),
+            only_address: None,
+            wording: None,
         }
+    }
+
+    /// A client that sends each call to this address, whatever its route, and only once. It shows how one
+    /// node stands and what that node believes, so it teaches this client nothing about the cluster.
+    pub(crate) fn only_at(&self, address: Address) -> Self {
+        Self {
+            only_address: Some(address),
+            ..self.clone()
+        }
+    }
+
+    /// The same client, with the caller's own words for requests that get no response.
+    pub(crate) fn with_wording(mut self, wording: Wording) -> Self {
+        self.wording = Some(wording);
+        self
     }
 
     pub(crate) fn settings(&self) -> &ClientSettings {
@@ -65,7 +90,7 @@ impl Cluster {
         (settings.call_timeout, settings.request_timeout) = (call_timeout, request_timeout);
         Self {
             settings: Arc::new(settings),
-            nodes: self.nodes.clone(),
+            ..self.clone()
         }
     }
 
@@ -98,6 +123,10 @@ impl Cluster {
         build: impl Fn(i16) -> R,
         read: impl Fn(R::Response) -> ClusterResult<T>,
     ) -> ClusterResult<T> {
+        if let Some(address) = &self.only_address {
+            let peer = self.peer_at(address.clone());
+            return read(self.exchange(peer, max_version, build).await?);
+        }
         self.make_first_contact().await?;
         let mut retry = self.retry();
         loop {
@@ -123,6 +152,14 @@ impl Cluster {
     ) -> ClusterResult<R::Response> {
         let peer = self.connect(route).await?;
         self.exchange(peer, max_version, build).await
+    }
+
+    /// What the node said that it serves when a connection to it was made. This makes one attempt.
+    pub(crate) async fn handshake(&self, route: Route<'_>) -> ClusterResult<ApiVersionsResponse> {
+        let peer = self.connect(route).await?;
+        let versions = peer.api_versions().cloned().unwrap_or_default();
+        self.nodes.lock().keep_idle(peer);
+        Ok(versions)
     }
 
     /// Makes the next request on this route find its node anew.
@@ -170,6 +207,9 @@ impl Cluster {
 
     /// Makes one attempt to connect. The caller may keep the peer, for requests that wait at the node.
     pub(crate) async fn connect(&self, route: Route<'_>) -> ClusterResult<Peer> {
+        if let Some(address) = &self.only_address {
+            return self.connect_to(address.clone()).await;
+        }
         let id = match route {
             Route::Any if !self.settings.uses_controllers => return self.connect_to_any().await,
             Route::Any => {
@@ -248,6 +288,9 @@ impl Cluster {
     }
 
     fn remember(&self, metadata: Metadata) -> ClusterResult<Metadata> {
+        if self.only_address.is_some() {
+            return Ok(metadata);
+        }
         if metadata.brokers.is_empty() {
             // This node may be the only one that thinks so.
             self.nodes.lock().preferred = None;
@@ -317,9 +360,13 @@ impl Cluster {
         }
     }
 
-    async fn connect_to(&self, address: Address) -> ClusterResult<Peer> {
+    fn peer_at(&self, address: Address) -> Peer {
         let idle = self.nodes.lock().take_idle(&address);
-        let mut peer = idle.unwrap_or_else(|| self.settings.connector.peer(address));
+        idle.unwrap_or_else(|| self.settings.connector.peer(address))
+    }
+
+    async fn connect_to(&self, address: Address) -> ClusterResult<Peer> {
+        let mut peer = self.peer_at(address);
         match peer.open(self.settings.request_timeout).await {
             Ok(()) => Ok(peer),
             Err(error) => Err(self.failed(peer.address(), error)),
@@ -344,6 +391,13 @@ impl Cluster {
         let mut nodes = self.nodes.lock();
         if error.is_retriable() {
             nodes.forget(address);
+        }
+        if let Some(wording) = self.wording {
+            return match error {
+                ClientError::UnsupportedVersion { .. } => error.into(),
+                _ if error.is_retriable() => ClusterError::Unanswered(wording(address, &error)),
+                _ => ClusterError::Invalid(wording(address, &error)),
+            };
         }
         match error {
             ClientError::TimedOut => ClusterError::Unanswered(format!("no answer came from {address}")),

@@ -86,6 +86,19 @@ impl ClientSettings {
         })
     }
 
+    /// For a client that only asks nodes whose addresses it is given, through `Cluster::only_at`.
+    pub(crate) fn without_bootstrap(connector: Connector, timeout: Duration) -> Self {
+        Self {
+            bootstrap: Vec::new(),
+            uses_controllers: false,
+            connector,
+            request_timeout: timeout,
+            call_timeout: timeout,
+            first_contact_timeout: timeout,
+            on_slow_contact: None,
+        }
+    }
+
     /// Gives `connector` the TLS and SASL settings among `properties`.
     pub(crate) fn secure(
         properties: &Properties,

@@ -152,7 +152,7 @@ impl Tool {
         let error = match command.try_get_matches_from(normalized.words) {
             Ok(matches) => {
                 let flags = Flags::of(&matches, self.syntax);
-                if self.syntax == Syntax::Jopt && flags.has("version") {
+                if self.syntax != Syntax::Plain && flags.has("version") {
                     out.line(KAFKA_VERSION);
                     return Err(ToolError::Exit(0));
                 }
