@@ -93,12 +93,19 @@ fn restart_with(variables: &BTreeMap<String, String>, arguments: &[OsString]) ->
     ))
 }
 
+/// The properties of the node that `docker-run` starts with these variables.
+pub(super) fn described_properties(
+    variables: impl Iterator<Item = (String, String)>,
+) -> Result<BTreeMap<String, String>, CliError> {
+    Ok(node_properties(mounted_properties()?, &variables.collect()))
+}
+
 /// Returns the node that the variables or the mounted file describe. They describe none unless they name a
 /// listener, because a variable such as KAFKA_HOME may be set anywhere.
 pub(super) fn described_node(
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<Option<KafkaConfig>, CliError> {
-    let node = node_properties(mounted_properties()?, &variables.collect());
+    let node = described_properties(variables)?;
     node.contains_key("listeners")
         .then(|| configuration(node))
         .transpose()

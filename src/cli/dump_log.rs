@@ -14,7 +14,7 @@ use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
 use crate::record::reader::{KeptRecord, RecordReader};
 use crate::record::{BatchHeader, LOG_OVERHEAD, Record, RecordError, crc_is_valid, increment_sequence};
 
-use super::dump_log_decoders::{RecordDecoder, quorum_control};
+use super::dump_log_decoders::{FieldDecoder, RecordDecoder, quorum_control};
 use super::dump_log_indexes as indexes;
 use super::{CliError, flag_value};
 
@@ -65,7 +65,10 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let mut mismatches = Mismatches::default();
     let mut out = BufWriter::new(io::stdout().lock());
     let result = dump(&options, &mut out, &mut mismatches);
-    out.flush()?;
+    match out.flush() {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+        flushed => flushed?,
+    }
     result?;
     io::stderr()
         .write_all(mismatches.text().as_bytes())
@@ -75,6 +78,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 fn parse_arguments(arguments: Vec<OsString>) -> Result<DumpOptions, CliError> {
     use lexopt::Arg::{Long, Value};
     let mut options = DumpOptions::default();
+    let (mut key, mut value) = (None, None);
     let mut parser = lexopt::Parser::from_args(arguments);
     while let Some(argument) = parser.next()? {
         match argument {
@@ -96,8 +100,10 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<DumpOptions, CliError> {
             Long("share-group-state-decoder") => options.decoder = RecordDecoder::ShareGroupState,
             Long("max-bytes") => options.max_bytes = number(&mut parser)?,
             Long("max-message-size") => options.max_message_size = number(&mut parser)? as usize,
-            Long(name @ ("value-decoder-class" | "key-decoder-class" | "remote-log-metadata-decoder")) => {
-                refuse!("kavka dump-log: --{name} needs a JVM or tiered storage");
+            Long("key-decoder-class") => key = Some(field_decoder(&mut parser)?),
+            Long("value-decoder-class") => value = Some(field_decoder(&mut parser)?),
+            Long("remote-log-metadata-decoder") => {
+                refuse!("kavka dump-log: --remote-log-metadata-decoder needs tiered storage");
             }
             other => refuse!("kavka dump-log: {}", other.unexpected()),
         }
@@ -105,9 +111,26 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<DumpOptions, CliError> {
     if options.files.is_empty() {
         refuse!("Missing required argument \"[files]\"");
     }
+    if options.decoder == RecordDecoder::Text && key.or(value).is_some() {
+        options.decoder = RecordDecoder::Fields(key.unwrap_or_default(), value.unwrap_or_default());
+    }
     options.print_data_log |= options.decoder != RecordDecoder::Text;
     options.deep_iteration |= options.print_data_log;
     Ok(options)
+}
+
+/// Without a class, the flag means Kafka's default.
+fn field_decoder(parser: &mut lexopt::Parser) -> Result<FieldDecoder, CliError> {
+    let Some(class) = parser.values().ok().and_then(|mut values| values.next()) else {
+        return Ok(FieldDecoder::String);
+    };
+    let class = class.to_string_lossy();
+    let Some(decoder) = FieldDecoder::of_class(&class) else {
+        refuse!(
+            "kavka cannot run the Java class {class}. It has StringDecoder, IntegerDecoder and LongDecoder."
+        );
+    };
+    Ok(decoder)
 }
 
 fn number(parser: &mut lexopt::Parser) -> Result<u64, CliError> {

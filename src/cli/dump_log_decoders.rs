@@ -8,10 +8,44 @@ use super::record_json::{self, DecodeError, FieldReader, Json};
 pub(super) enum RecordDecoder {
     #[default]
     Text,
+    /// For the key and for the value.
+    Fields(FieldDecoder, FieldDecoder),
     Offsets,
     TransactionLog,
     ClusterMetadata,
     ShareGroupState,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum FieldDecoder {
+    #[default]
+    String,
+    Integer,
+    Long,
+}
+
+impl FieldDecoder {
+    pub fn of_class(class: &str) -> Option<Self> {
+        let name = class.strip_prefix("org.apache.kafka.tools.api.");
+        match name.or(class.strip_prefix("kafka.serializer."))? {
+            "StringDecoder" => Some(Self::String),
+            "IntegerDecoder" => Some(Self::Integer),
+            "LongDecoder" => Some(Self::Long),
+            _ => None,
+        }
+    }
+
+    fn print(self, bytes: &[u8]) -> String {
+        let number = match self {
+            Self::String => return String::from_utf8_lossy(bytes).into_owned(),
+            Self::Integer => bytes.first_chunk().map(|first| i32::from_be_bytes(*first).into()),
+            Self::Long => bytes.first_chunk().map(|first| i64::from_be_bytes(*first)),
+        };
+        number.map_or_else(
+            || "(too short for the number)".to_owned(),
+            |number| number.to_string(),
+        )
+    }
 }
 
 /// What is printed after `key: ` and ` payload: `.
@@ -23,13 +57,11 @@ pub(super) struct DecodedRecord {
 impl RecordDecoder {
     pub fn print(self, record: &Record) -> DecodedRecord {
         match self {
-            RecordDecoder::Text => {
-                let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                DecodedRecord {
-                    key: record.key.as_deref().map(text),
-                    payload: record.value.as_deref().map(text),
-                }
-            }
+            RecordDecoder::Text => Self::Fields(FieldDecoder::String, FieldDecoder::String).print(record),
+            RecordDecoder::Fields(key, value) => DecodedRecord {
+                key: record.key.as_deref().map(|bytes| key.print(bytes)),
+                payload: record.value.as_deref().map(|bytes| value.print(bytes)),
+            },
             RecordDecoder::ClusterMetadata => DecodedRecord {
                 key: None,
                 payload: Some(cluster_metadata(record)),

@@ -1,4 +1,5 @@
-//! The command line. `help.rs` lists the commands, and [`run`] names the file that serves each.
+//! The command line. `help.rs` lists the commands, `invocation.rs` finds the one that is meant, and `tools/`
+//! holds those that talk to a cluster.
 //!
 //! A command prints its result to stdout. If it fails, it prints one line to stderr and exits with 1.
 
@@ -11,6 +12,7 @@ macro_rules! refuse {
 
 mod check;
 mod command_config;
+mod daemon;
 mod docker;
 mod dump_log;
 mod dump_log_decoders;
@@ -19,6 +21,7 @@ mod first_start;
 mod formatter;
 mod health;
 mod help;
+mod invocation;
 mod log_output;
 mod logging;
 mod misplaced_data;
@@ -34,6 +37,8 @@ use std::fmt::Display;
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
+
+use invocation::{Invocation, Process};
 
 /// The line that tells the user why a command failed. Every error converts into it.
 #[derive(Debug)]
@@ -57,42 +62,37 @@ impl CliError {
 
 /// Like [`run`], but a `program` such as `/usr/bin/kafka-topics.sh` runs the stock tool of that name.
 pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    let Some(tool) = tools::linked_as(program) else {
-        return run(arguments);
+    crate::security::sasl::gssapi::restart_with_java_krb5_conf();
+    let process = Process {
+        program,
+        executable: &std::env::current_exe().unwrap_or_default(),
+        working_directory: Path::new("."),
     };
-    crate::security::sasl::gssapi::restart_with_java_krb5_conf();
-    tool.run(tools::Manner::Stock, arguments.collect())
-}
-
-/// Runs the command named by `arguments` (without the program's name).
-pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
-    crate::security::sasl::gssapi::restart_with_java_krb5_conf();
-    let arguments: Vec<OsString> = arguments.collect();
-    let command = arguments.first().and_then(|first| first.to_str());
-    let command = command.unwrap_or_default();
-    let rest: Vec<OsString> = arguments.iter().skip(1).cloned().collect();
-    if let Some(tool) = tools::named(command) {
-        return tool.run(tools::Manner::Kavka, rest);
-    }
-    let wants_help = arguments.iter().any(|flag| flag == "--help" || flag == "-h");
-    let result = match command {
-        "help" => print(&help::text(
-            rest.first().and_then(|name| name.to_str()).unwrap_or_default(),
-        )),
-        _ if wants_help => print(&help::text(command)),
-        "--version" | "-V" => print(&format!("{}\n", help::VERSION)),
-        "format" | "info" | "random-uuid" | "version-mapping" | "feature-dependencies" => {
-            storage::run(command, rest, &mut std::io::stdout().lock())
+    let result = match process.invocation(arguments.collect()) {
+        Invocation::Tool(tool, manner, arguments) => return tool.run(manner, arguments),
+        Invocation::Node(arguments) => start::run(arguments),
+        Invocation::Daemon(daemon) => daemon::run(program, daemon),
+        Invocation::Basic("check", arguments) => check::run(arguments),
+        Invocation::Basic("health", arguments) => health::run(arguments),
+        Invocation::Basic("dump-log", arguments) => dump_log::run(arguments),
+        Invocation::Basic("docker-run", arguments) => docker::run(environment(), arguments),
+        Invocation::Basic(command, arguments) => {
+            storage::run(command, arguments, &mut std::io::stdout().lock())
         }
-        "check" => check::run(rest),
-        "health" => health::run(rest),
-        "dump-log" => dump_log::run(rest),
-        "docker-run" => docker::run(environment(), rest),
-        _ => start::run(arguments),
+        Invocation::Refusal(text) => Err(CliError::new(text.trim_end())),
+        Invocation::Print(text, code) => match std::io::stdout().write_all(text.as_bytes()) {
+            Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
+            _ => return ExitCode::from(code),
+        },
     };
     let exit_code = ExitCode::from(u8::from(result.is_err()));
     log_output::finish(result.err().map(|error| error.0));
     exit_code
+}
+
+/// Runs the command named by `arguments` (without the program's name).
+pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    run_as(Path::new("kavka"), arguments)
 }
 
 /// The environment variables. Invalid UTF-8 in them is replaced, as Java does.

@@ -12,9 +12,9 @@ use super::first_start::{self, Launch};
 use super::{CliError, help, logging, node_config};
 
 #[derive(Debug, PartialEq, Eq, Default)]
-struct StartArguments {
-    file: Option<PathBuf>,
-    overrides: Vec<(String, String)>,
+pub(super) struct StartArguments {
+    pub(super) file: Option<PathBuf>,
+    pub(super) overrides: Vec<(String, String)>,
 }
 
 pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
@@ -23,6 +23,12 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     logging::init();
     let launch = file.map_or(Launch::WithoutFile, |_| Launch::WithFile);
     run_node(node_config::load(file, &arguments.overrides)?, launch)
+}
+
+/// Fails if [`run`] would refuse the arguments or the configuration.
+pub(super) fn check(arguments: Vec<OsString>) -> Result<(), CliError> {
+    let arguments = parse_arguments(arguments)?;
+    node_config::load(arguments.file.as_deref(), &arguments.overrides).map(drop)
 }
 
 /// Returns when the node has shut down.
@@ -36,7 +42,7 @@ pub(super) fn run_node(config: KafkaConfig, launch: Launch) -> Result<(), CliErr
     crate::server::run(config).map_err(CliError::new)
 }
 
-fn parse_arguments(arguments: Vec<OsString>) -> Result<StartArguments, CliError> {
+pub(super) fn parse_arguments(arguments: Vec<OsString>) -> Result<StartArguments, CliError> {
     use lexopt::Arg::{Long, Value};
     let mut parsed = StartArguments::default();
     let mut parser = lexopt::Parser::from_args(arguments);
@@ -44,7 +50,7 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<StartArguments, CliError>
         match argument {
             Long("override") => parsed.overrides.push(node_config::parse_override(&mut parser)?),
             Value(file) if parsed.file.is_none() => parsed.file = Some(PathBuf::from(file)),
-            other => refuse!("{}\n{}", other.unexpected(), help::OVERVIEW),
+            other => refuse!("{}\n`kavka --help` lists the commands.", other.unexpected()),
         }
     }
     Ok(parsed)

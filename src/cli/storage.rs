@@ -167,6 +167,7 @@ fn info(disk: &dyn Disk, config: &KafkaConfig, out: &mut dyn Write) -> Result<()
     for problem in &problems {
         writeln!(out, "  {problem}")?;
     }
+    writeln!(out)?;
     Err(CliError::new(""))
 }
 

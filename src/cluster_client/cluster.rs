@@ -352,9 +352,12 @@ impl Cluster {
                     self.nodes.lock().preferred = Some(peer.address().clone());
                     return Ok(peer);
                 }
-                Ok(Some(Err(ClusterError::Unanswered(reason)))) => failures.push(reason),
+                // Something else may listen at one address of several.
+                Ok(Some(Err(error @ (ClusterError::Unanswered(_) | ClusterError::Invalid(_))))) => {
+                    failures.push(error);
+                }
                 Ok(Some(Err(error))) => return Err(error),
-                Ok(None) => return Err(ClusterError::Unanswered(failures.join("; "))),
+                Ok(None) => return Err(joined(&failures)),
                 Err(_) => {}
             }
         }
@@ -401,12 +404,25 @@ impl Cluster {
         }
         match error {
             ClientError::TimedOut => ClusterError::Unanswered(format!("no answer came from {address}")),
+            _ if error.is_other_protocol() => error.into(),
             // A listener with another security protocol closes the connection without a word.
             ClientError::Disconnected { .. } if !nodes.has_had_contact => ClusterError::Unanswered(format!(
                 "{error}; if that listener uses TLS or SASL, give its security.protocol with --command-config"
             )),
+            _ if error.is_broken_handshake() && !nodes.has_had_contact => ClusterError::Unanswered(format!(
+                "{error}; if that listener does not use TLS, change security.protocol"
+            )),
             error => error.into(),
         }
+    }
+}
+
+/// The failure of an attempt at each address. Another attempt makes sense if one of them gave no answer.
+fn joined(failures: &[ClusterError]) -> ClusterError {
+    let reasons: Vec<String> = failures.iter().map(ToString::to_string).collect();
+    match failures.iter().any(ClusterError::is_misrouted) {
+        true => ClusterError::Unanswered(reasons.join("; ")),
+        false => ClusterError::Invalid(reasons.join("; ")),
     }
 }
 

@@ -136,6 +136,7 @@ impl From<ClientError> for ClusterError {
             ClientError::Login { .. } => Self::Login(message),
             ClientError::UnsupportedVersion { api } => Self::Unsupported { api },
             _ if error.is_tls_refusal() => Self::Tls(message),
+            _ if error.is_other_protocol() => Self::Invalid(message),
             _ if error.is_retriable() => Self::Unanswered(message),
             _ => Self::Invalid(message),
         }

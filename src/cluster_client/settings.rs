@@ -11,6 +11,27 @@ use crate::config::{ConfigError, KafkaConfig, ListenerSettings, SecurityProtocol
 use crate::security::sasl::SaslClient;
 use crate::security::tls::TlsClient;
 
+/// The keys that name Java classes, each with the beginning of the names that are built in or have no effect.
+const CLASS_KEYS: [(&str, Option<&str>); 4] = [
+    ("interceptor.classes", None),
+    (
+        "metric.reporters",
+        Some("org.apache.kafka.common.metrics.JmxReporter"),
+    ),
+    ("security.providers", None),
+    (
+        "ssl.engine.factory.class",
+        Some("org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"),
+    ),
+];
+/// Each mechanism judges Kafka's own classes. A foreign one often comes with a foreign mechanism.
+const SASL_CLASS_KEYS: [(&str, Option<&str>); 3] = [
+    ("sasl.client.callback.handler.class", Some(SECURITY_PACKAGE)),
+    ("sasl.login.callback.handler.class", Some(SECURITY_PACKAGE)),
+    ("sasl.login.class", Some(SECURITY_PACKAGE)),
+];
+const SECURITY_PACKAGE: &str = "org.apache.kafka.common.security.";
+
 /// A client's settings by the names that Kafka's Java clients use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Properties(pub(crate) BTreeMap<String, String>);
@@ -67,6 +88,7 @@ pub(crate) struct ClientSettings {
 
 impl ClientSettings {
     pub(crate) fn new(properties: &Properties) -> Result<Self, ConfigError> {
+        refuse_foreign_classes(properties, &CLASS_KEYS)?;
         let uses_controllers = properties.text("bootstrap.controllers").is_some();
         let key = match uses_controllers {
             true => "bootstrap.controllers",
@@ -117,6 +139,9 @@ impl ClientSettings {
         if protocol.uses_tls() {
             connector = connector.with_tls(Arc::new(TlsClient::new(&settings)?));
         }
+        if protocol.uses_sasl() {
+            refuse_foreign_classes(properties, &SASL_CLASS_KEYS)?;
+        }
         let mechanism = settings.text("sasl.mechanism").unwrap_or("GSSAPI");
         let login = protocol.uses_sasl().then(|| {
             SaslClient::new(&settings, mechanism)
@@ -124,6 +149,17 @@ impl ClientSettings {
         });
         Ok(connector.with_sasl(login.transpose()?))
     }
+}
+
+fn refuse_foreign_classes(properties: &Properties, keys: &[(&str, Option<&str>)]) -> Result<(), ConfigError> {
+    for (key, known) in keys {
+        let is_foreign = |class: &&str| !class.is_empty() && !known.is_some_and(|it| class.starts_with(it));
+        let mut classes = properties.text(key).unwrap_or_default().split(',').map(str::trim);
+        if let Some(class) = classes.find(is_foreign) {
+            return Err(ConfigError::invalid(key, class, "kavka cannot run Java classes"));
+        }
+    }
+    Ok(())
 }
 
 /// Like Java, this ignores a listener's name in front of an address, as in `PLAINTEXT://host:9092`.

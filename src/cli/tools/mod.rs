@@ -30,17 +30,18 @@ macro_rules! misuse {
     };
 }
 
+mod node;
+mod setup;
 mod shell;
 mod topics;
 
-use std::path::Path;
-
-pub(super) use shell::Manner;
-use shell::Tool;
+pub(super) use shell::{KAFKA_VERSION, Manner, Tool};
 
 const FOLDERS: &[&[Tool]] = &[
     // One line for each folder.
     topics::TOOLS,
+    node::TOOLS,
+    setup::TOOLS,
 ];
 
 fn all() -> impl Iterator<Item = &'static Tool> {
@@ -51,8 +52,18 @@ pub(super) fn named(name: &str) -> Option<&'static Tool> {
     all().find(|tool| tool.name == name)
 }
 
-/// The stock tool that a link such as `kafka-topics.sh` or `kafka-topics` stands for.
-pub(super) fn linked_as(program: &Path) -> Option<&'static Tool> {
-    let name = program.file_name()?.to_str()?.strip_prefix("kafka-")?;
-    named(name.strip_suffix(".sh").unwrap_or(name)).filter(|tool| !tool.classes.is_empty())
+pub(super) fn with_class(class: &str) -> Option<&'static Tool> {
+    all().find(|tool| tool.classes.contains(&class))
+}
+
+pub(super) fn summaries() -> impl Iterator<Item = (&'static str, &'static str)> {
+    all().map(|tool| (tool.name, tool.summary))
+}
+
+/// Each NAME for which `kafka-NAME.sh` and `kafka-NAME` work.
+pub(super) fn script_names() -> impl Iterator<Item = &'static str> {
+    let with_class = all()
+        .filter(|tool| !tool.classes.is_empty())
+        .map(|tool| tool.name);
+    with_class.chain(["server-start", "server-stop", "run-class"])
 }

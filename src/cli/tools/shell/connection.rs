@@ -3,17 +3,20 @@
 use std::path::Path;
 use std::time::Duration;
 
-use clap::{Arg, ValueHint};
+use clap::{Arg, Command, ValueHint};
 
 use super::flags::value;
-use super::{Call, Manner, ToolResult, output};
+use super::{Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, output, profiles};
 use crate::cluster_client::{ClientSettings, Cluster, Properties};
 use crate::config::java::jvm_options;
 use crate::config::properties;
+use crate::config::providers::{self, ConfigProviders};
 
 const DEFAULT_ADDRESS: &str = "localhost:9092";
 /// A person who has mistyped an address does not want to wait for the minute that scripts rely on.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
+const BROKERS: &str = "bootstrap.servers";
+const CONTROLLERS: &str = "bootstrap.controllers";
 const HEADING: &str = "Connection";
 
 /// The flags of every tool that talks to brokers. They may stand before or after a subcommand.
@@ -31,7 +34,11 @@ pub(in crate::cli::tools) fn broker_flags() -> [Arg; 4] {
             "KEY=VALUE",
             "One property of the client. It overrides the file.",
         ),
-        value("profile", "NAME", "A stored address with its properties."),
+        value(
+            "profile",
+            "NAME",
+            "Takes the address and the properties from ~/.config/kavka/NAME.properties.",
+        ),
     ]
     .map(|flag| flag.global(true).help_heading(HEADING))
 }
@@ -44,6 +51,34 @@ pub(in crate::cli::tools) fn controller_flag() -> Arg {
         "Controllers, in place of brokers.",
     );
     flag.global(true).help_heading(HEADING)
+}
+
+/// A call that has only the [`broker_flags`] among `words`, which need not be a whole command line.
+pub(in crate::cli::tools) fn call_with_connection_of(
+    words: Vec<String>,
+    old_spellings: &[(&str, &str)],
+) -> ToolResult<Call> {
+    let command = Command::new("kavka").no_binary_name(true).args(broker_flags());
+    let (mut words, mut kept) = (words.iter(), Vec::new());
+    while let Some(word) = words.next() {
+        let (flag, value) = word
+            .split_once('=')
+            .map_or((&**word, None), |(flag, value)| (flag, Some(value)));
+        let typed = flag.trim_start_matches('-');
+        let renamed = old_spellings.iter().find(|(old, _)| *old == typed);
+        let name = renamed.map_or(typed, |(_, new)| *new);
+        if flag.starts_with('-') && command.get_arguments().any(|known| known.get_id() == name) {
+            let value = value.or_else(|| words.next().map(String::as_str));
+            kept.push(format!("--{name}={}", value.unwrap_or_default()));
+        }
+    }
+    let matches = command.try_get_matches_from(kept);
+    let matches = matches.map_err(|error| ToolError::Usage(error.to_string()))?;
+    Ok(Call {
+        flags: Flags::of(&matches, Syntax::Plain),
+        out: Output::new(Manner::Kavka),
+        manner: Manner::Kavka,
+    })
 }
 
 impl Call {
@@ -65,8 +100,35 @@ impl Call {
         Ok(Cluster::new(settings))
     }
 
-    /// Flags override `--command-property`, which overrides `--command-config`.
+    /// Flags override `--command-property`, which overrides `--command-config`, which overrides a profile.
+    /// The variables of config providers are replaced.
     pub(in crate::cli::tools) fn client_properties(&self) -> ToolResult<Properties> {
+        let mut properties = self.given_properties()?;
+        let has_address = |it: &Properties| it.text(BROKERS).or(it.text(CONTROLLERS)).is_some();
+        // The credentials of a profile must never go to another cluster.
+        match (has_address(&properties), self.flags.text("profile")?) {
+            (true, Some(_)) => misuse!("--profile cannot be used together with another bootstrap address."),
+            (true, None) => {}
+            (false, name) => {
+                let given = std::mem::replace(&mut properties, profiles::read(name, self.manner)?);
+                properties.0.extend(given.0);
+            }
+        }
+        match (has_address(&properties), self.manner) {
+            (true, _) => {}
+            (false, Manner::Kavka) => properties.set(BROKERS, DEFAULT_ADDRESS),
+            (false, Manner::Stock) => misuse!("Missing required argument \"[bootstrap-server]\""),
+        }
+        if properties.text(BROKERS).is_some() {
+            properties.0.remove(CONTROLLERS);
+        }
+        let mut resolved = ConfigProviders::declared_in(&properties.0)?.resolve(&properties.0, |_| true)?;
+        // A secret that looks like a variable must not be replaced in its turn.
+        resolved.remove(providers::KEY);
+        Ok(Properties(resolved))
+    }
+
+    fn given_properties(&self) -> ToolResult<Properties> {
         let mut properties = Properties::default();
         if let Some(path) = self.flags.text("command-config")? {
             properties.0 = properties::read(Path::new(path))?;
@@ -75,22 +137,17 @@ impl Call {
             properties.set(key, value);
         }
         let brokers = self.flags.text("bootstrap-server")?;
-        let (key, other_key, addresses) = match (brokers, self.flags.text("bootstrap-controller")?) {
+        match (brokers, self.flags.text("bootstrap-controller")?) {
             (Some(_), Some(_)) => {
                 misuse!("You cannot specify both --bootstrap-controller and --bootstrap-server.")
             }
-            (Some(brokers), None) => ("bootstrap.servers", "bootstrap.controllers", brokers),
-            (None, Some(controllers)) => ("bootstrap.controllers", "bootstrap.servers", controllers),
-            (None, None) => {
-                if self.manner == Manner::Stock && properties.text("bootstrap.servers").is_none() {
-                    misuse!("Missing required argument \"[bootstrap-server]\"");
-                }
-                properties.set_if_absent("bootstrap.servers", DEFAULT_ADDRESS);
-                return Ok(properties);
+            (Some(brokers), None) => properties.set(BROKERS, brokers),
+            (None, Some(controllers)) => {
+                properties.0.remove(BROKERS);
+                properties.set(CONTROLLERS, controllers);
             }
-        };
-        properties.0.remove(other_key);
-        properties.set(key, addresses);
+            (None, None) => {}
+        }
         Ok(properties)
     }
 }

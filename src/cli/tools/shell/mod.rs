@@ -5,6 +5,7 @@
 //! syntax        reads a command line as the parser of Kafka's tool would
 //! flags         declares flags, and gives their values
 //! connection    the flags and files that lead to a cluster
+//! profiles      stored addresses with their properties
 //! output        stdout and stderr, as text or JSON
 //! files         reads the files that flags name
 //! java_style    orders and formats values as Java does
@@ -15,6 +16,7 @@ pub(super) mod files;
 pub(super) mod flags;
 pub(super) mod java_style;
 mod output;
+mod profiles;
 mod syntax;
 mod tool;
 
@@ -22,4 +24,4 @@ pub(super) use flags::Flags;
 pub(super) use output::Output;
 pub(super) use syntax::Syntax;
 pub(super) use tool::{Call, ToolError, ToolResult};
-pub(in crate::cli) use tool::{Manner, Tool};
+pub(in crate::cli) use tool::{KAFKA_VERSION, Manner, Tool};

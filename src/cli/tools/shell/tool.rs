@@ -14,7 +14,7 @@ use crate::cluster_client::ClusterError;
 use crate::config::ConfigError;
 
 /// What the stock tools print for `--version`.
-const KAFKA_VERSION: &str = "4.4.0";
+pub(in crate::cli) const KAFKA_VERSION: &str = "4.4.0";
 
 pub(in crate::cli) struct Tool {
     /// As in `kavka NAME` and `kafka-NAME.sh`.
@@ -79,6 +79,7 @@ impl Tool {
     pub(in crate::cli) fn run(&self, manner: Manner, arguments: Vec<OsString>) -> ExitCode {
         let words = arguments.iter().map(|word| word.to_string_lossy().into_owned());
         let mut out = Output::new(manner);
+        let is_bare = manner == Manner::Kavka && arguments.is_empty();
         let result = match self.parse(manner, words.collect(), &out) {
             Ok(flags) => {
                 out.set_json(
@@ -98,6 +99,10 @@ impl Tool {
         let code = match result {
             Ok(()) => 0,
             Err(ToolError::Exit(code)) => code,
+            Err(ToolError::Usage(_)) if is_bare => {
+                out.note(self.help(manner).trim_end());
+                1
+            }
             Err(ToolError::Usage(message)) => {
                 out.note(&format!(
                     "{message}\n`{} --help` lists the flags.",
@@ -138,6 +143,10 @@ impl Tool {
         self.syntax.configure(command)
     }
 
+    pub(in crate::cli) fn help(&self, manner: Manner) -> String {
+        self.command(manner).render_help().to_string()
+    }
+
     fn title(&self, manner: Manner) -> String {
         match manner {
             Manner::Kavka => format!("kavka {}", self.name),
@@ -147,6 +156,7 @@ impl Tool {
 
     fn parse(&self, manner: Manner, words: Vec<String>, out: &Output) -> ToolResult<Flags> {
         let command = self.command(manner);
+        let is_bare = manner == Manner::Kavka && words.is_empty();
         let normalized = syntax::normalize(self.syntax, &command, self.old_spellings, words)?;
         normalized.warnings.iter().for_each(|warning| out.note(warning));
         let error = match command.try_get_matches_from(normalized.words) {
@@ -158,6 +168,7 @@ impl Tool {
                 }
                 return Ok(flags);
             }
+            Err(error) if is_bare => misuse!("{error}"),
             Err(error) => error,
         };
         // Kafka's tools with this syntax treat even a wish for help as a mistake.

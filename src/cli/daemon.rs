@@ -1,0 +1,70 @@
+//! `-daemon` of `server-start` and `run-class`: runs the program again in the background, with its output in
+//! a file.
+
+use std::env;
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use super::invocation::{Daemon, NODE_CLASS};
+use super::tools::Manner;
+use super::{CliError, print_error, start};
+
+pub(super) fn run(program: &Path, daemon: Daemon) -> Result<(), CliError> {
+    let mut command = Command::new(env::current_exe()?);
+    match daemon.manner {
+        Manner::Stock => command.arg0("kafka-run-class.sh"),
+        Manner::Kavka => command.arg0(program).arg("run-class"),
+    };
+    // Kafka's script reports no failure, so only a person hears of one.
+    if daemon.manner == Manner::Kavka && daemon.class == NODE_CLASS {
+        start::check(daemon.arguments.clone())?;
+    }
+    let mut name = daemon.name;
+    name.push(".out");
+    let path = log_folder(program).join(name);
+    let log = create_log(&path).map_err(|error| {
+        CliError::new(format!(
+            "Cannot write {}: {error}. LOG_DIR names another folder.",
+            path.display()
+        ))
+    })?;
+    let child = command
+        .arg(&daemon.class)
+        .args(daemon.arguments)
+        .stdin(Stdio::null())
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        // The signals of the terminal must not reach it.
+        .process_group(0)
+        .spawn()?;
+    if daemon.manner == Manner::Kavka {
+        print_error(&format!("Process {} logs to {}", child.id(), path.display()));
+    }
+    Ok(())
+}
+
+/// Kafka's script uses `logs` beside its `bin`. For a link in `/usr/bin` that would be no place for logs.
+fn log_folder(program: &Path) -> PathBuf {
+    if let Some(folder) = env::var_os("LOG_DIR").filter(|folder| !folder.is_empty()) {
+        return folder.into();
+    }
+    let folder_of_link = match program.parent().filter(|folder| !folder.as_os_str().is_empty()) {
+        Some(folder) => Some(folder.to_owned()),
+        None => env::split_paths(&env::var_os("PATH").unwrap_or_default())
+            .find(|folder| folder.join(program).exists()),
+    };
+    let home = folder_of_link.and_then(|folder| folder.join("..").canonicalize().ok());
+    let is_kafkas = |home: &PathBuf| ["logs", "config"].iter().any(|name| home.join(name).is_dir());
+    home.filter(is_kafkas).unwrap_or_default().join("logs")
+}
+
+/// Scripts wait for a line in this file, so it begins empty. It is the only log, so the last one is kept.
+fn create_log(path: &Path) -> std::io::Result<File> {
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    if fs::symlink_metadata(path).is_ok_and(|found| found.is_file()) {
+        fs::rename(path, path.with_extension("out.1"))?;
+    }
+    File::options().create(true).append(true).open(path)
+}

@@ -1,0 +1,313 @@
+//! Decides what a program's name and its arguments ask for. It starts nothing, so `server-stop` also uses it
+//! to tell a node from a tool.
+
+use std::ffi::OsString;
+use std::path::Path;
+
+use super::tools::{self, KAFKA_VERSION, Manner, Tool};
+use super::{help, start};
+use crate::config::properties;
+
+pub(super) const NODE_CLASS: &str = "kafka.Kafka";
+const NODE_DAEMON_NAME: &str = "kafkaServer";
+/// These have parsers of their own. No file can take their place.
+const BASIC_COMMANDS: [&str; 9] = [
+    "format",
+    "info",
+    "random-uuid",
+    "version-mapping",
+    "feature-dependencies",
+    "dump-log",
+    "check",
+    "health",
+    "docker-run",
+];
+
+pub(super) enum Invocation {
+    Node(Vec<OsString>),
+    Basic(&'static str, Vec<OsString>),
+    Tool(&'static Tool, Manner, Vec<OsString>),
+    Daemon(Daemon),
+    /// Text for stdout, and the exit code.
+    Print(String, u8),
+    /// Text for stderr. The exit code is 1.
+    Refusal(String),
+}
+
+/// A class that is to run in the background.
+pub(super) struct Daemon {
+    pub(super) name: OsString,
+    pub(super) class: String,
+    pub(super) manner: Manner,
+    pub(super) arguments: Vec<OsString>,
+}
+
+/// What the meaning of a command line depends on.
+pub(super) struct Process<'a> {
+    /// The name by which it was called.
+    pub(super) program: &'a Path,
+    /// The file that it runs, after all links.
+    pub(super) executable: &'a Path,
+    pub(super) working_directory: &'a Path,
+}
+
+impl Process<'_> {
+    pub(super) fn invocation(&self, arguments: Vec<OsString>) -> Invocation {
+        let name = self.program.file_name().unwrap_or_default().to_string_lossy();
+        let Some(script) = name.strip_prefix("kafka-") else {
+            return self.as_kavka(arguments);
+        };
+        let is_renamed = self.program.file_name() == self.executable.file_name() && !script.ends_with(".sh");
+        let script = script.strip_suffix(".sh").unwrap_or(script);
+        match tools::script_names().any(|name| name == script) {
+            true => self.command(script, Manner::Stock, arguments),
+            false if is_renamed => self.as_kavka(arguments),
+            false => Invocation::Refusal(format!(
+                "{name} is a link to kavka, which has no such script of Apache Kafka. `kavka --help` lists \
+                 its commands."
+            )),
+        }
+    }
+
+    fn as_kavka(&self, arguments: Vec<OsString>) -> Invocation {
+        let word = |index: usize| arguments.get(index).and_then(|word| word.to_str());
+        let first = word(0).unwrap_or_default();
+        let rest = arguments.iter().skip(1).cloned().collect();
+        if first == "help" {
+            return help_for(word(1).unwrap_or_default());
+        }
+        if let Some(command) = BASIC_COMMANDS.into_iter().find(|command| *command == first) {
+            return match wants_help(&arguments) {
+                true => help_for(command),
+                false => Invocation::Basic(command, rest),
+            };
+        }
+        if help::command_names().any(|name| name == first) && !self.names_node_file(&arguments) {
+            return self.command(first, Manner::Kavka, rest);
+        }
+        let is_file = self.working_directory.join(first).exists();
+        match first {
+            _ if wants_help(&arguments) => help_for(if is_file { "" } else { first }),
+            "--version" | "-V" => Invocation::Print(format!("{}\n", help::VERSION), 0),
+            _ if is_file || !help::looks_like_a_command(first) => Invocation::Node(arguments),
+            _ => no_such_command(first),
+        }
+    }
+
+    /// True for `kavka cluster` if `cluster` is a node's properties file. That is older than the tool.
+    fn names_node_file(&self, arguments: &[OsString]) -> bool {
+        let Ok(parsed) = start::parse_arguments(arguments.to_vec()) else {
+            return false;
+        };
+        let path = self.working_directory.join(parsed.file.unwrap_or_default());
+        let is_overridden = parsed.overrides.iter().any(|(key, _)| key == "process.roles");
+        path.is_file()
+            && (is_overridden || properties::read(&path).is_ok_and(|file| file.contains_key("process.roles")))
+    }
+
+    fn command(&self, name: &str, manner: Manner, arguments: Vec<OsString>) -> Invocation {
+        if let Some(tool) = tools::named(name) {
+            return Invocation::Tool(tool, manner, arguments);
+        }
+        let (daemon_name, arguments) = without_launcher_flags(arguments);
+        let mut words = arguments.into_iter();
+        let is_node = name == "server-start";
+        let first = words.as_slice().first().map(|word| word.to_string_lossy());
+        match (first.as_deref(), manner) {
+            (Some("--help" | "-h"), Manner::Kavka) => return help_for(name),
+            (None, Manner::Kavka) if !is_node => return Invocation::Refusal(help::text(name)),
+            (None, Manner::Stock) => {
+                let usage = match is_node {
+                    true => "[-daemon] server.properties [--override property=value]*",
+                    false => "[-daemon] [-name servicename] [-loggc] classname [opts]",
+                };
+                return Invocation::Print(format!("USAGE: {} {usage}\n", self.program.display()), 1);
+            }
+            _ => {}
+        }
+        let class = match is_node {
+            true => NODE_CLASS.to_owned(),
+            false => words.next().unwrap_or_default().to_string_lossy().into_owned(),
+        };
+        match (class_invocation(&class, manner, words.as_slice()), daemon_name) {
+            (Invocation::Node(_) | Invocation::Tool(..), Some(name)) => Invocation::Daemon(Daemon {
+                name,
+                class,
+                manner,
+                arguments: words.collect(),
+            }),
+            (invocation, _) => invocation,
+        }
+    }
+}
+
+/// Drops the flags of `kafka-run-class.sh` itself. With `-daemon`, it also returns the daemon's name.
+fn without_launcher_flags(arguments: Vec<OsString>) -> (Option<OsString>, Vec<OsString>) {
+    let (mut is_daemon, mut name) = (false, None);
+    let mut words = arguments.into_iter();
+    while let Some(flag) = words.as_slice().first().and_then(|word| word.to_str()) {
+        match flag {
+            "-daemon" | "--daemon" => is_daemon = true,
+            "-loggc" | "--loggc" => {}
+            "-name" | "--name" => {
+                name = words.nth(1);
+                continue;
+            }
+            _ => break,
+        }
+        words.next();
+    }
+    let name = name.unwrap_or_else(|| NODE_DAEMON_NAME.into());
+    (is_daemon.then_some(name), words.collect())
+}
+
+fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invocation {
+    if class != NODE_CLASS {
+        return match tools::with_class(class) {
+            Some(tool) => Invocation::Tool(tool, manner, arguments.to_vec()),
+            None => Invocation::Refusal(format!(
+                "kavka cannot run the Java class {class}. It has only {NODE_CLASS} and the tools that `kavka \
+                 --help` lists."
+            )),
+        };
+    }
+    let with_two_dashes = |word: &OsString| match word.to_str() {
+        Some(flag) if flag == "-override" || flag.starts_with("-override=") => format!("-{flag}").into(),
+        _ => word.clone(),
+    };
+    let arguments: Vec<OsString> = arguments.iter().map(with_two_dashes).collect();
+    let lacks_file = start::parse_arguments(arguments.clone()).is_ok_and(|parsed| parsed.file.is_none());
+    match manner {
+        Manner::Kavka if wants_help(&arguments) => help_for("server-start"),
+        _ if arguments.iter().any(|word| word == "--version") => {
+            Invocation::Print(format!("{KAFKA_VERSION}\n"), 0)
+        }
+        // A script whose variable is empty must not get a new cluster in the working directory.
+        Manner::Stock if lacks_file || wants_help(&arguments) => {
+            Invocation::Refusal(help::text("server-start"))
+        }
+        _ => Invocation::Node(arguments),
+    }
+}
+
+fn wants_help(arguments: &[OsString]) -> bool {
+    arguments.iter().any(|flag| flag == "--help" || flag == "-h")
+}
+
+fn help_for(name: &str) -> Invocation {
+    match help::similar_command(name) {
+        Some(similar) if similar != name => no_such_command(name),
+        _ => Invocation::Print(help::text(name), 0),
+    }
+}
+
+fn no_such_command(word: &str) -> Invocation {
+    let advice = match help::similar_command(word) {
+        Some(similar) => format!("Did you mean `kavka {similar}`?"),
+        None => "`kavka --help` lists the commands.".to_owned(),
+    };
+    let word = word.escape_debug();
+    Invocation::Refusal(format!("`{word}` is neither a command nor a file. {advice}"))
+}
+
+#[cfg(test)]
+mod invocation_test {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn meaning_in(folder: &Path, executable: &str, line: &str) -> String {
+        let mut words = line.split(' ');
+        let process = Process {
+            program: Path::new(words.next().unwrap()),
+            executable: Path::new(executable),
+            working_directory: folder,
+        };
+        let text = |words: Vec<OsString>| words.join(" ".as_ref()).into_string().unwrap();
+        match process.invocation(words.map(OsString::from).collect()) {
+            Invocation::Node(words) => format!("node {}", text(words)),
+            Invocation::Basic(name, words) => format!("basic {name} {}", text(words)),
+            Invocation::Tool(_, manner, words) => format!("tool {manner:?} {}", text(words)),
+            Invocation::Daemon(it) => format!("daemon {:?} {} {}", it.name, it.class, text(it.arguments)),
+            Invocation::Print(text, code) => format!("print {code} {text}"),
+            Invocation::Refusal(text) => format!("refusal {text}"),
+        }
+    }
+
+    #[test]
+    fn names_and_arguments_choose_the_command() {
+        let folder = tempfile::tempdir().unwrap();
+        for (line, expected) in [
+            ("kavka", "node "),
+            ("renamed missing.properties", "node missing.properties"),
+            ("kavka --override a=b", "node --override a=b"),
+            ("kavka dump-log a", "basic dump-log a"),
+            ("bin/kafka-dump-log.sh a", "tool Stock a"),
+            ("kafka-storage info", "tool Stock info"),
+            ("kavka storage info", "tool Kavka info"),
+            ("kafka-server-start a -override b=c", "node a --override b=c"),
+            ("kafka-server-start -name x -loggc a", "node a"),
+            (
+                "kafka-server-start -daemon a",
+                "daemon \"kafkaServer\" kafka.Kafka a",
+            ),
+            (
+                "kavka run-class -name x -daemon kafka.Kafka a",
+                "daemon \"x\" kafka.Kafka a",
+            ),
+            ("kafka-run-class kafka.tools.DumpLogSegments a", "tool Stock a"),
+            (
+                "kafka-run-class -daemon a.B",
+                "refusal kavka cannot run the Java class a.B.",
+            ),
+            (
+                "kafka-server-start",
+                "print 1 USAGE: kafka-server-start [-daemon]",
+            ),
+            ("kafka-server-start --override a=b", "refusal kavka server-start"),
+            ("kafka-jmx", "refusal kafka-jmx is a link to kavka"),
+            ("kafka-links x", "refusal kafka-links is a link to kavka"),
+            ("kavka help storage", "print 0 kavka storage"),
+            ("kavka nothing-like-it", "refusal `nothing-like-it` is neither"),
+        ] {
+            let meaning = meaning_in(folder.path(), "kavka", line);
+            assert!(meaning.starts_with(expected), "{line}: {meaning}");
+        }
+        for line in [
+            "kavka stroage",
+            "kavka help storag",
+            "kavka kafka-storage.sh --help",
+        ] {
+            let meaning = meaning_in(folder.path(), "kavka", line);
+            assert!(meaning.ends_with("Did you mean `kavka storage`?"), "{meaning}");
+        }
+        let renamed = meaning_in(folder.path(), "bin/kafka-node", "kafka-node a.properties");
+        assert_eq!(renamed, "node a.properties");
+    }
+
+    #[test]
+    fn file_of_a_node_may_be_named_like_a_tool() {
+        let folder = tempfile::tempdir().unwrap();
+        let meaning = |line| meaning_in(folder.path(), "kavka", line);
+        std::fs::write(folder.path().join("storage"), "some notes").unwrap();
+        assert_eq!(meaning("kavka storage"), "tool Kavka ");
+        std::fs::write(folder.path().join("storage"), "process.roles=broker").unwrap();
+        assert_eq!(meaning("kavka storage"), "node storage");
+        assert_eq!(
+            meaning("kavka storage --override a=b"),
+            "node storage --override a=b"
+        );
+        assert_eq!(meaning("kavka storage info"), "tool Kavka info");
+        assert_eq!(meaning("kafka-storage"), "tool Stock ");
+    }
+
+    proptest! {
+        #[test]
+        fn any_command_line_has_a_meaning(
+            line in "(kavka|kafka-run-class|kafka-server-start)( (-name|-daemon|help|[^/ ]{0,6})){0,4}"
+        ) {
+            let folder = tempfile::tempdir().unwrap();
+            prop_assert!(!meaning_in(folder.path(), "kavka", &line).is_empty());
+        }
+    }
+}

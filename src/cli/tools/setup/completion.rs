@@ -1,0 +1,147 @@
+//! `kavka completion SHELL` prints a script that completes commands, flags and the names of topics.
+//!
+//! clap writes the part for commands and flags. For topics, the script hands the typed line to this tool as
+//! text, and takes each line of the answer as text. The shell evaluates neither.
+
+use clap::{Arg, Command, ValueHint};
+use clap_complete::Shell;
+
+use super::topic_names;
+use crate::cli::help;
+use crate::cli::tools::shell::flags::{switch, value};
+use crate::cli::tools::shell::{Call, Manner, Syntax, Tool, ToolResult};
+use crate::cli::tools::{all, named};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "completion",
+    classes: &[],
+    summary: "prints the script with which bash, zsh or fish completes commands, flags and topics",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: false,
+    flags: |command| {
+        let shell = Arg::new("shell")
+            .value_name("SHELL")
+            .value_parser(["bash", "zsh", "fish"]);
+        command.args([
+            shell.required_unless_present("topics-for"),
+            value(
+                "topics-for",
+                "LINE",
+                "Lists the topics of the cluster that a command line names.",
+            ),
+        ])
+    },
+    main: |call| Box::pin(run(call)),
+};
+
+const BASH_TOPICS: &str = r#"
+_kavka_with_topics() {
+    local flag=$3 typed=$2 name
+    # Bash makes the sign in --topic=NAME a word of its own.
+    [[ $flag == = ]] && flag=${COMP_WORDS[COMP_CWORD-2]}
+    if [[ $flag != --topic ]]; then
+        _kavka "$@"
+        return
+    fi
+    COMPREPLY=()
+    compopt +o default +o bashdefault 2>/dev/null
+    while IFS= read -r name; do
+        [[ $name == "$typed"* ]] && COMPREPLY+=("$name")
+    done < <(command "${1/#\~\//$HOME/}" completion --topics-for="$COMP_LINE" 2>/dev/null)
+    return 0
+}
+complete -F _kavka_with_topics -o bashdefault -o default kavka
+"#;
+
+const ZSH_TOPICS: &str = r#"
+_kavka_topic_names() {
+    local -a names
+    names=(${(f)"$(command kavka completion --topics-for="${words[*]}" 2>/dev/null)"})
+    compadd -a names
+}
+"#;
+
+const FISH_TOPICS: &str = r#"
+function __fish_kavka_topic_names
+    set -l line (commandline -p)
+    command kavka completion --topics-for="$line" 2>/dev/null
+end
+"#;
+
+async fn run(call: &Call) -> ToolResult {
+    if let Some(line) = call.flags.text("topics-for")? {
+        return topic_names::print(call, line).await;
+    }
+    let script = match call.flags.required("shell")? {
+        "bash" => generated(Shell::Bash) + BASH_TOPICS,
+        "zsh" => {
+            let script = with_topics(&generated(Shell::Zsh), "--topic=[", |line| {
+                line.replace(":_default'", ":_kavka_topic_names'")
+            });
+            // The first line must stay first, and the last lines already complete.
+            script.replacen('\n', &format!("\n{ZSH_TOPICS}"), 1)
+        }
+        _ => {
+            let with_names = |line: &str| format!("{line} -f -a '(__fish_kavka_topic_names)'");
+            with_topics(&generated(Shell::Fish), " -l topic ", with_names) + FISH_TOPICS
+        }
+    };
+    call.out.print(&script);
+    Ok(())
+}
+
+fn with_topics(script: &str, mark: &str, change: impl Fn(&str) -> String) -> String {
+    let changed = |line: &str| match line.contains(mark) {
+        true => change(line) + "\n",
+        false => format!("{line}\n"),
+    };
+    script.lines().map(changed).collect()
+}
+
+fn generated(shell: Shell) -> String {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut all_commands(), "kavka", &mut script);
+    String::from_utf8_lossy(&script).into_owned()
+}
+
+fn all_commands() -> Command {
+    let storage = named("storage").map(|tool| tool.command(Manner::Kavka));
+    let of_storage = |name| storage.as_ref()?.find_subcommand(name).cloned();
+    let tools = all().map(|tool| tool.command(Manner::Kavka).about(tool.summary));
+    let others = help::OTHER_COMMANDS.iter().map(|(name, summary)| {
+        let command = of_storage(*name).unwrap_or_else(|| with_flags_of_help(name));
+        command.about(*summary)
+    });
+    let file = Arg::new("file").value_hint(ValueHint::FilePath);
+    let root = Command::new("kavka").disable_help_subcommand(true).args([
+        value("override", "KEY=VALUE", "Overrides a property of the node."),
+        switch("version", "Prints the version."),
+    ]);
+    let names = Arg::new("command").value_parser(help::command_names().collect::<Vec<_>>());
+    root.subcommands(tools)
+        .subcommands(others.map(|command| command.arg(&file)))
+        .subcommand(Command::new("help").about("explains a command").arg(names))
+}
+
+/// For a command with a parser of its own.
+fn with_flags_of_help(name: &'static str) -> Command {
+    let flag = |(name, takes_value)| match takes_value {
+        true => value(name, "VALUE", ""),
+        false => switch(name, ""),
+    };
+    Command::new(name).args(help::flags_of(name).into_iter().map(flag))
+}
+
+#[cfg(test)]
+mod completion_test {
+    use super::*;
+
+    #[test]
+    fn all_commands_are_declared_soundly() {
+        all_commands().debug_assert();
+        for name in help::command_names() {
+            assert!(all_commands().find_subcommand(name).is_some(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! A profile is a client's properties file with the address of its cluster, stored under a name.
+
+use std::env;
+use std::path::PathBuf;
+
+use super::{Manner, ToolResult};
+use crate::cluster_client::Properties;
+use crate::config::properties;
+
+/// The properties of the profile that `--profile` has `named`, that the environment names, or of the default.
+pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties> {
+    let variable = env::var("KAVKA_PROFILE").ok().filter(|name| !name.is_empty());
+    let path = match (named.or(variable.as_deref()), manner) {
+        (Some(name), _) => Some(existing_path(name)?),
+        (None, Manner::Kavka) => path_of("default").filter(|path| path.exists()),
+        (None, Manner::Stock) => None,
+    };
+    let read = path.map(|path| properties::read(&path)).transpose()?;
+    Ok(Properties(read.unwrap_or_default()))
+}
+
+fn existing_path(name: &str) -> ToolResult<PathBuf> {
+    if name.is_empty() || name.contains('/') {
+        misuse!("`{name}` is not the name of a profile. --command-config takes the path of a file.");
+    }
+    match path_of(name) {
+        Some(path) if path.exists() => Ok(path),
+        Some(path) => fail!("There is no profile {name}: {} does not exist.", path.display()),
+        None => fail!("There is no profile {name}: neither XDG_CONFIG_HOME nor HOME is set."),
+    }
+}
+
+fn path_of(name: &str) -> Option<PathBuf> {
+    let configured = env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
+    let folder = configured.filter(|folder| folder.is_absolute());
+    let folder = folder.or_else(|| Some(env::home_dir()?.join(".config")))?;
+    Some(folder.join("kavka").join(format!("{name}.properties")))
+}
