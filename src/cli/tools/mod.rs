@@ -32,6 +32,7 @@ macro_rules! misuse {
 
 mod node;
 mod setup;
+mod partitions;
 mod shell;
 mod topics;
 
@@ -42,6 +43,7 @@ const FOLDERS: &[&[Tool]] = &[
     topics::TOOLS,
     node::TOOLS,
     setup::TOOLS,
+    partitions::TOOLS,
 ];
 
 fn all() -> impl Iterator<Item = &'static Tool> {
