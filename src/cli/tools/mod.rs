@@ -33,6 +33,7 @@ macro_rules! misuse {
 mod node;
 mod setup;
 mod partitions;
+mod cluster;
 mod shell;
 mod topics;
 
@@ -40,6 +41,7 @@ pub(super) use shell::{KAFKA_VERSION, Manner, Tool};
 
 const FOLDERS: &[&[Tool]] = &[
     // One line for each folder.
+    cluster::TOOLS,
     topics::TOOLS,
     node::TOOLS,
     setup::TOOLS,

@@ -4,9 +4,12 @@
 //! [`settle`](super::Cluster::settle) before anything relies on the brokers to show it.
 
 pub(crate) mod configs;
+pub(crate) mod features;
 pub(crate) mod groups;
 pub(crate) mod log_dirs;
 pub(crate) mod offsets;
 pub(crate) mod quorum;
 pub(crate) mod reassignments;
+pub(crate) mod registrations;
 pub(crate) mod topics;
+pub(crate) mod transactions;

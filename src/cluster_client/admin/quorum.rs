@@ -1,17 +1,44 @@
-//! Describes the quorum of controllers.
+//! Describes the quorum of controllers, and changes its voters.
 
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, topic_name};
-use crate::protocol::ErrorCode;
+use uuid::Uuid;
+
+use crate::client::Address;
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text, topic_name};
 use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
+use crate::protocol::messages::add_raft_voter_request::Listener;
 use crate::protocol::messages::describe_quorum_request::TopicData;
-use crate::protocol::messages::describe_quorum_response::{Node, PartitionData};
-use crate::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
+use crate::protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
+use crate::protocol::messages::{
+    AddRaftVoterRequest, AddRaftVoterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+};
+use crate::protocol::{ErrorCode, StrBytes};
 
 #[derive(Debug)]
 pub(crate) struct Quorum {
     pub(crate) partition: PartitionData,
     /// The listeners of the voters.
     pub(crate) nodes: Vec<Node>,
+}
+
+impl Quorum {
+    /// A leader that is removing itself is listed among the observers.
+    pub(crate) fn leader(&self) -> ClusterResult<&ReplicaState> {
+        let mut replicas = self
+            .partition
+            .current_voters
+            .iter()
+            .chain(&self.partition.observers);
+        let leader = replicas.find(|replica| replica.replica_id == self.partition.leader_id);
+        leader.ok_or_else(|| ClusterError::Invalid("The quorum does not list its leader.".to_owned()))
+    }
+
+    pub(crate) fn has_voter(&self, id: i32) -> bool {
+        self.partition
+            .current_voters
+            .iter()
+            .any(|voter| voter.replica_id.0 == id)
+    }
 }
 
 impl Cluster {
@@ -25,13 +52,54 @@ impl Cluster {
             let mut partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
             let missing = || ClusterError::Invalid("The response lacks the metadata log.".to_owned());
             let partition = partitions.next().ok_or_else(missing)?;
-            if partition.error_code == ErrorCode::NotLeaderOrFollower.code() {
-                return Err(ErrorCode::NotController.into());
-            }
-            check(partition.error_code, partition.error_message.as_ref())?;
+            check_at_leader(partition.error_code, partition.error_message.as_ref())?;
             let nodes = response.nodes;
             Ok(Quorum { partition, nodes })
         };
         self.call(Route::Any, request, read).await
+    }
+
+    /// `listeners` holds the names and addresses of the controller's listeners, the main one first.
+    pub(crate) async fn add_voter(
+        &self,
+        id: i32,
+        directory_id: Uuid,
+        listeners: &[(String, Address)],
+    ) -> ClusterResult<()> {
+        let encode = |(name, address): &(String, Address)| {
+            Listener::default()
+                .with_name(text(name))
+                .with_host(text(&address.host))
+                .with_port(address.port)
+        };
+        let request = |_| {
+            AddRaftVoterRequest::default()
+                .with_cluster_id(None)
+                .with_timeout_ms(self.timeout_ms())
+                .with_voter_id(id)
+                .with_voter_directory_id(directory_id)
+                .with_listeners(listeners.iter().map(encode).collect())
+        };
+        let read = |it: AddRaftVoterResponse| check_at_leader(it.error_code, it.error_message.as_ref());
+        self.call(Route::Any, request, read).await
+    }
+
+    pub(crate) async fn remove_voter(&self, id: i32, directory_id: Uuid) -> ClusterResult<()> {
+        let request = |_| {
+            RemoveRaftVoterRequest::default()
+                .with_cluster_id(None)
+                .with_voter_id(id)
+                .with_voter_directory_id(directory_id)
+        };
+        let read = |it: RemoveRaftVoterResponse| check_at_leader(it.error_code, it.error_message.as_ref());
+        self.call(Route::Any, request, read).await
+    }
+}
+
+/// A controller that does not lead the quorum answers as the follower of a partition would.
+fn check_at_leader(error_code: i16, message: Option<&StrBytes>) -> ClusterResult<()> {
+    match ErrorCode::from_code(error_code) {
+        ErrorCode::NotLeaderOrFollower => Err(ErrorCode::NotController.into()),
+        _ => check(error_code, message),
     }
 }

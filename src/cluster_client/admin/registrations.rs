@@ -1,0 +1,72 @@
+//! Lists the nodes that are registered in a cluster, and removes registrations.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::cluster_client::cluster::CONTROLLER_ENDPOINT_TYPE;
+use crate::cluster_client::{Cluster, ClusterResult, Node, Route, check};
+use crate::protocol::messages::{
+    BrokerId, DescribeClusterRequest, DescribeClusterResponse, UnregisterBrokerRequest,
+    UnregisterBrokerResponse, UnregisterControllerRequest, UnregisterControllerResponse,
+};
+
+const FIRST_VERSION_WITH_FENCED_BROKERS: i16 = 2;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Registrations {
+    pub(crate) cluster_id: String,
+    /// Only the controllers name the active one. A broker names any broker.
+    pub(crate) controller_id: Option<i32>,
+    /// The brokers, or the controllers for a client of the controllers.
+    pub(crate) nodes: Vec<Registration>,
+    /// False unless they were asked for. Apache Kafka 3.9 cannot list them.
+    pub(crate) includes_fenced: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Registration {
+    pub(crate) node: Node,
+    pub(crate) is_fenced: bool,
+}
+
+impl Cluster {
+    pub(crate) async fn registrations(&self, wants_fenced: bool) -> ClusterResult<Registrations> {
+        let includes_fenced = AtomicBool::new(false);
+        let request = |version| {
+            let includes = wants_fenced && version >= FIRST_VERSION_WITH_FENCED_BROKERS;
+            includes_fenced.store(includes, Ordering::Relaxed);
+            let request = DescribeClusterRequest::default().with_include_fenced_brokers(includes);
+            match self.settings().uses_controllers {
+                true => request.with_endpoint_type(CONTROLLER_ENDPOINT_TYPE),
+                false => request,
+            }
+        };
+        let read = |response: DescribeClusterResponse| {
+            check(response.error_code, response.error_message.as_ref())?;
+            let nodes = response.brokers.iter().map(|it| {
+                Ok(Registration {
+                    node: Node::new(it.broker_id, &it.host, it.port, it.rack.as_ref())?,
+                    is_fenced: it.is_fenced,
+                })
+            });
+            Ok(Registrations {
+                cluster_id: response.cluster_id.to_string(),
+                controller_id: Some(response.controller_id.0).filter(|id| *id >= 0),
+                nodes: nodes.collect::<ClusterResult<_>>()?,
+                includes_fenced: includes_fenced.load(Ordering::Relaxed),
+            })
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    pub(crate) async fn unregister_broker(&self, id: i32) -> ClusterResult<()> {
+        let request = |_| UnregisterBrokerRequest::default().with_broker_id(BrokerId(id));
+        let read = |it: UnregisterBrokerResponse| check(it.error_code, it.error_message.as_ref());
+        self.call(Route::Any, request, read).await
+    }
+
+    pub(crate) async fn unregister_controller(&self, id: i32) -> ClusterResult<()> {
+        let request = |_| UnregisterControllerRequest::default().with_controller_id(id);
+        let read = |it: UnregisterControllerResponse| check(it.error_code, it.error_message.as_ref());
+        self.call(Route::Any, request, read).await
+    }
+}

@@ -1,0 +1,204 @@
+//! Lists, describes and aborts transactions, and describes the producers that a partition knows.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+
+use crate::cluster_client::{
+    ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Route, by_topic, check, text,
+    topic_name,
+};
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::describe_producers_request::TopicRequest;
+pub(crate) use crate::protocol::messages::describe_producers_response::ProducerState;
+use crate::protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use crate::protocol::messages::{
+    DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
+    DescribeTransactionsResponse, InitProducerIdRequest, InitProducerIdResponse, ListTransactionsRequest,
+    ListTransactionsResponse, ProducerId, TransactionalId, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+
+/// The default lets every transaction pass.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TransactionFilter {
+    pub(crate) producer_ids: Vec<i64>,
+    pub(crate) longer_than_ms: Option<i64>,
+    /// A regular expression for the transactional id. Brokers know it from Kafka 4.1 on.
+    pub(crate) pattern: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct ListedTransaction {
+    pub(crate) transactional_id: String,
+    pub(crate) producer_id: i64,
+    pub(crate) state: String,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct DescribedTransaction {
+    pub(crate) producer_id: i64,
+    pub(crate) producer_epoch: i16,
+    pub(crate) state: String,
+    pub(crate) timeout_ms: i32,
+    pub(crate) start_time_ms: Option<i64>,
+    pub(crate) partitions: Vec<TopicPartition>,
+}
+
+/// What a partition's leader needs to end a transaction without its coordinator.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct AbortMarker {
+    pub(crate) producer_id: i64,
+    pub(crate) producer_epoch: i16,
+    pub(crate) coordinator_epoch: i32,
+}
+
+impl Cluster {
+    /// The transactions by their coordinator, in the order of its response.
+    pub(crate) async fn list_transactions(
+        &self,
+        filter: &TransactionFilter,
+    ) -> ClusterResult<BTreeMap<i32, Vec<ListedTransaction>>> {
+        let request = |_| {
+            ListTransactionsRequest::default()
+                .with_producer_id_filters(filter.producer_ids.iter().copied().map(ProducerId).collect())
+                .with_duration_filter(filter.longer_than_ms.unwrap_or(-1))
+                .with_transactional_id_pattern(filter.pattern.as_deref().map(text))
+        };
+        let read = |response: ListTransactionsResponse| {
+            check(response.error_code, None)?;
+            let listed = response.transaction_states.iter().map(|it| ListedTransaction {
+                transactional_id: it.transactional_id.to_string(),
+                producer_id: it.producer_id.0,
+                state: it.transaction_state.to_string(),
+            });
+            Ok(listed.collect())
+        };
+        let brokers = self.nodes().await?;
+        let ids = brokers.iter().map(|broker| broker.id);
+        let lists = try_join_all(ids.clone().map(|id| self.call(Route::Node(id), request, read))).await?;
+        Ok(ids.zip(lists).collect())
+    }
+
+    pub(crate) async fn describe_transaction(&self, id: &str) -> ClusterResult<DescribedTransaction> {
+        let request = |_| {
+            DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))])
+        };
+        let read = |response: DescribeTransactionsResponse| {
+            let missing = || ClusterError::Invalid(format!("The response says nothing about {id}."));
+            let found = response.transaction_states.first().ok_or_else(missing)?;
+            check(found.error_code, None)?;
+            let partitions = found.topics.iter().flat_map(|topic| {
+                let indexes = topic.partitions.iter();
+                indexes.map(|index| TopicPartition::new(topic.topic.as_str(), *index))
+            });
+            Ok(DescribedTransaction {
+                producer_id: found.producer_id.0,
+                producer_epoch: found.producer_epoch,
+                state: found.transaction_state.to_string(),
+                timeout_ms: found.transaction_timeout_ms,
+                start_time_ms: Some(found.transaction_start_time_ms).filter(|time| *time >= 0),
+                partitions: partitions.collect(),
+            })
+        };
+        self.call(
+            Route::Coordinator(CoordinatorKind::Transaction, id),
+            request,
+            read,
+        )
+        .await
+    }
+
+    /// Asks the replicas on `broker`, or else the leaders. Each of `partitions` has an entry in the result.
+    pub(crate) async fn describe_producers(
+        &self,
+        partitions: &[TopicPartition],
+        broker: Option<i32>,
+    ) -> ClusterResult<ByPartition<Vec<ProducerState>>> {
+        let build = |_, partitions: &[TopicPartition]| {
+            let topics = by_topic(partitions.iter().map(|it| (it, it.partition))).map(|(name, indexes)| {
+                TopicRequest::default()
+                    .with_name(name)
+                    .with_partition_indexes(indexes)
+            });
+            DescribeProducersRequest::default().with_topics(topics.collect())
+        };
+        let read = |response: DescribeProducersResponse| {
+            let mut producers = ByPartition::new();
+            for topic in response.topics {
+                for it in topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
+                    let checked = check(it.error_code, it.error_message.as_ref());
+                    producers.insert(partition, checked.map(|()| it.active_producers));
+                }
+            }
+            producers
+        };
+        let Some(broker) = broker else {
+            return self.call_leaders(partitions.iter().cloned(), build, read).await;
+        };
+        let request = |version| build(version, partitions);
+        let mut producers = self
+            .call(Route::Node(broker), request, |response| Ok(read(response)))
+            .await?;
+        for partition in partitions {
+            producers
+                .entry(partition.clone())
+                .or_insert(Err(ErrorCode::UnknownTopicOrPartition.into()));
+        }
+        Ok(producers)
+    }
+
+    pub(crate) async fn write_abort_marker(
+        &self,
+        partition: &TopicPartition,
+        marker: AbortMarker,
+    ) -> ClusterResult<()> {
+        let build = |_, _: &[TopicPartition]| {
+            let topic = WritableTxnMarkerTopic::default()
+                .with_name(topic_name(&partition.topic))
+                .with_partition_indexes(vec![partition.partition]);
+            let marker = WritableTxnMarker::default()
+                .with_producer_id(ProducerId(marker.producer_id))
+                .with_producer_epoch(marker.producer_epoch)
+                .with_coordinator_epoch(marker.coordinator_epoch)
+                .with_transaction_result(false)
+                .with_topics(vec![topic]);
+            WriteTxnMarkersRequest::default().with_markers(vec![marker])
+        };
+        let read = |response: WriteTxnMarkersResponse| {
+            let topics = response.markers.iter().flat_map(|marker| &marker.topics);
+            let results = topics.flat_map(|topic| &topic.partitions);
+            results
+                .map(|it| (partition.clone(), check(it.error_code, None)))
+                .collect()
+        };
+        let results = self.call_leaders([partition.clone()], build, read).await?;
+        results.into_values().collect()
+    }
+
+    /// Takes the transactional id over, which aborts its open transaction and fences its producer.
+    pub(crate) async fn fence_producer(&self, id: &str) -> ClusterResult<()> {
+        let request = |_| {
+            InitProducerIdRequest::default()
+                .with_transactional_id(Some(TransactionalId(text(id))))
+                .with_transaction_timeout_ms(
+                    self.settings()
+                        .request_timeout
+                        .as_millis()
+                        .try_into()
+                        .unwrap_or(i32::MAX),
+                )
+        };
+        let read = |response: InitProducerIdResponse| check(response.error_code, None);
+        let (route, mut retry) = (Route::Coordinator(CoordinatorKind::Transaction, id), self.retry());
+        loop {
+            match self.call(route, request, read).await {
+                Err(error) if error.code() == ErrorCode::ConcurrentTransactions => {
+                    retry.pause(&error).await?
+                }
+                result => return result,
+            }
+        }
+    }
+}
