@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
-use super::Manner;
+use super::{Manner, ToolError};
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -67,6 +67,16 @@ impl Output {
     pub(in crate::cli::tools) fn problem(&self, text: &str) {
         self.has_failed.set(true);
         self.line(text);
+    }
+
+    /// For a tool that ends with its error on stdout, after `prefix`. Returns what the tool should return.
+    pub(in crate::cli::tools) fn last_problem(&self, prefix: &str, error: &ToolError) -> ToolError {
+        self.problem(&format!("{prefix}{error}"));
+        // The cause must not vanish in a pipe, nor stand twice on a screen.
+        match self.is_json || io::stdout().is_terminal() {
+            true => ToolError::Exit(1),
+            false => ToolError::Failed(error.to_string()),
+        }
     }
 
     /// Like [`Self::problem`], but on stderr.

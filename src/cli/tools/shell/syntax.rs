@@ -97,6 +97,7 @@ enum Value {
 fn value_of(flag: &Arg) -> Value {
     match flag.get_num_args() {
         _ if !flag.get_action().takes_values() => Value::None,
+        Some(range) if !range.takes_values() => Value::None,
         Some(range) if range.min_values() == 0 => Value::Optional,
         _ => Value::Required,
     }

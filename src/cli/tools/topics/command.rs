@@ -1,6 +1,4 @@
-//! The flags of `topics`, which of them go together, and how the tool reports a failure.
-
-use std::io::IsTerminal;
+//! The flags of `topics`, and which of them go together.
 
 use clap::Command;
 
@@ -8,7 +6,7 @@ use super::show::FILTERS;
 use super::{change, show};
 use crate::cli::tools::shell::connection::broker_flags;
 use crate::cli::tools::shell::flags::{switch, value};
-use crate::cli::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "topics",
@@ -127,16 +125,10 @@ async fn run(call: &Call) -> ToolResult {
         "alter" => change::alter(call, &cluster).await,
         _ => change::delete(call, &cluster).await,
     };
-    let Err(error) = result else {
-        return Ok(());
-    };
-    call.out
-        .problem(&format!("Error while executing topic command : {error}"));
-    // The cause must not vanish in a pipe, nor stand twice on a screen.
-    match call.out.is_json() || std::io::stdout().is_terminal() {
-        true => Err(ToolError::Exit(1)),
-        false => Err(ToolError::Failed(error.to_string())),
-    }
+    result.map_err(|error| {
+        call.out
+            .last_problem("Error while executing topic command : ", &error)
+    })
 }
 
 fn check_flags(call: &Call, action: &str) -> ToolResult {
