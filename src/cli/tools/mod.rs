@@ -30,10 +30,11 @@ macro_rules! misuse {
     };
 }
 
-mod node;
-mod setup;
-mod partitions;
 mod cluster;
+mod configs;
+mod node;
+mod partitions;
+mod setup;
 mod shell;
 mod topics;
 
@@ -43,6 +44,7 @@ const FOLDERS: &[&[Tool]] = &[
     // One line for each folder.
     cluster::TOOLS,
     topics::TOOLS,
+    configs::TOOLS,
     node::TOOLS,
     setup::TOOLS,
     partitions::TOOLS,

@@ -1,6 +1,7 @@
 //! Describes and changes the configs of topics, brokers, loggers, groups and subscriptions to metrics.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
 use crate::metadata::{ConfigResource, ConfigResourceType};
@@ -9,7 +10,7 @@ use crate::protocol::messages::describe_configs_response::DescribeConfigsResourc
 use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use crate::protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
+    IncrementalAlterConfigsResponse, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 
 /// This keeps a response at about a megabyte.
@@ -44,6 +45,31 @@ impl ConfigChange {
 }
 
 impl Cluster {
+    /// The names of the resources of one type, in the order of the response. Groups and subscriptions to
+    /// metrics are listed if they have configs. Before Kafka 4.1, only subscriptions can be listed.
+    pub(crate) async fn list_config_resources(&self, kind: ConfigResourceType) -> ClusterResult<Vec<String>> {
+        let lacks_kind = AtomicBool::new(false);
+        let request = |version| {
+            lacks_kind.store(
+                version == 0 && kind != ConfigResourceType::ClientMetrics,
+                Ordering::Relaxed,
+            );
+            let kinds = (version > 0).then_some(kind.id());
+            ListConfigResourcesRequest::default().with_resource_types(Vec::from_iter(kinds))
+        };
+        let read = |response: ListConfigResourcesResponse| {
+            if lacks_kind.load(Ordering::Relaxed) {
+                return Err(ClusterError::Unsupported {
+                    api: "ListConfigResources",
+                });
+            }
+            check(response.error_code, None)?;
+            let resources = response.config_resources.iter();
+            Ok(resources.map(|it| it.resource_name.to_string()).collect())
+        };
+        self.call(Route::Any, request, read).await
+    }
+
     /// Describes the configs that `keys` names, or all.
     pub(crate) async fn describe_configs(
         &self,

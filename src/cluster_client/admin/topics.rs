@@ -1,4 +1,4 @@
-//! Creates, describes, grows and deletes topics.
+//! Creates, lists, describes, grows and deletes topics.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ use crate::protocol::messages::describe_topic_partitions_response::{
 };
 use crate::protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, DescribeTopicPartitionsRequest,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeTopicPartitionsRequest, MetadataRequest,
+    MetadataResponse,
 };
 use crate::protocol::{ErrorCode, StrBytes};
 
@@ -80,6 +81,17 @@ impl From<Topic> for TopicDescription {
 }
 
 impl Cluster {
+    /// The names of all topics, in the order of the response.
+    pub(crate) async fn list_topics(&self) -> ClusterResult<Vec<String>> {
+        let request = |_| MetadataRequest::default().with_topics(None);
+        let read = |response: MetadataResponse| {
+            check(response.error_code, None)?;
+            let names = response.topics.iter().filter_map(|topic| topic.name.as_ref());
+            Ok(names.map(|name| name.to_string()).collect())
+        };
+        self.call(Route::Any, request, read).await
+    }
+
     pub(crate) async fn create_topic(&self, topic: &NewTopic) -> ClusterResult<()> {
         if topic.name.is_empty() {
             let message = "The given topic name '' cannot be represented in a request.";
