@@ -19,6 +19,7 @@ mod error;
 mod leaders;
 mod metadata;
 mod nodes;
+pub(crate) mod producer;
 mod retry;
 mod settings;
 mod settle;

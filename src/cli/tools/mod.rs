@@ -34,6 +34,9 @@ mod cluster;
 mod configs;
 mod node;
 mod partitions;
+mod node;
+mod partitions;
+mod produce;
 mod setup;
 mod shell;
 mod topics;
@@ -42,6 +45,7 @@ pub(super) use shell::{KAFKA_VERSION, Manner, Tool};
 
 const FOLDERS: &[&[Tool]] = &[
     // One line for each folder.
+    produce::TOOLS,
     cluster::TOOLS,
     topics::TOOLS,
     configs::TOOLS,

@@ -1,0 +1,62 @@
+//! The tools that write records.
+//!
+//! ```text
+//! console_producer    sends the lines of stdin
+//! input               reads stdin, and cuts it at the ends of lines
+//! line_reader         turns a line into a key, a value and headers
+//! perf_test           producer-perf-test: sends generated records at a given rate
+//! payloads, stats     its records, and its figures
+//! ```
+
+mod console_producer;
+mod input;
+mod line_reader;
+mod payloads;
+mod perf_test;
+mod stats;
+
+use super::shell::{Call, Manner, Tool, ToolError, ToolResult};
+use crate::cluster_client::ClusterError;
+use crate::cluster_client::producer::Producer;
+
+pub(super) const TOOLS: &[Tool] = &[console_producer::TOOL, perf_test::TOOL];
+
+/// Tells of the records that were not delivered.
+struct Losses<'a> {
+    call: &'a Call,
+    topic: &'a str,
+    count: usize,
+}
+
+impl Losses<'_> {
+    fn add(&mut self, count: usize, error: &ClusterError) {
+        self.count += count;
+        let records = match count {
+            1 => "a record".to_owned(),
+            _ => format!("{count} records"),
+        };
+        let (topic, cause) = (self.topic, error.java_text());
+        self.call
+            .out
+            .note(&format!("Error when sending {records} to topic {topic}: {cause}"));
+    }
+
+    /// For a record that the producer did not take. Fails if the tool should not try the next one.
+    fn add_refused(&mut self, error: ClusterError, producer: &Producer) -> ToolResult {
+        producer.check()?;
+        let gives_up = self.call.manner == Manner::Kavka || matches!(error, ClusterError::Invalid(_));
+        if gives_up && !producer.knows_topic() {
+            fail!("Cannot send to topic {}: {error}", self.topic);
+        }
+        self.add(1, &error);
+        Ok(())
+    }
+
+    /// Kafka's tools exit with 0 although records were lost, and scripts for them may count on that.
+    fn verdict(&self) -> ToolResult {
+        match self.count > 0 && self.call.manner == Manner::Kavka {
+            true => Err(ToolError::Exit(1)),
+            false => Ok(()),
+        }
+    }
+}

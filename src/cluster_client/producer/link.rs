@@ -1,0 +1,160 @@
+//! The connection to one broker: it writes Produce requests, and reports their responses in order.
+//!
+//! It never repeats a request. At the first failure it ends, and each request without a response has failed.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use uuid::Uuid;
+
+use super::sender::Event;
+use crate::client::{Address, ClientError, Connector, InFlight, Pipeline};
+use crate::cluster_client::ClusterError;
+use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::protocol::messages::{ApiVersionsRequest, ProduceRequest, TopicName};
+
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
+
+/// The contents of one request.
+#[derive(Debug)]
+pub(super) struct Shipment {
+    pub(super) topic_id: Uuid,
+    pub(super) batches: Vec<(usize, Bytes)>,
+}
+
+#[derive(Debug)]
+pub(super) struct Link {
+    pub(super) broker: i32,
+    pub(super) address: Address,
+    pub(super) connector: Connector,
+    pub(super) topic: TopicName,
+    /// A request without batches.
+    pub(super) template: ProduceRequest,
+    pub(super) max_version: i16,
+    pub(super) timeout: Duration,
+    pub(super) events: mpsc::Sender<Event>,
+}
+
+struct Session {
+    pipeline: Pipeline,
+    in_flight: VecDeque<InFlight<ProduceRequest>>,
+    /// Since when the broker can work on the oldest request. A quota moves this into the future.
+    turn_began: Instant,
+}
+
+impl Link {
+    /// Runs until the connection fails or `shipments` is closed.
+    pub(super) async fn run(self, mut shipments: mpsc::Receiver<Shipment>) {
+        let error = match self.serve(&mut shipments).await {
+            Ok(()) => return,
+            Err(ClientError::TimedOut) => {
+                ClusterError::Unanswered(format!("no answer came from {}", self.address))
+            }
+            Err(error) => error.into(),
+        };
+        self.report(Event::Disconnected(self.broker, error)).await;
+    }
+
+    async fn serve(&self, shipments: &mut mpsc::Receiver<Shipment>) -> Result<(), ClientError> {
+        let mut session = self.connect().await?;
+        self.report(Event::Connected(self.broker)).await;
+        loop {
+            let (is_waiting, deadline) = (!session.in_flight.is_empty(), session.turn_began + self.timeout);
+            let shipment = tokio::select! {
+                biased;
+                response = self.read(&mut session), if is_waiting => {
+                    self.report(response?).await;
+                    continue;
+                }
+                shipment = shipments.recv() => shipment,
+                () = sleep_until(deadline), if is_waiting => return Err(ClientError::TimedOut),
+            };
+            let Some(shipment) = shipment else {
+                return self.drain(&mut session).await;
+            };
+            if !is_waiting && !session.pipeline.is_usable() {
+                session = self.connect().await?;
+            } else if session.pipeline.needs_renewal() {
+                self.drain(&mut session).await?;
+                session = self.connect().await?;
+            }
+            self.write(&mut session, shipment).await?;
+        }
+    }
+
+    async fn connect(&self) -> Result<Session, ClientError> {
+        let peer = self.connector.peer(self.address.clone());
+        Ok(Session {
+            pipeline: peer.into_pipeline(self.timeout).await?,
+            in_flight: VecDeque::new(),
+            turn_began: Instant::now(),
+        })
+    }
+
+    async fn write(&self, session: &mut Session, shipment: Shipment) -> Result<(), ClientError> {
+        let partition = |(index, batch): (usize, Bytes)| {
+            let data = PartitionProduceData::default().with_index(index as i32);
+            data.with_records(Some(batch))
+        };
+        let build = |version| {
+            let mut topic = TopicProduceData::default();
+            topic.partition_data = shipment.batches.into_iter().map(partition).collect();
+            match version >= FIRST_VERSION_WITH_TOPIC_IDS {
+                true => topic.topic_id = shipment.topic_id,
+                false => topic.name = self.topic.clone(),
+            }
+            self.template.clone().with_topic_data(vec![topic])
+        };
+        let deadline = session.turn_began.max(Instant::now()) + self.timeout;
+        let written = timeout_at(deadline, session.pipeline.write(self.max_version, build)).await;
+        let request = written.unwrap_or(Err(ClientError::TimedOut))?;
+        if session.in_flight.is_empty() {
+            session.turn_began = session.turn_began.max(Instant::now());
+        }
+        match self.template.acks {
+            0 => self.report(Event::Response(self.broker, None)).await,
+            _ => session.in_flight.push_back(request),
+        }
+        Ok(())
+    }
+
+    /// Waits for the response to the oldest request. It may be cancelled.
+    async fn read(&self, session: &mut Session) -> Result<Event, ClientError> {
+        let Some(oldest) = session.in_flight.front() else {
+            return std::future::pending().await;
+        };
+        let response = session.pipeline.read(oldest).await?;
+        session.in_flight.pop_front();
+        let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
+        session.turn_began = Instant::now() + Duration::from_millis(throttle_ms);
+        Ok(Event::Response(self.broker, Some(response)))
+    }
+
+    /// Waits until the broker has handled all that was written.
+    async fn drain(&self, session: &mut Session) -> Result<(), ClientError> {
+        while !session.in_flight.is_empty() {
+            let response = timeout_at(session.turn_began + self.timeout, self.read(session)).await;
+            self.report(response.unwrap_or(Err(ClientError::TimedOut))?).await;
+        }
+        if self.template.acks == 0 {
+            // A broker handles the requests of a connection in order, so any response vouches for the earlier
+            // ones. Its absence changes nothing, since those were not promised to arrive.
+            let round_trip = async {
+                let request = session
+                    .pipeline
+                    .write(0, |_| ApiVersionsRequest::default())
+                    .await?;
+                session.pipeline.read(&request).await
+            };
+            let _ = timeout(self.timeout, round_trip).await;
+        }
+        Ok(())
+    }
+
+    async fn report(&self, event: Event) {
+        let _ = self.events.send(event).await;
+    }
+}

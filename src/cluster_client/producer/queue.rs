@@ -1,0 +1,359 @@
+//! The batches of one partition: when they are sent, their sequences, and what a response means. Pure.
+//!
+//! A response is judged only when its batch is the oldest, so outcomes come in the order of the records.
+//! After a failure, batches are repeated one at a time with the sequences that they had.
+//!
+//! A batch that is given up leaves a gap in the sequences. A new epoch, which begins at sequence 0, closes
+//! it. A broker cannot recognize a batch of the old epoch in the new one, so the epoch changes only when the
+//! oldest batch is known not to be stored. No later batch can be stored then either.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use super::batch::{Batch, Identity};
+use super::{NewRecord, ProducerSettings};
+use crate::cluster_client::{ClusterError, ClusterResult};
+use crate::protocol::ErrorCode;
+use crate::record::{RecordError, increment_sequence};
+
+/// A broker that does not know a producer accepts any sequence, so a batch could overtake a refused one.
+/// Several batches are therefore in flight only for this long after an acknowledgement.
+const KNOWN_TO_BROKER_MS: i64 = 60_000;
+
+/// What became of the next `count` records of a partition.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    pub(crate) partition: usize,
+    pub(crate) count: usize,
+    /// The size of their batch without compression.
+    pub(crate) size: usize,
+    /// A record that has failed may be stored all the same, if a response was lost.
+    pub(crate) result: ClusterResult<()>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Stage {
+    Waiting,
+    InFlight,
+    Answered(ClusterResult<()>),
+}
+
+#[derive(Debug)]
+struct Entry {
+    batch: Batch,
+    stage: Stage,
+    created_ms: i64,
+    not_before_ms: i64,
+    sequence: Option<i32>,
+    /// True if no other batch was in flight when this one was last sent.
+    was_first: bool,
+    may_be_stored: bool,
+    retries: i64,
+}
+
+impl Entry {
+    fn new(batch: Batch, created_ms: i64) -> Self {
+        Self {
+            batch,
+            stage: Stage::Waiting,
+            created_ms,
+            not_before_ms: 0,
+            sequence: None,
+            was_first: false,
+            may_be_stored: false,
+            retries: 0,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Queue {
+    partition: usize,
+    entries: VecDeque<Entry>,
+    bytes: usize,
+    batch_size: usize,
+    leader: Option<i32>,
+    leader_epoch: i32,
+    in_flight: usize,
+    /// The broker that has the batches in flight.
+    sent_to: Option<i32>,
+    identity: Option<Identity>,
+    next_sequence: i32,
+    has_gap: bool,
+    acknowledged_ms: Option<i64>,
+    /// The latest reason why the partition makes no progress.
+    pub(super) obstacle: Option<ClusterError>,
+}
+
+impl Queue {
+    pub(super) fn new(partition: usize, settings: &ProducerSettings) -> Self {
+        Self {
+            partition,
+            entries: VecDeque::new(),
+            bytes: 0,
+            batch_size: settings.first_batch_size,
+            leader: None,
+            leader_epoch: -1,
+            in_flight: 0,
+            sent_to: None,
+            identity: None,
+            next_sequence: 0,
+            has_gap: false,
+            acknowledged_ms: None,
+            obstacle: None,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn leader(&self) -> Option<i32> {
+        self.leader
+    }
+
+    /// News from an older leader epoch is ignored.
+    pub(super) fn set_leader(&mut self, leader: Option<i32>, leader_epoch: i32) {
+        if leader_epoch < self.leader_epoch {
+            return;
+        }
+        if leader != self.leader {
+            self.entries.iter_mut().for_each(|entry| entry.not_before_ms = 0);
+        }
+        (self.leader, self.leader_epoch) = (leader, leader_epoch);
+    }
+
+    /// For a topic that was deleted and created again.
+    pub(super) fn forget_leader(&mut self) {
+        (self.leader, self.leader_epoch, self.acknowledged_ms) = (None, -1, None);
+    }
+
+    pub(super) fn has_identity(&self) -> bool {
+        self.identity.is_some()
+    }
+
+    /// Begins the sequences anew. No batch may be in flight.
+    pub(super) fn set_identity(&mut self, identity: Option<Identity>) {
+        (self.identity, self.next_sequence) = (identity, 0);
+        (self.has_gap, self.acknowledged_ms) = (false, None);
+        for entry in &mut self.entries {
+            (entry.sequence, entry.may_be_stored) = (None, false);
+        }
+    }
+
+    /// Returns the number of bytes by which the queue has grown. The time is read only for a new batch.
+    pub(super) fn append(
+        &mut self,
+        record: &NewRecord<'_>,
+        settings: &ProducerSettings,
+        now_ms: impl FnOnce() -> i64,
+    ) -> usize {
+        let size_max = self.batch_size;
+        let added = self.entries.back_mut().and_then(|Entry { batch, .. }| {
+            let before = batch.size;
+            batch.try_append(record, size_max).then(|| batch.size - before)
+        });
+        let added = added.unwrap_or_else(|| {
+            let mut batch = Batch::new(settings);
+            batch.try_append(record, size_max);
+            let size = batch.size;
+            self.entries.push_back(Entry::new(batch, now_ms()));
+            size
+        });
+        self.bytes += added;
+        added
+    }
+
+    /// When the next batch may be sent, and its size. `None` if that takes more than time.
+    pub(super) fn next(
+        &self,
+        settings: &ProducerSettings,
+        now_ms: i64,
+        lingers: bool,
+    ) -> Option<(i64, usize)> {
+        let entry = self.entries.get(self.in_flight)?;
+        let mut earlier = self.entries.iter().take(self.in_flight);
+        let is_next = entry.stage == Stage::Waiting && earlier.all(|it| it.stage == Stage::InFlight);
+        let is_known = !self.has_gap
+            && self
+                .acknowledged_ms
+                .is_some_and(|at| now_ms - at < KNOWN_TO_BROKER_MS);
+        let may_follow = self.sent_to == self.leader
+            && self.in_flight < settings.max_in_flight
+            && (is_known || !settings.is_idempotent);
+        let is_numbered = self.identity.is_some() || !settings.is_idempotent;
+        if !is_next || !is_numbered || (self.in_flight > 0 && !may_follow) {
+            return None;
+        }
+        let can_grow = self.in_flight + 1 == self.entries.len() && entry.batch.size < self.batch_size;
+        let lingered_ms = match lingers && can_grow {
+            true => entry.created_ms + settings.linger_ms,
+            false => 0,
+        };
+        Some((entry.not_before_ms.max(lingered_ms), entry.batch.size))
+    }
+
+    /// Hands out the batch that [`Self::next`] has announced. [`Self::answer`] must follow in any case.
+    pub(super) fn take(&mut self) -> ClusterResult<Bytes> {
+        let entry = self.entries.get_mut(self.in_flight);
+        let entry = entry.ok_or(ErrorCode::UnknownServerError)?;
+        (entry.stage, entry.was_first) = (Stage::InFlight, self.in_flight == 0);
+        (self.in_flight, self.sent_to) = (self.in_flight + 1, self.leader);
+        if self.identity.is_some() && entry.sequence.is_none() {
+            entry.sequence = Some(self.next_sequence);
+            self.next_sequence = increment_sequence(self.next_sequence, entry.batch.count);
+        }
+        entry
+            .batch
+            .encode(self.identity.zip(entry.sequence))
+            .map_err(invalid)
+    }
+
+    /// Notes the response to the oldest batch in flight, or why there is none.
+    pub(super) fn answer(&mut self, result: ClusterResult<()>, settings: &ProducerSettings, now_ms: i64) {
+        let Some(entry) = self.entries.iter_mut().find(|it| it.stage == Stage::InFlight) else {
+            return;
+        };
+        self.in_flight -= 1;
+        let result = result.or_else(|error| match error.code() {
+            ErrorCode::DuplicateSequenceNumber => Ok(()),
+            _ => Err(error),
+        });
+        if let Err(error) = &result
+            && (entry.was_first || !is_sequence_error(error))
+        {
+            entry.may_be_stored |= !is_sequence_error(error);
+            let backoff_ms = settings.retry_backoff_ms << entry.retries.min(20);
+            entry.not_before_ms = now_ms + backoff_ms.min(settings.retry_backoff_max_ms);
+        }
+        entry.stage = Stage::Answered(result);
+    }
+
+    /// When the oldest batch runs out of time. One in flight waits for the end of its request.
+    pub(super) fn expiry_ms(&self, settings: &ProducerSettings) -> Option<i64> {
+        let oldest = self.entries.front().filter(|it| it.stage == Stage::Waiting)?;
+        Some(oldest.created_ms + settings.delivery_timeout_ms)
+    }
+
+    /// Draws the conclusions from responses and from the time.
+    pub(super) fn settle(&mut self, settings: &ProducerSettings, now_ms: i64, outcomes: &mut Vec<Outcome>) {
+        while let Some(oldest) = self.entries.front_mut().filter(|it| it.stage != Stage::InFlight) {
+            let result = match std::mem::replace(&mut oldest.stage, Stage::Waiting) {
+                Stage::Answered(Ok(())) => {
+                    (self.acknowledged_ms, self.has_gap, self.obstacle) = (Some(now_ms), false, None);
+                    Ok(())
+                }
+                Stage::Answered(Err(error)) => match self.prepare_retry(error, settings) {
+                    Ok(()) => continue,
+                    failure => failure,
+                },
+                _ if now_ms >= oldest.created_ms + settings.delivery_timeout_ms => {
+                    Err(self.expired(settings))
+                }
+                _ => break,
+            };
+            outcomes.extend(self.finish_oldest(result));
+        }
+        let may_be_stored = self.entries.front().is_some_and(|it| it.may_be_stored);
+        if self.has_gap && self.in_flight == 0 && !may_be_stored && settings.transactional_id.is_none() {
+            // Brokers keep an epoch for each partition. After the last epoch, a new producer id is needed.
+            let bump = |Identity { id, epoch }| epoch.checked_add(1).map(|epoch| Identity { id, epoch });
+            self.set_identity(self.identity.and_then(bump));
+        }
+    }
+
+    /// Gives up all batches, also those in flight. The queue must not be used afterwards.
+    pub(super) fn abandon(&mut self, error: &ClusterError, outcomes: &mut Vec<Outcome>) {
+        outcomes.extend(std::iter::from_fn(|| self.finish_oldest(Err(error.clone()))));
+    }
+
+    fn finish_oldest(&mut self, result: ClusterResult<()>) -> Option<Outcome> {
+        let Entry { batch, sequence, .. } = self.entries.pop_front()?;
+        self.bytes -= batch.size;
+        self.has_gap |= result.is_err() && sequence.is_some();
+        Some(Outcome {
+            partition: self.partition,
+            count: batch.count as usize,
+            size: batch.size,
+            result,
+        })
+    }
+
+    /// Fails if the oldest batch must be given up.
+    fn prepare_retry(&mut self, error: ClusterError, settings: &ProducerSettings) -> ClusterResult<()> {
+        self.acknowledged_ms = None;
+        let Some(oldest) = self.entries.front_mut() else {
+            return Err(error);
+        };
+        match error.code() {
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if oldest.batch.count > 1 => {
+                return self.split_oldest(settings).map_err(invalid);
+            }
+            // The failure of an earlier batch explains this one.
+            _ if is_sequence_error(&error) && !oldest.was_first => return Ok(()),
+            _ if is_sequence_error(&error) && settings.transactional_id.is_none() => {
+                (self.has_gap, oldest.may_be_stored) = (true, false);
+            }
+            code if code.is_retriable() => {}
+            _ => return Err(error),
+        }
+        if oldest.retries >= settings.retries {
+            return Err(error);
+        }
+        oldest.retries += 1;
+        self.obstacle = Some(error);
+        Ok(())
+    }
+
+    /// The pieces share the sequences of the batch, so that those of later batches stay valid.
+    fn split_oldest(&mut self, settings: &ProducerSettings) -> Result<(), RecordError> {
+        let Some(oldest) = self.entries.front() else {
+            return Ok(());
+        };
+        let (pieces, created_ms, sequence) =
+            (oldest.batch.split(settings)?, oldest.created_ms, oldest.sequence);
+        let mut records_before = oldest.batch.count;
+        self.bytes -= oldest.batch.size;
+        self.entries.pop_front();
+        for piece in pieces.into_iter().rev() {
+            records_before -= piece.count;
+            self.bytes += piece.size;
+            self.entries.push_front(Entry {
+                sequence: sequence.map(|first| increment_sequence(first, records_before)),
+                ..Entry::new(piece, created_ms)
+            });
+        }
+        self.batch_size = settings.batch_size;
+        Ok(())
+    }
+
+    fn expired(&self, settings: &ProducerSettings) -> ClusterError {
+        let cause = match &self.obstacle {
+            _ if self.leader.is_none() => "the partition has no leader".to_owned(),
+            Some(error) => error.to_string(),
+            None => "the leader takes records too slowly".to_owned(),
+        };
+        let timeout_ms = settings.delivery_timeout_ms;
+        ClusterError::TimedOut(format!("delivery.timeout.ms ({timeout_ms}) has passed: {cause}"))
+    }
+}
+
+fn is_sequence_error(error: &ClusterError) -> bool {
+    matches!(
+        error.code(),
+        ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId
+    )
+}
+
+fn invalid(error: RecordError) -> ClusterError {
+    ClusterError::Invalid(error.to_string())
+}
+
+#[cfg(test)]
+#[path = "queue_test.rs"]
+mod queue_test;

@@ -1,0 +1,366 @@
+//! Takes records, and feeds the queues of their partitions with time, metadata and responses.
+//!
+//! There is no task in the background. The producer works only while one of its calls is awaited, so a caller
+//! that waits for something else awaits [`Producer::turn`] beside it. Each call may be cancelled.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::mpsc;
+use uuid::Uuid;
+
+use super::batch::Identity;
+use super::link::Shipment;
+use super::partitioner::Partitioner;
+use super::queue::{Outcome, Queue};
+use super::transactions::Transaction;
+use super::{NewRecord, ProducerSettings};
+use crate::client::{Address, Backoff};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
+use crate::io::clock::{Clock, SystemClock};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::ProduceResponse;
+use crate::record::RECORD_BATCH_OVERHEAD;
+
+const EVENTS_MAX: usize = 64;
+/// The first pauses are short, because a kavka cluster creates a topic or elects a leader in milliseconds.
+const REFRESH_BACKOFF: Backoff = Backoff::new(2, 250);
+/// A refusal of the topic or the login answers all records for this long, so that they cannot lock an account.
+const REFUSAL_MS: i64 = 1000;
+
+#[derive(Debug)]
+pub(super) enum Event {
+    Metadata(ClusterResult<Metadata>),
+    Identity(ClusterResult<Identity>),
+    AddedToTransaction(ClusterResult<Vec<usize>>),
+    Connected(i32),
+    /// With `acks=0` there is none, and the request has merely been written.
+    Response(i32, Option<ProduceResponse>),
+    Disconnected(i32, ClusterError),
+}
+
+/// What the producer knows of its link to one broker.
+#[derive(Debug)]
+pub(super) struct Broker {
+    pub(super) shipments: Option<mpsc::Sender<Shipment>>,
+    pub(super) is_connected: bool,
+    /// The partitions of each request in flight.
+    pub(super) in_flight: VecDeque<Vec<usize>>,
+    pub(super) reconnect_ms: i64,
+    pub(super) backoff: Backoff,
+    /// The next request begins with this partition, so that `max.request.size` starves none.
+    pub(super) first_partition: usize,
+}
+
+#[derive(Debug)]
+struct Refresh {
+    is_running: bool,
+    is_wanted: bool,
+    ended_ms: i64,
+    not_before_ms: i64,
+    backoff: Backoff,
+    failure: Option<ClusterError>,
+}
+
+pub(crate) struct Producer {
+    pub(super) cluster: Cluster,
+    pub(super) settings: ProducerSettings,
+    pub(super) topic: String,
+    pub(super) topic_id: Uuid,
+    pub(super) addresses: BTreeMap<i32, Address>,
+    pub(super) brokers: BTreeMap<i32, Broker>,
+    /// There are more queues than partitions after the topic was replaced by a smaller one.
+    pub(super) queues: Vec<Queue>,
+    partition_count: usize,
+    partitioner: Partitioner,
+    buffered_bytes: usize,
+    refresh: Refresh,
+    pub(super) transaction: Option<Transaction>,
+    pub(super) is_asking_coordinator: bool,
+    pub(super) failure: Option<ClusterError>,
+    outcomes: Vec<Outcome>,
+    clock: SystemClock,
+    pub(super) jobs: FuturesUnordered<LocalBoxFuture<'static, ()>>,
+    pub(super) reports: mpsc::Sender<Event>,
+    events: mpsc::Receiver<Event>,
+}
+
+impl Producer {
+    /// Nothing connects before the first record.
+    pub(crate) fn new(cluster: Cluster, topic: &str, settings: ProducerSettings) -> Self {
+        let (reports, events) = mpsc::channel(EVENTS_MAX);
+        Self {
+            cluster,
+            settings,
+            topic: topic.to_owned(),
+            topic_id: Uuid::nil(),
+            addresses: BTreeMap::new(),
+            brokers: BTreeMap::new(),
+            queues: Vec::new(),
+            partition_count: 0,
+            partitioner: Partitioner::default(),
+            buffered_bytes: 0,
+            refresh: Refresh {
+                is_running: false,
+                is_wanted: false,
+                ended_ms: 0,
+                not_before_ms: 0,
+                backoff: REFRESH_BACKOFF,
+                failure: None,
+            },
+            transaction: None,
+            is_asking_coordinator: false,
+            failure: None,
+            outcomes: Vec::new(),
+            clock: SystemClock::new(),
+            jobs: FuturesUnordered::new(),
+            reports,
+            events,
+        }
+    }
+
+    /// Queues the record and returns its partition. It waits up to `max.block.ms` for the topic and for memory.
+    /// A record that is queued gets an [outcome](Self::outcomes).
+    pub(crate) async fn send(&mut self, record: &NewRecord<'_>) -> ClusterResult<usize> {
+        let size = RECORD_BATCH_OVERHEAD + record.size_max();
+        if !self.has_room_for(size) || size > self.settings.max_request_size || self.failure.is_some() {
+            Box::pin(self.make_room_for(size)).await?;
+        }
+        let queues = &mut self.queues[..self.partition_count];
+        let random = |bound| fastrand::usize(..bound);
+        let partition = self.partitioner.choose(record, queues, &self.settings, random);
+        self.buffered_bytes += queues[partition].append(record, &self.settings, || self.clock.monotonic_ms());
+        Ok(partition)
+    }
+
+    /// Sends what is due, and returns when something has happened.
+    pub(crate) async fn turn(&mut self) {
+        self.work(true, i64::MAX).await;
+    }
+
+    /// Does what can be done without waiting. A caller that never runs out of records calls it now and then.
+    pub(crate) async fn poll(&mut self) {
+        tokio::select! {
+            biased;
+            () = self.turn() => {}
+            () = tokio::task::yield_now() => {}
+        }
+    }
+
+    /// Returns when each record has its outcome.
+    pub(crate) async fn flush(&mut self) {
+        while self.flush_a_step().await {}
+    }
+
+    /// Like [`Self::turn`], but no batch lingers. Returns false, at once, if each record has its outcome.
+    pub(crate) async fn flush_a_step(&mut self) -> bool {
+        let has_work = self.buffered_bytes > 0;
+        if has_work {
+            self.work(false, i64::MAX).await;
+        }
+        has_work
+    }
+
+    /// Flushes, and with `acks=0` also waits until the brokers have read what was written.
+    pub(crate) async fn close(&mut self) {
+        self.flush().await;
+        self.brokers.clear();
+        self.events.close();
+        while self.settings.acks == 0 && self.jobs.next().await.is_some() {}
+    }
+
+    /// The caller must take these after each call that it has awaited.
+    pub(crate) fn outcomes(&mut self) -> impl Iterator<Item = Outcome> {
+        self.outcomes.drain(..)
+    }
+
+    /// True once the topic's partitions are known.
+    pub(crate) fn knows_topic(&self) -> bool {
+        self.partition_count > 0
+    }
+
+    /// Fails if the producer can send no more, because it got no producer id or its transaction has failed.
+    pub(crate) fn check(&self) -> ClusterResult<()> {
+        self.failure.clone().map_or(Ok(()), Err)
+    }
+
+    fn has_room_for(&self, size: usize) -> bool {
+        self.knows_topic() && self.buffered_bytes + size <= self.settings.buffer_memory
+    }
+
+    async fn make_room_for(&mut self, size: usize) -> ClusterResult<()> {
+        let result = self.wait_for_room(size).await;
+        if let (Err(error), Some(_)) = (&result, &self.transaction) {
+            self.fail(error.clone());
+        }
+        result
+    }
+
+    async fn wait_for_room(&mut self, size: usize) -> ClusterResult<()> {
+        let max_block_ms = self.settings.max_block_ms;
+        let deadline_ms = self.clock.monotonic_ms() + max_block_ms;
+        while !self.knows_topic() {
+            let (now_ms, failure) = (self.clock.monotonic_ms(), self.refresh.failure.as_ref());
+            if let Some(refusal) = failure.filter(|error| !error.code().is_retriable())
+                && now_ms < self.refresh.not_before_ms
+            {
+                return Err(refusal.clone());
+            }
+            self.refresh.is_wanted = true;
+            if now_ms >= deadline_ms {
+                let cause = failure.map_or("No broker has answered.".to_owned(), ToString::to_string);
+                let topic = &self.topic;
+                let message =
+                    format!("Topic {topic} not present in metadata after {max_block_ms} ms. {cause}");
+                return Err(ClusterError::api(ErrorCode::RequestTimedOut, message));
+            }
+            self.work(true, deadline_ms).await;
+        }
+        let ProducerSettings {
+            max_request_size,
+            buffer_memory,
+            ..
+        } = self.settings;
+        for (key, limit) in [
+            ("max.request.size", max_request_size),
+            ("buffer.memory", buffer_memory),
+        ] {
+            if size > limit {
+                let message = format!(
+                    "The message is {size} bytes when serialized which is larger than {limit}, which is the \
+                     value of the {key} configuration."
+                );
+                return Err(ClusterError::api(ErrorCode::MessageTooLarge, message));
+            }
+        }
+        while !self.has_room_for(size) {
+            if self.clock.monotonic_ms() >= deadline_ms {
+                let message = format!("buffer.memory has been full for max.block.ms ({max_block_ms})");
+                return Err(ClusterError::TimedOut(message));
+            }
+            self.work(false, deadline_ms).await;
+        }
+        self.check()
+    }
+
+    async fn work(&mut self, lingers: bool, deadline_ms: i64) {
+        let now_ms = self.clock.monotonic_ms();
+        self.ask_coordinator();
+        let due_ms = self.dispatch(now_ms, lingers).min(self.refresh_metadata(now_ms));
+        let pause_ms = (due_ms.min(deadline_ms) - now_ms).clamp(0, 3_600_000);
+        let mut event = tokio::select! {
+            biased;
+            Some(()) = self.jobs.next() => None,
+            event = self.events.recv() => event,
+            () = tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())) => None,
+        };
+        let now_ms = self.clock.monotonic_ms();
+        while let Some(event) = event.take().or_else(|| self.events.try_recv().ok()) {
+            self.handle(event, now_ms);
+        }
+        let known = self.outcomes.len();
+        for queue in &mut self.queues {
+            queue.settle(&self.settings, now_ms, &mut self.outcomes);
+        }
+        self.buffered_bytes = self.queues.iter().map(Queue::bytes).sum();
+        let failure = self.outcomes[known..]
+            .iter()
+            .find_map(|it| it.result.clone().err());
+        if let (Some(error), Some(_)) = (failure, &self.transaction) {
+            self.fail(error);
+        }
+    }
+
+    fn handle(&mut self, event: Event, now_ms: i64) {
+        match event {
+            Event::Metadata(result) => {
+                let failure = result.and_then(|metadata| self.learn(&metadata)).err();
+                let pause_ms = match &failure {
+                    Some(error) if !error.code().is_retriable() => REFUSAL_MS,
+                    _ => self.refresh.backoff.next_delay_ms(),
+                };
+                self.refresh = Refresh {
+                    is_running: false,
+                    is_wanted: false,
+                    ended_ms: now_ms,
+                    not_before_ms: now_ms + pause_ms,
+                    failure,
+                    ..self.refresh
+                };
+            }
+            Event::Identity(result) => self.on_identity(result),
+            Event::AddedToTransaction(result) => self.on_added(result),
+            Event::Connected(broker) => self.on_connected(broker),
+            Event::Response(broker, response) => self.on_response(broker, response, now_ms),
+            Event::Disconnected(broker, error) => self.on_disconnected(broker, &error, now_ms),
+        }
+    }
+
+    /// Ends the producer, and gives up what it holds.
+    pub(super) fn fail(&mut self, error: ClusterError) {
+        for queue in &mut self.queues {
+            queue.abandon(&error, &mut self.outcomes);
+        }
+        self.buffered_bytes = 0;
+        self.failure.get_or_insert(error);
+    }
+
+    pub(super) fn start(&mut self, job: impl Future<Output = Event> + 'static) {
+        let reports = self.reports.clone();
+        self.jobs.push(Box::pin(async move {
+            let _ = reports.send(job.await).await;
+        }));
+    }
+
+    pub(super) fn distrust_metadata(&mut self) {
+        self.refresh.is_wanted = true;
+    }
+
+    /// Returns the time at which it has more to do.
+    fn refresh_metadata(&mut self, now_ms: i64) -> i64 {
+        let refresh = &mut self.refresh;
+        let due_ms = match refresh.is_wanted {
+            _ if refresh.is_running => return i64::MAX,
+            true => refresh.not_before_ms,
+            false if self.partition_count == 0 => return i64::MAX,
+            false => refresh
+                .not_before_ms
+                .max(refresh.ended_ms + self.settings.metadata_max_age_ms),
+        };
+        if now_ms < due_ms {
+            return due_ms;
+        }
+        if now_ms > refresh.not_before_ms + REFUSAL_MS {
+            refresh.backoff.reset();
+        }
+        refresh.is_running = true;
+        let (cluster, topic) = (self.cluster.clone(), self.topic.clone());
+        self.start(async move { Event::Metadata(cluster.metadata_creating(&[&topic]).await) });
+        i64::MAX
+    }
+
+    fn learn(&mut self, metadata: &Metadata) -> ClusterResult<()> {
+        let brokers = metadata.brokers.iter();
+        self.addresses = brokers.map(|node| (node.id, node.address.clone())).collect();
+        let topic = metadata.topic(&self.topic)?;
+        if topic.partitions.is_empty() {
+            return Err(ErrorCode::LeaderNotAvailable.into());
+        }
+        if std::mem::replace(&mut self.topic_id, topic.id) != topic.id {
+            self.queues.iter_mut().for_each(Queue::forget_leader);
+            self.partition_count = 0;
+        }
+        self.partition_count = self.partition_count.max(topic.partitions.len());
+        for partition in self.queues.len()..self.partition_count {
+            let mut queue = Queue::new(partition, &self.settings);
+            queue.set_identity(self.transaction.as_ref().map(|it| it.identity));
+            self.queues.push(queue);
+        }
+        for (queue, partition) in self.queues.iter_mut().zip(&topic.partitions) {
+            queue.set_leader(partition.leader, partition.leader_epoch);
+        }
+        Ok(())
+    }
+}

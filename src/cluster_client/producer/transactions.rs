@@ -1,0 +1,235 @@
+//! Producer ids, and the requests to the transaction coordinator.
+//!
+//! A transaction begins with its first record. Once one of its records has failed, the producer can only abort.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::batch::Identity;
+use super::sender::{Event, Producer};
+use crate::cluster_client::{
+    Cluster, ClusterError, ClusterResult, CoordinatorKind, Route, check, text, topic_name,
+};
+use crate::protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use crate::protocol::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
+    InitProducerIdRequest, InitProducerIdResponse, ProducerId, TransactionalId,
+};
+use crate::protocol::{ErrorCode, Request};
+
+/// Later versions of AddPartitionsToTxn are for brokers.
+const LAST_ADD_PARTITIONS_VERSION: i16 = 3;
+/// From the next version on, EndTxn bumps the epoch (KIP-890).
+const LAST_END_TXN_VERSION_OF_V1: i16 = 4;
+
+#[derive(Debug)]
+pub(super) struct Transaction {
+    pub(super) identity: Identity,
+    /// True if the cluster's `transaction.version` is 2 or more.
+    pub(super) is_v2: bool,
+    added: BTreeSet<usize>,
+}
+
+impl Transaction {
+    pub(super) fn must_add(&self, partition: usize) -> bool {
+        !self.is_v2 && !self.added.contains(&partition)
+    }
+}
+
+/// The transaction coordinator of a producer. Without a transactional id, any broker stands in for it.
+struct Coordinator {
+    cluster: Cluster,
+    transactional_id: Option<String>,
+}
+
+impl Producer {
+    /// Fences earlier producers with the same transactional id. It must precede the first record.
+    pub(crate) async fn init_transactions(&mut self) -> ClusterResult<()> {
+        let coordinator = self.coordinator();
+        let identity = coordinator
+            .init_producer_id(self.settings.transaction_timeout_ms)
+            .await?;
+        let peer = self.cluster.connect(Route::Any).await?;
+        let mut features = peer
+            .api_versions()
+            .into_iter()
+            .flat_map(|it| &it.finalized_features);
+        self.transaction = Some(Transaction {
+            identity,
+            is_v2: features.any(|it| it.name.as_str() == "transaction.version" && it.max_version_level >= 2),
+            added: BTreeSet::new(),
+        });
+        Ok(())
+    }
+
+    /// Flushes and commits. At least one record must have been sent since the last commit.
+    pub(crate) async fn commit_transaction(&mut self) -> ClusterResult<()> {
+        self.flush().await;
+        self.check()?;
+        self.end_transaction(true).await
+    }
+
+    /// Ends a producer whose transaction has failed, so that consumers need not wait for its timeout.
+    pub(crate) async fn abort_transaction(mut self) -> ClusterResult<()> {
+        self.end_transaction(false).await
+    }
+
+    async fn end_transaction(&mut self, commits: bool) -> ClusterResult<()> {
+        let coordinator = self.coordinator();
+        let Some(transaction) = &mut self.transaction else {
+            return Ok(());
+        };
+        let request = EndTxnRequest::default()
+            .with_transactional_id(coordinator.id().unwrap_or_default())
+            .with_producer_id(ProducerId(transaction.identity.id))
+            .with_producer_epoch(transaction.identity.epoch)
+            .with_committed(commits);
+        let read =
+            |it: EndTxnResponse| check(it.error_code, None).map(|()| (it.producer_id.0, it.producer_epoch));
+        let max_version = if transaction.is_v2 {
+            i16::MAX
+        } else {
+            LAST_END_TXN_VERSION_OF_V1
+        };
+        let (id, epoch) = coordinator.call(max_version, request, read).await?;
+        transaction.added.clear();
+        if id >= 0 {
+            transaction.identity = Identity { id, epoch };
+            for queue in &mut self.queues {
+                queue.set_identity(Some(transaction.identity));
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks for what waiting batches lack: a producer id, or a place in the transaction.
+    pub(super) fn ask_coordinator(&mut self) {
+        if self.is_asking_coordinator || !self.settings.is_idempotent {
+            return;
+        }
+        let mut waiting = self
+            .queues
+            .iter()
+            .enumerate()
+            .filter(|(_, queue)| queue.len() > 0);
+        if let Some(transaction) = &self.transaction {
+            let partitions = waiting.map(|(partition, _)| partition);
+            let partitions: Vec<usize> = partitions.filter(|it| transaction.must_add(*it)).collect();
+            if partitions.is_empty() {
+                return;
+            }
+            let (coordinator, identity, topic) =
+                (self.coordinator(), transaction.identity, self.topic.clone());
+            self.start(async move {
+                let added = coordinator.add_partitions(identity, &topic, &partitions).await;
+                Event::AddedToTransaction(added.map(|()| partitions))
+            });
+        } else if waiting.any(|(_, queue)| !queue.has_identity()) {
+            let coordinator = self.coordinator();
+            self.start(async move { Event::Identity(coordinator.init_producer_id(i32::MAX).await) });
+        } else {
+            return;
+        }
+        self.is_asking_coordinator = true;
+    }
+
+    pub(super) fn on_identity(&mut self, result: ClusterResult<Identity>) {
+        self.is_asking_coordinator = false;
+        let lacking = self.queues.iter_mut().filter(|queue| !queue.has_identity());
+        match result {
+            Ok(identity) => lacking.for_each(|queue| queue.set_identity(Some(identity))),
+            Err(error @ ClusterError::TimedOut(_)) => {
+                lacking.for_each(|it| it.obstacle = Some(error.clone()))
+            }
+            Err(error) => self.fail(error),
+        }
+    }
+
+    pub(super) fn on_added(&mut self, result: ClusterResult<Vec<usize>>) {
+        self.is_asking_coordinator = false;
+        match (result, &mut self.transaction) {
+            (Ok(partitions), Some(transaction)) => transaction.added.extend(partitions),
+            (Ok(_), None) | (Err(ClusterError::TimedOut(_)), _) => {}
+            (Err(error), _) => self.fail(error),
+        }
+    }
+
+    fn coordinator(&self) -> Coordinator {
+        // Even without time to block, attempts must not follow each other without a pause.
+        let timeout = Duration::from_millis(self.settings.max_block_ms.max(100).unsigned_abs());
+        Coordinator {
+            cluster: self
+                .cluster
+                .with_timeouts(timeout, self.cluster.settings().request_timeout),
+            transactional_id: self.settings.transactional_id.clone(),
+        }
+    }
+}
+
+impl Coordinator {
+    fn id(&self) -> Option<TransactionalId> {
+        self.transactional_id.as_deref().map(text).map(TransactionalId)
+    }
+
+    async fn init_producer_id(&self, transaction_timeout_ms: i32) -> ClusterResult<Identity> {
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(self.id())
+            .with_transaction_timeout_ms(transaction_timeout_ms);
+        let read = |response: InitProducerIdResponse| {
+            let (id, epoch) = (response.producer_id.0, response.producer_epoch);
+            check(response.error_code, None).map(|()| Identity { id, epoch })
+        };
+        self.call(i16::MAX, request, read).await
+    }
+
+    async fn add_partitions(
+        &self,
+        identity: Identity,
+        topic: &str,
+        partitions: &[usize],
+    ) -> ClusterResult<()> {
+        let topic = AddPartitionsToTxnTopic::default()
+            .with_name(topic_name(topic))
+            .with_partitions(partitions.iter().map(|it| *it as i32).collect());
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(self.id().unwrap_or_default())
+            .with_v3_and_below_producer_id(ProducerId(identity.id))
+            .with_v3_and_below_producer_epoch(identity.epoch)
+            .with_v3_and_below_topics(vec![topic]);
+        let read = |response: AddPartitionsToTxnResponse| {
+            let topics = response.results_by_topic_v3_and_below.iter();
+            let codes = topics
+                .flat_map(|it| &it.results_by_partition)
+                .map(|it| it.partition_error_code);
+            // The partitions that were not attempted only follow the one that has the cause.
+            let mut causes = codes.filter(|code| *code != ErrorCode::OperationNotAttempted.code());
+            causes.try_for_each(|code| check(code, None))
+        };
+        self.call(LAST_ADD_PARTITIONS_VERSION, request, read).await
+    }
+
+    async fn call<R: Request + Clone, T>(
+        &self,
+        max_version: i16,
+        request: R,
+        read: impl Fn(R::Response) -> ClusterResult<T>,
+    ) -> ClusterResult<T> {
+        let id = self.transactional_id.as_deref();
+        let route = id.map_or(Route::Any, |id| {
+            Route::Coordinator(CoordinatorKind::Transaction, id)
+        });
+        let mut retry = self.cluster.retry();
+        loop {
+            match self
+                .cluster
+                .call_up_to(max_version, route, |_| request.clone(), &read)
+                .await
+            {
+                Err(error @ ClusterError::Api(_)) if error.code().is_retriable() => {
+                    retry.pause(&error).await?
+                }
+                result => return result,
+            }
+        }
+    }
+}
