@@ -33,7 +33,7 @@ impl Cluster {
                     Ok(Some(leader)) => by_leader.entry(leader).or_default().push(partition.clone()),
                     Ok(None) => {}
                     Err(error) if error.code() == ErrorCode::LeaderNotAvailable => {}
-                    Err(error) => drop(results.insert(partition.clone(), Err(error))),
+                    Err(error) => drop(results.insert(partition.clone(), Err(not_found(partition, error)))),
                 }
             }
             let build = &build;
@@ -68,6 +68,17 @@ impl Cluster {
         }
         Ok(results)
     }
+}
+
+/// Words a failed look-up of a leader as Kafka's admin client does.
+fn not_found(partition: &TopicPartition, error: ClusterError) -> ClusterError {
+    let cause = match error.code() {
+        ErrorCode::TopicAuthorizationFailed => "topic authorization failure".to_owned(),
+        ErrorCode::InvalidTopicException => format!("invalid topic `{}`", partition.topic),
+        _ => return error,
+    };
+    let message = format!("Failed to fetch metadata for partition {partition} due to {cause}");
+    ClusterError::api(error.code(), message)
 }
 
 fn left_out(partition: &TopicPartition) -> ClusterError {

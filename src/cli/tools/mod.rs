@@ -37,6 +37,7 @@ mod partitions;
 mod node;
 mod partitions;
 mod produce;
+mod security;
 mod setup;
 mod shell;
 mod topics;
@@ -52,6 +53,7 @@ const FOLDERS: &[&[Tool]] = &[
     node::TOOLS,
     setup::TOOLS,
     partitions::TOOLS,
+    security::TOOLS,
 ];
 
 fn all() -> impl Iterator<Item = &'static Tool> {

@@ -10,6 +10,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };
+use crate::protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use crate::protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
 use crate::protocol::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
@@ -34,6 +35,14 @@ pub(crate) struct StoredReplica {
     pub(crate) offset_lag: i64,
     /// True while it is a copy that will replace the replica in another directory.
     pub(crate) is_future: bool,
+}
+
+/// The paths of the log directories that hold one replica.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReplicaLocation {
+    pub(crate) current: Option<String>,
+    /// The directory to which it is being moved.
+    pub(crate) future: Option<String>,
 }
 
 impl LogDir {
@@ -62,7 +71,39 @@ impl LogDir {
 impl Cluster {
     /// Directories and replicas are in the order of the response.
     pub(crate) async fn describe_log_dirs(&self, broker: i32) -> ClusterResult<Vec<LogDir>> {
-        let request = |_| DescribeLogDirsRequest::default().with_topics(None);
+        self.ask_for_log_dirs(broker, None).await
+    }
+
+    /// Says where a broker keeps these partitions. One that is in none of its online directories has no entry.
+    pub(crate) async fn locate_replicas(
+        &self,
+        broker: i32,
+        partitions: &[&TopicPartition],
+    ) -> ClusterResult<BTreeMap<TopicPartition, ReplicaLocation>> {
+        let topics = by_topic(partitions.iter().map(|it| (*it, it.partition))).map(|(name, indexes)| {
+            DescribableLogDirTopic::default()
+                .with_topic(name)
+                .with_partitions(indexes)
+        });
+        let mut locations = BTreeMap::<_, ReplicaLocation>::new();
+        for log_dir in self.ask_for_log_dirs(broker, Some(topics.collect())).await? {
+            for replica in log_dir.replicas {
+                let location = locations.entry(replica.partition).or_default();
+                match replica.is_future {
+                    true => location.future = Some(log_dir.path.clone()),
+                    false => location.current = Some(log_dir.path.clone()),
+                }
+            }
+        }
+        Ok(locations)
+    }
+
+    async fn ask_for_log_dirs(
+        &self,
+        broker: i32,
+        topics: Option<Vec<DescribableLogDirTopic>>,
+    ) -> ClusterResult<Vec<LogDir>> {
+        let request = |_| DescribeLogDirsRequest::default().with_topics(topics.clone());
         let read = |response: DescribeLogDirsResponse| {
             check(response.error_code, None)?;
             // Older versions have no error code, and refuse with an empty list.

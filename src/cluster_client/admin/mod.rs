@@ -3,6 +3,7 @@
 //! A call that changes metadata returns when the controller has committed the change. Call
 //! [`settle`](super::Cluster::settle) before anything relies on the brokers to show it.
 
+pub(crate) mod acls;
 pub(crate) mod configs;
 pub(crate) mod features;
 pub(crate) mod groups;
@@ -13,5 +14,7 @@ pub(crate) mod quotas;
 pub(crate) mod reassignments;
 pub(crate) mod registrations;
 pub(crate) mod scram;
+pub(crate) mod records;
+pub(crate) mod tokens;
 pub(crate) mod topics;
 pub(crate) mod transactions;

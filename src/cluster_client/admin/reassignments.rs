@@ -1,6 +1,7 @@
 //! Moves replicas between brokers, and leaderships between replicas.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::cluster_client::{
     ByPartition, Cluster, ClusterError, ClusterResult, Route, broker_ids, by_topic, check,
@@ -64,7 +65,16 @@ impl Cluster {
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         allows_replication_factor_change: bool,
     ) -> ClusterResult<ByPartition<()>> {
-        let request = |_| {
+        let lacks_the_guard = AtomicBool::new(false);
+        let request = |version| {
+            // The first version cannot forbid a change of the replication factor, so nothing may move.
+            lacks_the_guard.store(
+                version == 0 && !allows_replication_factor_change,
+                Ordering::Relaxed,
+            );
+            if lacks_the_guard.load(Ordering::Relaxed) {
+                return AlterPartitionReassignmentsRequest::default();
+            }
             let entries = targets.iter().map(|(partition, target)| {
                 let replicas = target
                     .as_ref()
@@ -83,6 +93,12 @@ impl Cluster {
                 .with_topics(topics.collect())
         };
         let read = |response: AlterPartitionReassignmentsResponse| {
+            if lacks_the_guard.load(Ordering::Relaxed) {
+                let message = "The broker does not support the AllowReplicationFactorChange option for the \
+                    AlterPartitionReassignments API. Consider re-sending the request without the option or \
+                    updating the server version";
+                return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
+            }
             check(response.error_code, response.error_message.as_ref())?;
             let mut results = ByPartition::new();
             for topic in &response.responses {
@@ -102,6 +118,16 @@ impl Cluster {
         election_type: ElectionType,
         partitions: Option<&[TopicPartition]>,
     ) -> ClusterResult<ByPartition<()>> {
+        let results = self.elect_leaders_in_order(election_type, partitions).await?;
+        Ok(results.into_iter().collect())
+    }
+
+    /// Like [`Self::elect_leaders`], with the results in the order of the response.
+    pub(crate) async fn elect_leaders_in_order(
+        &self,
+        election_type: ElectionType,
+        partitions: Option<&[TopicPartition]>,
+    ) -> ClusterResult<Vec<(TopicPartition, ClusterResult<()>)>> {
         let request = |_| {
             let topics = partitions.map(|partitions| {
                 by_topic(partitions.iter().map(|it| (it, it.partition)))
@@ -119,14 +145,14 @@ impl Cluster {
         };
         let read = |response: ElectLeadersResponse| {
             check(response.error_code, None)?;
-            let mut results = ByPartition::new();
+            let mut results = Vec::new();
             for topic in &response.replica_election_results {
                 for it in &topic.partition_result {
                     if it.error_code == ErrorCode::NotController.code() {
                         return Err(ClusterError::from(ErrorCode::NotController));
                     }
                     let partition = TopicPartition::new(topic.topic.as_str(), it.partition_id);
-                    results.insert(partition, check(it.error_code, it.error_message.as_ref()));
+                    results.push((partition, check(it.error_code, it.error_message.as_ref())));
                 }
             }
             Ok(results)

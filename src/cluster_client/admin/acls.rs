@@ -1,0 +1,105 @@
+//! Describes, creates and deletes ACLs.
+
+use std::collections::BTreeSet;
+
+use crate::cluster_client::{Cluster, ClusterResult, Route, check, text};
+use crate::protocol::messages::create_acls_request::AclCreation;
+use crate::protocol::messages::delete_acls_request::DeleteAclsFilter;
+use crate::protocol::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
+    DescribeAclsResponse,
+};
+use crate::security::acl::{AccessControlEntry, AclFilter};
+
+impl Cluster {
+    pub(crate) async fn describe_acls(
+        &self,
+        filter: AclFilter<'_>,
+    ) -> ClusterResult<BTreeSet<AccessControlEntry>> {
+        let request = |_| {
+            DescribeAclsRequest::default()
+                .with_resource_type_filter(filter.resource_type)
+                .with_resource_name_filter(filter.resource_name.map(text))
+                .with_pattern_type_filter(filter.pattern_type)
+                .with_principal_filter(filter.principal.map(text))
+                .with_host_filter(filter.host.map(text))
+                .with_operation(filter.operation)
+                .with_permission_type(filter.permission_type)
+        };
+        let read = |response: DescribeAclsResponse| {
+            check(response.error_code, response.error_message.as_ref())?;
+            let mut acls = BTreeSet::new();
+            for resource in &response.resources {
+                acls.extend(resource.acls.iter().map(|it| AccessControlEntry {
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name.as_str().into(),
+                    pattern_type: resource.pattern_type,
+                    principal: it.principal.as_str().into(),
+                    host: it.host.as_str().into(),
+                    operation: it.operation,
+                    permission_type: it.permission_type,
+                }));
+            }
+            Ok(acls)
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    /// Fails with the first refusal. The other ACLs may have been created even so.
+    pub(crate) async fn create_acls(&self, acls: &[AccessControlEntry]) -> ClusterResult<()> {
+        let encode = |acl: &AccessControlEntry| {
+            AclCreation::default()
+                .with_resource_type(acl.resource_type)
+                .with_resource_name(text(&acl.resource_name))
+                .with_resource_pattern_type(acl.pattern_type)
+                .with_principal(text(&acl.principal))
+                .with_host(text(&acl.host))
+                .with_operation(acl.operation)
+                .with_permission_type(acl.permission_type)
+        };
+        let request = |_| CreateAclsRequest::default().with_creations(acls.iter().map(encode).collect());
+        let read = |response: CreateAclsResponse| {
+            let mut results = response.results.iter();
+            results.try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    /// Deletes the ACLs that match one of the filters, and returns them.
+    pub(crate) async fn delete_acls(
+        &self,
+        filters: &[AclFilter<'_>],
+    ) -> ClusterResult<BTreeSet<AccessControlEntry>> {
+        let encode = |filter: &AclFilter<'_>| {
+            DeleteAclsFilter::default()
+                .with_resource_type_filter(filter.resource_type)
+                .with_resource_name_filter(filter.resource_name.map(text))
+                .with_pattern_type_filter(filter.pattern_type)
+                .with_principal_filter(filter.principal.map(text))
+                .with_host_filter(filter.host.map(text))
+                .with_operation(filter.operation)
+                .with_permission_type(filter.permission_type)
+        };
+        let request = |_| DeleteAclsRequest::default().with_filters(filters.iter().map(encode).collect());
+        let read = |response: DeleteAclsResponse| {
+            let mut deleted = BTreeSet::new();
+            for result in &response.filter_results {
+                check(result.error_code, result.error_message.as_ref())?;
+                for it in &result.matching_acls {
+                    check(it.error_code, it.error_message.as_ref())?;
+                    deleted.insert(AccessControlEntry {
+                        resource_type: it.resource_type,
+                        resource_name: it.resource_name.as_str().into(),
+                        pattern_type: it.pattern_type,
+                        principal: it.principal.as_str().into(),
+                        host: it.host.as_str().into(),
+                        operation: it.operation,
+                        permission_type: it.permission_type,
+                    });
+                }
+            }
+            Ok(deleted)
+        };
+        self.call(Route::Any, request, read).await
+    }
+}

@@ -1,0 +1,145 @@
+//! Creates, renews, expires and describes delegation tokens.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cluster_client::{Cluster, ClusterResult, Route, check};
+use crate::metadata::delegation_tokens::DelegationToken;
+use crate::protocol::messages::create_delegation_token_request::CreatableRenewers;
+use crate::protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
+use crate::protocol::messages::describe_delegation_token_response::DescribedDelegationToken;
+use crate::protocol::messages::{
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, DescribeDelegationTokenRequest,
+    DescribeDelegationTokenResponse, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse,
+    RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+};
+use crate::security::Principal;
+
+/// It has no `Debug`, because the HMAC is a password.
+#[derive(Clone)]
+pub(crate) struct IssuedToken {
+    pub(crate) id: String,
+    pub(crate) hmac: Bytes,
+    pub(crate) terms: DelegationToken,
+}
+
+impl IssuedToken {
+    fn of(it: &DescribedDelegationToken) -> Self {
+        let renewers = it
+            .renewers
+            .iter()
+            .map(|it| principal(&it.principal_type, &it.principal_name));
+        Self {
+            id: it.token_id.to_string(),
+            hmac: it.hmac.clone(),
+            terms: DelegationToken {
+                owner: principal(&it.principal_type, &it.principal_name),
+                requester: principal(
+                    &it.token_requester_principal_type,
+                    &it.token_requester_principal_name,
+                ),
+                renewers: renewers.collect(),
+                issue_timestamp: it.issue_timestamp,
+                max_timestamp: it.max_timestamp,
+                expiration_timestamp: it.expiry_timestamp,
+            },
+        }
+    }
+}
+
+fn principal(principal_type: &str, name: &str) -> Arc<str> {
+    format!("{principal_type}:{name}").into()
+}
+
+impl Cluster {
+    /// Without `owner`, the token belongs to the caller. A lifetime of -1 stands for the cluster's longest.
+    pub(crate) async fn create_token(
+        &self,
+        owner: Option<&Principal>,
+        renewers: &[Principal],
+        max_lifetime_ms: i64,
+    ) -> ClusterResult<IssuedToken> {
+        let encode = |renewer: &Principal| {
+            CreatableRenewers::default()
+                .with_principal_type(renewer.principal_type.clone())
+                .with_principal_name(renewer.name.clone())
+        };
+        let request = |_| {
+            let mut request = CreateDelegationTokenRequest::default()
+                .with_renewers(renewers.iter().map(encode).collect())
+                .with_max_lifetime_ms(max_lifetime_ms);
+            if let Some(owner) = owner {
+                request.owner_principal_type = Some(owner.principal_type.clone());
+                request.owner_principal_name = Some(owner.name.clone());
+            }
+            request
+        };
+        let read = |it: CreateDelegationTokenResponse| {
+            check(it.error_code, None)?;
+            let terms = DelegationToken {
+                owner: principal(&it.principal_type, &it.principal_name),
+                requester: principal(
+                    &it.token_requester_principal_type,
+                    &it.token_requester_principal_name,
+                ),
+                renewers: renewers.iter().map(|it| it.to_string().into()).collect(),
+                issue_timestamp: it.issue_timestamp_ms,
+                max_timestamp: it.max_timestamp_ms,
+                expiration_timestamp: it.expiry_timestamp_ms,
+            };
+            Ok(IssuedToken {
+                id: it.token_id.to_string(),
+                hmac: it.hmac,
+                terms,
+            })
+        };
+        self.call(Route::Any, request, read).await
+    }
+
+    /// Returns the new time of expiry. A period of -1 stands for the cluster's default.
+    pub(crate) async fn renew_token(&self, hmac: &Bytes, period_ms: i64) -> ClusterResult<i64> {
+        let request = |_| {
+            RenewDelegationTokenRequest::default()
+                .with_hmac(hmac.clone())
+                .with_renew_period_ms(period_ms)
+        };
+        let read =
+            |it: RenewDelegationTokenResponse| check(it.error_code, None).map(|()| it.expiry_timestamp_ms);
+        self.call(Route::Any, request, read).await
+    }
+
+    /// Returns the new time of expiry. A negative period ends the token at once.
+    pub(crate) async fn expire_token(&self, hmac: &Bytes, period_ms: i64) -> ClusterResult<i64> {
+        let request = |_| {
+            ExpireDelegationTokenRequest::default()
+                .with_hmac(hmac.clone())
+                .with_expiry_time_period_ms(period_ms)
+        };
+        let read =
+            |it: ExpireDelegationTokenResponse| check(it.error_code, None).map(|()| it.expiry_timestamp_ms);
+        self.call(Route::Any, request, read).await
+    }
+
+    /// The tokens that the caller may see, in the order of the response. With `owners`, only those that one
+    /// of them owns, has requested or may renew.
+    pub(crate) async fn describe_tokens(
+        &self,
+        owners: Option<&[Principal]>,
+    ) -> ClusterResult<Vec<IssuedToken>> {
+        let encode = |owner: &Principal| {
+            DescribeDelegationTokenOwner::default()
+                .with_principal_type(owner.principal_type.clone())
+                .with_principal_name(owner.name.clone())
+        };
+        let request = |_| {
+            DescribeDelegationTokenRequest::default()
+                .with_owners(owners.map(|owners| owners.iter().map(encode).collect()))
+        };
+        let read = |response: DescribeDelegationTokenResponse| {
+            check(response.error_code, None)?;
+            Ok(response.tokens.iter().map(IssuedToken::of).collect())
+        };
+        self.call(Route::Any, request, read).await
+    }
+}
