@@ -320,9 +320,10 @@ fn record_line(
         let printed = options.decoder.print(record);
         if let Some(key) = printed.key {
             line.push_str(&format!("{prefix}key: {key}"));
+            prefix = " ";
         }
         if let Some(payload) = printed.payload {
-            line.push_str(&format!(" payload: {payload}"));
+            line.push_str(&format!("{prefix}payload: {payload}"));
         }
         if *is_cut {
             line.push_str(" (cut off, because the record is too large)");

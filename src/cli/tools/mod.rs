@@ -34,8 +34,6 @@ mod cluster;
 mod configs;
 mod node;
 mod partitions;
-mod node;
-mod partitions;
 mod produce;
 mod security;
 mod setup;

@@ -9,7 +9,7 @@ use crate::cli::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 pub(super) const TOOL: Tool = Tool {
     name: "storage",
     classes: &["kafka.tools.StorageTool"],
-    summary: "formats and inspects log directories, as the five commands format to feature-dependencies do",
+    summary: "has format, info and the like as subcommands",
     syntax: Syntax::Argparse,
     old_spellings: &[],
     has_json: false,

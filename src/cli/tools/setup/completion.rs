@@ -15,7 +15,7 @@ use crate::cli::tools::{all, named};
 pub(super) const TOOL: Tool = Tool {
     name: "completion",
     classes: &[],
-    summary: "prints the script with which bash, zsh or fish completes commands, flags and topics",
+    summary: "prints the script that completes commands in bash, zsh or fish",
     syntax: Syntax::Plain,
     old_spellings: &[],
     has_json: false,
