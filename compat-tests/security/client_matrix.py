@@ -18,6 +18,7 @@ from pathlib import Path
 import jvm
 import programs
 import secrecy
+import tool_logins
 from client_cases import Case, MatrixNode
 from cluster import PATIENCE_SECONDS
 from identity_provider import IdentityProvider
@@ -116,6 +117,7 @@ def main() -> None:
                 )
             for client, lines in transcripts.items():
                 compare(cluster, f"client-{client}", lines)
+            check("security", "kavka's tools log in", lambda: tool_logins.check_logins(cluster, cases))
             secrets = {secret for case in cases for secret in (case.password, case.token.rpartition(".")[2])}
             check(
                 "security",
