@@ -223,7 +223,7 @@ fn decode_members(json: &mut Json) {
     }
 }
 
-fn name_transaction_status(json: &mut Json) {
+pub(super) fn name_transaction_status(json: &mut Json) {
     const NAMES: &[&str] = &[
         "Empty",
         "Ongoing",

@@ -15,6 +15,7 @@
 
 pub(crate) mod admin;
 mod cluster;
+pub(crate) mod consumer;
 mod error;
 mod leaders;
 mod metadata;

@@ -32,6 +32,7 @@ macro_rules! misuse {
 
 mod cluster;
 mod configs;
+mod consume;
 mod node;
 mod partitions;
 mod produce;
@@ -47,6 +48,7 @@ const FOLDERS: &[&[Tool]] = &[
     produce::TOOLS,
     cluster::TOOLS,
     topics::TOOLS,
+    consume::TOOLS,
     configs::TOOLS,
     node::TOOLS,
     setup::TOOLS,

@@ -26,7 +26,7 @@ mod consumer;
 mod kind;
 mod membership;
 mod metrics;
-mod migration;
+pub(crate) mod migration;
 mod offloading;
 mod offsets;
 mod records;

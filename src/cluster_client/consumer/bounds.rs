@@ -1,0 +1,159 @@
+//! Finds where the logs of a subscription end, and where their last records begin.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::{
+    Consumer, ConsumerSettings, OffsetReset, Plan, RecordSource, Start, Subscription, Verdict, about_topic,
+};
+use crate::cluster_client::admin::offsets::{EARLIEST, LATEST};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+
+type Offsets = BTreeMap<TopicPartition, i64>;
+
+impl Cluster {
+    /// With `read_committed`, a log ends at its first open transaction. A named topic must exist.
+    pub(crate) async fn log_ends(
+        &self,
+        subscription: &Subscription,
+        settings: &ConsumerSettings,
+    ) -> ClusterResult<Offsets> {
+        let names = subscription.names();
+        let metadata = self.metadata(names.as_deref()).await?;
+        for name in names.into_iter().flatten() {
+            metadata.topic(name).map_err(|error| about_topic(error, name))?;
+        }
+        let partitions = subscription.partitions(&subscription.select(metadata, settings)?);
+        self.offsets_of_all(partitions, LATEST, settings).await
+    }
+
+    /// For each partition, the offset from which a consumer sees its last `count` records before `ends`.
+    ///
+    /// Markers, aborted records and compaction take offsets too, so the records must be counted. Each round
+    /// reads a window before the last one, twice as long.
+    pub(crate) async fn tail_starts(
+        &self,
+        ends: &Offsets,
+        count: usize,
+        settings: &ConsumerSettings,
+    ) -> ClusterResult<Offsets> {
+        let log_starts = self
+            .offsets_of_all(ends.keys().cloned().collect(), EARLIEST, settings)
+            .await?;
+        let mut starts = ends.clone();
+        let mut missing: BTreeMap<TopicPartition, usize> =
+            ends.keys().map(|it| (it.clone(), count)).collect();
+        let mut length = i64::try_from(count).unwrap_or(i64::MAX);
+        loop {
+            let mut windows = BTreeMap::new();
+            for ((partition, start), log_start) in starts.iter_mut().zip(log_starts.values()) {
+                if let Some(count) = missing
+                    .get(partition)
+                    .filter(|count| **count > 0 && *start > *log_start)
+                {
+                    let end = std::mem::replace(start, start.saturating_sub(length).max(*log_start));
+                    windows.insert(partition.clone(), Window::new(*start, end, *count));
+                }
+            }
+            if windows.is_empty() {
+                return Ok(starts);
+            }
+            self.scan(&mut windows, settings).await?;
+            for (partition, window) in windows {
+                missing.insert(partition.clone(), window.count - window.last_offsets.len());
+                if let Some(first) = window.last_offsets.front().filter(|_| window.is_full()) {
+                    starts.insert(partition, *first);
+                }
+            }
+            length = length.saturating_mul(2);
+        }
+    }
+
+    async fn scan(
+        &self,
+        windows: &mut BTreeMap<TopicPartition, Window>,
+        settings: &ConsumerSettings,
+    ) -> ClusterResult<()> {
+        let plan = Plan {
+            subscription: Subscription::Partitions(windows.keys().cloned().collect()),
+            starts: windows
+                .iter()
+                .map(|(it, window)| (it.clone(), Start::Offset(window.start)))
+                .collect(),
+            ends: Some(
+                windows
+                    .iter()
+                    .map(|(it, window)| (it.clone(), window.end))
+                    .collect(),
+            ),
+        };
+        let mut settings = settings.clone();
+        // Retention may take the beginning of a window.
+        (settings.group, settings.offset_reset, settings.creates_topics) =
+            (None, OffsetReset::Earliest, false);
+        let consumer = Consumer::new(self.clone(), settings, plan);
+        let counting = async {
+            while consumer.ready().await? {
+                consumer.read(|record| {
+                    if let Some(window) = windows.get_mut(record.partition) {
+                        window.note(record.offset);
+                    }
+                    Verdict::Take
+                });
+            }
+            Ok(())
+        };
+        consumer.drive(counting).await.0
+    }
+
+    async fn offsets_of_all(
+        &self,
+        partitions: Vec<TopicPartition>,
+        timestamp: i64,
+        settings: &ConsumerSettings,
+    ) -> ClusterResult<Offsets> {
+        let offsets = self
+            .list_offsets(partitions, timestamp, settings.isolation_level)
+            .await?;
+        let checked = offsets.into_iter().map(|(partition, offset)| match offset {
+            Ok(offset) => Ok((partition, offset)),
+            Err(error) if error.code() == ErrorCode::UnknownTopicOrPartition => Err(ClusterError::api(
+                error.code(),
+                format!("The partition {partition} does not exist."),
+            )),
+            Err(error) => Err(about_topic(error, &partition.topic)),
+        });
+        checked.collect()
+    }
+}
+
+/// A range of offsets, and the last `count` records in it.
+struct Window {
+    start: i64,
+    end: i64,
+    count: usize,
+    last_offsets: VecDeque<i64>,
+}
+
+impl Window {
+    fn new(start: i64, end: i64, count: usize) -> Self {
+        Self {
+            start,
+            end,
+            count,
+            last_offsets: VecDeque::new(),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.last_offsets.len() == self.count
+    }
+
+    fn note(&mut self, offset: i64) {
+        if self.is_full() {
+            self.last_offsets.pop_front();
+        }
+        self.last_offsets.push_back(offset);
+    }
+}

@@ -1,0 +1,201 @@
+//! A member of a group with the consumer protocol (KIP-848).
+//!
+//! One loop sends heartbeats, which report the owned partitions and bring the target. Another makes the owned
+//! partitions follow the target, and may have to wait for the application.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::{eager_interval, new_member_id};
+use crate::cluster_client::consumer::progress::Progress;
+use crate::cluster_client::consumer::settings::{GroupSettings, milliseconds};
+use crate::cluster_client::consumer::watched::Pace;
+use crate::cluster_client::consumer::{Consumer, is_transient};
+use crate::cluster_client::{ClusterResult, check, text, topic_name};
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+
+const LEAVE_EPOCH: i32 = -1;
+/// With this epoch a static member keeps its partitions until its session ends.
+const STATIC_LEAVE_EPOCH: i32 = -2;
+
+impl Consumer {
+    pub(super) async fn stay_in_consumer_group(&self, group: &GroupSettings) -> ClusterResult<()> {
+        self.progress
+            .update(|progress| progress.membership.member_id = new_member_id());
+        tokio::select! {
+            result = self.send_heartbeats(group) => result,
+            () = self.follow_target(group) => Ok(()),
+        }
+    }
+
+    async fn send_heartbeats(&self, group: &GroupSettings) -> ClusterResult<()> {
+        let (mut pace, mut joined) = (Pace::new(), Instant::now());
+        loop {
+            let (request, sent) = self
+                .progress
+                .get(|it| (self.heartbeat_of(it, group), news_count(it)));
+            let response = match self.send_heartbeat(group, &request).await {
+                Ok(response) => response,
+                Err(error) => {
+                    match error.code() {
+                        ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => {
+                            self.progress.update(begin_again)
+                        }
+                        _ if is_transient(&error) => {}
+                        _ => return Err(error),
+                    }
+                    pace.next_round().await;
+                    continue;
+                }
+            };
+            if request.member_epoch == 0 {
+                joined = Instant::now();
+            }
+            let interval = milliseconds(response.heartbeat_interval_ms);
+            let pause = self.progress.update(|progress| {
+                receive(progress, response);
+                let has_no_target = progress.membership.target.is_empty();
+                let eager = eager_interval(joined, interval).filter(|_| has_no_target);
+                progress.is_assigned |= has_no_target && eager.is_none() && progress.partitions.is_empty();
+                eager.unwrap_or(interval)
+            });
+            let _ = tokio::time::timeout(pause, self.progress.until(|it| news_count(it) != sent)).await;
+        }
+    }
+
+    /// Each heartbeat says everything, so none depends on whether the last one has arrived.
+    fn heartbeat_of(&self, progress: &Progress, group: &GroupSettings) -> ConsumerGroupHeartbeatRequest {
+        let mut owned = BTreeMap::<Uuid, Vec<i32>>::new();
+        for (topic_id, index) in &progress.membership.owned {
+            owned.entry(*topic_id).or_default().push(*index);
+        }
+        let owned = owned.into_iter();
+        let owned = owned.map(|(id, indexes)| {
+            TopicPartitions::default()
+                .with_topic_id(id)
+                .with_partitions(indexes)
+        });
+        let topics = progress.subscribed_topics();
+        heartbeat(group, &progress.membership.member_id, progress.membership.epoch)
+            .with_rack_id(self.settings.rack.as_deref().map(text))
+            .with_rebalance_timeout_ms(group.rebalance_timeout_ms)
+            .with_subscribed_topic_names(Some(topics.iter().map(|name| topic_name(name)).collect()))
+            .with_server_assignor(group.remote_assignor.as_deref().map(text))
+            .with_topic_partitions(Some(owned.collect()))
+    }
+
+    async fn send_heartbeat(
+        &self,
+        group: &GroupSettings,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> ClusterResult<ConsumerGroupHeartbeatResponse> {
+        let read =
+            |it: ConsumerGroupHeartbeatResponse| check(it.error_code, it.error_message.as_ref()).map(|()| it);
+        self.cluster.call(group.route(), |_| request.clone(), read).await
+    }
+
+    async fn follow_target(&self, group: &GroupSettings) {
+        loop {
+            let (seen, wanted, revoked) = self.progress.get(|progress| {
+                let wanted = named_target(progress);
+                let mut revoked = progress.all_partitions();
+                revoked.retain(|partition| !wanted.contains_key(partition));
+                (news_count(progress), wanted, revoked)
+            });
+            if !revoked.is_empty() {
+                self.release(group, &revoked).await;
+                continue;
+            }
+            self.progress.update(|progress| take_over(progress, wanted));
+            self.progress.until(|progress| news_count(progress) != seen).await;
+        }
+    }
+
+    pub(super) async fn leave_consumer_group(
+        &self,
+        group: &GroupSettings,
+        member_id: &str,
+    ) -> ClusterResult<()> {
+        let epoch = match group.instance_id {
+            Some(_) => STATIC_LEAVE_EPOCH,
+            None => LEAVE_EPOCH,
+        };
+        self.send_heartbeat(group, &heartbeat(group, member_id, epoch))
+            .await
+            .map(drop)
+    }
+}
+
+fn heartbeat(group: &GroupSettings, member_id: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
+    ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(group.group_id())
+        .with_member_id(text(member_id))
+        .with_member_epoch(epoch)
+        .with_instance_id(group.instance_id.as_deref().map(text))
+}
+
+/// This grows whenever the target, the owned partitions or the subscribed topics may have changed.
+fn news_count(progress: &Progress) -> u64 {
+    progress.membership.change_count + progress.metadata_count
+}
+
+fn receive(progress: &mut Progress, response: ConsumerGroupHeartbeatResponse) {
+    let membership = &mut progress.membership;
+    membership.epoch = response.member_epoch;
+    if let Some(member_id) = response.member_id.filter(|id| !id.is_empty()) {
+        membership.member_id = member_id.to_string();
+    }
+    if let Some(assignment) = response.assignment {
+        let topics = assignment.topic_partitions.iter();
+        let target = topics
+            .flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index)))
+            .collect();
+        if membership.target != target {
+            membership.target = target;
+            membership.change_count += 1;
+        }
+    }
+}
+
+fn begin_again(progress: &mut Progress) {
+    progress.lose_partitions();
+    let membership = &mut progress.membership;
+    (membership.epoch, membership.target, membership.owned) = (0, BTreeSet::new(), BTreeSet::new());
+    membership.change_count += 1;
+    membership.begin_waiting();
+}
+
+/// The partitions of the target whose topics we know, with their topic ids. What we own keeps its name even
+/// if the last metadata lacks it.
+fn named_target(progress: &Progress) -> BTreeMap<TopicPartition, Uuid> {
+    let followed = progress
+        .partitions
+        .iter()
+        .map(|(it, followed)| (followed.topic_id, &it.topic));
+    let known = progress.topics.iter().map(|(name, topic)| (topic.id, name));
+    let names: HashMap<Uuid, &Arc<str>> = followed.chain(known).collect();
+    let named =
+        |(id, index): &(Uuid, i32)| Some((TopicPartition::new(Arc::clone(names.get(id)?), *index), *id));
+    progress.membership.target.iter().filter_map(named).collect()
+}
+
+fn take_over(progress: &mut Progress, wanted: BTreeMap<TopicPartition, Uuid>) {
+    let owned: BTreeSet<(Uuid, i32)> = wanted.iter().map(|(it, id)| (*id, it.partition)).collect();
+    let is_complete = owned == progress.membership.target;
+    progress.needs_metadata |= !is_complete;
+    if !owned.is_empty() {
+        progress.is_assigned = is_complete;
+        progress.membership.end_waiting();
+    }
+    if owned != progress.membership.owned {
+        progress.membership.owned = owned;
+        progress.membership.change_count += 1;
+    }
+    progress.assign(wanted.into_keys());
+}

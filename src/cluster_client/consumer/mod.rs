@@ -1,0 +1,95 @@
+//! Reads records: alone, as a member of a consumer group, or as a member of a share group.
+//!
+//! ```text
+//! reader       the consumer: runs the parts below side by side, and keeps metadata and positions current
+//! fetcher      one fetch in flight for each leader
+//! group/       members of the classic protocol and of the consumer protocol; commits
+//! share/       the share consumer
+//! bounds       where the last records of a partition begin, and where its log ends
+//! progress     for each partition, what is fetched next and what has been consumed
+//! records      the records of one partition in a response
+//! settings     a consumer's properties
+//! watched      state for whose changes the parts wait
+//! ```
+//!
+//! All parts run on the caller's thread, within [`RecordSource::drive`]. The caller must therefore leave
+//! whatever can block, such as a write to stdout, to another thread, or the heartbeats stop.
+
+mod bounds;
+mod fetcher;
+mod group;
+mod progress;
+mod reader;
+mod records;
+mod settings;
+mod share;
+mod watched;
+
+pub(crate) use progress::{Plan, Start, Subscription};
+pub(crate) use reader::Consumer;
+pub(crate) use records::{ConsumerRecord, Verdict};
+pub(crate) use settings::{ConsumerSettings, OffsetReset};
+pub(crate) use share::{Acknowledgement, ShareConsumer};
+
+use super::{ClusterError, ClusterResult};
+use crate::protocol::ErrorCode;
+
+/// A record is committed or acknowledged only after the caller has read it and then confirmed it.
+pub(crate) trait RecordSource {
+    /// Talks to the cluster until [`Self::stop`], and then leaves it. The error is that of the last commit.
+    async fn run(&self) -> ClusterResult<()>;
+
+    fn stop(&self);
+
+    /// Waits until there is something to read. False means that the end of the plan is reached.
+    async fn ready(&self) -> ClusterResult<bool>;
+
+    /// Shows the fetched records to `visit` until it leaves one, which is the first of the next call.
+    fn read(&self, visit: impl FnMut(&ConsumerRecord<'_>) -> Verdict);
+
+    /// Says that all records that were read have reached their destination.
+    fn confirm(&self);
+
+    /// Runs the consumer for as long as `work` takes.
+    async fn drive<T>(&self, work: impl Future<Output = T>) -> (T, ClusterResult<()>) {
+        let work = async {
+            let result = work.await;
+            self.stop();
+            result
+        };
+        tokio::join!(work, self.run())
+    }
+}
+
+/// A consumer outlasts any outage, so it gives up only on errors that time does not heal.
+fn is_transient(error: &ClusterError) -> bool {
+    error.is_misrouted() || error.code().is_retriable() || error.code() == ErrorCode::ReplicaNotAvailable
+}
+
+/// Turns a transient error into `None`.
+fn unless_transient<T>(result: ClusterResult<T>) -> ClusterResult<Option<T>> {
+    match result {
+        Err(error) if is_transient(&error) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Names the topic, which the error of a response does not.
+fn about_topic(error: ClusterError, topic: &str) -> ClusterError {
+    let message = match error.code() {
+        ErrorCode::TopicAuthorizationFailed => format!("Not authorized to access topics: [{topic}]"),
+        ErrorCode::InvalidTopicException => format!("Invalid topics: [{topic}]"),
+        ErrorCode::UnknownTopicOrPartition => format!("The topic {topic} does not exist."),
+        _ => return error,
+    };
+    ClusterError::api(error.code(), message)
+}
+
+fn about_group(error: ClusterError, group: &str) -> ClusterError {
+    match error.code() {
+        code @ ErrorCode::GroupAuthorizationFailed => {
+            ClusterError::api(code, format!("Not authorized to access group: {group}"))
+        }
+        _ => error,
+    }
+}

@@ -1,0 +1,268 @@
+//! The records of one partition in a response, as an application sees them. Pure.
+//!
+//! Control batches, aborted records and records outside the wanted offsets are left out. Records borrow the
+//! bytes of the response, and only one batch at a time is inflated.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::ops::Range;
+
+use bytes::{Buf, Bytes};
+
+use crate::cluster_client::ClusterError;
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::record::compression::decompress;
+use crate::record::control_record::{ControlRecordType, control_type_of};
+use crate::record::record::{parse_record, record_timestamp};
+use crate::record::record_batch::check_crc;
+use crate::record::{
+    BatchBuilder, BatchHeader, BatchOptions, Batches, NO_PARTITION_LEADER_EPOCH, RECORD_BATCH_OVERHEAD,
+    RawRecord, RecordError, TimestampType, records_of,
+};
+
+/// No Kafka client can write a larger batch.
+const INFLATED_SIZE_MAX: usize = i32::MAX as usize;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ConsumerRecord<'a> {
+    pub(crate) partition: &'a TopicPartition,
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+    pub(crate) timestamp_type: TimestampType,
+    pub(crate) leader_epoch: i32,
+    /// Only a share group counts deliveries.
+    pub(crate) delivery_count: Option<i16>,
+    pub(crate) fields: RawRecord<'a>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Take,
+    /// The record cannot be used. A share group learns this, and any other consumer just moves on.
+    Reject,
+    /// The record stays unread, and so do all that follow.
+    Leave,
+}
+
+/// The next offset, and the leader epoch of the batch before it, by which a leader detects truncation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Position {
+    pub(super) offset: i64,
+    pub(super) leader_epoch: i32,
+}
+
+impl Position {
+    pub(super) fn at(offset: i64) -> Self {
+        Self {
+            offset,
+            leader_epoch: NO_PARTITION_LEADER_EPOCH,
+        }
+    }
+
+    fn after(batch: &BatchHeader) -> Self {
+        Self {
+            offset: batch.next_offset(),
+            leader_epoch: batch.partition_leader_epoch,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Fetched {
+    pub(super) partition: TopicPartition,
+    /// Everything before it has been read.
+    pub(super) position: Position,
+    /// The position after the last whole batch.
+    pub(super) next_fetch: Position,
+    pub(super) size: usize,
+    end: i64,
+    checks_crcs: bool,
+    batches: Bytes,
+    open: Option<OpenBatch>,
+    /// The first offset and the producer id of each aborted transaction that has not begun, the next one last.
+    aborted: Vec<(i64, i64)>,
+    aborting_producers: HashSet<i64>,
+}
+
+#[derive(Debug)]
+struct OpenBatch {
+    header: BatchHeader,
+    timestamp_type: TimestampType,
+    /// The unread records, uncompressed.
+    payload: Bytes,
+    remaining: i32,
+    next: Position,
+}
+
+impl Fetched {
+    /// A batch that is cut off at the end of `bytes` is dropped, since the next fetch brings it whole.
+    pub(super) fn new(
+        partition: TopicPartition,
+        wanted: Range<i64>,
+        bytes: Bytes,
+        checks_crcs: bool,
+    ) -> Result<Self, ClusterError> {
+        let (mut batches, mut next_fetch) = (Batches::new(&bytes), Position::at(wanted.start));
+        for batch in &mut batches {
+            match batch {
+                Ok((header, _)) if header.next_offset() > next_fetch.offset => {
+                    next_fetch = Position::after(&header);
+                }
+                Ok(_) | Err(RecordError::Torn { .. }) => {}
+                // The batches before the damage are read first.
+                Err(_) if next_fetch.offset > wanted.start => {}
+                Err(error) => return Err(damaged(&partition, wanted.start, &error)),
+            }
+        }
+        Ok(Self {
+            partition,
+            position: Position::at(wanted.start),
+            next_fetch,
+            size: batches.position(),
+            end: wanted.end,
+            checks_crcs,
+            batches: bytes.slice(..batches.position()),
+            open: None,
+            aborted: Vec::new(),
+            aborting_producers: HashSet::new(),
+        })
+    }
+
+    /// Each transaction is given by its first offset and its producer id.
+    pub(super) fn hide_aborted(&mut self, transactions: impl Iterator<Item = (i64, i64)>) {
+        self.aborted = transactions.collect();
+        self.aborted
+            .sort_unstable_by_key(|transaction| Reverse(*transaction));
+    }
+
+    /// Returns true if everything has been read, and false if `visit` has left a record.
+    pub(super) fn read(
+        &mut self,
+        visit: &mut impl FnMut(&ConsumerRecord<'_>) -> Verdict,
+    ) -> Result<bool, ClusterError> {
+        let result = self.read_batches(visit);
+        result.map_err(|error| damaged(&self.partition, self.position.offset, &error))
+    }
+
+    fn read_batches(
+        &mut self,
+        visit: &mut impl FnMut(&ConsumerRecord<'_>) -> Verdict,
+    ) -> Result<bool, RecordError> {
+        while self.position.offset < self.end {
+            let mut batch = match self.open.take() {
+                Some(batch) => batch,
+                None if self.batches.is_empty() => break,
+                None => self.open_next()?,
+            };
+            if !self.read_batch(&mut batch, visit)? {
+                self.open = Some(batch);
+                return Ok(false);
+            }
+            // Compaction may have removed the last records of the batch, or all of them.
+            if batch.next.offset > self.end {
+                self.position = Position::at(self.end);
+            } else if batch.next.offset >= self.position.offset {
+                self.position = batch.next;
+            }
+        }
+        Ok(true)
+    }
+
+    fn read_batch(
+        &mut self,
+        batch: &mut OpenBatch,
+        visit: &mut impl FnMut(&ConsumerRecord<'_>) -> Verdict,
+    ) -> Result<bool, RecordError> {
+        let mut rest = &batch.payload[..];
+        while batch.remaining > 0 {
+            let (fields, size) = parse_record(rest)?;
+            let offset = batch.header.base_offset.wrapping_add(fields.offset_delta.into());
+            if (self.position.offset..self.end).contains(&offset) {
+                let record = ConsumerRecord {
+                    partition: &self.partition,
+                    offset,
+                    timestamp: record_timestamp(&batch.header, fields.timestamp_delta),
+                    timestamp_type: batch.timestamp_type,
+                    leader_epoch: batch.next.leader_epoch,
+                    delivery_count: None,
+                    fields,
+                };
+                if visit(&record) == Verdict::Leave {
+                    batch.payload.advance(batch.payload.len() - rest.len());
+                    return Ok(false);
+                }
+                self.position = Position {
+                    offset: offset + 1,
+                    leader_epoch: batch.next.leader_epoch,
+                };
+            }
+            rest = &rest[size..];
+            batch.remaining -= 1;
+        }
+        Ok(true)
+    }
+
+    fn open_next(&mut self) -> Result<OpenBatch, RecordError> {
+        let mut header = BatchHeader::parse(&self.batches)?;
+        let mut bytes = self.batches.split_to(header.size_in_bytes());
+        if self.checks_crcs {
+            check_crc(&bytes)?;
+        }
+        let (next, timestamp_type) = (Position::after(&header), header.timestamp_type());
+        if header.magic < 2 {
+            bytes = upgraded(&bytes)?;
+            header = BatchHeader::parse(&bytes)?;
+        }
+        let remaining = match self.is_hidden(&header, &bytes)? {
+            true => 0,
+            false => header.records_count,
+        };
+        let mut payload = bytes.slice(RECORD_BATCH_OVERHEAD..);
+        if remaining > 0 && header.is_compressed() {
+            payload = decompress(header.compression()?, &payload, INFLATED_SIZE_MAX)?.into();
+        }
+        Ok(OpenBatch {
+            header,
+            timestamp_type,
+            payload,
+            remaining,
+            next,
+        })
+    }
+
+    fn is_hidden(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<bool, RecordError> {
+        while let Some((_, producer_id)) = self.aborted.pop_if(|(first, _)| *first <= header.last_offset()) {
+            self.aborting_producers.insert(producer_id);
+        }
+        let is_aborted = header.is_transactional() && self.aborting_producers.contains(&header.producer_id);
+        let is_marker = header.is_control() && header.records_count > 0;
+        if is_aborted && is_marker && control_type_of(batch)? == ControlRecordType::Abort {
+            self.aborting_producers.remove(&header.producer_id);
+        }
+        Ok(is_aborted || header.is_control())
+    }
+}
+
+/// Rewrites a message of magic 0 or 1, which old logs still hold, as an uncompressed batch.
+fn upgraded(message: &Bytes) -> Result<Bytes, RecordError> {
+    let records = records_of(message)?.collect::<Result<Vec<_>, _>>()?;
+    let mut builder = BatchBuilder::new(BatchOptions {
+        base_offset: records.first().map_or(0, |record| record.offset),
+        ..BatchOptions::default()
+    });
+    for record in &records {
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        builder.append_with_offset(record.offset, record.timestamp, key, value, &[]);
+    }
+    builder.build()
+}
+
+fn damaged(partition: &TopicPartition, offset: i64, error: &RecordError) -> ClusterError {
+    let message = format!("The batch of {partition} at offset {offset} is invalid: {error}");
+    ClusterError::api(ErrorCode::InvalidRecord, message)
+}
+
+#[cfg(test)]
+#[path = "records_test.rs"]
+pub(super) mod records_test;

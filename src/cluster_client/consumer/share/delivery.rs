@@ -1,0 +1,187 @@
+//! The records that a share consumer has acquired of one partition, and what it will say about them. Pure.
+
+use std::collections::VecDeque;
+
+use crate::cluster_client::ClusterResult;
+use crate::cluster_client::consumer::records::Fetched;
+use crate::cluster_client::consumer::{ConsumerRecord, Verdict};
+use crate::protocol::messages::share_fetch_response::AcquiredRecords;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Acknowledgement {
+    /// The offset holds no record for an application.
+    Gap = 0,
+    Accept = 1,
+    Release = 2,
+    Reject = 3,
+}
+
+/// The first offset, the last offset, and what is said about them.
+pub(super) type AcknowledgedRun = (i64, i64, Acknowledgement);
+
+#[derive(Debug)]
+pub(super) struct Delivery {
+    pub(super) leader: i32,
+    fetched: Fetched,
+    ledger: Ledger,
+    pub(super) is_read: bool,
+    /// The offsets before this one are confirmed.
+    confirmed_end: i64,
+    pub(super) is_confirmed: bool,
+}
+
+#[derive(Debug)]
+struct Ledger {
+    /// The acquired offsets that have not been read.
+    unread: VecDeque<AcquiredRecords>,
+    runs: Vec<AcknowledgedRun>,
+}
+
+impl Delivery {
+    pub(super) fn new(leader: i32, fetched: Fetched, mut acquired: Vec<AcquiredRecords>) -> Self {
+        acquired.retain(|range| range.first_offset <= range.last_offset);
+        acquired.sort_by_key(|range| range.first_offset);
+        Self {
+            leader,
+            fetched,
+            ledger: Ledger {
+                unread: acquired.into(),
+                runs: Vec::new(),
+            },
+            is_read: false,
+            confirmed_end: 0,
+            is_confirmed: false,
+        }
+    }
+
+    /// A batch can hold records that other members have acquired. `visit` does not see those.
+    pub(super) fn read(
+        &mut self,
+        taken: Acknowledgement,
+        visit: &mut impl FnMut(&ConsumerRecord<'_>) -> Verdict,
+    ) -> ClusterResult<()> {
+        let ledger = &mut self.ledger;
+        self.is_read = self.fetched.read(&mut |record| {
+            ledger.note_until(record.offset, Acknowledgement::Gap);
+            let Some(range) = ledger
+                .unread
+                .front()
+                .filter(|it| it.first_offset <= record.offset)
+            else {
+                return Verdict::Take;
+            };
+            let verdict = visit(&ConsumerRecord {
+                delivery_count: Some(range.delivery_count),
+                ..*record
+            });
+            match verdict {
+                Verdict::Take => ledger.note_until(record.offset + 1, taken),
+                Verdict::Reject => ledger.note_until(record.offset + 1, Acknowledgement::Reject),
+                Verdict::Leave => {}
+            }
+            verdict
+        })?;
+        if self.is_read {
+            ledger.note_until(i64::MAX, Acknowledgement::Gap);
+        }
+        Ok(())
+    }
+
+    pub(super) fn confirm(&mut self) {
+        self.confirmed_end = self.ledger.runs.last().map_or(0, |(_, last, _)| last + 1);
+        self.is_confirmed = self.is_read;
+    }
+
+    /// The index of the partition, and what is said about the confirmed offsets.
+    pub(super) fn into_acknowledgements(self) -> (i32, Vec<AcknowledgedRun>) {
+        let confirmed = self
+            .ledger
+            .runs
+            .into_iter()
+            .filter(|(first, ..)| *first < self.confirmed_end);
+        let runs = confirmed.map(|(first, last, kind)| (first, last.min(self.confirmed_end - 1), kind));
+        (self.fetched.partition.partition, runs.collect())
+    }
+}
+
+impl Ledger {
+    /// Says `kind` about all unread offsets before `end`.
+    fn note_until(&mut self, end: i64, kind: Acknowledgement) {
+        while let Some(range) = self.unread.front_mut().filter(|range| range.first_offset < end) {
+            let (first, last) = (range.first_offset, range.last_offset.min(end - 1));
+            match self.runs.last_mut() {
+                Some((_, run_last, run_kind)) if *run_last + 1 == first && *run_kind == kind => {
+                    *run_last = last
+                }
+                _ => self.runs.push((first, last, kind)),
+            }
+            range.first_offset = last + 1;
+            if range.first_offset > range.last_offset {
+                self.unread.pop_front();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod delivery_test {
+    use super::Acknowledgement::{Accept, Gap, Reject};
+    use super::*;
+    use crate::cluster_client::consumer::records::records_test::{batch, fetched};
+
+    fn delivery() -> Delivery {
+        let range = |first_offset, last_offset| AcquiredRecords {
+            first_offset,
+            last_offset,
+            delivery_count: 2,
+            ..Default::default()
+        };
+        let batches = [batch(&[0, 1, 2, 4, 5, 6, 7], |_| {})];
+        Delivery::new(1, fetched(&batches, 0..i64::MAX), vec![range(7, 9), range(1, 5)])
+    }
+
+    fn read(delivery: &mut Delivery, verdict_of: impl Fn(i64) -> Verdict) {
+        let mut visit = |record: &ConsumerRecord<'_>| {
+            assert!([1, 2, 4, 5, 7].contains(&record.offset) && record.delivery_count == Some(2));
+            verdict_of(record.offset)
+        };
+        delivery.read(Accept, &mut visit).unwrap();
+    }
+
+    #[test]
+    fn only_acquired_offsets_are_acknowledged_and_those_without_records_as_gaps() {
+        let mut delivery = delivery();
+        read(&mut delivery, |offset| {
+            if offset == 5 {
+                Verdict::Reject
+            } else {
+                Verdict::Take
+            }
+        });
+        delivery.confirm();
+        let expected = [
+            (1, 2, Accept),
+            (3, 3, Gap),
+            (4, 4, Accept),
+            (5, 5, Reject),
+            (7, 7, Accept),
+            (8, 9, Gap),
+        ];
+        assert_eq!(delivery.into_acknowledgements().1, expected);
+    }
+
+    #[test]
+    fn records_that_are_read_but_not_confirmed_are_not_acknowledged() {
+        let mut delivery = delivery();
+        read(&mut delivery, |offset| {
+            if offset == 2 {
+                Verdict::Leave
+            } else {
+                Verdict::Take
+            }
+        });
+        delivery.confirm();
+        read(&mut delivery, |_| Verdict::Take);
+        assert_eq!(delivery.into_acknowledgements().1, [(1, 1, Accept)]);
+    }
+}
