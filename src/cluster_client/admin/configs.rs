@@ -129,7 +129,7 @@ impl Cluster {
             });
             unless_misrouted(results.collect())
         };
-        // A broker checks its own configs before it forwards them. Among controllers, only the active one writes.
+        // A broker checks its own configs before it forwards them. Only the active controller writes.
         let asks_its_node = |resource: &ConfigResource| {
             !self.settings().uses_controllers || resource.resource_type == ConfigResourceType::BrokerLogger
         };

@@ -36,7 +36,7 @@ pub(super) fn entries(lists: &[String]) -> impl Iterator<Item = &str> {
     entries.filter(|entry| !entry.is_empty())
 }
 
-/// Reads `a=1,b=[2,3]`. As in Kafka, a value loses all its brackets, and `warn` hears if it had more than two.
+/// Reads `a=1,b=[2,3]`. As in Kafka, a value loses all its brackets, and `warn` hears of inner ones.
 pub(super) fn parse_added(text: &str, mut warn: impl FnMut(&str)) -> ToolResult<BTreeMap<String, String>> {
     let mut added = BTreeMap::new();
     for pair in split_outside_brackets(text.trim_end_matches(','), ',') {

@@ -146,28 +146,7 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>
     if entity.types == [EntityType::USERS] && !entity.names.contains(&"") {
         users = cluster.describe_scram_users(entity.given_name()).await?;
     }
-    let mut credentials = Vec::new();
-    for ScramUser {
-        name,
-        credentials: described,
-    } in users
-    {
-        let mechanism_name =
-            |mechanism: Option<ScramMechanism>| mechanism.map_or("UNKNOWN", ScramMechanism::name);
-        match described {
-            Err(error) => call.out.problem(&format!(
-                "Error retrieving SCRAM credential configs for user-principal '{name}': ExecutionException: {}",
-                error.java_text()
-            )),
-            Ok(all) if call.out.is_json() => credentials.extend(all.into_iter().map(|(mechanism, iterations)| {
-                json!({ "user": name, "mechanism": mechanism_name(mechanism), "iterations": iterations })
-            })),
-            Ok(all) => {
-                let texts = all.into_iter().map(|(it, count)| format!("{}=iterations={count}", mechanism_name(it)));
-                say!(call, "SCRAM credential configs for user-principal '{name}' are {}", joined(texts, ", "));
-            }
-        }
-    }
+    let credentials = Vec::from_iter(users.iter().flat_map(|user| show_credentials(call, user)));
     if call.out.is_json() {
         quotas.sort_by(|one, other| one.entity.cmp(&other.entity));
         let quotas = Vec::from_iter(quotas.iter().map(quotas_json));
@@ -175,6 +154,29 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>
             .json(&json!({ "quotas": quotas, "scram_credentials": credentials }));
     }
     Ok(())
+}
+
+/// Prints the user's line, or with `--output json` returns the entries for the document.
+fn show_credentials(call: &Call, user: &ScramUser) -> Vec<Value> {
+    let subject = format!("SCRAM credential configs for user-principal '{}'", user.name);
+    let credentials = match &user.credentials {
+        Ok(credentials) => credentials.iter(),
+        Err(error) => {
+            let cause = error.java_text();
+            call.out.problem(&format!(
+                "Error retrieving {subject}: ExecutionException: {cause}"
+            ));
+            return Vec::new();
+        }
+    };
+    let named = credentials.map(|(it, iterations)| (it.map_or("UNKNOWN", ScramMechanism::name), iterations));
+    if call.out.is_json() {
+        let entry = |(name, count)| json!({ "user": user.name, "mechanism": name, "iterations": count });
+        return named.map(entry).collect();
+    }
+    let texts = named.map(|(name, iterations)| format!("{name}=iterations={iterations}"));
+    say!(call, "{subject} are {}", joined(texts, ", "));
+    Vec::new()
 }
 
 /// `ClientQuotaEntity.hashCode`.
@@ -224,11 +226,15 @@ mod clients_test {
 
     proptest! {
         #[test]
-        fn a_password_may_hold_anything(password in "[a,=]{0,9}|.{0,9}", iterations in prop::option::of(4096..9999)) {
+        fn a_password_may_hold_anything(
+            password in "[a,=]{0,9}|.{0,9}",
+            iterations in prop::option::of(4096..9999),
+        ) {
             let prefix = iterations.map(|count| format!("iterations={count},")).unwrap_or_default();
             let text = format!("{prefix}password={password}");
             let read = credential(ScramMechanism::Sha256, &text).unwrap();
-            prop_assert_eq!((read.iterations, read.password), (iterations.unwrap_or(4096), password.as_str()));
+            prop_assert_eq!(read.iterations, iterations.unwrap_or(4096));
+            prop_assert_eq!(read.password, &password);
         }
 
         #[test]

@@ -55,8 +55,8 @@ fn flags(command: Command) -> Command {
         value(
             "entity-type",
             "TYPE",
-            "topics, brokers, broker-loggers, groups, client-metrics, users, clients or ips. Give both users and \
-             clients for the clients of a user.",
+            "topics, brokers, broker-loggers, groups, client-metrics, users, clients or ips. Give both users \
+             and clients for the clients of a user.",
         ),
         value("entity-name", "NAME", "One name for each type, in their order."),
         // Unlike a switch, this keeps the position of each use.
@@ -150,9 +150,7 @@ fn read_changes(call: &Call) -> ToolResult<Changes> {
         (Some(text), None) => changes::parse_added(text, |warning| call.out.note(warning))?,
         (None, Some(path)) => properties::read(Path::new(path))?,
         (None, None) if call.flags.has("delete-config") => Default::default(),
-        (None, None) => misuse!(
-            "At least one of --add-config, --add-config-file, or --delete-config must be specified with --alter"
-        ),
+        (None, None) => misuse!("--alter needs --add-config, --add-config-file or --delete-config."),
     };
     Changes::new(added, call.flags.texts("delete-config"))
 }

@@ -111,7 +111,7 @@ impl<'a> Entity<'a> {
         {
             if !types.is_empty() {
                 misuse!(
-                    "--entity-{{type,name,default}} should not be used in conjunction with specific entity flags"
+                    "Use either the --entity-* flags or their short forms, such as --topic, but not both."
                 );
             }
             let named = flags
@@ -172,9 +172,7 @@ impl<'a> Entity<'a> {
             );
         }
         if self.names.is_empty() {
-            misuse!(
-                "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips"
-            );
+            misuse!("--alter needs --entity-name or --entity-default.");
         }
         if self.names.len() != self.types.len() {
             misuse!("An entity name must be specified for every entity type");

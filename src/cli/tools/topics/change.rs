@@ -18,8 +18,8 @@ pub(super) async fn create(call: &Call, cluster: &Cluster) -> ToolResult {
     if name.contains(['.', '_']) {
         say!(
             call,
-            "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could \
-             collide. To avoid issues it is best to use either, but not both."
+            "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') \
+             could collide. To avoid issues it is best to use either, but not both."
         );
     }
     let Ok(replication_factor @ (None | Some(1..))) = replication_factor.map(i16::try_from).transpose()

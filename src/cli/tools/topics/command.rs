@@ -142,8 +142,8 @@ fn check_flags(call: &Call, action: &str) -> ToolResult {
             (false, false) => misuse!("--topic or --topic-id is required to describe a topic"),
             (true, true) => say!(
                 call,
-                "Only topic id will be used when both --topic and --topic-id are specified and topicId is not \
-                 Uuid.ZERO_UUID"
+                "Only topic id will be used when both --topic and --topic-id are specified and topicId is \
+                 not Uuid.ZERO_UUID"
             ),
             _ => {}
         }

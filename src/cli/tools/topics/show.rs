@@ -270,7 +270,8 @@ impl ShownPartition<'_> {
         });
         let state = &self.described.state;
         format!(
-            "\tTopic: {topic}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}{}\tElr: {}\tLastKnownElr: {}\n",
+            "\tTopic: {topic}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}{}\
+             \tElr: {}\tLastKnownElr: {}\n",
             state.index,
             self.leader.map_or("none".to_owned(), |id| id.to_string()),
             ids(&state.replicas),
