@@ -33,7 +33,10 @@ macro_rules! misuse {
 mod cluster;
 mod configs;
 mod consume;
+mod health;
 mod node;
+mod node;
+mod partitions;
 mod partitions;
 mod produce;
 mod security;
@@ -47,6 +50,7 @@ const FOLDERS: &[&[Tool]] = &[
     // One line for each folder.
     produce::TOOLS,
     cluster::TOOLS,
+    health::TOOLS,
     topics::TOOLS,
     consume::TOOLS,
     configs::TOOLS,

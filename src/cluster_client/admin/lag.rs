@@ -1,0 +1,161 @@
+//! Finds out how far all groups are behind, with few requests and without waiting for brokers that are gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+
+use super::offsets::{IsolationLevel, LATEST};
+use crate::cluster_client::{
+    ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check,
+};
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest};
+
+const GROUPS_PER_REQUEST: usize = 100;
+const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
+
+/// The committed offsets of consumer and streams groups. Share groups have none.
+#[derive(Debug, Default)]
+pub(crate) struct Commits {
+    groups: BTreeMap<String, GroupCommits>,
+    /// The brokers whose groups are missing, in whole or in part.
+    pub(crate) failures: BTreeMap<i32, ClusterError>,
+}
+
+#[derive(Debug)]
+struct GroupCommits {
+    state: String,
+    offsets: Vec<(TopicPartition, i64)>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct GroupLag {
+    pub(crate) group_id: String,
+    pub(crate) state: String,
+    /// The sum over the partitions whose end is known.
+    pub(crate) lag: i64,
+    pub(crate) partitions: usize,
+    pub(crate) partitions_without_end: usize,
+}
+
+impl Cluster {
+    /// Asks each broker once for the groups that it coordinates.
+    pub(crate) async fn commits_of_all_groups(&self, brokers: &[Node]) -> Commits {
+        let ask = async |broker: &Node| {
+            let mut groups = BTreeMap::new();
+            let result = self
+                .only_at(broker.address.clone())
+                .add_commits(&mut groups)
+                .await;
+            (broker.id, groups, result)
+        };
+        let mut commits = Commits::default();
+        for (id, groups, result) in join_all(brokers.iter().map(ask)).await {
+            commits.groups.extend(groups);
+            commits.failures.extend(result.err().map(|error| (id, error)));
+        }
+        commits
+    }
+
+    async fn add_commits(&self, groups: &mut BTreeMap<String, GroupCommits>) -> ClusterResult<()> {
+        let read = |response: ListGroupsResponse| check(response.error_code, None).map(|()| response.groups);
+        let mut listed = self
+            .call(Route::Any, |_| ListGroupsRequest::default(), read)
+            .await?;
+        listed.retain(|group| !group.group_type.eq_ignore_ascii_case("share"));
+        let mut result = Ok(());
+        for some in listed.chunks(GROUPS_PER_REQUEST) {
+            let states: BTreeMap<_, _> = some.iter().map(|it| (&it.group_id, &it.group_state)).collect();
+            let request = |_| {
+                let all_offsets = OffsetFetchRequestGroup::default().with_topics(None);
+                let wanted = some
+                    .iter()
+                    .map(|it| all_offsets.clone().with_group_id(it.group_id.clone()));
+                OffsetFetchRequest::default().with_groups(wanted.collect())
+            };
+            for group in self
+                .call_up_to(LAST_VERSION_WITH_TOPIC_NAMES, Route::Any, request, Ok)
+                .await?
+                .groups
+            {
+                match check(group.error_code, None) {
+                    Ok(()) => {
+                        let commits = GroupCommits {
+                            state: states
+                                .get(&group.group_id)
+                                .map(ToString::to_string)
+                                .unwrap_or_default(),
+                            offsets: commits_in(&group),
+                        };
+                        groups.insert(group.group_id.to_string(), commits);
+                    }
+                    Err(error) if error.code() == ErrorCode::GroupIdNotFound => {}
+                    Err(error) => result = Err(error),
+                }
+            }
+        }
+        result
+    }
+
+    /// The groups with the most lag come first. Only leaders for which `answers` is true are asked.
+    pub(crate) async fn lags(
+        &self,
+        commits: &Commits,
+        metadata: &Metadata,
+        answers: impl Fn(i32) -> bool,
+    ) -> ClusterResult<Vec<GroupLag>> {
+        let committed = commits.groups.values().flat_map(|group| &group.offsets);
+        let mut partitions: BTreeSet<_> = committed.map(|(partition, _)| partition.clone()).collect();
+        partitions.retain(|it| {
+            metadata
+                .partition(it)
+                .is_ok_and(|it| it.leader.is_some_and(&answers))
+        });
+        let ends = self
+            .list_offsets(partitions, LATEST, IsolationLevel::ReadUncommitted)
+            .await?;
+        let mut lags: Vec<_> = commits
+            .groups
+            .iter()
+            .map(|(id, group)| group.lag(id, &ends))
+            .collect();
+        lags.sort_by_key(|group| std::cmp::Reverse(group.lag));
+        Ok(lags)
+    }
+}
+
+fn commits_in(group: &OffsetFetchResponseGroup) -> Vec<(TopicPartition, i64)> {
+    let mut offsets = Vec::new();
+    for topic in &group.topics {
+        let name = std::sync::Arc::<str>::from(topic.name.as_str());
+        let committed = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
+        offsets.extend(committed.map(|it| {
+            (
+                TopicPartition::new(name.clone(), it.partition_index),
+                it.committed_offset,
+            )
+        }));
+    }
+    offsets
+}
+
+impl GroupCommits {
+    fn lag(&self, group_id: &str, ends: &ByPartition<i64>) -> GroupLag {
+        let mut group = GroupLag {
+            group_id: group_id.to_owned(),
+            state: self.state.clone(),
+            partitions: self.offsets.len(),
+            ..GroupLag::default()
+        };
+        for (partition, committed) in &self.offsets {
+            match ends.get(partition) {
+                Some(Ok(end)) => group.lag = group.lag.saturating_add(end.saturating_sub(*committed).max(0)),
+                _ => group.partitions_without_end += 1,
+            }
+        }
+        group
+    }
+}
