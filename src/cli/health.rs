@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use super::{CliError, command_config, docker, flag_value};
 use crate::api::cluster::health::HealthQuestion;
-use crate::client::{Address, ClientError, Connector, Peer, api_versions_request};
+use crate::client::{Address, ClientError, Connector, api_versions_request};
+use crate::cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Route};
 use crate::config::listeners::parse_host_port;
 use crate::config::{KafkaConfig, ProcessRole, SecurityProtocol};
-use crate::protocol::messages::{DescribeClusterRequest, MetadataRequest};
-use crate::protocol::{ApiKey, ErrorCode, Request};
+use crate::protocol::{ApiKey, ErrorCode};
 use crate::server::security::own_connector;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
 pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let (mut nodes, mut client_settings) = (Vec::new(), None);
@@ -61,14 +60,18 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         .build()?;
     let mut failures = Vec::new();
     for (role, address) in nodes {
-        let mut peer = connector.peer(address);
+        let mut settings = ClientSettings::without_bootstrap(connector.clone(), TIMEOUT);
+        settings.uses_controllers = role == ProcessRole::Controller;
+        let node = Cluster::new(settings)
+            .only_at(address.clone())
+            .with_wording(no_response);
         let checked = match role {
-            ProcessRole::Broker => runtime.block_on(check_broker(&mut peer)),
-            ProcessRole::Controller => runtime.block_on(check_controller(&mut peer)),
+            ProcessRole::Broker => runtime.block_on(check_broker(&node)),
+            ProcessRole::Controller => runtime.block_on(check_controller(&node)),
         };
-        let checked = checked.and_then(|()| runtime.block_on(check_node_itself(&mut peer, question)));
+        let checked = checked.and_then(|()| runtime.block_on(check_node_itself(&node, question)));
         let Err(error) = checked else { return Ok(()) };
-        failures.push(format!("{}: {}", peer.address(), error.0));
+        failures.push(format!("{address}: {}", error.0));
     }
     Err(CliError(failures.join("; ")))
 }
@@ -105,10 +108,9 @@ pub(super) fn own_listener(config: &KafkaConfig) -> Result<(ProcessRole, &str, A
     Ok((role, &listener.listener_name, Address::new(host, listener.port)))
 }
 
-async fn check_broker(peer: &mut Peer) -> Result<(), CliError> {
-    // An empty list of topics asks for the brokers only.
-    let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-    let Some(metadata) = call(peer, request).await? else {
+async fn check_broker(node: &Cluster) -> Result<(), CliError> {
+    // An empty list asks for the brokers only, and creates nothing. The oldest versions cannot forbid that.
+    let Some(metadata) = if_served(node.metadata_creating(&[]).await)? else {
         refuse!("this is a controller's port; give a broker's port, or use --bootstrap-controller");
     };
     if metadata.brokers.is_empty() {
@@ -117,11 +119,14 @@ async fn check_broker(peer: &mut Peer) -> Result<(), CliError> {
     Ok(())
 }
 
-async fn check_controller(peer: &mut Peer) -> Result<(), CliError> {
-    let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLER_ENDPOINT_TYPE);
-    let (Some(cluster), Some(versions)) = (call(peer, request).await?, peer.api_versions()) else {
-        refuse!("the node does not serve DescribeCluster");
+async fn check_controller(node: &Cluster) -> Result<(), CliError> {
+    let described = match node.registrations(false).await {
+        Ok(registrations) => Ok(registrations),
+        Err(ClusterError::Api(refusal)) => Err(refusal.code),
+        Err(ClusterError::Unsupported { .. }) => refuse!("the node does not serve DescribeCluster"),
+        Err(error) => return Err(error.into()),
     };
+    let versions = node.handshake(Route::Any).await?;
     if !versions
         .api_keys
         .iter()
@@ -129,13 +134,13 @@ async fn check_controller(peer: &mut Peer) -> Result<(), CliError> {
     {
         refuse!("this is a broker's port; give a controller's port, or use --bootstrap-server");
     }
-    let has_quorum = match ErrorCode::from_code(cluster.error_code) {
+    let has_quorum = match described {
         // Controllers describe the cluster only from metadata.version 3.7 on, and only to a client that may
         // alter it. Otherwise finalized features show that a quorum has formed.
-        ErrorCode::UnsupportedVersion | ErrorCode::ClusterAuthorizationFailed => {
+        Err(ErrorCode::UnsupportedVersion | ErrorCode::ClusterAuthorizationFailed) => {
             versions.finalized_features_epoch > 0
         }
-        _ => cluster.controller_id.0 >= 0,
+        _ => described.is_ok_and(|registrations| registrations.controller_id.is_some()),
     };
     if !has_quorum {
         refuse!("the controller answers, but knows no active controller");
@@ -144,8 +149,9 @@ async fn check_controller(peer: &mut Peer) -> Result<(), CliError> {
 }
 
 /// Apache Kafka and earlier releases do not know the question, so the other checks must do for them.
-async fn check_node_itself(peer: &mut Peer, question: HealthQuestion) -> Result<(), CliError> {
-    let response = call(peer, question.add_to(api_versions_request())).await?;
+async fn check_node_itself(node: &Cluster, question: HealthQuestion) -> Result<(), CliError> {
+    let request = |_| question.add_to(api_versions_request());
+    let response = if_served(node.call(Route::Any, request, Ok).await)?;
     match response.as_ref().and_then(HealthQuestion::answer_in) {
         None if question.must_be_ready => refuse!(
             "the node does not say whether it is ready; for Apache Kafka or an earlier release, use \
@@ -156,18 +162,22 @@ async fn check_node_itself(peer: &mut Peer, question: HealthQuestion) -> Result<
 }
 
 /// Returns `None` if the listener does not serve the request.
-async fn call<R: Request>(peer: &mut Peer, request: R) -> Result<Option<R::Response>, CliError> {
-    match peer.send(TIMEOUT, |_| request).await {
-        Ok(response) => Ok(Some(response)),
-        Err(ClientError::UnsupportedVersion { .. }) => Ok(None),
-        Err(ClientError::Connect { source, .. }) => Err(source.into()),
-        Err(ClientError::TimedOut) => refuse!("no answer within {TIMEOUT:?}"),
-        Err(ClientError::Disconnected { source, .. }) => {
-            refuse!(
-                "the connection ended ({source}); a secured listener needs --command-config with its security.protocol"
-            )
-        }
-        Err(error) => Err(error.into()),
+fn if_served<T>(result: ClusterResult<T>) -> ClusterResult<Option<T>> {
+    match result {
+        Err(ClusterError::Unsupported { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The caller puts the address in front.
+fn no_response(_: &Address, error: &ClientError) -> String {
+    match error {
+        ClientError::Connect { source, .. } => source.to_string(),
+        ClientError::TimedOut => format!("no answer within {TIMEOUT:?}"),
+        ClientError::Disconnected { source, .. } => format!(
+            "the connection ended ({source}); a secured listener needs --command-config with its security.protocol"
+        ),
+        _ => error.to_string(),
     }
 }
 

@@ -108,7 +108,7 @@ async fn check_cluster(
         );
         return Ok(());
     }
-    let mut survey = Survey::begin(connector, &arguments.bootstrap, config.node_id).await?;
+    let survey = Survey::begin(connector, &arguments.bootstrap, config.node_id).await?;
     if let Some(stored) = cluster_id.filter(|stored| *stored != survey.cluster_id) {
         let fact = format!(
             "The node belongs to cluster {stored}, but {} answered.",
@@ -133,7 +133,7 @@ async fn check_cluster(
     usage::check(config, &survey.usage().await?, report);
     if config.is_broker() {
         requests::check_offered(
-            &survey.offered_apis(),
+            survey.offered_apis(),
             !arguments.request_metrics.is_empty(),
             report,
         );
@@ -171,7 +171,7 @@ async fn check_in_sync(
     connector: &Connector,
     arguments: &CheckArguments,
 ) -> Result<(), CliError> {
-    let mut survey = Survey::begin(connector, &arguments.bootstrap, config.node_id).await?;
+    let survey = Survey::begin(connector, &arguments.bootstrap, config.node_id).await?;
     if config.is_broker() && !survey.lists_node() {
         refuse!("it is not among the cluster's running brokers");
     }

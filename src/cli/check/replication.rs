@@ -1,26 +1,13 @@
 //! Judges whether the other replicas can do without a node, and whether a node has caught up with them.
 
 use super::report::{Report, Subject, some_of};
-
-/// The replicas of a partition, or the voters of the quorum.
-pub(super) struct ReplicaSet {
-    pub name: String,
-    /// This leaves out the replicas that a reassignment is still filling.
-    pub members: Vec<i32>,
-    pub in_sync: Vec<i32>,
-    pub offline: Vec<i32>,
-    /// Writes need this many replicas in sync.
-    pub required: usize,
-    pub is_reassigning: bool,
-}
+use crate::cluster_client::admin::replica_sets::ReplicaSet;
 
 pub(super) struct ReplicaSets(pub Vec<ReplicaSet>);
 
 impl ReplicaSets {
     pub(super) fn check_stop(&self, node: i32, report: &mut Report) {
-        let needs_node = |set: &ReplicaSet| set.in_sync.contains(&node) && set.in_sync.len() <= set.required;
-        let has_spare = |set: &ReplicaSet| set.members.len() > set.required;
-        match self.names(|set| needs_node(set) && has_spare(set)) {
+        match self.names(|set| set.needs(node) && set.has_spare()) {
             None => report.ok(
                 Subject::Replication,
                 "No replica has to catch up before this node stops.",
@@ -41,7 +28,7 @@ impl ReplicaSets {
         }
         for (names, fact) in [
             (
-                self.names(|set| needs_node(set) && !has_spare(set)),
+                self.names(|set| set.needs(node) && !set.has_spare()),
                 "These have no replica to spare, so they pause during any restart of this node",
             ),
             (
@@ -68,6 +55,6 @@ impl ReplicaSets {
     }
 
     fn names(&self, matches: impl Fn(&ReplicaSet) -> bool) -> Option<String> {
-        some_of(self.0.iter().filter(|set| matches(set)).map(|set| &set.name))
+        some_of(self.0.iter().filter(|set| matches(set)).map(ReplicaSet::name))
     }
 }

@@ -4,45 +4,43 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::POLL_INTERVAL;
-use super::replication::{ReplicaSet, ReplicaSets};
+use super::replication::ReplicaSets;
 use super::topics::{SettingsByTopic, TopicSettings};
 use super::usage::Usage;
 use crate::cli::CliError;
-use crate::client::{Address, ClientError, Connector, Peer};
+use crate::client::{Address, ClientError, Connector};
+use crate::cluster_client::admin::configs::ConfigEntry;
+use crate::cluster_client::admin::replica_sets::{MIN_ISR, ReplicaSet};
+use crate::cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Metadata, Route};
 use crate::config::KafkaConfig;
 use crate::config::describe::ConfigSource;
-use crate::metadata::ConfigResourceType;
-use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
+use crate::metadata::ConfigResource;
 use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
-use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use crate::protocol::messages::metadata_response::MetadataResponsePartition;
 use crate::protocol::messages::{
-    BrokerId, DescribeAclsRequest, DescribeClientQuotasRequest, DescribeConfigsRequest,
-    DescribeQuorumRequest, DescribeUserScramCredentialsRequest, ListConfigResourcesRequest,
-    ListGroupsRequest, ListPartitionReassignmentsRequest, MetadataRequest, TopicName,
-    describe_quorum_request, describe_quorum_response,
+    ApiVersionsResponse, DescribeAclsRequest, DescribeClientQuotasRequest,
+    DescribeUserScramCredentialsRequest, ListConfigResourcesRequest, ListGroupsRequest, ListGroupsResponse,
 };
-use crate::protocol::{ErrorCode, Request, StrBytes};
+use crate::protocol::{ErrorCode, Request};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
-/// A voter that is alive fetches about twice a second.
-const VOTER_PATIENCE: Duration = Duration::from_secs(3);
 
 /// This matches everything in each numeric field of an ACL filter.
 const ANY: i8 = 1;
 
-const MIN_ISR: &str = "min.insync.replicas";
-/// This keeps a DescribeConfigs response at about a megabyte.
-const TOPICS_PER_REQUEST: usize = 500;
+/// A client that asks one broker, once. A check must name a broker that does not answer, not get around it.
+struct Broker {
+    address: Address,
+    client: Cluster,
+}
 
 pub(super) struct Survey {
     pub cluster_id: String,
     node_id: i32,
     /// The checked node if it is a running broker, because others may not yet know that it has restarted.
-    source: Peer,
-    brokers: BTreeMap<i32, Peer>,
-    topics: BTreeMap<String, Vec<MetadataResponsePartition>>,
+    source: Broker,
+    versions: ApiVersionsResponse,
+    brokers: BTreeMap<i32, Broker>,
+    metadata: Metadata,
 }
 
 impl Survey {
@@ -51,9 +49,11 @@ impl Survey {
         bootstrap: &[Address],
         node_id: i32,
     ) -> Result<Self, CliError> {
+        let settings = ClientSettings::without_bootstrap(connector.clone(), TIMEOUT);
+        let cluster = Cluster::new(settings).with_wording(no_response);
         let mut failures = Vec::new();
         for address in bootstrap {
-            match Self::begin_at(connector, address, node_id).await {
+            match Self::begin_at(&cluster, address, node_id).await {
                 Ok(survey) => return Ok(survey),
                 Err(error) => failures.push(error.0),
             }
@@ -62,32 +62,26 @@ impl Survey {
         Err(CliError(failures.join("; ")))
     }
 
-    async fn begin_at(connector: &Connector, address: &Address, node_id: i32) -> Result<Self, CliError> {
-        let mut source = connector.peer(address.clone());
-        let cluster = ask(
-            &mut source,
-            MetadataRequest::default().with_topics(Some(Vec::new())),
-        )
-        .await?;
-        let mut brokers = BTreeMap::new();
-        for broker in &cluster.brokers {
-            let address = Address::new(broker.host.as_str(), u16::try_from(broker.port)?);
-            if broker.node_id.0 == node_id {
-                source = connector.peer(address.clone());
-            }
-            brokers.insert(broker.node_id.0, connector.peer(address));
-        }
-        let metadata = ask(&mut source, MetadataRequest::default().with_topics(None)).await?;
-        brokers.retain(|id, _| metadata.brokers.iter().any(|broker| broker.node_id.0 == *id));
-        let topics = metadata.topics.into_iter();
+    async fn begin_at(cluster: &Cluster, address: &Address, node_id: i32) -> Result<Self, CliError> {
+        let first = Broker::at(cluster, address);
+        let mut listed = first
+            .answer("Metadata", first.client.metadata(Some(&[])).await)?
+            .brokers;
+        let registrations = first.answer("DescribeCluster", first.client.registrations(false).await)?;
+        let node = listed.iter().find(|broker| broker.id == node_id);
+        let source = node.map_or(first, |node| Broker::at(cluster, &node.address));
+        let metadata = source.answer("Metadata", source.client.metadata(None).await)?;
+        listed.retain(|broker| metadata.brokers.iter().any(|each| each.id == broker.id));
         Ok(Self {
-            cluster_id: cluster.cluster_id.unwrap_or_default().to_string(),
+            cluster_id: registrations.cluster_id,
             node_id,
+            versions: source.answer("ApiVersions", source.client.handshake(Route::Any).await)?,
             source,
-            brokers,
-            topics: topics
-                .filter_map(|topic| Some((topic.name?.0.to_string(), topic.partitions)))
+            brokers: listed
+                .iter()
+                .map(|it| (it.id, Broker::at(cluster, &it.address)))
                 .collect(),
+            metadata,
         })
     }
 
@@ -96,62 +90,54 @@ impl Survey {
     }
 
     /// The APIs that the checked broker offers, or another one if it is not running.
-    pub(super) fn offered_apis(&self) -> Vec<ApiVersion> {
-        self.source
-            .api_versions()
-            .map(|versions| versions.api_keys.clone())
-            .unwrap_or_default()
+    pub(super) fn offered_apis(&self) -> &[ApiVersion] {
+        &self.versions.api_keys
     }
 
-    pub(super) async fn broker_configs(&mut self) -> Result<Vec<DescribeConfigsResourceResult>, CliError> {
-        let resource = config_resource(ConfigResourceType::Broker, &self.node_id.to_string());
-        let request = DescribeConfigsRequest::default()
-            .with_resources(vec![resource])
-            .with_include_synonyms(true);
-        let mut configs = Vec::new();
-        for result in ask(&mut self.source, request).await?.results {
-            succeeded("DescribeConfigs", result.error_code)?;
-            configs.extend(result.configs);
-        }
-        Ok(configs)
+    pub(super) async fn broker_configs(&self) -> Result<Vec<ConfigEntry>, CliError> {
+        let configs = self
+            .source
+            .client
+            .configs_of(&ConfigResource::broker(self.node_id))
+            .await;
+        self.source.answer("DescribeConfigs", configs)
     }
 
-    pub(super) async fn topic_configs(&mut self) -> Result<SettingsByTopic, CliError> {
-        let names: Vec<&String> = self.topics.keys().collect();
+    pub(super) async fn topic_configs(&self) -> Result<SettingsByTopic, CliError> {
+        let resources: Vec<_> = self
+            .metadata
+            .topics
+            .keys()
+            .map(|name| ConfigResource::topic(name))
+            .collect();
+        let described = self.source.client.describe_configs(&resources, None, false).await;
         let mut topics = BTreeMap::new();
-        for names in names.chunks(TOPICS_PER_REQUEST) {
-            let resources = names
-                .iter()
-                .map(|name| config_resource(ConfigResourceType::Topic, name));
-            let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-            for result in ask(&mut self.source, request).await?.results {
-                if result.error_code != ErrorCode::UnknownTopicOrPartition.code() {
-                    succeeded("DescribeConfigs", result.error_code)?;
-                    topics.insert(result.resource_name.to_string(), topic_settings(&result.configs)?);
-                }
+        for (topic, configs) in self.source.answer("DescribeConfigs", described)? {
+            if !configs
+                .as_ref()
+                .is_err_and(|error| error.code() == ErrorCode::UnknownTopicOrPartition)
+            {
+                let configs = self.source.answer("DescribeConfigs", configs)?;
+                topics.insert(topic.name.to_string(), topic_settings(&configs)?);
             }
         }
         Ok(topics)
     }
 
-    pub(super) async fn usage(&mut self) -> Result<Usage, CliError> {
+    pub(super) async fn usage(&self) -> Result<Usage, CliError> {
         let mut groups = Vec::new();
-        for broker in self.brokers.values_mut() {
+        for broker in self.brokers.values() {
             let started = Instant::now();
-            let mut response = ask(broker, ListGroupsRequest::default()).await?;
+            let mut response = broker.list_groups().await?;
             // Coordinators load their groups after the previous node's restart.
             while ErrorCode::from_code(response.error_code).is_retriable() && started.elapsed() < TIMEOUT {
                 tokio::time::sleep(POLL_INTERVAL).await;
-                response = ask(broker, ListGroupsRequest::default()).await?;
+                response = broker.list_groups().await?;
             }
             succeeded("ListGroups", response.error_code)?;
             groups.extend(response.groups);
         }
-        let finalized = self
-            .source
-            .api_versions()
-            .into_iter()
-            .flat_map(|versions| &versions.finalized_features);
+        let finalized = self.versions.finalized_features.iter();
         let features = finalized
             .map(|feature| (feature.name.to_string(), feature.max_version_level))
             .collect();
@@ -165,7 +151,7 @@ impl Survey {
         })
     }
 
-    async fn enforced_acls(&mut self) -> Result<Option<usize>, CliError> {
+    async fn enforced_acls(&self) -> Result<Option<usize>, CliError> {
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(ANY)
             .with_resource_name_filter(None)
@@ -189,7 +175,7 @@ impl Survey {
         ))
     }
 
-    async fn scram_users(&mut self) -> Result<Option<Vec<String>>, CliError> {
+    async fn scram_users(&self) -> Result<Option<Vec<String>>, CliError> {
         let request = DescribeUserScramCredentialsRequest::default().with_users(None);
         let Some(response) = self.ask_all(i16::MAX, request).await?.pop() else {
             return Ok(None);
@@ -204,7 +190,7 @@ impl Survey {
         ))
     }
 
-    async fn quotas(&mut self) -> Result<Option<Vec<String>>, CliError> {
+    async fn quotas(&self) -> Result<Option<Vec<String>>, CliError> {
         let request = DescribeClientQuotasRequest::default();
         let Some(response) = self.ask_all(i16::MAX, request).await?.pop() else {
             return Ok(None);
@@ -221,7 +207,7 @@ impl Survey {
         Ok(Some(names.collect()))
     }
 
-    async fn subscriptions(&mut self) -> Result<Option<Vec<String>>, CliError> {
+    async fn subscriptions(&self) -> Result<Option<Vec<String>>, CliError> {
         // Version 0 lists nothing but subscriptions.
         let request = ListConfigResourcesRequest::default();
         let Some(response) = self.ask_all(0, request).await?.pop() else {
@@ -239,146 +225,94 @@ impl Survey {
 
     /// Returns the responses of the brokers that serve this API.
     async fn ask_all<R: Request + Clone>(
-        &mut self,
+        &self,
         max_version: i16,
         request: R,
     ) -> Result<Vec<R::Response>, CliError> {
         let mut responses = Vec::new();
-        for broker in self.brokers.values_mut() {
-            match broker.send_up_to(max_version, TIMEOUT, |_| request.clone()).await {
+        for broker in self.brokers.values() {
+            match broker
+                .client
+                .call_up_to(max_version, Route::Any, |_| request.clone(), Ok)
+                .await
+            {
                 Ok(response) => responses.push(response),
-                Err(ClientError::UnsupportedVersion { .. }) => {}
-                Err(error) => refuse!("{}: {error}", broker.address()),
+                Err(ClusterError::Unsupported { .. }) => {}
+                Err(error) => return Err(CliError::new(error)),
             }
         }
         Ok(responses)
     }
 
     pub(super) async fn replication(
-        &mut self,
+        &self,
         config: &KafkaConfig,
         settings: &SettingsByTopic,
     ) -> Result<ReplicaSets, CliError> {
-        let ids = |brokers: &[BrokerId]| -> Vec<i32> { brokers.iter().map(|id| id.0).collect() };
-        let moves = ask(
-            &mut self.source,
-            ListPartitionReassignmentsRequest::default().with_topics(None),
-        )
-        .await?;
-        succeeded("ListPartitionReassignments", moves.error_code)?;
-        let mut adding = BTreeMap::new();
-        for topic in &moves.topics {
-            for partition in &topic.partitions {
-                adding.insert(
-                    (topic.name.as_str(), partition.partition_index),
-                    ids(&partition.adding_replicas),
-                );
-            }
-        }
-        let mut sets = Vec::new();
-        for (topic, partitions) in &self.topics {
-            for partition in partitions {
-                let adding = adding.get(&(topic.as_str(), partition.partition_index));
-                let mut members = ids(&partition.replica_nodes);
-                members.retain(|id| adding.is_none_or(|adding| !adding.contains(id)));
-                sets.push(ReplicaSet {
-                    name: format!("{topic}-{}", partition.partition_index),
-                    members,
-                    in_sync: ids(&partition.isr_nodes),
-                    offline: ids(&partition.offline_replicas),
-                    required: settings.get(topic).map_or(1, |topic| topic.min_isr),
-                    is_reassigning: adding.is_some(),
-                });
-            }
-        }
+        let Broker { client, .. } = &self.source;
+        let moves = self
+            .source
+            .answer("ListPartitionReassignments", client.list_reassignments().await)?;
+        let min_isr = |topic: &str| settings.get(topic).map_or(1, |topic| topic.min_isr);
+        let mut sets = ReplicaSet::of_partitions(&self.metadata, &moves, min_isr);
         if config.is_controller() {
-            sets.push(self.voters().await?);
+            sets.push(
+                self.source
+                    .answer("DescribeQuorum", client.watch_voters(self.node_id).await)?,
+            );
         }
         Ok(ReplicaSets(sets))
     }
+}
 
-    /// A voter that has just stopped still looks up to date, so each must fetch again to count as in sync.
-    async fn voters(&mut self) -> Result<ReplicaSet, CliError> {
-        let (first, started) = (self.quorum().await?, Instant::now());
-        let began_ms = first
-            .current_voters
-            .iter()
-            .map(|voter| voter.last_fetch_timestamp)
-            .max();
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            let quorum = self.quorum().await?;
-            let ids: Vec<i32> = quorum
-                .current_voters
-                .iter()
-                .map(|voter| voter.replica_id.0)
-                .collect();
-            let (mut voters, required, members) = match ids.contains(&self.node_id) {
-                true => (quorum.current_voters, ids.len() / 2 + 1, ids),
-                // The quorum does not need a controller without a vote, but that one has to catch up too.
-                false => (quorum.observers, 0, vec![self.node_id]),
-            };
-            voters.retain(|voter| {
-                members.contains(&voter.replica_id.0)
-                    && Some(voter.last_fetch_timestamp) > began_ms
-                    && voter.log_end_offset >= first.high_watermark
-            });
-            if voters.len() == members.len() || started.elapsed() >= VOTER_PATIENCE {
-                return Ok(ReplicaSet {
-                    name: "the controller quorum".to_owned(),
-                    required,
-                    members,
-                    in_sync: voters.iter().map(|voter| voter.replica_id.0).collect(),
-                    offline: Vec::new(),
-                    is_reassigning: false,
-                });
-            }
+impl Broker {
+    fn at(cluster: &Cluster, address: &Address) -> Self {
+        Self {
+            address: address.clone(),
+            client: cluster.only_at(address.clone()),
         }
     }
 
-    async fn quorum(&mut self) -> Result<describe_quorum_response::PartitionData, CliError> {
-        let topic = describe_quorum_request::TopicData::default()
-            .with_topic_name(TopicName(CLUSTER_METADATA_TOPIC.into()))
-            .with_partitions(vec![Default::default()]);
-        let response = ask(
-            &mut self.source,
-            DescribeQuorumRequest::default().with_topics(vec![topic]),
-        )
-        .await?;
-        succeeded("DescribeQuorum", response.error_code)?;
-        let Some(quorum) = response
-            .topics
-            .into_iter()
-            .flat_map(|topic| topic.partitions)
-            .next()
-        else {
-            refuse!("DescribeQuorum did not describe the metadata log");
-        };
-        succeeded("DescribeQuorum", quorum.error_code)?;
-        Ok(quorum)
+    async fn list_groups(&self) -> Result<ListGroupsResponse, CliError> {
+        let response = self
+            .client
+            .call(Route::Any, |_| ListGroupsRequest::default(), Ok)
+            .await;
+        self.answer("ListGroups", response)
+    }
+
+    fn answer<T>(&self, api: &str, result: ClusterResult<T>) -> Result<T, CliError> {
+        result.map_err(|error| match error {
+            ClusterError::Api(error) => refusal(api, error.code),
+            ClusterError::Unsupported { api } => CliError(no_response(
+                &self.address,
+                &ClientError::UnsupportedVersion { api },
+            )),
+            _ => error.into(),
+        })
     }
 }
 
-async fn ask<R: Request>(peer: &mut Peer, request: R) -> Result<R::Response, CliError> {
-    let response = peer.send(TIMEOUT, |_| request).await;
-    response.map_err(|error| match error {
-        ClientError::Connect { .. } | ClientError::Disconnected { .. } => error.into(),
-        _ => CliError(format!("{}: {error}", peer.address())),
-    })
+fn no_response(address: &Address, error: &ClientError) -> String {
+    match error {
+        ClientError::Connect { .. } | ClientError::Disconnected { .. } => error.to_string(),
+        _ => format!("{address}: {error}"),
+    }
+}
+
+fn refusal(api: &str, code: ErrorCode) -> CliError {
+    CliError(format!("{api} was answered with {}", code.name()))
 }
 
 fn succeeded(api: &str, error_code: i16) -> Result<(), CliError> {
     match error_code {
         0 => Ok(()),
-        _ => refuse!(
-            "{api} was answered with {}",
-            ErrorCode::from_code(error_code).name()
-        ),
+        _ => Err(refusal(api, ErrorCode::from_code(error_code))),
     }
 }
 
-fn topic_settings(configs: &[DescribeConfigsResourceResult]) -> Result<TopicSettings, CliError> {
-    let text = |entry: &DescribeConfigsResourceResult| entry.value.as_deref().unwrap_or_default().to_owned();
+fn topic_settings(configs: &[ConfigEntry]) -> Result<TopicSettings, CliError> {
+    let text = |entry: &ConfigEntry| entry.value.as_deref().unwrap_or_default().to_owned();
     let min_isr = configs.iter().find(|entry| entry.name.as_str() == MIN_ISR);
     let own = configs
         .iter()
@@ -387,11 +321,4 @@ fn topic_settings(configs: &[DescribeConfigsResourceResult]) -> Result<TopicSett
         min_isr: min_isr.map(text).unwrap_or_default().parse()?,
         overrides: own.map(|entry| (entry.name.to_string(), text(entry))).collect(),
     })
-}
-
-fn config_resource(resource_type: ConfigResourceType, name: &str) -> DescribeConfigsResource {
-    DescribeConfigsResource::default()
-        .with_resource_type(resource_type.id())
-        .with_resource_name(StrBytes::from_string(name.to_owned()))
-        .with_configuration_keys(None)
 }
