@@ -35,8 +35,6 @@ mod configs;
 mod consume;
 mod health;
 mod node;
-mod node;
-mod partitions;
 mod partitions;
 mod produce;
 mod security;
