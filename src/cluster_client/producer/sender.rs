@@ -27,7 +27,7 @@ use crate::record::RECORD_BATCH_OVERHEAD;
 const EVENTS_MAX: usize = 64;
 /// The first pauses are short, because a kavka cluster creates a topic or elects a leader in milliseconds.
 const REFRESH_BACKOFF: Backoff = Backoff::new(2, 250);
-/// A refusal of the topic or the login answers all records for this long, so that they cannot lock an account.
+/// A refused topic or login answers all records for this long, so that each does not ask the broker again.
 const REFUSAL_MS: i64 = 1000;
 
 #[derive(Debug)]
@@ -121,8 +121,8 @@ impl Producer {
         }
     }
 
-    /// Queues the record and returns its partition. It waits up to `max.block.ms` for the topic and for memory.
-    /// A record that is queued gets an [outcome](Self::outcomes).
+    /// Queues the record and returns its partition. It waits up to `max.block.ms` for the topic and for
+    /// memory. A record that is queued gets an [outcome](Self::outcomes).
     pub(crate) async fn send(&mut self, record: &NewRecord<'_>) -> ClusterResult<usize> {
         let size = RECORD_BATCH_OVERHEAD + record.size_max();
         if !self.has_room_for(size) || size > self.settings.max_request_size || self.failure.is_some() {

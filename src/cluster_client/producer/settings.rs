@@ -105,7 +105,7 @@ impl ProducerSettings {
             }
             Some(true) if self.acks != -1 => "Must set acks to all in order to use the idempotent producer.",
             None | Some(true) if self.max_in_flight > IDEMPOTENT_IN_FLIGHT_MAX => {
-                "To use the idempotent producer, max.in.flight.requests.per.connection must be set to at most 5."
+                "The idempotent producer needs a max.in.flight.requests.per.connection of at most 5."
             }
             _ if self.transactional_id.as_deref() == Some("") => "The transactional.id must be non-empty.",
             _ if self.transactional_id.is_some() && !is_idempotent => {

@@ -1,6 +1,6 @@
 //! Producer ids, and the requests to the transaction coordinator.
 //!
-//! A transaction begins with its first record. Once one of its records has failed, the producer can only abort.
+//! A transaction begins with its first record. Once a record has failed, the producer can only abort.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

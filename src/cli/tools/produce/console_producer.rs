@@ -102,17 +102,28 @@ fn flags(command: Command) -> Command {
     command
         .args([
             value("topic", "TOPIC", "The topic that gets the records."),
-            switch("sync", "Waits for each record's acknowledgement, and ends at the first failure."),
-            optional_value("compression-codec", "CODEC", "none, gzip, snappy, lz4 or zstd. Alone it means gzip."),
+            switch(
+                "sync",
+                "Waits for each record's acknowledgement, and ends at the first failure.",
+            ),
+            optional_value(
+                "compression-codec",
+                "CODEC",
+                "none, gzip (if left out), snappy, lz4, zstd.",
+            ),
             value(
                 "reader-property",
                 "KEY=VALUE",
-                "How a line is read: parse.key, key.separator (a tab), parse.headers, headers.delimiter (a tab), \
-                 headers.separator (,), headers.key.separator (:), null.marker and ignore.error. A full line \
-                 is h1:v1,h2:v2<tab>key<tab>value.",
+                "How a line is read: parse.key, key.separator (a tab), parse.headers, headers.delimiter \
+                 (a tab), headers.separator (,), headers.key.separator (:), null.marker and ignore.error. \
+                 A full line is h1:v1,h2:v2<tab>key<tab>value.",
             ),
             value("reader-config", "FILE", "A file with such properties.").value_hint(ValueHint::FilePath),
-            value("line-reader", "CLASS", "Only Kafka's LineMessageReader is built in."),
+            value(
+                "line-reader",
+                "CLASS",
+                "Only Kafka's LineMessageReader is built in.",
+            ),
         ])
         .args(connection::broker_flags())
         .args(tuning)

@@ -4,7 +4,7 @@
 //! console_producer    sends the lines of stdin
 //! input               reads stdin, and cuts it at the ends of lines
 //! line_reader         turns a line into a key, a value and headers
-//! perf_test           producer-perf-test: sends generated records at a given rate
+//! performance         producer-perf-test: sends generated records at a given rate
 //! payloads, stats     its records, and its figures
 //! ```
 
@@ -12,14 +12,14 @@ mod console_producer;
 mod input;
 mod line_reader;
 mod payloads;
-mod perf_test;
+mod performance;
 mod stats;
 
 use super::shell::{Call, Manner, Tool, ToolError, ToolResult};
 use crate::cluster_client::ClusterError;
 use crate::cluster_client::producer::Producer;
 
-pub(super) const TOOLS: &[Tool] = &[console_producer::TOOL, perf_test::TOOL];
+pub(super) const TOOLS: &[Tool] = &[console_producer::TOOL, performance::TOOL];
 
 /// Tells of the records that were not delivered.
 struct Losses<'a> {

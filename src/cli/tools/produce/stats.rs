@@ -58,7 +58,7 @@ impl Stats {
     /// Counts an acknowledged record. Returns a report if it ends an interval.
     pub(super) fn add(&mut self, bytes: usize, sent_ms: i64, now_ms: i64) -> Option<String> {
         let latency_ms = now_ms - sent_ms;
-        if self.total.records % self.sampling == 0 {
+        if self.total.records.is_multiple_of(self.sampling) {
             self.latencies_ms.push(latency_ms);
         }
         for period in [&mut self.total, &mut self.window] {
@@ -74,8 +74,8 @@ impl Stats {
         let is_news = self.is_steady_state && window.records == self.total.records;
         let [rate, mib, mean, max] = window.figures(now_ms);
         Some(format!(
-            "{}{} records sent, {rate:.1} records/sec ({mib:.2} MB/sec), {mean:.1} ms avg latency, {max:.1} ms \
-             max latency.",
+            "{}{} records sent, {rate:.1} records/sec ({mib:.2} MB/sec), {mean:.1} ms avg latency, \
+             {max:.1} ms max latency.",
             if is_news { "In steady state.\n" } else { "" },
             window.records,
         ))
@@ -89,8 +89,8 @@ impl Stats {
         });
         let [rate, mib, mean, max] = self.total.figures(now_ms);
         format!(
-            "{}{} records sent, {rate:.6} records/sec ({mib:.2} MB/sec), {mean:.2} ms avg latency, {max:.2} ms \
-             max latency, {p50} ms 50th, {p95} ms 95th, {p99} ms 99th, {p999} ms 99.9th.",
+            "{}{} records sent, {rate:.6} records/sec ({mib:.2} MB/sec), {mean:.2} ms avg latency, \
+             {max:.2} ms max latency, {p50} ms 50th, {p95} ms 95th, {p99} ms 99th, {p999} ms 99.9th.",
             self.total.records,
             if self.is_steady_state { " steady state" } else { "" },
         )
@@ -107,14 +107,14 @@ mod stats_test {
         assert_eq!(stats.add(1 << 20, 0, 10), None);
         assert_eq!(
             stats.add(1 << 20, 970, 1000).unwrap(),
-            "In steady state.\n2 records sent, 2.0 records/sec (2.00 MB/sec), 20.0 ms avg latency, 30.0 ms max \
-             latency."
+            "In steady state.\n2 records sent, 2.0 records/sec (2.00 MB/sec), 20.0 ms avg latency, \
+             30.0 ms max latency."
         );
         assert_eq!(stats.add(1 << 20, 1000, 1005), None);
         assert_eq!(
             stats.summary(2000),
-            "3 steady state records sent, 1.500000 records/sec (1.50 MB/sec), 15.00 ms avg latency, 30.00 ms max \
-             latency, 10 ms 50th, 30 ms 95th, 30 ms 99th, 30 ms 99.9th."
+            "3 steady state records sent, 1.500000 records/sec (1.50 MB/sec), 15.00 ms avg latency, \
+             30.00 ms max latency, 10 ms 50th, 30 ms 95th, 30 ms 99th, 30 ms 99.9th."
         );
     }
 }
