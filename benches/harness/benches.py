@@ -393,8 +393,8 @@ def tool(main_class: str, *arguments: object) -> str:
     return done.stdout
 
 
-@bench("tools", rounds=3, seconds=70, systems=("apache", "kavka"))
-def tools(round: Round, system: System) -> None:
+@bench("perf-tests", rounds=3, seconds=70, systems=("apache", "kavka"))
+def perf_tests(round: Round, system: System) -> None:
     """The stock tools: on a small machine the Java clients are the limit, the broker's CPU is the figure."""
     topic = system.topic(6)
     records = int(600_000 * round.scale)
