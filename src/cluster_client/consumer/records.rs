@@ -80,7 +80,7 @@ pub(super) struct Fetched {
     checks_crcs: bool,
     batches: Bytes,
     open: Option<OpenBatch>,
-    /// The first offset and the producer id of each aborted transaction that has not begun, the next one last.
+    /// The first offset and the producer id of each aborted transaction ahead, the next one last.
     aborted: Vec<(i64, i64)>,
     aborting_producers: HashSet<i64>,
 }

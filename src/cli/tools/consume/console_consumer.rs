@@ -144,9 +144,9 @@ fn properties(call: &Call) -> ToolResult<Properties> {
         properties.set("group.id", group);
     }
     match (properties.text("auto.offset.reset"), flags.has("from-beginning")) {
-        (Some(reset), true) if reset != "earliest" => misuse!(
-            "Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}', please remove one option"
-        ),
+        (Some(reset), true) if reset != "earliest" => {
+            misuse!("Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}'.")
+        }
         (_, true) => properties.set("auto.offset.reset", "earliest"),
         (_, false) => {}
     }

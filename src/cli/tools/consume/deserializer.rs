@@ -175,8 +175,9 @@ mod deserializer_test {
         #[test]
         fn any_bytes_give_text_or_an_error(bytes: Vec<u8>, text in "[0-9a-f+-]{0,40}") {
             let charsets = [Charset::Utf8, Charset::Ascii, Charset::Latin1, Charset::Utf16];
-            let texts = charsets.into_iter().flat_map(|it| [Deserializer::String(it), Deserializer::Uuid(it)]);
-            for deserializer in texts.chain([Deserializer::Bytes, Deserializer::Float, Deserializer::Boolean]) {
+            let texts = [charsets.map(Deserializer::String), charsets.map(Deserializer::Uuid)].concat();
+            let others = [Deserializer::Bytes, Deserializer::Float, Deserializer::Boolean];
+            for deserializer in texts.into_iter().chain(others) {
                 let mut out = Vec::new();
                 let _ = deserializer.write(&bytes, &mut out);
                 let _ = deserializer.write(text.as_bytes(), &mut out);

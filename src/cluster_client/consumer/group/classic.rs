@@ -1,4 +1,4 @@
-//! A member of a classic group. In each rebalance it gives up all its partitions, as Java's does with `range`.
+//! A member of a classic group. In each rebalance it gives up all its partitions, as Java's does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -77,13 +77,13 @@ impl Consumer {
         let keep_session = async {
             loop {
                 if let Err(error) = self.heartbeat_until_rebalance(group).await {
-                    return Err(error);
+                    break error;
                 }
             }
         };
         tokio::select! {
             () = self.release(group, &partitions) => {}
-            result = keep_session => return result,
+            error = keep_session => return Err(error),
         }
         self.progress
             .update(|progress| progress.membership.begin_waiting());

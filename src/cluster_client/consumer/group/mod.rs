@@ -45,7 +45,7 @@ pub(super) struct Membership {
     member_id: String,
     /// The generation or the member epoch. It is 0 outside the group.
     epoch: i32,
-    /// In the consumer protocol, the partitions that the coordinator wants us to have, and those that we have.
+    /// In the consumer protocol, the partitions that we shall have, and those that we have.
     target: BTreeSet<(Uuid, i32)>,
     owned: BTreeSet<(Uuid, i32)>,
     /// Counts the changes of `target` and of `owned`.
