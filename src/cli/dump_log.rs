@@ -284,11 +284,11 @@ fn record_line(
     legacy_crc: Option<(bool, u32)>,
     options: &DumpOptions,
 ) -> Result<String, CliError> {
-    let mut line = "| ".to_owned();
-    let mut prefix = "";
+    let mut line = String::new();
+    let mut prefix = "| ";
     if !options.skip_record_metadata {
         line.push_str(&format!(
-            "offset: {} {}: {} keySize: {} valueSize: {}",
+            "| offset: {} {}: {} keySize: {} valueSize: {}",
             record.offset,
             header.timestamp_type(),
             record.timestamp,

@@ -22,6 +22,7 @@ TOPIC = "shell-topic"
 LIST = f"topics --list --topic {TOPIC}"
 LISTED = f"{TOPIC}\n"
 ARGPARSE_TOOLS = ("cluster", "features", "metadata-quorum", "producer-perf-test", "storage", "transactions")
+COMMIT = rb" \(Commit:\w+\)"
 SHORT_WAIT = "--command-property default.api.timeout.ms=300"
 
 
@@ -85,12 +86,13 @@ def syntax(it: Comparison) -> None:
     for tool in CLASSES:
         for flags in ("--version", "--help", ""):
             java, ours = it.java(f"{tool} {flags}", own_jvm=needs_own_jvm(tool)), it.link(f"{tool} {flags}")
-            is_help = b"usage: " in java.stdout
-            if java.code != ours.code or (java.stdout != ours.stdout and not is_help):
+            is_help = b"usage: " in java.stdout and b"Usage: " in ours.stdout
+            if java.code != ours.code or (re.sub(COMMIT, b"", java.stdout) != ours.stdout and not is_help):
                 it.mismatches.append(f"$ {tool} {flags}\n{str(java)[:300]}\n{str(ours)[:300]}")
         if not it.kavka(f"help {tool}").text.startswith(f"kavka {tool}"):
             it.mismatches.append(f"{tool} has no help")
     it.differs("features --help", "Help texts are kavka's own")
+    it.differs("transactions --version", "`--version` names no commit")
     bare = it.kavka("topics")
     assert bare.code == 1 and b"--describe" in bare.stderr, bare
 
@@ -116,9 +118,10 @@ def all_flags(it: Comparison) -> None:
             helps |= {f"{tool} {name}": help_of(f"{tool} {name}") for name in names}
         for command, text in helps.items():
             usages = re.findall(r"(?m)^(?:  |\* )?(-\S+(?: \S+)*)", text)
-            flags = {flag for usage in usages for flag in re.findall(r"(?:^|, )(--?\w[\w.-]*)", usage)}
+            flags = {flag for usage in usages for flag in re.findall(r"(?:^|, )(--?[a-zA-Z][\w.-]*)", usage)}
             assert "--help" in flags or len(flags) > 2, (command, text)
-            if missing := [flag for flag in sorted(flags) if is_refused(f"{command} {flag}=1 --help")]:
+            words = sorted(f"{flag}=1" if flag.startswith("--") else flag for flag in flags)
+            if missing := [word for word in words if is_refused(f"{command} {word} --help")]:
                 it.mismatches.append(f"{command} lacks {' '.join(missing)}")
 
 

@@ -16,6 +16,11 @@ use crate::config::ConfigError;
 /// What the stock tools print for `--version`.
 pub(in crate::cli) const KAFKA_VERSION: &str = "4.4.0";
 
+/// Kafka's tools of these names print their help to stdout, but exit with 1.
+const FAILING_AFTER_HELP: [&str; 3] = ["cluster", "producer-perf-test", "transactions"];
+/// Kafka's tool of this name takes an empty command line for a wish for help.
+const HELPING_WITHOUT_FLAGS: &str = "producer-perf-test";
+
 pub(in crate::cli) struct Tool {
     /// As in `kavka NAME` and `kafka-NAME.sh`.
     pub(in crate::cli::tools) name: &'static str,
@@ -157,6 +162,10 @@ impl Tool {
     fn parse(&self, manner: Manner, words: Vec<String>, out: &Output) -> ToolResult<Flags> {
         let command = self.command(manner);
         let is_bare = manner == Manner::Kavka && words.is_empty();
+        if manner == Manner::Stock && words.is_empty() && self.name == HELPING_WITHOUT_FLAGS {
+            out.print(&self.help(manner));
+            return Err(ToolError::Exit(0));
+        }
         let normalized = syntax::normalize(self.syntax, &command, self.old_spellings, words)?;
         normalized.warnings.iter().for_each(|warning| out.note(warning));
         let error = match command.try_get_matches_from(normalized.words) {
@@ -175,7 +184,8 @@ impl Tool {
         let helps_on_stdout = manner == Manner::Kavka || self.syntax != Syntax::Jopt;
         if error.kind() == ErrorKind::DisplayHelp && helps_on_stdout {
             out.print(&error.to_string());
-            return Err(ToolError::Exit(0));
+            let fails = manner == Manner::Stock && FAILING_AFTER_HELP.contains(&self.name);
+            return Err(ToolError::Exit(fails.into()));
         }
         out.note(error.to_string().trim_end());
         Err(ToolError::Exit(1))
