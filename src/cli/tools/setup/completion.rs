@@ -57,7 +57,9 @@ complete -F _kavka_with_topics -o bashdefault -o default kavka
 const ZSH_TOPICS: &str = r#"
 _kavka_topic_names() {
     local -a names
-    names=(${(f)"$(command kavka completion --topics-for="${words[*]}" 2>/dev/null)"})
+    # By now, $words lacks the flags in front of a subcommand.
+    local typed="${LBUFFER##*[|;&]}${RBUFFER%%[|;&]*}"
+    names=(${(f)"$(command kavka completion --topics-for="$typed" 2>/dev/null)"})
     compadd -a names
 }
 "#;
