@@ -93,7 +93,11 @@ def check_logins(cluster: MatrixNode, cases: list[Case]) -> None:
     jaas_file.write_text(f"KafkaClient {{ {login_of(cluster, Case('', '', 'PLAIN'))['sasl.jaas.config']} }};")
     link = cluster.directory / "kafka-topics.sh"
     link.symlink_to(Path(servers.kavka_binary()).resolve())
-    options = [cluster.kdc.jvm_flag, cluster.provider.jvm_flag, f"-Djava.security.auth.login.config={jaas_file}"]
+    options = [
+        cluster.kdc.jvm_flag,
+        cluster.provider.jvm_flag,
+        f"-Djava.security.auth.login.config={jaas_file}",
+    ]
     environment = os.environ | cluster.kdc.environment | {"KAFKA_OPTS": " ".join(options)}
     del environment["KRB5_CONFIG"]
     command = [str(link), "--list", "--topic", TOPIC, "--command-config", str(config)]

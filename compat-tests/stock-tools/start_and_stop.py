@@ -17,7 +17,9 @@ NOTHING_TO_STOP = (1, "No kafka server to stop\n")
 
 
 def run(*command: object, **variables: str) -> tuple[int, str]:
-    done = subprocess.run(list(map(str, command)), env=os.environ | variables, stdout=subprocess.PIPE, text=True)
+    done = subprocess.run(
+        list(map(str, command)), env=os.environ | variables, stdout=subprocess.PIPE, text=True
+    )
     return done.returncode, done.stdout
 
 

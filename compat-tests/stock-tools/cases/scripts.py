@@ -1,4 +1,4 @@
-"""The scripts that need no cluster: storage, dump-log, run-class, server-start, server-stop, and their links."""
+"""The links, and the scripts that need no cluster: storage, dump-log, run-class and those of a node."""
 
 import os
 import shutil
@@ -7,8 +7,9 @@ import sys
 from pathlib import Path
 
 import programs_of_tools
-import servers
 from comparison import Comparison
+
+import servers
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
 RANDOM_ID = r"[\w-]{22}"
@@ -57,7 +58,13 @@ def storage(it: Comparison) -> None:
         "feature-dependencies -f eligible.leader.replicas.version=1 --feature kraft.version=1",
     ):
         it.same(f"storage {line}")
-    for line in ("info", f"format -c {config}", "version-mapping -r 1", "feature-dependencies -f a=1", "other"):
+    for line in (
+        "info",
+        f"format -c {config}",
+        "version-mapping -r 1",
+        "feature-dependencies -f a=1",
+        "other",
+    ):
         it.same(f"storage {line}", code=1)
 
 

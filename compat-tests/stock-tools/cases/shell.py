@@ -13,10 +13,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import programs_of_tools
-import servers
-from cluster import Cluster, Node
 from comparison import Comparison
 from programs_of_tools import CLASSES, TIMEOUT_SECONDS, Outcome
+
+import servers
+from cluster import Cluster, Node
 
 TOPIC = "shell-topic"
 LIST = f"topics --list --topic {TOPIC}"
@@ -244,7 +245,9 @@ def lost_output(it: Comparison) -> None:
         reading, writing = os.pipe()
         os.close(reading)
         with open(writing, "wb") as closed, open("/dev/full", "wb") as full:
-            quiet, loud = (subprocess.run(command, stdout=to, stderr=subprocess.PIPE) for to in (closed, full))
+            quiet, loud = (
+                subprocess.run(command, stdout=to, stderr=subprocess.PIPE) for to in (closed, full)
+            )
         assert (quiet.returncode, quiet.stderr) == (0, b""), quiet
         expect_cause(Outcome(loud.returncode, b"", loud.stderr), "No space left")
 

@@ -103,8 +103,22 @@ fn with_topics(script: &str, mark: &str, change: impl Fn(&str) -> String) -> Str
 
 fn generated(shell: Shell) -> String {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut all_commands(), "kavka", &mut script);
+    clap_complete::generate(
+        shell,
+        &mut without_placeholders(all_commands()),
+        "kavka",
+        &mut script,
+    );
     String::from_utf8_lossy(&script).into_owned()
+}
+
+/// zsh would take what follows the colon in `HOST:PORT` for a command.
+fn without_placeholders(command: Command) -> Command {
+    let renamed = |flag: Arg| match flag.get_value_names() {
+        Some(_) => flag.value_name("VALUE"),
+        None => flag,
+    };
+    command.mut_args(renamed).mut_subcommands(without_placeholders)
 }
 
 fn all_commands() -> Command {
