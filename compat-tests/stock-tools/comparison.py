@@ -43,6 +43,9 @@ PROPERTIES = {
     "group.initial.rebalance.delay.ms": 0,
     "group.share.min.heartbeat.interval.ms": 100,
     "group.share.heartbeat.interval.ms": 100,
+    "group.streams.topology.description.plugin.class": (
+        "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
+    ),
     # Leaders must not move between the two runs of a line.
     "auto.leader.rebalance.enable": "false",
 }

@@ -5,6 +5,7 @@
 //! producer/            batches, partitioning and idempotence
 //! consumer/            the fetcher, and the members of groups
 //! leaders, settle      requests to the leaders of partitions; the wait until all brokers show a change
+//! coordinators         requests to the coordinators of many groups
 //! cluster, retry       routes a request to its node, and repeats it until a deadline
 //! nodes                what is known about the nodes, and the idle connections to them
 //! metadata             brokers, topics and partitions as values
@@ -16,6 +17,7 @@
 pub(crate) mod admin;
 mod cluster;
 pub(crate) mod consumer;
+mod coordinators;
 mod error;
 mod leaders;
 mod metadata;
@@ -26,6 +28,7 @@ mod settings;
 mod settle;
 
 pub(crate) use cluster::{Cluster, CoordinatorKind, Route};
+pub(crate) use coordinators::{ByGroup, take_group};
 pub(crate) use error::{ClusterError, ClusterResult, check};
 pub(crate) use leaders::{ByPartition, by_topic};
 pub(crate) use metadata::{Metadata, Node, Partition, Topic, broker_ids, text, topic_name};

@@ -34,6 +34,7 @@ mod cluster;
 mod configs;
 mod consume;
 mod health;
+mod groups;
 mod node;
 mod partitions;
 mod produce;
@@ -46,6 +47,7 @@ pub(super) use shell::{KAFKA_VERSION, Manner, Tool};
 
 const FOLDERS: &[&[Tool]] = &[
     // One line for each folder.
+    groups::TOOLS,
     produce::TOOLS,
     cluster::TOOLS,
     health::TOOLS,

@@ -1,18 +1,27 @@
-//! The calls that are the same for groups of all types.
+//! Lists and deletes groups of all types, and reads and changes their committed offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 
 use crate::cluster_client::{
-    ByPartition, Cluster, ClusterResult, CoordinatorKind, Route, by_topic, check, text,
+    ByGroup, ByPartition, Cluster, ClusterResult, CoordinatorKind, Node, Route, by_topic, check, text,
 };
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use crate::protocol::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
 use crate::protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use crate::protocol::messages::{
-    GroupId, ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
+    DeleteGroupsRequest, DeleteGroupsResponse, GroupId, ListGroupsRequest, ListGroupsResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
+    OffsetFetchResponse,
 };
 
 /// Later versions of OffsetFetch and OffsetCommit name topics by their ids.
@@ -43,7 +52,7 @@ impl Cluster {
         let ask = |id| self.call(Route::Node(id), |_| ListGroupsRequest::default(), read);
         let lists = try_join_all(brokers.iter().map(|broker| ask(broker.id))).await?;
         // While a coordinator moves, two brokers may list its groups.
-        let mut seen = std::collections::HashSet::new();
+        let mut seen = HashSet::new();
         let groups = lists
             .iter()
             .flatten()
@@ -94,17 +103,124 @@ impl Cluster {
             }
         }
     }
+
+    /// All offsets that each group has committed, in the order of the response. Partitions with an error are
+    /// left out.
+    pub(crate) async fn offsets_of_groups(
+        &self,
+        groups: &[String],
+    ) -> ByGroup<Vec<(TopicPartition, CommittedOffset)>> {
+        let wanted = |group| {
+            OffsetFetchRequestGroup::default()
+                .with_group_id(group)
+                .with_topics(None)
+        };
+        let request =
+            |_, groups: Vec<GroupId>| offset_fetch_request(groups.into_iter().map(wanted).collect());
+        let read = |response: OffsetFetchResponse, _: &Node| {
+            let known = |(partition, offset): (_, ClusterResult<_>)| Some((partition, offset.ok()?));
+            let groups = response.groups.iter().map(|it| {
+                let offsets = offsets_of(it).map(|all| all.into_iter().filter_map(known).collect());
+                (it.group_id.to_string(), offsets)
+            });
+            groups.collect()
+        };
+        self.call_coordinators(LAST_VERSION_WITH_TOPIC_NAMES, groups, request, read)
+            .await
+    }
+
+    /// Commits offsets from outside the group. The coordinator refuses that while the group has members.
+    pub(crate) async fn alter_committed_offsets(
+        &self,
+        group: &str,
+        offsets: &[(TopicPartition, i64)],
+    ) -> ClusterResult<ByPartition<()>> {
+        let request = |_| {
+            let entries = offsets.iter().map(|(partition, offset)| {
+                let entry = OffsetCommitRequestPartition::default().with_partition_index(partition.partition);
+                (partition, entry.with_committed_offset(*offset))
+            });
+            let topics = by_topic(entries).map(|(name, entries)| {
+                OffsetCommitRequestTopic::default()
+                    .with_name(name)
+                    .with_partitions(entries)
+            });
+            OffsetCommitRequest::default()
+                .with_group_id(GroupId(text(group)))
+                .with_topics(topics.collect())
+        };
+        let read = |response: OffsetCommitResponse| {
+            let mut results = ByPartition::new();
+            for topic in &response.topics {
+                for it in &topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
+                    match check(it.error_code, None) {
+                        Err(error) if error.is_misrouted() => return Err(error),
+                        result => results.insert(partition, result),
+                    };
+                }
+            }
+            Ok(results)
+        };
+        self.call_coordinator(LAST_VERSION_WITH_TOPIC_NAMES, group, request, read)
+            .await
+    }
+
+    pub(crate) async fn delete_committed_offsets(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> ClusterResult<ByPartition<()>> {
+        let request = |_| {
+            let entry = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
+            let topics =
+                by_topic(partitions.iter().map(|it| (it, entry(it.partition)))).map(|(name, entries)| {
+                    OffsetDeleteRequestTopic::default()
+                        .with_name(name)
+                        .with_partitions(entries)
+                });
+            OffsetDeleteRequest::default()
+                .with_group_id(GroupId(text(group)))
+                .with_topics(topics.collect())
+        };
+        let read = |response: OffsetDeleteResponse| {
+            check(response.error_code, None)?;
+            let mut results = ByPartition::new();
+            for topic in &response.topics {
+                for it in &topic.partitions {
+                    let partition = TopicPartition::new(topic.name.as_str(), it.partition_index);
+                    results.insert(partition, check(it.error_code, None));
+                }
+            }
+            Ok(results)
+        };
+        self.call_coordinator(i16::MAX, group, request, read).await
+    }
+
+    /// The coordinator refuses to delete a group that has members.
+    pub(crate) async fn delete_groups(&self, groups: &[String]) -> ByGroup<()> {
+        let request = |_, groups| DeleteGroupsRequest::default().with_groups_names(groups);
+        let read = |response: DeleteGroupsResponse, _: &Node| {
+            let results = response.results.iter();
+            results
+                .map(|it| (it.group_id.to_string(), check(it.error_code, None)))
+                .collect()
+        };
+        self.call_coordinators(i16::MAX, groups, request, read).await
+    }
 }
 
 fn offset_fetch_request(groups: Vec<OffsetFetchRequestGroup>) -> OffsetFetchRequest {
     OffsetFetchRequest::default().with_groups(groups)
 }
 
-fn offsets_of(group: &OffsetFetchResponseGroup) -> ClusterResult<ByPartition<CommittedOffset>> {
+fn offsets_of(
+    group: &OffsetFetchResponseGroup,
+) -> ClusterResult<Vec<(TopicPartition, ClusterResult<CommittedOffset>)>> {
     check(group.error_code, None)?;
-    let mut offsets = ByPartition::new();
+    let mut offsets = Vec::new();
     for topic in &group.topics {
-        let name = std::sync::Arc::<str>::from(topic.name.as_str());
+        let name = Arc::<str>::from(topic.name.as_str());
         for it in &topic.partitions {
             let offset = check(it.error_code, None).map(|()| CommittedOffset {
                 offset: it.committed_offset,
@@ -112,7 +228,7 @@ fn offsets_of(group: &OffsetFetchResponseGroup) -> ClusterResult<ByPartition<Com
                 metadata: it.metadata.as_deref().unwrap_or_default().to_owned(),
             });
             if offset.is_err() || it.committed_offset >= 0 {
-                offsets.insert(TopicPartition::new(name.clone(), it.partition_index), offset);
+                offsets.push((TopicPartition::new(name.clone(), it.partition_index), offset));
             }
         }
     }

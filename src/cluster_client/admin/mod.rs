@@ -6,6 +6,7 @@
 pub(crate) mod acls;
 pub(crate) mod configs;
 pub(crate) mod features;
+pub(crate) mod group_members;
 pub(crate) mod groups;
 pub(crate) mod lag;
 pub(crate) mod log_dirs;
@@ -17,6 +18,8 @@ pub(crate) mod records;
 pub(crate) mod registrations;
 pub(crate) mod replica_sets;
 pub(crate) mod scram;
+pub(crate) mod share_offsets;
+pub(crate) mod streams_groups;
 pub(crate) mod tokens;
 pub(crate) mod topics;
 pub(crate) mod transactions;

@@ -103,6 +103,15 @@ impl Call {
     /// Flags override `--command-property`, which overrides `--command-config`, which overrides a profile.
     /// The variables of config providers are replaced.
     pub(in crate::cli::tools) fn client_properties(&self) -> ToolResult<Properties> {
+        self.properties_with(self.manner == Manner::Kavka)
+    }
+
+    /// For the stock tool that has a default address in Apache Kafka too.
+    pub(in crate::cli::tools) fn properties_with_default_address(&self) -> ToolResult<Properties> {
+        self.properties_with(true)
+    }
+
+    fn properties_with(&self, has_default_address: bool) -> ToolResult<Properties> {
         let mut properties = self.given_properties()?;
         let has_address = |it: &Properties| it.text(BROKERS).or(it.text(CONTROLLERS)).is_some();
         // The credentials of a profile must never go to another cluster.
@@ -114,10 +123,10 @@ impl Call {
                 properties.0.extend(given.0);
             }
         }
-        match (has_address(&properties), self.manner) {
+        match (has_address(&properties), has_default_address) {
             (true, _) => {}
-            (false, Manner::Kavka) => properties.set(BROKERS, DEFAULT_ADDRESS),
-            (false, Manner::Stock) => misuse!("Missing required argument \"[bootstrap-server]\""),
+            (false, true) => properties.set(BROKERS, DEFAULT_ADDRESS),
+            (false, false) => misuse!("Missing required argument \"[bootstrap-server]\""),
         }
         if properties.text(BROKERS).is_some() {
             properties.0.remove(CONTROLLERS);

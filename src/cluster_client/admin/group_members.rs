@@ -1,0 +1,216 @@
+//! Describes classic, consumer and share groups with their members, and removes members.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::cluster_client::{ByGroup, Cluster, ClusterError, ClusterResult, Node, check, text};
+use crate::coordinator::group::migration::embedded_protocol;
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::leave_group_request::MemberIdentity;
+use crate::protocol::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest,
+    DescribeGroupsResponse, GroupId, LeaveGroupRequest, LeaveGroupResponse, ShareGroupDescribeRequest,
+    ShareGroupDescribeResponse, consumer_group_describe_response, describe_groups_response,
+    share_group_describe_response,
+};
+
+#[derive(Debug, Clone)]
+pub(crate) struct GroupDescription {
+    pub(crate) state: String,
+    pub(crate) coordinator: Node,
+    pub(crate) protocol_type: String,
+    pub(crate) assignor: String,
+    /// A classic group has no epochs.
+    pub(crate) group_epoch: Option<i32>,
+    pub(crate) assignment_epoch: Option<i32>,
+    pub(crate) members: Vec<GroupMember>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct GroupMember {
+    pub(crate) member_id: String,
+    pub(crate) instance_id: Option<String>,
+    pub(crate) client_id: String,
+    pub(crate) host: String,
+    pub(crate) epoch: Option<i32>,
+    pub(crate) assignment: BTreeSet<TopicPartition>,
+    pub(crate) target_assignment: Option<BTreeSet<TopicPartition>>,
+    /// In a consumer group, false for a member that still speaks the classic protocol.
+    pub(crate) is_upgraded: Option<bool>,
+}
+
+/// False for the classic groups of other programs, such as Kafka Connect's workers.
+pub(crate) fn is_consumer_protocol(protocol_type: &str) -> bool {
+    matches!(protocol_type, "" | "consumer")
+}
+
+impl Cluster {
+    /// Describes groups of the types consumer and classic. Kafka 3.9 calls a group that does not exist `Dead`.
+    pub(crate) async fn describe_consumer_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
+        let request = |_, groups| ConsumerGroupDescribeRequest::default().with_group_ids(groups);
+        let read = |response: ConsumerGroupDescribeResponse, node: &Node| {
+            let groups = response.groups.iter();
+            groups
+                .map(|it| (it.group_id.to_string(), consumer_group(it, node)))
+                .collect()
+        };
+        let mut described = self.call_coordinators(i16::MAX, groups, request, read).await;
+        let has_failed = |result: &ClusterResult<_>, code| {
+            result
+                .as_ref()
+                .is_err_and(|error: &ClusterError| error.code() == code)
+        };
+        let is_missing =
+            |result: &ClusterResult<GroupDescription>| has_failed(result, ErrorCode::GroupIdNotFound);
+        let others = described
+            .iter()
+            .filter(|(_, it)| is_missing(it) || has_failed(it, ErrorCode::UnsupportedVersion));
+        let others: Vec<String> = others.map(|(group, _)| group.clone()).collect();
+        let request = |_, groups| DescribeGroupsRequest::default().with_groups(groups);
+        let read = |response: DescribeGroupsResponse, node: &Node| {
+            let groups = response.groups.iter();
+            groups
+                .map(|it| (it.group_id.to_string(), classic_group(it, node)))
+                .collect()
+        };
+        for (group, result) in self.call_coordinators(i16::MAX, &others, request, read).await {
+            // The first answer says better why a group of another type was not found.
+            if !(is_missing(&result) && described.get(&group).is_some_and(is_missing)) {
+                described.insert(group, result);
+            }
+        }
+        described
+    }
+
+    pub(crate) async fn describe_share_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
+        let request = |_, groups| ShareGroupDescribeRequest::default().with_group_ids(groups);
+        let read = |response: ShareGroupDescribeResponse, node: &Node| {
+            let groups = response.groups.iter();
+            groups
+                .map(|it| (it.group_id.to_string(), share_group(it, node)))
+                .collect()
+        };
+        self.call_coordinators(i16::MAX, groups, request, read).await
+    }
+
+    /// Removes members from a classic or consumer group. A member that has already left is no failure.
+    pub(crate) async fn remove_members(&self, group: &str, members: &[GroupMember]) -> ClusterResult<()> {
+        let identity = |member: &GroupMember| match &member.instance_id {
+            Some(id) => MemberIdentity::default().with_group_instance_id(Some(text(id))),
+            None => MemberIdentity::default().with_member_id(text(&member.member_id)),
+        };
+        let request = |_| {
+            LeaveGroupRequest::default()
+                .with_group_id(GroupId(text(group)))
+                .with_members(members.iter().map(identity).collect())
+        };
+        let read = |response: LeaveGroupResponse| {
+            check(response.error_code, None)?;
+            let codes = response.members.iter().map(|member| member.error_code);
+            let mut codes = codes.filter(|code| *code != ErrorCode::UnknownMemberId.code());
+            codes.try_for_each(|code| check(code, None))
+        };
+        self.call_coordinator(i16::MAX, group, request, read).await
+    }
+}
+
+fn partitions_of<'a>(topics: impl Iterator<Item = (&'a str, &'a Vec<i32>)>) -> BTreeSet<TopicPartition> {
+    let partitions = topics.flat_map(|(name, indexes)| {
+        let name = Arc::<str>::from(name);
+        indexes
+            .iter()
+            .map(move |index| TopicPartition::new(name.clone(), *index))
+    });
+    partitions.collect()
+}
+
+fn consumer_group(
+    group: &consumer_group_describe_response::DescribedGroup,
+    coordinator: &Node,
+) -> ClusterResult<GroupDescription> {
+    check(group.error_code, group.error_message.as_ref())?;
+    let partitions = |assignment: &consumer_group_describe_response::Assignment| {
+        let topics = assignment.topic_partitions.iter();
+        partitions_of(topics.map(|it| (it.topic_name.as_str(), &it.partitions)))
+    };
+    let members = group.members.iter().map(|it| GroupMember {
+        member_id: it.member_id.to_string(),
+        instance_id: it.instance_id.as_ref().map(ToString::to_string),
+        client_id: it.client_id.to_string(),
+        host: it.client_host.to_string(),
+        epoch: Some(it.member_epoch),
+        assignment: partitions(&it.assignment),
+        target_assignment: Some(partitions(&it.target_assignment)),
+        is_upgraded: (it.member_type >= 0).then_some(it.member_type == 1),
+    });
+    Ok(GroupDescription {
+        state: group.group_state.to_string(),
+        coordinator: coordinator.clone(),
+        protocol_type: "consumer".to_owned(),
+        assignor: group.assignor_name.to_string(),
+        group_epoch: Some(group.group_epoch),
+        assignment_epoch: Some(group.assignment_epoch),
+        members: members.collect(),
+    })
+}
+
+fn classic_group(
+    group: &describe_groups_response::DescribedGroup,
+    coordinator: &Node,
+) -> ClusterResult<GroupDescription> {
+    check(group.error_code, group.error_message.as_ref())?;
+    let members = group.members.iter().map(|it| {
+        let mut member = GroupMember {
+            member_id: it.member_id.to_string(),
+            instance_id: it.group_instance_id.as_ref().map(ToString::to_string),
+            client_id: it.client_id.to_string(),
+            host: it.client_host.to_string(),
+            ..GroupMember::default()
+        };
+        if is_consumer_protocol(&group.protocol_type) && !it.member_assignment.is_empty() {
+            let malformed =
+                |_| ClusterError::Invalid(format!("The assignment of {} is malformed.", member.member_id));
+            let assignment = embedded_protocol::assignment(&it.member_assignment).map_err(malformed)?;
+            let topics = assignment.assigned_partitions.iter();
+            member.assignment = partitions_of(topics.map(|it| (it.topic.as_str(), &it.partitions)));
+        }
+        Ok(member)
+    });
+    Ok(GroupDescription {
+        state: group.group_state.to_string(),
+        coordinator: coordinator.clone(),
+        protocol_type: group.protocol_type.to_string(),
+        assignor: group.protocol_data.to_string(),
+        group_epoch: None,
+        assignment_epoch: None,
+        members: members.collect::<ClusterResult<_>>()?,
+    })
+}
+
+fn share_group(
+    group: &share_group_describe_response::DescribedGroup,
+    coordinator: &Node,
+) -> ClusterResult<GroupDescription> {
+    check(group.error_code, group.error_message.as_ref())?;
+    let members = group.members.iter().map(|it| {
+        let topics = it.assignment.topic_partitions.iter();
+        GroupMember {
+            member_id: it.member_id.to_string(),
+            client_id: it.client_id.to_string(),
+            host: it.client_host.to_string(),
+            epoch: Some(it.member_epoch),
+            assignment: partitions_of(topics.map(|it| (it.topic_name.as_str(), &it.partitions))),
+            ..GroupMember::default()
+        }
+    });
+    Ok(GroupDescription {
+        state: group.group_state.to_string(),
+        coordinator: coordinator.clone(),
+        protocol_type: "share".to_owned(),
+        assignor: group.assignor_name.to_string(),
+        group_epoch: Some(group.group_epoch),
+        assignment_epoch: Some(group.assignment_epoch),
+        members: members.collect(),
+    })
+}

@@ -1,0 +1,133 @@
+//! Reads, changes and deletes the start offsets of share groups.
+
+use std::collections::BTreeMap;
+
+use crate::cluster_client::{
+    ByGroup, ByPartition, Cluster, ClusterResult, Node, by_topic, check, text, topic_name,
+};
+use crate::log::TopicPartition;
+use crate::protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use crate::protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
+use crate::protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use crate::protocol::messages::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponseGroup;
+use crate::protocol::messages::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+    GroupId,
+};
+
+/// The values are missing until the group has read the partition or was given an offset.
+#[derive(Debug, Clone)]
+pub(crate) struct ShareOffset {
+    pub(crate) partition: TopicPartition,
+    pub(crate) start_offset: Option<i64>,
+    pub(crate) leader_epoch: Option<i32>,
+    pub(crate) lag: Option<i64>,
+}
+
+impl Cluster {
+    /// The partitions of each group, in the order of the response. Those with an error are left out.
+    pub(crate) async fn share_offsets(&self, groups: &[String]) -> ByGroup<Vec<ShareOffset>> {
+        let wanted = |group| {
+            DescribeShareGroupOffsetsRequestGroup::default()
+                .with_group_id(group)
+                .with_topics(None)
+        };
+        let request = |_, groups: Vec<GroupId>| {
+            DescribeShareGroupOffsetsRequest::default().with_groups(groups.into_iter().map(wanted).collect())
+        };
+        let read = |response: DescribeShareGroupOffsetsResponse, _: &Node| {
+            let groups = response.groups.iter();
+            groups
+                .map(|it| (it.group_id.to_string(), offsets_of(it)))
+                .collect()
+        };
+        self.call_coordinators(i16::MAX, groups, request, read).await
+    }
+
+    /// The coordinator refuses this while the group has members. It creates a group that does not exist.
+    pub(crate) async fn alter_share_offsets(
+        &self,
+        group: &str,
+        offsets: &[(TopicPartition, i64)],
+    ) -> ClusterResult<ByPartition<()>> {
+        let request = |_| {
+            let entries = offsets.iter().map(|(partition, offset)| {
+                let entry = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(*offset);
+                (partition, entry.with_partition_index(partition.partition))
+            });
+            let topics = by_topic(entries).map(|(name, entries)| {
+                AlterShareGroupOffsetsRequestTopic::default()
+                    .with_topic_name(name)
+                    .with_partitions(entries)
+            });
+            AlterShareGroupOffsetsRequest::default()
+                .with_group_id(GroupId(text(group)))
+                .with_topics(topics.collect())
+        };
+        let read = |response: AlterShareGroupOffsetsResponse| {
+            let mut results = ByPartition::new();
+            match check(response.error_code, response.error_message.as_ref()) {
+                Err(error) if error.is_misrouted() => return Err(error),
+                Err(error) => results.extend(offsets.iter().map(|(it, _)| (it.clone(), Err(error.clone())))),
+                Ok(()) => {}
+            }
+            for topic in &response.responses {
+                for it in &topic.partitions {
+                    let partition = TopicPartition::new(topic.topic_name.as_str(), it.partition_index);
+                    results
+                        .entry(partition)
+                        .or_insert(check(it.error_code, it.error_message.as_ref()));
+                }
+            }
+            Ok(results)
+        };
+        self.call_coordinator(i16::MAX, group, request, read).await
+    }
+
+    /// Returns a result for each topic.
+    pub(crate) async fn delete_share_offsets(
+        &self,
+        group: &str,
+        topics: &[String],
+    ) -> ClusterResult<BTreeMap<String, ClusterResult<()>>> {
+        let entry =
+            |name: &String| DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(name));
+        let request = |_| {
+            DeleteShareGroupOffsetsRequest::default()
+                .with_group_id(GroupId(text(group)))
+                .with_topics(topics.iter().map(entry).collect())
+        };
+        let read = |response: DeleteShareGroupOffsetsResponse| {
+            check(response.error_code, response.error_message.as_ref())?;
+            let topics = response.responses.iter();
+            let results = topics.map(|it| {
+                (
+                    it.topic_name.to_string(),
+                    check(it.error_code, it.error_message.as_ref()),
+                )
+            });
+            Ok(results.collect())
+        };
+        self.call_coordinator(i16::MAX, group, request, read).await
+    }
+}
+
+fn offsets_of(group: &DescribeShareGroupOffsetsResponseGroup) -> ClusterResult<Vec<ShareOffset>> {
+    check(group.error_code, group.error_message.as_ref())?;
+    let mut offsets = Vec::new();
+    for topic in &group.topics {
+        for it in topic.partitions.iter().filter(|it| it.error_code == 0) {
+            let has_begun = it.start_offset >= 0;
+            offsets.push(ShareOffset {
+                partition: TopicPartition::new(topic.topic_name.as_str(), it.partition_index),
+                start_offset: has_begun.then_some(it.start_offset),
+                leader_epoch: (has_begun && it.leader_epoch >= 0).then_some(it.leader_epoch),
+                lag: (has_begun && it.lag >= 0).then_some(it.lag),
+            });
+        }
+    }
+    Ok(offsets)
+}
