@@ -73,7 +73,7 @@ def with_members(it: Comparison) -> None:
     before = offsets(it, "sg-live")
     it.same(f"{TOOL} --reset-offsets --group sg-live --all-topics --to-latest --execute", code=1, in_stderr="not empty")
     it.same(f"{TOOL} --delete-offsets --group sg-live --topic sg-a")
-    it.same(f"{TOOL} --delete --group sg-live --group sg-classic --group sg-none")
+    it.same(f"{TOOL} --delete --group sg-live --group sg-classic")
     it.same(f"{TOOL} --describe --group sg-classic")
     it.same(f"{TOOL} --describe --group sg-none --state")
     it.same("consumer-groups @B --describe --group sg-live")

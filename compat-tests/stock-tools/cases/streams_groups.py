@@ -193,7 +193,7 @@ def resetter(it: Comparison) -> None:
     it.same("streams-application-reset @B", code=1)
     expected = it.link(f"{RESETTER} --dry-run").stdout
     empty = it.file("empty.properties", "")
-    assert it.differs(f"{RESETTER} --dry-run --config-file {empty}", "deprecat")[1].stdout == expected
+    assert it.differs(f"{RESETTER} --dry-run --config-file {empty}", "`--config-file`")[1].stdout == expected
     older = f"streams-application-reset --bootstrap-servers {it.cluster.bootstrap} --application-id st-app --dry-run"
     assert it.link(older).stdout == expected
     assert application(it) == before

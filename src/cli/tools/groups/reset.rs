@@ -381,12 +381,15 @@ async fn commit(session: &Session<'_>, group: &str, offsets: &Offsets) -> Cluste
     let Some((_, Err(error))) = results.first() else {
         return Ok(());
     };
-    session
-        .call
-        .out
-        .note(&format!("The coordinator of {group} has answered: {error}"));
     let partitions = list(results.iter().map(|(partition, _)| partition));
-    let message = format!("Failed altering group offsets for the following partitions: {partitions}");
+    let mut message = format!("Failed altering group offsets for the following partitions: {partitions}");
+    match session.kind {
+        Kind::Share => message = format!("{error} {message}"),
+        _ => session
+            .call
+            .out
+            .note(&format!("The coordinator of {group} has answered: {error}")),
+    }
     Err(ClusterError::api(error.code(), message))
 }
 
