@@ -67,7 +67,7 @@ def syntax(it: Comparison) -> None:
         f"get-offsets @B --topic {TOPIC} --time -1",
         f"cluster cluster-id --bootstrap-s {it.cluster.bootstrap}",
         f"cluster cluster-i {address}",
-        f"features --bootstrap-server 127.0.0.1:1 {address} desc",
+        f"cluster cluster-id --bootstrap-server 127.0.0.1:1 {address}",
         "storage version-m --rel=4.0",
         "storage version-mapping -r4.0",
         f"run-class {CLASSES['topics']} @B --list --topic {TOPIC}",
