@@ -145,7 +145,7 @@ def groups(it: Comparison) -> None:
         member = f"--group {group} --command-property group.protocol={protocol}"
         same(group, f"{FIRST} 2 {member}")
         same(group, f"{FIRST} 2 {member} --formatter-property print.offset=true", f"{FIRST} 2 {member}")
-        static = member.replace(group, f"{group}-static") + " --command-property group.instance.id=i"
+        static = member.replace(group, f"con-static-{protocol}") + " --command-property group.instance.id=i"
         printed = [it.kavka(f"{FIRST} 1 {static}").stdout for _ in RECORDS]
         assert b"".join(printed) == it.link(ALL).stdout, printed
         assert it.kavka(f"{TOOL} --topic con-a {member} --exit-at-end").stdout == b"\n"
