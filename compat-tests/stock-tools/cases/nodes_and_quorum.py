@@ -3,9 +3,10 @@
 import re
 import uuid
 
+from comparison import Comparison
+
 import servers
 from cluster import Node, kafka_uuid, wait_for
-from comparison import Comparison
 
 # These nodes are registered by hand and never run.
 ABSENT_BROKER = 77
@@ -85,7 +86,12 @@ def register(it: Comparison, request: str, version: int, listener: str, **fields
     ]
     listeners = [{"name": listener, "host": "127.0.0.1", "port": it.cluster[1].port, "securityProtocol": 0}]
     answer = it.cluster[it.cluster.active_controller()].ask_controller(
-        request, version, incarnationId=uuid.UUID(int=1 << 100), listeners=listeners, features=features, **fields
+        request,
+        version,
+        incarnationId=uuid.UUID(int=1 << 100),
+        listeners=listeners,
+        features=features,
+        **fields,
     )
     assert answer["errorCode"] == 0, answer
     it.cluster.wait_for_metadata()
@@ -160,7 +166,6 @@ def change_features(it: Comparison) -> None:
         "@B downgrade --release-version 3.9 --dry-run",
         "@B downgrade --feature metadata.version=7 --unsafe --dry-run",
         "@B disable --feature metadata.version",
-        "@ALICE disable --feature group.version",
         "@B upgrade",
         "@B upgrade --feature group.version",
         "@B upgrade --feature group.version=0",
@@ -169,6 +174,8 @@ def change_features(it: Comparison) -> None:
         "@B disable --feature group.version --feature group.version",
     ]:
         it.same(f"features {line}", code=1)
+    # Apache Kafka's refusal describes the connection.
+    it.same("features @ALICE disable --feature group.version", code=1, mask=r"Request Request\(.*")
     java, ours = it.differs("features @B upgrade --metadata 4.4 --dry-run", "The warning about `--metadata`")
     assert java.text.endswith(ours.text) and "metadata.version can be upgraded" in ours.text
     assert levels() == at_first
@@ -203,7 +210,9 @@ def controller_files(it: Comparison) -> None:
     it.same(add("directory", f"metadata.log.dir={it.cluster[2].data}"))
     it.same(add("broker", "process.roles=broker"), code=1, in_stderr="did not contain 'controller'")
     it.same(add("negative", "node.id=-1"), code=1, in_stderr="node.id was negative")
-    it.same(add("unformatted", f"log.dirs={it.directory}"), code=1, in_stderr="Unable to read meta.properties")
+    it.same(
+        add("unformatted", f"log.dirs={it.directory}"), code=1, in_stderr="Unable to read meta.properties"
+    )
     it.same(add("unnamed", "controller.listener.names=X"), code=1, in_stderr="controller listener name: X")
     it.same("metadata-quorum @B add-controller", code=1, in_stderr="You must supply")
 

@@ -6,11 +6,11 @@ import subprocess
 import time
 from typing import Any
 
-import servers
-import wire
-from cluster import BROKER, COMBINED, KAVKA, Cluster, Node, kafka_uuid, wait_for
 from comparison import PROPERTIES, Comparison
 from programs_of_tools import SharedJvm
+
+import servers
+from cluster import BROKER, COMBINED, KAVKA, Cluster, Node, kafka_uuid, wait_for
 
 # With these, a broker that has died stays in the ISR for the whole test.
 SLOW_FAILOVER = {
@@ -26,7 +26,12 @@ def compare(it: Comparison) -> None:
     if it.cluster[1].kind != KAVKA:
         return
     nodes = [
-        Node(n, roles=roles, other_ports={"SASL": servers.free_ports(1)[0]}, properties={"broker.rack": f"r{n}"})
+        Node(
+            n,
+            roles=roles,
+            other_ports={"SASL": servers.free_ports(1)[0]},
+            properties={"broker.rack": f"r{n}"},
+        )
         for n, roles in enumerate([COMBINED, COMBINED, COMBINED, BROKER], start=1)
     ]
     with Cluster(nodes, properties={**PROPERTIES, **SLOW_FAILOVER}) as cluster:
@@ -62,13 +67,7 @@ def commit(it: Comparison, group: str, offset: int) -> bool:
 
 def lagging_groups(it: Comparison) -> None:
     it.cluster.create_topic("status-lag")
-    data = [{"name": "status-lag", "partitionData": [{"index": 0, "records": wire.batch(["a"] * 20)}]}]
-    wait_for(
-        "the records",
-        lambda: not it.cluster[1].ask("Produce", 9, acks=-1, timeoutMs=10_000, topicData=data)["responses"][0][
-            "partitionResponses"
-        ][0]["errorCode"],
-    )
+    it.prepare("console-producer @B --topic status-lag", stdin=b"a\n" * 20)
     for offset in range(12):
         wait_for("a commit", functools.partial(commit, it, f"status-{offset}", offset))
     groups = json.loads(it.kavka("status @B --output json").stdout)["groups"]
@@ -163,5 +162,7 @@ def lost_voters(it: Comparison) -> None:
 
     it.cluster.kill(second.id)
     wait_for("the leader to resign", lambda: ask(it, f"status {at_leader}", 2)["quorum"] is None)
-    says(it, f"status {at_leader}", 2, "1 of 4 running", "Cannot read the quorum", "Partitions: 0 in 0 topics")
+    says(
+        it, f"status {at_leader}", 2, "1 of 4 running", "Cannot read the quorum", "Partitions: 0 in 0 topics"
+    )
     says(it, f"restart-check {at_leader} --node {leader} --accept-no-spare", 1, "Cannot tell")

@@ -1,11 +1,13 @@
 """transactions, on open, ended and hanging transactions that raw requests have made."""
 
+import functools
 import time
 from typing import Any
 
+from comparison import Comparison
+
 import wire
 from cluster import Node, Struct, wait_for
-from comparison import Comparison
 
 TOPIC = "txn-orders"
 VERIFICATION = "transaction.partition.verification.enable"
@@ -62,14 +64,21 @@ def begin(it: Comparison, name: str, partitions: list[int]) -> Struct:
         "v3AndBelowProducerEpoch": producer["producerEpoch"],
     }
     for index in partitions:
-        coordinator.ask("AddPartitionsToTxn", 3, v3AndBelowTopics=[{"name": TOPIC, "partitions": [index]}], **fields)
+        coordinator.ask(
+            "AddPartitionsToTxn", 3, v3AndBelowTopics=[{"name": TOPIC, "partitions": [index]}], **fields
+        )
         written = produce(it, name, index, producer["producerId"], producer["producerEpoch"])
         assert written["errorCode"] == 0, written
     return producer
 
 
 def list_and_describe(it: Comparison, producer: Struct) -> None:
-    for flags in ["", "--duration-filter 86400000", "--duration-filter -1", "--transactional-id-pattern txn-o.*"]:
+    for flags in [
+        "",
+        "--duration-filter 86400000",
+        "--duration-filter -1",
+        "--transactional-id-pattern txn-o.*",
+    ]:
         it.same(f"transactions @B list {flags}")
     it.same("transactions @ALICE list")
     it.same("transactions @B list --transactional-id-pattern (", code=1, in_stderr="Failed to list")
@@ -106,6 +115,9 @@ def hanging(it: Comparison) -> None:
     def found() -> list[tuple[int, int]]:
         return sorted((each["partition"], each["producer_id"]) for each in it.json(find)["transactions"])
 
+    def hang(partition: int, producer_id: int) -> bool:
+        return not produce(it, "txn-x", partition, producer_id, 3)["errorCode"]
+
     # The open transaction is old enough, but its coordinator knows it.
     it.same(find)
     # Without this check, a leader takes records of a transaction that no coordinator knows. Two of the ids
@@ -113,7 +125,7 @@ def hanging(it: Comparison) -> None:
     set_verification(it, "false")
     try:
         for partition, producer_id in [(0, 900_001), (1, 900_001), (0, 900_017), (2, 900_000)]:
-            wait_for("a hanging transaction", lambda: not produce(it, "txn-x", partition, producer_id, 3)["errorCode"])  # noqa: B023
+            wait_for("a hanging transaction", functools.partial(hang, partition, producer_id))
     finally:
         set_verification(it, None)
     assert found() == [(0, 900_001), (0, 900_017), (1, 900_001), (2, 900_000)]
@@ -130,9 +142,10 @@ def hanging(it: Comparison) -> None:
     it.same(f"{abort} 0 --producer-id 900001 --producer-epoch 2 --coordinator-epoch 0", code=1, then=found)
 
     # Kafka's tool aborts one of the two transactions in partition 0, and kavka's the other.
-    for run, offset, left in [(it.java, 2, 3), (it.link, 4, 2)]:
-        outcome = run(f"{abort} 0 --start-offset {offset}")
-        assert (outcome.code, outcome.stdout, len(found())) == (0, b"", left), outcome
+    java = it.java(f"{abort} 0 --start-offset 2")
+    assert (java.code, java.stdout, len(found())) == (0, b"", 3), java
+    ours = it.link(f"{abort} 0 --start-offset 4")
+    assert (ours.code, ours.stdout, len(found())) == (0, b"", 2), ours
     it.prepare(f"{abort} 2 --producer-id 900000 --producer-epoch 3 --coordinator-epoch -1")
     assert found() == [(1, 900_001)]
     it.same(f"{abort} 1 --producer-id 900001 --producer-epoch 3 --coordinator-epoch 0", then=found)

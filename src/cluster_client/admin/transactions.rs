@@ -1,6 +1,7 @@
 //! Lists, describes and aborts transactions, and describes the producers that a partition knows.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::try_join_all;
 
@@ -19,12 +20,14 @@ use crate::protocol::messages::{
     ListTransactionsResponse, ProducerId, TransactionalId, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
+const FIRST_VERSION_WITH_PATTERN: i16 = 2;
+
 /// The default lets every transaction pass.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TransactionFilter {
     pub(crate) producer_ids: Vec<i64>,
     pub(crate) longer_than_ms: Option<i64>,
-    /// A regular expression for the transactional id. Brokers know it from Kafka 4.1 on.
+    /// A regular expression for the transactional id.
     pub(crate) pattern: Option<String>,
 }
 
@@ -59,7 +62,10 @@ impl Cluster {
         &self,
         filter: &TransactionFilter,
     ) -> ClusterResult<BTreeMap<i32, Vec<ListedTransaction>>> {
-        let request = |_| {
+        let is_too_old = AtomicBool::new(false);
+        let request = |version| {
+            let lacks_pattern = filter.pattern.is_some() && version < FIRST_VERSION_WITH_PATTERN;
+            is_too_old.fetch_or(lacks_pattern, Ordering::Relaxed);
             ListTransactionsRequest::default()
                 .with_producer_id_filters(filter.producer_ids.iter().copied().map(ProducerId).collect())
                 .with_duration_filter(filter.longer_than_ms.unwrap_or(-1))
@@ -76,8 +82,12 @@ impl Cluster {
         };
         let brokers = self.nodes().await?;
         let ids = brokers.iter().map(|broker| broker.id);
-        let lists = try_join_all(ids.clone().map(|id| self.call(Route::Node(id), request, read))).await?;
-        Ok(ids.zip(lists).collect())
+        let lists = try_join_all(ids.clone().map(|id| self.call(Route::Node(id), request, read))).await;
+        if is_too_old.load(Ordering::Relaxed) {
+            let message = "Brokers filter by a pattern only from Apache Kafka 4.1 on.";
+            return Err(ClusterError::api(ErrorCode::UnsupportedVersion, message));
+        }
+        Ok(ids.zip(lists?).collect())
     }
 
     pub(crate) async fn describe_transaction(&self, id: &str) -> ClusterResult<DescribedTransaction> {

@@ -72,7 +72,8 @@ pub(super) async fn show(
                 .map(|it| Value::from_iter(it.api_keys.iter().map(api_json)));
             let error = answer.err().map(|error| error.to_string());
             documents.push(json!({
-                "id": id, "host": address.host, "port": address.port, "rack": rack, "apis": apis, "error": error,
+                "id": id, "host": address.host, "port": address.port, "rack": rack, "apis": apis,
+                "error": error,
             }));
             continue;
         }
@@ -108,7 +109,10 @@ fn node_hash(node: &Node) -> u32 {
 
 fn api_json(api: &ApiVersion) -> Value {
     let name = ApiKey::from_code(api.api_key).map(ApiKey::name);
-    json!({ "key": api.api_key, "name": name, "min_version": api.min_version, "max_version": api.max_version })
+    json!({
+        "key": api.api_key, "name": name, "min_version": api.min_version,
+        "max_version": api.max_version,
+    })
 }
 
 fn versions_text(offered: &[ApiVersion]) -> String {

@@ -30,7 +30,8 @@ pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
     let partitions = match (topic, call.flags.number("partition")?) {
         (None, _) if broker.is_none() => {
             misuse!(
-                "The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search"
+                "The `find-hanging` command requires either --topic or --broker-id to limit the \
+                 scope of the search"
             )
         }
         (None, Some(_)) => misuse!("The --partition argument requires --topic to be provided"),

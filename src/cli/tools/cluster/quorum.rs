@@ -86,7 +86,8 @@ async fn add_controller(call: &Call) -> ToolResult {
     let properties = call.client_properties()?;
     if !call.flags.has("command-config") {
         misuse!(
-            "You must supply the configuration file of the controller you are adding when using add-controller."
+            "You must supply the configuration file of the controller you are adding when using \
+             add-controller."
         );
     }
     let cluster = call.cluster_with(&properties)?;

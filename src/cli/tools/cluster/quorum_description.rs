@@ -40,7 +40,8 @@ pub(super) async fn describe(call: &Call) -> ToolResult {
             Value::from_iter(replicas.iter().map(|it| replica_json(&quorum, leader, it)))
         };
         call.out.json(&json!({
-            "cluster_id": cluster_id, "leader_id": partition.leader_id.0, "leader_epoch": partition.leader_epoch,
+            "cluster_id": cluster_id, "leader_id": partition.leader_id.0,
+            "leader_epoch": partition.leader_epoch,
             "high_watermark": partition.high_watermark, "max_follower_lag": lag,
             "max_follower_lag_time_ms": lag_time_ms,
             "voters": replicas(&partition.current_voters), "observers": replicas(&partition.observers),
@@ -114,7 +115,8 @@ fn replica_text(quorum: &Quorum, replica: &ReplicaState) -> String {
 
 fn replica_json(quorum: &Quorum, leader: &ReplicaState, replica: &ReplicaState) -> Value {
     json!({
-        "id": replica.replica_id.0, "directory_id": directory_id(replica), "endpoints": endpoints(quorum, replica),
+        "id": replica.replica_id.0, "directory_id": directory_id(replica),
+        "endpoints": endpoints(quorum, replica),
         "log_end_offset": present(replica.log_end_offset), "lag": lag(leader, replica),
         "last_fetch_timestamp": present(replica.last_fetch_timestamp),
         "last_caught_up_timestamp": present(replica.last_caught_up_timestamp),

@@ -130,7 +130,8 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     if call.out.is_json() {
         let transactions = listed.map(|(broker, it)| {
             json!({
-                "transactional_id": it.transactional_id, "coordinator_id": broker, "producer_id": it.producer_id,
+                "transactional_id": it.transactional_id, "coordinator_id": broker,
+                "producer_id": it.producer_id,
                 "state": it.state,
             })
         });
@@ -170,7 +171,8 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
         call.out.json(&json!({
             "coordinator_id": coordinator, "transactional_id": id, "producer_id": it.producer_id,
             "producer_epoch": it.producer_epoch, "state": it.state, "timeout_ms": it.timeout_ms,
-            "start_time_ms": it.start_time_ms, "duration_ms": duration_ms, "partitions": Value::from_iter(partitions),
+            "start_time_ms": it.start_time_ms, "duration_ms": duration_ms,
+            "partitions": Value::from_iter(partitions),
         }));
         return Ok(());
     }

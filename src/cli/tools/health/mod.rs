@@ -46,7 +46,8 @@ fn impatient(call: &Call, cluster: &Cluster) -> ToolResult<Cluster> {
 
 fn set_json(set: &ReplicaSet) -> Value {
     json!({
-        "topic": set.partition.as_ref().map(|it| &*it.topic), "partition": set.partition.as_ref().map(|it| it.partition),
+        "topic": set.partition.as_ref().map(|it| &*it.topic),
+        "partition": set.partition.as_ref().map(|it| it.partition),
         "leader": set.leader, "replicas": set.members, "in_sync": set.in_sync, "required": set.required,
     })
 }

@@ -237,7 +237,10 @@ impl Overview {
         let quorum = self.voters.as_ref().map(|voters| {
             let leader = voters.iter().find(|voter| voter.is_leader).map(|voter| voter.id);
             let voters = voters.iter().map(|it| {
-                json!({ "id": it.id, "lag": it.lag, "last_fetch_ms_ago": it.last_fetch_ms_ago, "is_silent": it.is_silent() })
+                json!({
+                    "id": it.id, "lag": it.lag, "last_fetch_ms_ago": it.last_fetch_ms_ago,
+                    "is_silent": it.is_silent(),
+                })
             });
             json!({ "leader_id": leader, "voters": Value::from_iter(voters) })
         });
@@ -264,7 +267,8 @@ impl Overview {
             .iter()
             .map(|(part, text)| json!({ "part": format!("{part:?}").to_lowercase(), "message": text }));
         json!({
-            "cluster_id": self.cluster_id, "has_trouble": self.has_trouble(), "brokers": Value::from_iter(brokers),
+            "cluster_id": self.cluster_id, "has_trouble": self.has_trouble(),
+            "brokers": Value::from_iter(brokers),
             "quorum": quorum, "partitions": partitions, "groups": groups, "unread": Value::from_iter(unread),
         })
     }
@@ -290,13 +294,15 @@ impl Broker {
             Value::from_iter(log_dirs.iter().map(|it| {
                 json!({
                     "path": it.path, "bytes": stored_bytes(it), "total_bytes": it.total_bytes,
-                    "usable_bytes": it.usable_bytes, "is_cordoned": it.is_cordoned, "is_offline": it.error.is_some(),
+                    "usable_bytes": it.usable_bytes, "is_cordoned": it.is_cordoned,
+                    "is_offline": it.error.is_some(),
                 })
             }))
         });
         let node = self.node.as_ref();
         json!({
-            "id": id, "address": node.map(|it| it.address.to_string()), "rack": node.and_then(|it| it.rack.as_ref()),
+            "id": id, "address": node.map(|it| it.address.to_string()),
+            "rack": node.and_then(|it| it.rack.as_ref()),
             "state": self.state_name(), "replicas": has_counts.then_some(self.replicas),
             "leaders": has_counts.then_some(self.leaders), "bytes": self.bytes(), "log_dirs": log_dirs,
         })
