@@ -19,8 +19,15 @@ const BLIND_WAIT: Duration = Duration::from_millis(200);
 impl Cluster {
     /// Returns when each running node has applied the metadata that is committed now, or after a short time.
     pub(crate) async fn settle(&self) {
+        // The epoch of Apache Kafka's controllers moves only when a feature changes.
+        let uses_controllers = self.settings().uses_controllers;
+        let timeout = if uses_controllers {
+            BLIND_WAIT
+        } else {
+            SETTLE_TIMEOUT
+        };
         // The change was made, so a failure here is none of the caller's.
-        let _ = tokio::time::timeout(SETTLE_TIMEOUT, self.wait_for_nodes()).await;
+        let _ = tokio::time::timeout(timeout, self.wait_for_nodes()).await;
     }
 
     async fn wait_for_nodes(&self) -> ClusterResult<()> {
