@@ -18,11 +18,12 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-import cluster
 import programs_of_tools
+from programs_of_tools import Outcome
+
+import cluster
 import servers
 from cluster import Cluster, Kind, Node
-from programs_of_tools import Outcome
 
 Step = str | Callable[[], object]
 
@@ -135,7 +136,9 @@ class Comparison:
         if code != 0 and not mask:
             self.failing.add(line)
         shown = [_shown(outcome, effect, mask) for outcome, effect in (java, ours)]
-        faults = list(difflib.unified_diff(*shown, "Apache Kafka", "kavka", lineterm="", n=1))[:40]
+        faults = list(difflib.unified_diff(shown[0], shown[1], "Apache Kafka", "kavka", lineterm="", n=1))[
+            :40
+        ]
         if java[0].code != code:
             faults.append(f"Apache Kafka's tool exits with {java[0].code}, but the test expects {code}")
         if in_stderr and not all(in_stderr.encode() in outcome.stderr for outcome, _ in (java, ours)):

@@ -124,7 +124,7 @@ def groups(it: Comparison) -> None:
     it.prepare(f"configs @B --alter --group cf-group --add-config {key}=50000")
     # Groups with the same hash come in the order in which their brokers answer.
     line = "configs @B --describe --entity-type groups"
-    java, ours = (sorted(run(line).text.splitlines()) for run in (it.java, it.link))
+    java, ours = (sorted(outcome.text.splitlines()) for outcome in (it.java(line), it.link(line)))
     assert java == ours and "Dynamic configs for group cf-group are:" in ours
     it.prepare(f"configs @B --alter --group cf-group --delete-config {key}")
 
@@ -182,7 +182,10 @@ def credentials(it: Comparison) -> None:
         f"{alter} --add-config SCRAM-SHA-256=[password=a,b=ä]",
         f"{alter} --add-config SCRAM-SHA-512=[password=c]",
     )
-    it.same("configs @B --describe --entity-type users --entity-name cf-scram")
+    # Each broker of Apache Kafka has its own order of a user's mechanisms.
+    line = "configs @B --describe --entity-type users --entity-name cf-scram"
+    words = [sorted(outcome.text.replace(",", " ,").split()) for outcome in (it.java(line), it.link(line))]
+    assert words[0] == words[1] and "SCRAM-SHA-512=iterations=4096" in words[0], words
     described = it.json("configs @B --describe --user cf-scram")["scram_credentials"]
     assert {"user": "cf-scram", "mechanism": "SCRAM-SHA-256", "iterations": 4096} in described
 

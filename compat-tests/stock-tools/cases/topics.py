@@ -6,11 +6,12 @@ import socketserver
 import subprocess
 import threading
 
-import cluster
 import programs_of_tools
+from comparison import Comparison
+
+import cluster
 import servers
 import wire
-from comparison import Comparison
 
 ROUNDS = 1000 if os.environ.get("KAVKA_LONG") == "1" else 100
 FILTERS = ["under-replicated", "under-min-isr", "at-min-isr", "unavailable"]
@@ -155,9 +156,10 @@ def altering(it: Comparison) -> None:
 
     # Java's tool keeps the added partitions in a hash map, where 16 comes before 15.
     first = ",".join(["1"] * 15)
-    for run, expected in [(it.java, [[3], [2]]), (it.link, [[2], [3]])]:
+    for is_java, expected in [(True, [[3], [2]]), (False, [[2], [3]])]:
         it.prepare(DELETE_NEW, f"topics @B --create --topic tp-new --replica-assignment {first}")
-        assert run(f"{grow} 17 --replica-assignment {first},2,3").code == 0
+        line = f"{grow} 17 --replica-assignment {first},2,3"
+        assert (it.java(line) if is_java else it.link(line)).code == 0
         it.cluster.wait_for_metadata()
         assert [each["replicaNodes"] for each in it.cluster.partitions("tp-new")[15:]] == expected
 
