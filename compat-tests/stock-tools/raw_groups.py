@@ -6,10 +6,11 @@ import struct
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from comparison import Comparison
+
 import wire
 from asking import ask_any, set_configs
 from cluster import Struct
-from comparison import Comparison
 
 TOPIC_RESOURCE, GROUP_ACL_RESOURCE, GROUP_CONFIG_RESOURCE = 2, 3, 32
 PREFIXED, DESCRIBE, ALLOW = 4, 8, 3
@@ -66,10 +67,11 @@ def commit(it: Comparison, group: str, offsets: Mapping[str, Sequence[int]], lea
 
 
 def committed(it: Comparison, *groups: str) -> list[tuple[str, str, int, int]]:
+    answers = [ask(it, "OffsetFetch", 9, groups=[{"groupId": group, "topics": None}]) for group in groups]
     return sorted(
         (group, topic["name"], each["partitionIndex"], each["committedOffset"])
-        for group in groups
-        for topic in ask(it, "OffsetFetch", 9, groups=[{"groupId": group, "topics": None}])["groups"][0]["topics"]
+        for group, answer in zip(groups, answers, strict=True)
+        for topic in answer["groups"][0]["topics"]
         for each in topic["partitions"]
     )
 
@@ -80,7 +82,7 @@ def existing(it: Comparison, *groups: str) -> list[str]:
 
 
 def configure(it: Comparison, group: str, kind: str, **more: object) -> None:
-    """Members of the group get their assignments at once, and may be silent for as long as a broker allows."""
+    """Members get their assignments at once, and may be silent for as long as a broker allows."""
     values = {"session.timeout.ms": 60_000, "assignment.interval.ms": 0, "assignor.offload.enable": "false"}
     values |= {key.replace("_", "."): value for key, value in more.items()}
     configs = {f"{kind}.{key}": value for key, value in values.items()}
@@ -127,7 +129,15 @@ def join_classic(
     ]
     assignments = [{"memberId": member, "assignment": b"\0\0" + _array(topics) + no_user_data}]
     if syncs:
-        ask(it, "SyncGroup", 3, generationId=joined["generationId"], memberId=member, assignments=assignments, **sender)
+        ask(
+            it,
+            "SyncGroup",
+            3,
+            generationId=joined["generationId"],
+            memberId=member,
+            assignments=assignments,
+            **sender,
+        )
     return member
 
 
@@ -146,7 +156,11 @@ def alice_sees(it: Comparison, prefix: str) -> Iterator[None]:
     try:
         yield
     finally:
-        filters = {"resourceNameFilter": prefix, "patternTypeFilter": PREFIXED, "principalFilter": "User:alice"}
+        filters = {
+            "resourceNameFilter": prefix,
+            "patternTypeFilter": PREFIXED,
+            "principalFilter": "User:alice",
+        }
         filters |= {"hostFilter": "*", **acl}
         ask(it, "DeleteAcls", 3, filters=[{"resourceTypeFilter": each, **filters} for each in types])
         it.cluster.wait_for_metadata()

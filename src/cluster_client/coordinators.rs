@@ -110,8 +110,8 @@ fn coordinators_of(response: &FindCoordinatorResponse) -> ByGroup<Node> {
             Ok(()) => Node::new(it.node_id, &it.host, it.port, None),
             Err(error) if error.code() == ErrorCode::GroupAuthorizationFailed => {
                 let message = format!(
-                    "FindCoordinator request for groupId `CoordinatorKey(idValue='{}', type=GROUP)` failed due \
-                     to authorization failure",
+                    "FindCoordinator request for groupId `CoordinatorKey(idValue='{}', type=GROUP)` failed \
+                     due to authorization failure",
                     it.key.as_str()
                 );
                 Err(ClusterError::api(error.code(), message))

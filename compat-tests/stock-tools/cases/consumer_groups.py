@@ -1,7 +1,7 @@
 """consumer-groups and groups, with classic and consumer groups.
 
-Kafka's tools list two groups whose names collide in a hash table in the order in which the brokers answered. The
-names of the groups that Alice sees here do not collide.
+Kafka's tools list two groups whose names collide in a hash table in the order in which brokers answered.
+The names of the groups that Alice sees here do not collide.
 """
 
 import json
@@ -98,7 +98,7 @@ def refusals(it: Comparison) -> None:
         "--reset-offsets --group cg-old --topic cg-a --to-latest --execute",
         "--reset-offsets --group cg-modern --all-topics --to-latest --execute --export",
         "--reset-offsets --group cg-connect --topic cg-a --to-latest --execute",
-        "--reset-offsets --group cg-old --group cg-idle --group cg-joining --all-topics --to-latest --dry-run",
+        "--reset-offsets --group cg-old --group cg-idle --group cg-joining --all-topics --to-latest",
         "--delete --group cg-old --group cg-modern",
         "--delete-offsets --group cg-old --topic cg-a",
         "--delete-offsets --group cg-connect --topic cg-a:1",
@@ -111,7 +111,9 @@ def refusals(it: Comparison) -> None:
 def documents(it: Comparison) -> None:
     (idle,) = it.json(f"{TOOL} --describe --group cg-idle")["groups"]
     assert (idle["state"], idle["member_count"], idle["assignor"]) == ("Empty", 0, None), idle
-    assert [(row["lag"], row["member_id"]) for row in idle["offsets"]] == [(lag, None) for lag in (3, 2, 0, 1)]
+    assert [(row["lag"], row["member_id"]) for row in idle["offsets"]] == [
+        (lag, None) for lag in (3, 2, 0, 1)
+    ]
     (member,) = it.json(f"{TOOL} --describe --group cg-old --members")["groups"][0]["members"]
     assert (member["assignment"], member["epoch"]) == ({"cg-a": [0, 2], "cg-wide": [9, 10]}, None), member
     plan = it.json(f"{TOOL} --reset-offsets --group cg-idle --topic cg-a:0 --to-earliest")
@@ -148,7 +150,12 @@ def plans(it: Comparison) -> None:
         it.same(f"{TOOL} --reset-offsets --group cg-idle {flags} --dry-run")
     it.same(f"{TOOL} --reset-offsets --group cg-idle --all-topics --to-latest", in_stderr="No action will be")
     it.same(f"{TOOL} --reset-offsets --group cg-none --all-topics --to-latest --dry-run")
-    for flags in ("--topic cg-wide --shift-by 1", "--topic cg-a", "--to-latest", "--topic cg-a:x --to-latest"):
+    for flags in (
+        "--topic cg-wide --shift-by 1",
+        "--topic cg-a",
+        "--to-latest",
+        "--topic cg-a:x --to-latest",
+    ):
         it.same(f"{TOOL} --reset-offsets --group cg-idle {flags} --execute", code=1)
     twice = f"{TOOL} --reset-offsets --group cg-idle --topic cg-a --topic cg-a:0 --to-latest --dry-run"
     assert it.differs(twice, "named twice")[1].text.count("cg-a") == 3
@@ -162,7 +169,9 @@ def files(it: Comparison) -> None:
     exported = it.link(f"{TOOL} --reset-offsets --group cg-idle --all-topics --to-current --export").stdout
     it.same(line("exported.csv", exported))
     it.same(line("crlf.csv", "cg-a,0,99\r\ncg-a,1,2\r\n"))
-    it.same(line("groups.csv", "cg-idle,cg-a,0,4\ncg-b,cg-a,1,1\n", "--group cg-idle --group cg-b --group cg-c"))
+    it.same(
+        line("groups.csv", "cg-idle,cg-a,0,4\ncg-b,cg-a,1,1\n", "--group cg-idle --group cg-b --group cg-c")
+    )
     it.same(line("unknown.csv", "cg-none,0,1\n"))
     it.same(line("negative.csv", "cg-a,0,-1\n"), code=1)
     plain = it.link(line("plain.csv", "cg-a,0,4\ncg-a,1,2\n"))
@@ -196,12 +205,16 @@ def changes(it: Comparison) -> None:
     same("--delete --group cg-1 --group cg-2")
     same("--delete --group cg-1 --group cg-none")
     it.same(f"{TOOL} --reset-offsets --group cg-fresh --topic cg-a --to-latest --execute")
-    assert it.differs(f"{TOOL} --delete --group cg-1 --dry-run", "has no dry run", before=[restore])[1].code == 1
+    assert (
+        it.differs(f"{TOOL} --delete --group cg-1 --dry-run", "has no dry run", before=[restore])[1].code == 1
+    )
     assert raw.existing(it, "cg-1") == ["cg-1"]
     # One of the two groups has no offset to shift, so neither moves.
     before = state()
     for other in ("cg-a-none", "cg-z-none"):
-        assert it.link(f"{TOOL} --reset-offsets --group cg-1 --group {other} --topic cg-a --shift-by 1 --execute").code
+        assert it.link(
+            f"{TOOL} --reset-offsets --group cg-1 --group {other} --topic cg-a --shift-by 1 --execute"
+        ).code
     assert state() == before
     assert it.json(f"{TOOL} --delete --group cg-1") == {"groups": [{"group": "cg-1", "error": None}]}
 
@@ -240,7 +253,9 @@ def many_groups(it: Comparison) -> None:
     it.prepare(f"{TOOL} --reset-offsets {named} --topic cg-a --to-earliest --execute")
     with raw.alice_sees(it, "cg-many"), raw.alice_sees(it, "cg-a"):
         began = time.monotonic()
-        described = json.loads(it.kavka("consumer-groups @ALICE --describe --all-groups --output json").stdout)
+        described = json.loads(
+            it.kavka("consumer-groups @ALICE --describe --all-groups --output json").stdout
+        )
         print(f"REPORT\tDescribing 1,000 groups took {time.monotonic() - began:.2f} s.")
     lags = {group["group"]: sum(row["lag"] for row in group["offsets"]) for group in described["groups"]}
     assert lags == dict.fromkeys(groups, 7)

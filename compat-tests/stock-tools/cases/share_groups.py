@@ -1,8 +1,9 @@
 """share-groups. The names of the groups that Alice sees do not collide in a hash table."""
 
 import raw_groups as raw
-from cluster import wait_for
 from comparison import Comparison
+
+from cluster import wait_for
 
 TOOL = "share-groups @B"
 LONG = "sg-topic-with-a-name-of-some-length"
@@ -21,7 +22,10 @@ def compare(it: Comparison) -> None:
 
 def set_offsets(it: Comparison, group: str) -> None:
     topics = [
-        {"topicName": name, "partitions": [{"partitionIndex": index, "startOffset": at} for index, at in enumerate(offsets)]}
+        {
+            "topicName": name,
+            "partitions": [{"partitionIndex": index, "startOffset": at} for index, at in enumerate(offsets)],
+        }
         for name, offsets in (("sg-a", [3, 1]), (LONG, [1]))
     ]
     raw.ask(it, "AlterShareGroupOffsets", 0, groupId=group, topics=topics)
@@ -38,21 +42,29 @@ def offsets(it: Comparison, group: str) -> list[tuple[str, int, int]]:
 
 def with_members(it: Comparison) -> None:
     def beat(member: str, epoch: int, **fields: object) -> int:
-        answer = raw.ask(it, "ShareGroupHeartbeat", 1, groupId="sg-live", memberId=member, memberEpoch=epoch, **fields)
+        answer = raw.ask(
+            it, "ShareGroupHeartbeat", 1, groupId="sg-live", memberId=member, memberEpoch=epoch, **fields
+        )
         return int(answer["memberEpoch"])
 
     def has_partitions() -> bool:
-        nonlocal epoch
-        epoch = beat("z-first", epoch)
+        epochs.append(beat("z-first", epochs[-1]))
         (member,) = it.json(f"{TOOL} --describe --group sg-live --members")["groups"][0]["members"]
         return bool(member["assignment"] == {"sg-a": [0, 1, 2], LONG: [0]})
 
     raw.configure(it, "sg-live", "share")
-    epoch = beat("z-first", 0, subscribedTopicNames=["sg-a", LONG])
+    epochs = [beat("z-first", 0, subscribedTopicNames=["sg-a", LONG])]
     wait_for("the member to have all partitions", has_partitions)
     beat("a-member-without-partitions", 0, subscribedTopicNames=["sg-none"])
     for group in ("sg-live", "sg-idle"):
-        for view in ("", "--offsets --verbose", "--members", "--members --verbose", "--state", "--state --verbose"):
+        for view in (
+            "",
+            "--offsets --verbose",
+            "--members",
+            "--members --verbose",
+            "--state",
+            "--state --verbose",
+        ):
             it.same(f"{TOOL} --describe --group {group} {view}")
     with raw.alice_sees(it, "sg-"):
         for flags in (
@@ -66,12 +78,18 @@ def with_members(it: Comparison) -> None:
             "--reset-offsets --group sg-idle --topic sg-a --to-latest --execute",
         ):
             it.same(f"share-groups @ALICE {flags}")
-        it.same("share-groups @ALICE --reset-offsets --group secret --all-topics --to-latest --dry-run", code=1)
+        it.same(
+            "share-groups @ALICE --reset-offsets --group secret --all-topics --to-latest --dry-run", code=1
+        )
         it.same("groups @ALICE --list")
         it.same("groups @ALICE --list --share --consumer", code=1)
         it.same("groups @ALICE --list --group-type share")
     before = offsets(it, "sg-live")
-    it.same(f"{TOOL} --reset-offsets --group sg-live --all-topics --to-latest --execute", code=1, in_stderr="not empty")
+    it.same(
+        f"{TOOL} --reset-offsets --group sg-live --all-topics --to-latest --execute",
+        code=1,
+        in_stderr="not empty",
+    )
     it.same(f"{TOOL} --delete-offsets --group sg-live --topic sg-a")
     it.same(f"{TOOL} --delete --group sg-live --group sg-classic")
     it.same(f"{TOOL} --describe --group sg-classic")

@@ -3,11 +3,13 @@
 from collections.abc import Sequence
 
 import raw_groups as raw
-from cluster import Struct, wait_for
 from comparison import Comparison
+
+from cluster import Struct, wait_for
 
 TOOL = "streams-groups @B"
 RESETTER = "streams-application-reset @B --application-id st-app"
+TO_LATEST = "--reset-offsets --all-input-topics --to-latest"
 INPUT = {"st-in": [3, 1]}
 APP_TOPICS = ("st-app-counts-changelog", "st-app-by-key-repartition", "st-app-output", "st-app2-x-changelog")
 
@@ -25,13 +27,24 @@ def compare(it: Comparison) -> None:
 
 
 def beat(it: Comparison, group: str, member: str, epoch: int, **fields: object) -> Struct:
-    return raw.ask(it, "StreamsGroupHeartbeat", 1, groupId=group, memberId=member, memberEpoch=epoch, **fields)
+    return raw.ask(
+        it, "StreamsGroupHeartbeat", 1, groupId=group, memberId=member, memberEpoch=epoch, **fields
+    )
 
 
 def join(it: Comparison, group: str, member: str, subtopologies: list[Struct]) -> int:
     tasks: Struct = {"activeTasks": [], "standbyTasks": [], "warmupTasks": []}
     topology = {"subtopologies": subtopologies}
-    answer = beat(it, group, member, 0, rebalanceTimeoutMs=600_000, processId=f"process-of-{member}", topology=topology, **tasks)
+    answer = beat(
+        it,
+        group,
+        member,
+        0,
+        rebalanceTimeoutMs=600_000,
+        processId=f"process-of-{member}",
+        topology=topology,
+        **tasks,
+    )
     return int(answer["memberEpoch"])
 
 
@@ -41,7 +54,9 @@ def create_idle(it: Comparison, group: str, changelogs: Sequence[str]) -> None:
         if not raw.has_topic(it, name):
             it.cluster.create_topic(name, 3)
     state = [{"name": name} for name in changelogs]
-    join(it, group, "gone", [{"subtopologyId": "0", "sourceTopics": ["st-in"], "stateChangelogTopics": state}])
+    join(
+        it, group, "gone", [{"subtopologyId": "0", "sourceTopics": ["st-in"], "stateChangelogTopics": state}]
+    )
     beat(it, group, "gone", -1)
     raw.commit(it, group, {**INPUT, "st-between": [1]}, leader_epoch=0)
 
@@ -60,8 +75,7 @@ def push_description(it: Comparison) -> None:
 
 def with_members(it: Comparison) -> None:
     def has_tasks() -> bool:
-        nonlocal epoch
-        epoch = beat(it, "st-live", "first", epoch)["memberEpoch"]
+        epochs.append(beat(it, "st-live", "first", epochs[-1])["memberEpoch"])
         (member,) = it.json(f"{TOOL} --describe --group st-live --members")["groups"][0]["members"]
         return bool(member["assignment"]["active"] == {"0": [0, 1, 2], "1": [0, 1]})
 
@@ -73,23 +87,39 @@ def with_members(it: Comparison) -> None:
     it.cluster.create_topic(shuffled, 2)
     raw.configure(it, "st-live", "streams", initial_rebalance_delay_ms=0)
     raw.commit(it, "st-live", {"st-in": [4]}, leader_epoch=0)
-    epoch = join(it, "st-live", "first", subtopologies)
+    epochs = [join(it, "st-live", "first", subtopologies)]
     wait_for("the member to have all tasks", has_tasks)
     push_description(it)
     join(it, "st-live", "a-second-member-that-waits", subtopologies)
     for group in ("st-live", "st-idle"):
-        for view in ("", "--offsets --verbose", "--members", "--members --verbose", "--state", "--state --verbose"):
+        for view in (
+            "",
+            "--offsets --verbose",
+            "--members",
+            "--members --verbose",
+            "--state",
+            "--state --verbose",
+        ):
             it.same(f"{TOOL} --describe --group {group} {view}")
     it.same(f"{TOOL} --describe --group st-live --topology")
     it.same(f"{TOOL} --describe --group st-idle --group st-live --topology", code=1)
     it.same(f"{TOOL} --describe --group st-live --group st-none --state", code=1)
     with raw.alice_sees(it, "st-"):
-        for flags in ("--list", "--list --state", "--list --state empty", "--describe --all-groups --state", "--delete --all-groups"):
+        for flags in (
+            "--list",
+            "--list --state",
+            "--list --state empty",
+            "--describe --all-groups --state",
+            "--delete --all-groups",
+        ):
             it.same(f"streams-groups @ALICE {flags}")
         it.same("streams-groups @ALICE --reset-offsets --all-groups --all-input-topics --to-latest --dry-run")
-        it.same("streams-groups @ALICE --reset-offsets --group st-idle --all-input-topics --to-latest --execute", code=1)
+        it.same(
+            "streams-groups @ALICE --reset-offsets --group st-idle --all-input-topics --to-latest --execute",
+            code=1,
+        )
         it.same("groups @ALICE --list --streams")
-    it.same(f"{TOOL} --reset-offsets --group st-live --all-input-topics --to-latest --execute --delete-all-internal-topics")
+    it.same(f"{TOOL} --group st-live {TO_LATEST} --execute --delete-all-internal-topics")
     it.same(f"{TOOL} --delete --group st-live --delete-all-internal-topics")
     it.same(f"{TOOL} --delete-offsets --group st-live --input-topic st-in")
     running = "streams-application-reset @B --application-id st-live --dry-run"
@@ -121,7 +151,7 @@ def plans(it: Comparison) -> None:
         "--reset-offsets --group st-none --all-input-topics --to-latest --dry-run",
         "--reset-offsets --group st-idle --all-input-topics --to-offset x --dry-run",
         "--reset-offsets --group st-idle --all-input-topics --to-latest",
-        "--reset-offsets --group st-idle --all-input-topics --to-latest --dry-run --delete-all-internal-topics",
+        f"--group st-idle {TO_LATEST} --dry-run --delete-all-internal-topics",
         "--delete --group st-idle --delete-internal-topic st-idle-counts-changelog",
         "--delete --group st-idle --dry-run",
         "--delete-offsets --group st-idle --group st-live --all-input-topics",
@@ -141,9 +171,13 @@ def changes(it: Comparison) -> None:
         it.same(f"{TOOL} --group st-1 {flags}", before=[lambda: create_idle(it, "st-1", topics)], then=state)
 
     def state() -> object:
-        return raw.existing(it, "st-1"), raw.committed(it, "st-1"), [raw.has_topic(it, name) for name in topics]
+        return (
+            raw.existing(it, "st-1"),
+            raw.committed(it, "st-1"),
+            [raw.has_topic(it, name) for name in topics],
+        )
 
-    reset = "--reset-offsets --all-input-topics --to-latest --execute"
+    reset = f"{TO_LATEST} --execute"
     same(reset)
     same(f"{reset} --delete-all-internal-topics")
     same(f"{reset} --delete-internal-topic st-none")
@@ -194,10 +228,13 @@ def resetter(it: Comparison) -> None:
     expected = it.link(f"{RESETTER} --dry-run").stdout
     empty = it.file("empty.properties", "")
     assert it.differs(f"{RESETTER} --dry-run --config-file {empty}", "`--config-file`")[1].stdout == expected
-    older = f"streams-application-reset --bootstrap-servers {it.cluster.bootstrap} --application-id st-app --dry-run"
+    older = RESETTER.replace("@B", f"--bootstrap-servers {it.cluster.bootstrap}") + " --dry-run"
     assert it.link(older).stdout == expected
     assert application(it) == before
-    for flags in (f"--internal-topics {APP_TOPICS[0]}", "--input-topics st-in --intermediate-topics st-between"):
+    for flags in (
+        f"--internal-topics {APP_TOPICS[0]}",
+        "--input-topics st-in --intermediate-topics st-between",
+    ):
         it.same(f"{RESETTER} {flags}", before=[lambda: restore_application(it)], then=lambda: application(it))
     assert [offset for *_, offset in raw.committed(it, "st-app")] == [2, 2, 0, 0]
     assert [raw.has_topic(it, name) for name in APP_TOPICS] == [False, False, True, True]

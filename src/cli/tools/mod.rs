@@ -33,8 +33,8 @@ macro_rules! misuse {
 mod cluster;
 mod configs;
 mod consume;
-mod health;
 mod groups;
+mod health;
 mod node;
 mod partitions;
 mod produce;

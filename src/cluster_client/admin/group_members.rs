@@ -46,7 +46,7 @@ pub(crate) fn is_consumer_protocol(protocol_type: &str) -> bool {
 }
 
 impl Cluster {
-    /// Describes groups of the types consumer and classic. Kafka 3.9 calls a group that does not exist `Dead`.
+    /// Describes consumer and classic groups. Kafka 3.9 calls a group that does not exist `Dead`.
     pub(crate) async fn describe_consumer_groups(&self, groups: &[String]) -> ByGroup<GroupDescription> {
         let request = |_, groups| ConsumerGroupDescribeRequest::default().with_group_ids(groups);
         let read = |response: ConsumerGroupDescribeResponse, node: &Node| {

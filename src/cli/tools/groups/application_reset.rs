@@ -150,8 +150,8 @@ impl Reset<'_> {
         if !self.call.flags.has("force") {
             let members = joined(group.members.iter().map(|member| &member.member_id), ", ");
             fail!(
-                "Consumer group '{application}' is still active and has following members: {members}. Stop all \
-                 instances first; --force removes the members that they have left behind."
+                "Consumer group '{application}' is still active and has following members: {members}. Stop \
+                 all instances first; --force removes the members that they have left behind."
             );
         }
         say!(
@@ -275,8 +275,8 @@ impl Reset<'_> {
                 let TopicPartition { topic, partition } = partition;
                 say!(
                     call,
-                    "Partition {partition} from topic {topic} is empty, without a committed record. Falling back \
-                     to latest known offset."
+                    "Partition {partition} from topic {topic} is empty, without a committed record. Falling \
+                     back to latest known offset."
                 );
             }
             let remark = |asked, fault| {

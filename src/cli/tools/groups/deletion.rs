@@ -60,28 +60,40 @@ async fn take_unfit(session: &Session<'_>, groups: &mut Vec<String>) -> Outcome<
         .iter()
         .map(|it| (&*it.group_id, session.kind.state(&it.state)))
         .collect();
-    let title = if session.kind == Kind::Share {
-        "Share"
-    } else {
-        "Streams"
-    };
     let mut refusals = Vec::new();
     groups.retain(|group| {
         let exception = match states.get(group.as_str()).copied() {
             Some("Empty") => return true,
-            Some("Dead") => format!("java.lang.IllegalStateException: {title} group '{group}' group state is DEAD."),
-            Some(_) => {
-                ClusterError::api(ErrorCode::NonEmptyGroup, format!("{title} group '{group}' is not EMPTY.")).java_text()
-            }
-            None if session.kind == Kind::Share => {
-                ClusterError::api(ErrorCode::GroupIdNotFound, format!("Group '{group}' is not a share group.")).java_text()
-            }
-            None => format!("java.lang.IllegalArgumentException: Group '{group}' does not exist or is not a streams group."),
+            state => refusal(session.kind, group, state),
         };
         refusals.push((group.clone(), exception));
         false
     });
     Ok(refusals)
+}
+
+/// `state` is missing if no group of this kind has the name.
+fn refusal(kind: Kind, group: &str, state: Option<&str>) -> String {
+    let title = if kind == Kind::Share { "Share" } else { "Streams" };
+    let (class, message) = match state {
+        Some("Dead") => (
+            "java.lang.IllegalStateException".to_owned(),
+            format!("{title} group '{group}' group state is DEAD."),
+        ),
+        Some(_) => (
+            ClusterError::from(ErrorCode::NonEmptyGroup).java_class(),
+            format!("{title} group '{group}' is not EMPTY."),
+        ),
+        None if kind == Kind::Share => (
+            ClusterError::from(ErrorCode::GroupIdNotFound).java_class(),
+            format!("Group '{group}' is not a share group."),
+        ),
+        None => (
+            "java.lang.IllegalArgumentException".to_owned(),
+            format!("Group '{group}' does not exist or is not a streams group."),
+        ),
+    };
+    format!("{class}: {message}")
 }
 
 fn report(session: &Session<'_>, deleted: &[String], failed: &Refusals) {

@@ -1,7 +1,7 @@
 //! Why a tool for groups gives up. Pure.
 //!
-//! Kafka's tools print the message of an exception to stdout. How often it was wrapped on its way shows in that
-//! message, so each step says here how its error travels.
+//! Kafka's tools print the message of an exception to stdout. How often it was wrapped on its way shows in
+//! that message, so each step says here how its error travels.
 
 use crate::cli::tools::shell::ToolError;
 use crate::cluster_client::ClusterError;

@@ -71,8 +71,8 @@ fn of_group(session: &Session<'_>, group: &StreamsGroup) -> Vec<String> {
                 match is_internal(topic, name) {
                     true => topics.push(topic.to_owned()),
                     false => session.error(&format!(
-                        "The internal topic '{topic}' is not inferred as internal and thus will not be deleted \
-                         with the group '{name}'."
+                        "The internal topic '{topic}' is not inferred as internal and thus will not be \
+                         deleted with the group '{name}'."
                     )),
                 }
             }

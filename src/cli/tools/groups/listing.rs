@@ -97,7 +97,12 @@ fn type_of(group: &ListedGroup) -> &'static str {
 }
 
 fn row(group: &ListedGroup) -> Value {
-    json!({"group": group.group_id, "type": type_of(group), "protocol": group.protocol_type, "state": group.state})
+    json!({
+        "group": group.group_id,
+        "type": type_of(group),
+        "protocol": group.protocol_type,
+        "state": group.state,
+    })
 }
 
 pub(super) async fn list(session: &Session<'_>) -> Outcome {

@@ -44,8 +44,8 @@ impl Target {
         }
     }
 
-    /// `base` is the offset in the file for [`Self::File`], and otherwise the group's present offset. There is
-    /// no step if the target needs a base and has none.
+    /// `base` is the offset in the file for [`Self::File`], and otherwise the group's present offset. There
+    /// is no step if the target needs a base and has none.
     pub(super) fn step(&self, base: Option<i64>, log: LogRange) -> Option<Step> {
         let at = |offset| Step {
             offset,

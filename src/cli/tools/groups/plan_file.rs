@@ -1,6 +1,6 @@
 //! Writes and reads the CSV files of resets, whose lines are `[GROUP,]TOPIC,PARTITION,OFFSET`. Pure.
 //!
-//! A file may have been through a spreadsheet, which adds titles and empty cells and may change the separator.
+//! A spreadsheet may have added titles and empty cells to a file, and changed its separator.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -147,7 +147,11 @@ mod plan_file_test {
         }
 
         #[test]
-        fn an_export_is_read_back(group in "[a-zä,;\t\"\n ]{1,30}", topic in "[a-z.-]{1,30}", offset in 0..i64::MAX) {
+        fn an_export_is_read_back(
+            group in "[a-zä,;\t\"\n ]{1,30}",
+            topic in "[a-z.-]{1,30}",
+            offset in 0..i64::MAX,
+        ) {
             let partition = TopicPartition::new(topic, 3);
             let plans = parse(&line(Some(&group), &partition, offset), None);
             prop_assert_eq!(plans, Ok([(group, vec![(partition, offset)])].into()));

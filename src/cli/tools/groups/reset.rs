@@ -1,7 +1,7 @@
 //! `--reset-offsets` for consumer, share and streams groups.
 //!
-//! All groups are planned before any is changed, and only `--execute` changes one. A group with members gets no
-//! plan. If one joins after the plan is made, the coordinator refuses the change.
+//! All groups are planned before any is changed, and only `--execute` changes one. A group with members gets
+//! no plan. If one joins after the plan is made, the coordinator refuses the change.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -136,7 +136,7 @@ async fn read_positions(session: &Session<'_>, groups: &mut [Group]) {
 }
 
 impl Group {
-    /// For a streams group, only the partitions of its input topics count, and perhaps its repartition topics.
+    /// For a streams group, only its input topics count, and perhaps its repartition topics.
     fn positions(&self, with_repartition_topics: bool) -> Outcome<Positions> {
         let mut positions = self.positions.clone()?;
         sort_by_partition_hash(&mut positions, |(partition, _)| partition);
@@ -215,7 +215,8 @@ fn plan(session: &Session<'_>, request: &Request, group: &Group, logs: &Logs) ->
             return Err(Failure::Refused(format!("Share group '{name}' is not empty.")));
         }
         session.error(&format!(
-            "Assignments can only be reset if the group '{name}' is inactive, but the current state is {state}."
+            "Assignments can only be reset if the group '{name}' is inactive, but the current state is \
+             {state}."
         ));
         return Ok(None);
     }
@@ -248,7 +249,7 @@ fn plan(session: &Session<'_>, request: &Request, group: &Group, logs: &Logs) ->
     new_offsets(session, target, bases, logs).map(Some)
 }
 
-/// The partitions to reset, unless a file lists them. `None` if the group does not read those that were named.
+/// The partitions to reset, unless a file lists them. `None` if the group does not read the named ones.
 fn scope(
     session: &Session<'_>,
     request: &Request,
@@ -405,8 +406,10 @@ fn print(session: &Session<'_>, mut plans: Vec<(&String, Offsets)>) {
         let lines = steps.map(|(name, it, at)| plan_file::line(names_groups.then_some(name), it, at));
         return call.out.line(&lines.collect::<String>());
     }
-    let row = |(name, it, at): (&String, &TopicPartition, i64)| json!({"group": name, "topic": &*it.topic, "partition": it.partition, "new_offset": at});
-    let rows: Vec<Value> = steps.map(row).collect();
+    let rows = steps.map(|(name, it, at)| {
+        json!({"group": name, "topic": &*it.topic, "partition": it.partition, "new_offset": at})
+    });
+    let rows: Vec<Value> = rows.collect();
     if call.out.is_json() {
         call.out
             .json(&json!({"executed": session.has("execute"), "offsets": rows}));

@@ -251,8 +251,8 @@ fn print_topology(session: &Session<'_>, name: &str, group: &StreamsGroup) -> Va
             format!("No topology description is stored for streams group '{name}'.")
         }
         (None, DESCRIPTION_ERROR) => format!(
-            "The broker failed to fetch the topology description for streams group '{name}'. See the broker logs \
-             for details."
+            "The broker failed to fetch the topology description for streams group '{name}'. See the broker \
+             logs for details."
         ),
         _ => format!(
             "No topology description is available for streams group '{name}' (status: NOT_REQUESTED)."

@@ -194,7 +194,9 @@ mod target_test {
 
     proptest! {
         #[test]
-        fn any_time_is_read_or_refused(text in "[0-9]{1,5}-1-1T[0-9]{1,3}:0:0[.][0-9]{1,6}[-+Z0-9:äT]{0,7}|.{0,9}") {
+        fn any_time_is_read_or_refused(
+            text in "[0-9]{1,5}-1-1T[0-9]{1,3}:0:0[.][0-9]{1,6}[-+Z0-9:äT]{0,7}|.{0,9}",
+        ) {
             prop_assert!(parse_time_ms(&text).is_err() || text.contains('.'));
         }
     }
