@@ -1,0 +1,168 @@
+"""Types the commands of the README and of docs/cluster.md, as a user without Java would.
+
+Only folders are changed, and the hosts on which the nodes of different machines listen. The commands of cargo are
+left out, and so are those of Docker, which docker/test runs.
+"""
+
+import functools
+import json
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import results
+import servers
+from cluster import PATIENCE_SECONDS, wait_for
+
+# What the pages and scripts/cluster use besides kavka.
+PROGRAMS = ("bash", "cat", "dirname", "mkdir", "nohup", "ps", "sed", "sleep", "tail")
+
+
+class Terminal:
+    def __init__(self, home: Path) -> None:
+        self.home = home
+        programs = home / "bin"
+        programs.mkdir()
+        (programs / "kavka").symlink_to(Path(servers.kavka_binary()).resolve())
+        for name in PROGRAMS:
+            (programs / name).symlink_to(str(shutil.which(name)))
+        self.environment = {"PATH": str(programs), "HOME": str(home), "KAVKA_BIN": str(programs / "kavka")}
+        self.nodes: dict[Path, subprocess.Popen[bytes]] = {}
+
+    def type(self, block: str, folder: Path) -> str:
+        """Runs each command, which must succeed, and returns what they printed. A node goes on running."""
+        printed = ""
+        for line in block.replace("\\\n", " ").splitlines():
+            command = [str(self.home / "bin" / "bash"), "-o", "pipefail", "-c"]
+            if re.fullmatch(r"kavka( \S+\.properties)?", line):
+                with (folder / "node.log").open("ab") as log:
+                    self.nodes[folder] = subprocess.Popen(
+                        [*command, f"exec {line}"], cwd=folder, env=self.environment, stdout=log, stderr=log
+                    )
+            elif line and not line.startswith("cargo "):
+                done = subprocess.run(
+                    [*command, line],
+                    cwd=folder,
+                    env=self.environment,
+                    capture_output=True,
+                    text=True,
+                    timeout=PATIENCE_SECONDS,
+                    check=False,
+                )
+                assert done.returncode == 0, f"{line}: {done.stdout}{done.stderr}"
+                printed += done.stdout
+        return printed
+
+    def wait_until_ready(self, address: str) -> None:
+        command = [self.home / "bin" / "kavka", "health", "--ready", "--bootstrap-server", address]
+        wait_for(address, lambda: subprocess.run(command, capture_output=True, check=False).returncode == 0)
+
+    def stop(self, *folders: Path) -> None:
+        for folder in folders or list(self.nodes):
+            node = self.nodes.pop(folder)
+            # A last node waits in vain for others to take its partitions.
+            node.terminate() if folders else node.kill()
+            node.wait(PATIENCE_SECONDS)
+
+
+def blocks(page: str, language: str = "sh") -> list[str]:
+    found = re.findall(f"```{language}\n(.*?)```", (servers.ROOT / page).read_text(), re.DOTALL)
+    return [block for block in found if not block.startswith("docker ")]
+
+
+def quick_start(terminal: Terminal) -> None:
+    run, _tests, use, from_a_file = blocks("README.md")
+    terminal.type(run.replace("cargo run --release", "kavka"), terminal.home)
+    assert "Created topic greetings.\nhello\n" in terminal.type(use, terminal.home)
+    terminal.stop()
+
+    settings = (servers.ROOT / "config" / "server.properties").read_text()
+    (terminal.home / "config").mkdir()
+    (terminal.home / "config" / "server.properties").write_text(f"{settings}\nlog.dirs={terminal.home}/logs\n")
+    terminal.type(from_a_file, terminal.home)
+    terminal.wait_until_ready("localhost:9092")
+
+
+def one_machine(terminal: Terminal) -> None:
+    terminal.environment["KAVKA_CLUSTER_DIR"] = str(terminal.home / "cluster")
+    assert "\nhello\n" in terminal.type(blocks("docs/cluster.md")[0], servers.ROOT)
+
+
+def machine(terminal: Terminal, node_id: int) -> Path:
+    folder = terminal.home / f"host{node_id}"
+    folder.mkdir()
+    (settings,) = blocks("docs/cluster.md", "properties")
+    settings = re.sub(r"://(host1)?:", f"://host{node_id}:", settings)
+    settings = settings.replace("node.id=1", f"node.id={node_id}")
+    settings = settings.replace("/var/lib/kavka", f"{folder}/disk1,{folder}/disk2")
+    (folder / "server.properties").write_text(settings)
+    return folder
+
+
+def several_machines(terminal: Terminal) -> None:
+    _, ids, start, look, add, balance, drain, unregister, restart, empty_disk, cordon = blocks("docs/cluster.md")
+    hosts = {node_id: machine(terminal, node_id) for node_id in (1, 2, 3, 4)}
+    names = re.findall(r"(\w+)=\$", ids)
+    values = terminal.type(f"{ids.strip()}; echo {' '.join(f'${name}' for name in names)}", hosts[1])
+    terminal.environment.update(zip(names, values.split(), strict=True))
+
+    def brokers_of_orders() -> set[int]:
+        described = terminal.type("kavka topics --describe --topic orders", hosts[1])
+        return {int(each) for ids in re.findall(r"Replicas: ([\d,]+)", described) for each in ids.split(",")}
+
+    def voters() -> set[int]:
+        described = terminal.type("kavka metadata-quorum describe --status", hosts[1])
+        return {voter["id"] for voter in json.loads(re.findall(r"CurrentVoters: +(.*)", described)[0])}
+
+    for node_id in (1, 2, 3):
+        terminal.type(start, hosts[node_id])
+    for node_id in (1, 2, 3):
+        terminal.wait_until_ready(f"host{node_id}:9092")
+    terminal.type(look, hosts[1])
+    terminal.type("echo kept | kavka console-producer --topic orders", hosts[1])
+
+    terminal.type(add, hosts[4])
+    terminal.wait_until_ready("host4:9092")
+    terminal.type(balance, hosts[4])
+    results.expect((brokers_of_orders(), voters()), ({1, 2, 3, 4}, {1, 2, 3, 4}))
+
+    terminal.type(drain, hosts[1])
+    terminal.stop(hosts[3])
+    terminal.type(unregister, hosts[1])
+    results.expect((brokers_of_orders(), voters()), ({1, 2, 4}, {1, 2, 4}))
+
+    before, afterwards = restart.splitlines()
+    terminal.type(before, hosts[1])
+    terminal.stop(hosts[1])
+    terminal.type("kavka server.properties", hosts[1])
+    terminal.wait_until_ready("host1:9092")
+    terminal.type(afterwards, hosts[1])
+
+    disk = hosts[1] / "disk2"
+    assert list(disk.glob("orders-*"))
+    terminal.type(empty_disk.replace("/disk2", str(disk)), hosts[1])
+    assert all(path.name.endswith("-delete") for path in disk.glob("orders-*"))
+    terminal.type(cordon.replace("/disk2", str(disk)), hosts[1])
+    read = "kavka console-consumer --topic orders --from-beginning --exit-at-end"
+    results.expect(terminal.type(read, hosts[1]), "kept\n")
+
+
+def main() -> None:
+    assert os.getpid() == 1, "`run` must give this test its namespaces"
+    with tempfile.TemporaryDirectory() as directory:
+        hosts = Path(directory, "hosts")
+        hosts.write_text("127.0.0.1 localhost\n" + "".join(f"127.0.1.{n} host{n}\n" for n in (1, 2, 3, 4)))
+        subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        for test in (quick_start, one_machine, several_machines):
+            terminal = Terminal(Path(tempfile.mkdtemp(dir=directory)))
+            results.check("the manual", test.__name__.replace("_", " "), functools.partial(test, terminal))
+            terminal.stop()
+    results.finish()
+
+
+if __name__ == "__main__":
+    main()
