@@ -23,7 +23,12 @@ pub fn encode_request<R: Request>(
     correlation_id: i32,
     client_id: Option<StrBytes>,
 ) -> Result<Bytes, ClientError> {
-    let mut frame = BytesMut::with_capacity(256);
+    // A frame that grows would copy the records of a produce request a second time.
+    let records_bytes = match R::KEY == ApiKey::Produce.code() {
+        true => request.compute_size(version).unwrap_or_default(),
+        false => 0,
+    };
+    let mut frame = BytesMut::with_capacity(256 + records_bytes);
     RequestHeader::default()
         .with_request_api_key(R::KEY)
         .with_request_api_version(version)

@@ -10,15 +10,26 @@ use super::ConfigError;
 
 /// If the file sets a key twice, the later line wins.
 pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
-    let refuse = |reason: String| ConfigError::File {
+    parse_file(
+        path,
+        std::fs::read(path).map_err(|error| unreadable(path, error))?,
+    )
+}
+
+fn unreadable(path: &Path, reason: impl ToString) -> ConfigError {
+    ConfigError::File {
         path: path.to_owned(),
-        reason,
-    };
-    let mut bytes = std::fs::read(path).map_err(|error| refuse(error.to_string()))?;
+        reason: reason.to_string(),
+    }
+}
+
+/// `bytes` are those of the file at `path`, which errors name.
+pub(crate) fn parse_file(path: &Path, mut bytes: Vec<u8>) -> Result<BTreeMap<String, String>, ConfigError> {
     // In UTF-16, with or without a byte-order mark, every ASCII character has a zero byte.
     if bytes.iter().take(4).any(|byte| *byte == 0) {
-        return Err(refuse(
-            "the file is binary or saved as UTF-16; save it as UTF-8".to_owned(),
+        return Err(unreadable(
+            path,
+            "the file is binary or saved as UTF-16; save it as UTF-8",
         ));
     }
     if bytes.starts_with("\u{feff}".as_bytes()) {

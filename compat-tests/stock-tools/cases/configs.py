@@ -73,8 +73,8 @@ def files(it: Comparison) -> None:
     from_windows = it.file("cf-windows.properties", text.replace("\n", "\r\n").encode("utf-8-sig"))
     it.prepare(reset, f"{add} {from_windows}")
     assert it.link(describe).text == expected
-    wide = it.link(f"{add} {it.file('cf-wide.properties', text.encode('utf-16'))}")
-    assert wide.code == 1 and b"UTF-16" in wide.stderr, wide
+    it.prepare(reset, f"{add} {it.file('cf-wide.properties', text.encode('utf-16'))}")
+    assert it.link(describe).text == expected
     it.same(f"{add} /no/such/file", code=1, in_stderr="/no/such/file")
     it.same(f"{add} /no/such/file --add-config a=b", code=1, in_stderr="Only one of")
 

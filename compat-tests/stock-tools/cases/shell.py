@@ -152,6 +152,9 @@ def profiles(it: Comparison) -> None:
         assert outcome.text == LISTED, outcome
     expect_cause(listing("", "broken"), "BROKEN")
     expect_cause(listing("--profile admin --command-property security.protocol=OTHER"), "OTHER")
+    for profile in ("", "admin"):
+        expect_cause(listing(f"--command-config {login}", profile), "is set, but no address")
+    assert listing("--command-property client.id=mine").text == LISTED
     expect_cause(listing("", as_link=True), "bootstrap-server")
     expect_cause(listing("--profile admin @B"), "--profile")
     expect_cause(listing("--profile absent"), f"{folder}/absent.properties")
@@ -181,9 +184,12 @@ def settings(it: Comparison) -> None:
         ("request.timeout.ms=soon", "request.timeout.ms"),
     ):
         expect_cause(listing(address + text), cause)
-    expect_cause(listing(address.encode("utf-16")), "UTF-16")
+    assert listing(address.encode("utf-16")).text == LISTED
     expect_cause(it.kavka(f"{LIST} @B --command-config absent.properties"), "absent.properties")
     expect_cause(it.kavka(f"{LIST} --bootstrap-server localhost"), "HOST:PORT")
+    for tool in (LIST, "status"):
+        unquoted = it.kavka(f"{tool} @B --command-property a=b ssl.key.password=hunter2")
+        assert unquoted.stderr and b"hunter2" not in unquoted.stderr, unquoted
 
 
 @contextlib.contextmanager
@@ -268,6 +274,8 @@ def completion(it: Comparison) -> None:
     assert in_bash("dump-log --deep") == ["--deep-iteration"]
     assert in_bash("health --rea") == ["--ready"]
     assert in_bash(f"topics {connection} --describe --topic shell-t") == [TOPIC]
+    login = connection.split(" ", 2)[2]
+    expect_cause(it.kavka("completion --topics", f"kavka topics {login} --topic ".encode()), "bootstrap-server")
     trace = it.directory / "evaluated"
     assert in_bash(f"topics --bootstrap-server 127.0.0.1:1 $(touch${{IFS}}{trace}) --topic s") == []
     assert not trace.exists()

@@ -1,7 +1,6 @@
 //! The flags of `configs`, and which of them go together.
 
 use std::net::IpAddr;
-use std::path::Path;
 
 use clap::{Command, ValueHint};
 
@@ -9,9 +8,9 @@ use super::changes::{self, Changes};
 use super::entity::{Entity, EntityType, Kind};
 use super::{clients, resources};
 use crate::cli::tools::shell::connection::{broker_flags, controller_flag};
+use crate::cli::tools::shell::files::read_properties;
 use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
-use crate::config::properties;
 
 pub(super) const TOOL: Tool = Tool {
     name: "configs",
@@ -148,7 +147,7 @@ fn read_changes(call: &Call) -> ToolResult<Changes> {
     ) {
         (Some(_), Some(_)) => misuse!("Only one of --add-config or --add-config-file must be specified"),
         (Some(text), None) => changes::parse_added(text, |warning| call.out.note(warning))?,
-        (None, Some(path)) => properties::read(Path::new(path))?,
+        (None, Some(path)) => read_properties(path)?,
         (None, None) if call.flags.has("delete-config") => Default::default(),
         (None, None) => misuse!("--alter needs --add-config, --add-config-file or --delete-config."),
     };

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -14,11 +13,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::client::{self, Signals};
 use super::formatter::{self, Formatter};
 use super::stdout::{self, Stdout};
+use crate::cli::tools::shell::files::read_properties;
 use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
 use crate::cluster_client::{Cluster, ClusterError, Properties};
-use crate::config::properties;
 
 /// After a signal, a write that is under way gets this long, so that its records are not printed again.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -69,7 +68,7 @@ pub(super) fn group_id(call: &Call, merged: &Properties) -> ToolResult<Option<St
         .key_values("command-property")
         .any(|(key, _)| key == "group.id");
     if let Some(path) = call.flags.text("command-config")?.filter(|_| flagged) {
-        ids.extend(properties::read(Path::new(path))?.remove("group.id"));
+        ids.extend(read_properties(path)?.remove("group.id"));
     }
     ids.extend(merged.0.get("group.id").cloned());
     if ids.len() > 1 {
@@ -251,7 +250,7 @@ impl<'a> Console<'a> {
 fn formatter_properties(call: &Call) -> ToolResult<Properties> {
     let mut found = Properties::default();
     if let Some(path) = call.flags.text("formatter-config")? {
-        found.0 = properties::read(Path::new(path))?;
+        found.0 = read_properties(path)?;
     }
     for (flag, key) in [
         ("key-deserializer", "key.deserializer"),

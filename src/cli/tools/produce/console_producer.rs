@@ -1,7 +1,6 @@
 //! `console-producer` sends each line of stdin as a record.
 
 use std::io::{self, IsTerminal};
-use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -11,11 +10,11 @@ use tokio::sync::Notify;
 
 use super::line_reader::LineReader;
 use super::{Losses, input};
+use crate::cli::tools::shell::files::read_properties;
 use crate::cli::tools::shell::flags::{optional_value, switch, value};
 use crate::cli::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, connection};
 use crate::cluster_client::Properties;
 use crate::cluster_client::producer::{Headers, Producer, ProducerSettings};
-use crate::config::properties;
 use crate::io::clock::{Clock, SystemClock};
 
 pub(super) const TOOL: Tool = Tool {
@@ -143,7 +142,7 @@ fn reader_properties(call: &Call) -> ToolResult<Properties> {
     }
     let mut properties = Properties::default();
     if let Some(path) = call.flags.text("reader-config")? {
-        properties.0 = properties::read(Path::new(path))?;
+        properties.0 = read_properties(path)?;
     }
     properties.set("topic", topic);
     for (key, value) in call.flags.key_values("reader-property") {

@@ -24,11 +24,10 @@ pub(super) const TOOL: Tool = Tool {
             .value_name("SHELL")
             .value_parser(["bash", "zsh", "fish"]);
         command.args([
-            shell.required_unless_present("topics-for"),
-            value(
-                "topics-for",
-                "LINE",
-                "Lists the topics of the cluster that a command line names.",
+            shell.required_unless_present("topics"),
+            switch(
+                "topics",
+                "Lists the topics of the cluster that the command line on stdin names.",
             ),
         ])
     },
@@ -48,7 +47,7 @@ _kavka_with_topics() {
     compopt +o default +o bashdefault 2>/dev/null
     while IFS= read -r name; do
         [[ $name == "$typed"* ]] && COMPREPLY+=("$name")
-    done < <(command "${1/#\~\//$HOME/}" completion --topics-for="$COMP_LINE" 2>/dev/null)
+    done < <(printf %s "$COMP_LINE" | command "${1/#\~\//$HOME/}" completion --topics 2>/dev/null)
     return 0
 }
 complete -F _kavka_with_topics -o bashdefault -o default kavka
@@ -59,21 +58,20 @@ _kavka_topic_names() {
     local -a names
     # By now, $words lacks the flags in front of a subcommand.
     local typed="${LBUFFER##*[|;&]}${RBUFFER%%[|;&]*}"
-    names=(${(f)"$(command kavka completion --topics-for="$typed" 2>/dev/null)"})
+    names=(${(f)"$(print -r -- "$typed" | command kavka completion --topics 2>/dev/null)"})
     compadd -a names
 }
 "#;
 
 const FISH_TOPICS: &str = r#"
 function __fish_kavka_topic_names
-    set -l line (commandline -p)
-    command kavka completion --topics-for="$line" 2>/dev/null
+    commandline -p | command kavka completion --topics 2>/dev/null
 end
 "#;
 
 async fn run(call: &Call) -> ToolResult {
-    if let Some(line) = call.flags.text("topics-for")? {
-        return topic_names::print(call, line).await;
+    if call.flags.has("topics") {
+        return topic_names::print(call).await;
     }
     let script = match call.flags.required("shell")? {
         "bash" => generated(Shell::Bash) + BASH_TOPICS,

@@ -1,20 +1,23 @@
 //! Lists the topics for a command line that is still being typed.
 
+use std::io::Read;
 use std::time::Duration;
 
 use crate::cli::tools::named;
-use crate::cli::tools::shell::connection::call_with_connection_of;
+use crate::cli::tools::shell::connection::cluster_of_partial_line;
 use crate::cli::tools::shell::{Call, ToolResult};
 use crate::cluster_client::ClusterError;
 
 /// The shell stands still meanwhile.
 const TIMEOUT: Duration = Duration::from_secs(1);
+const LINE_BYTES_MAX: u64 = 1 << 20;
 
-pub(super) async fn print(call: &Call, line: &str) -> ToolResult {
-    let words = split(line, &std::env::var("HOME").unwrap_or_default());
+/// The line comes on stdin, because it may hold a password, and other users can see a process's arguments.
+pub(super) async fn print(call: &Call) -> ToolResult {
+    let line = std::io::read_to_string(std::io::stdin().take(LINE_BYTES_MAX))?;
+    let words = split(&line, &std::env::var("HOME").unwrap_or_default());
     let tool = words.iter().find_map(|word| named(word));
-    let typed = call_with_connection_of(words, tool.map_or(&[], |tool| tool.old_spellings))?;
-    let cluster = typed.cluster()?;
+    let cluster = cluster_of_partial_line(words, tool.map_or(&[], |tool| tool.old_spellings))?;
     let metadata = tokio::time::timeout(TIMEOUT, cluster.metadata(None)).await;
     let metadata =
         metadata.map_err(|_| ClusterError::TimedOut("the cluster has not listed its topics".into()))??;

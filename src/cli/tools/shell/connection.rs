@@ -1,15 +1,13 @@
 //! The flags and files that lead a tool to its cluster.
 
-use std::path::Path;
 use std::time::Duration;
 
 use clap::{Arg, Command, ValueHint};
 
 use super::flags::value;
-use super::{Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, output, profiles};
+use super::{Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, files, output, profiles};
 use crate::cluster_client::{ClientSettings, Cluster, Properties};
 use crate::config::java::jvm_options;
-use crate::config::properties;
 use crate::config::providers::{self, ConfigProviders};
 
 const DEFAULT_ADDRESS: &str = "localhost:9092";
@@ -17,6 +15,7 @@ const DEFAULT_ADDRESS: &str = "localhost:9092";
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 const BROKERS: &str = "bootstrap.servers";
 const CONTROLLERS: &str = "bootstrap.controllers";
+const SECURITY_PREFIXES: [&str; 3] = ["sasl.", "security.", "ssl."];
 const HEADING: &str = "Connection";
 
 /// The flags of every tool that talks to brokers. They may stand before or after a subcommand.
@@ -53,11 +52,11 @@ pub(in crate::cli::tools) fn controller_flag() -> Arg {
     flag.global(true).help_heading(HEADING)
 }
 
-/// A call that has only the [`broker_flags`] among `words`, which need not be a whole command line.
-pub(in crate::cli::tools) fn call_with_connection_of(
+/// The client that the [`broker_flags`] among `words` describe. The words need not be a whole command line.
+pub(in crate::cli::tools) fn cluster_of_partial_line(
     words: Vec<String>,
     old_spellings: &[(&str, &str)],
-) -> ToolResult<Call> {
+) -> ToolResult<Cluster> {
     let command = Command::new("kavka").no_binary_name(true).args(broker_flags());
     let (mut words, mut kept) = (words.iter(), Vec::new());
     while let Some(word) = words.next() {
@@ -74,11 +73,14 @@ pub(in crate::cli::tools) fn call_with_connection_of(
     }
     let matches = command.try_get_matches_from(kept);
     let matches = matches.map_err(|error| ToolError::Usage(error.to_string()))?;
-    Ok(Call {
+    let call = Call {
         flags: Flags::of(&matches, Syntax::Plain),
         out: Output::new(Manner::Kavka),
         manner: Manner::Kavka,
-    })
+    };
+    // The address for a login may be still to come, and the login must not go to the default one meanwhile.
+    let has_properties = call.flags.has("command-config") || call.flags.has("command-property");
+    call.cluster_with(&call.properties_with(!has_properties)?)
 }
 
 impl Call {
@@ -120,6 +122,15 @@ impl Call {
             (true, None) => {}
             (false, name) => {
                 let given = std::mem::replace(&mut properties, profiles::read(name, self.manner)?);
+                // Nor must a login that was meant for another cluster go to that of a forgotten profile.
+                let secures = |key: &&String| SECURITY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+                if let (None, true, Some(key)) =
+                    (name, has_address(&properties), given.0.keys().find(secures))
+                {
+                    misuse!(
+                        "{key} is set, but no address. Name the cluster with --bootstrap-server or --profile."
+                    );
+                }
                 properties.0.extend(given.0);
             }
         }
@@ -140,7 +151,7 @@ impl Call {
     fn given_properties(&self) -> ToolResult<Properties> {
         let mut properties = Properties::default();
         if let Some(path) = self.flags.text("command-config")? {
-            properties.0 = properties::read(Path::new(path))?;
+            properties.0 = files::read_properties(path)?;
         }
         for (key, value) in self.flags.key_values("command-property") {
             properties.set(key, value);

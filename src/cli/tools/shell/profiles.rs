@@ -3,9 +3,8 @@
 use std::env;
 use std::path::PathBuf;
 
-use super::{Manner, ToolResult};
+use super::{Manner, ToolResult, files};
 use crate::cluster_client::Properties;
-use crate::config::properties;
 
 /// The properties of the profile that `--profile` has `named`, that the environment names, or of the default.
 pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties> {
@@ -15,7 +14,7 @@ pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties
         (None, Manner::Kavka) => path_of("default").filter(|path| path.exists()),
         (None, Manner::Stock) => None,
     };
-    let read = path.map(|path| properties::read(&path)).transpose()?;
+    let read = path.map(|path| files::read_properties(&path)).transpose()?;
     Ok(Properties(read.unwrap_or_default()))
 }
 

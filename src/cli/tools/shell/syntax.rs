@@ -36,7 +36,7 @@ pub(super) fn normalize(
     old_spellings: &[(&str, &str)],
     words: Vec<String>,
 ) -> ToolResult<Normalized> {
-    let (mut normalized, mut names) = (Normalized::default(), Vec::new());
+    let (mut normalized, mut names) = (Normalized::default(), Vec::<String>::new());
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
         let long = match syntax {
@@ -45,9 +45,13 @@ pub(super) fn normalize(
         };
         let Some(long) = long.filter(|long| !long.is_empty()) else {
             match syntax == Syntax::Jopt && word != "-h" {
-                true => normalized
-                    .warnings
-                    .push(format!("Warning: `{word}` belongs to no flag and is ignored.")),
+                // The word may be a piece of an unquoted password, so it is not repeated.
+                true => normalized.warnings.push(match names.last() {
+                    Some(name) => {
+                        format!("Warning: a word after --{name} belongs to no flag and is ignored.")
+                    }
+                    None => format!("Warning: `{word}` belongs to no flag and is ignored."),
+                }),
                 false => normalized.words.push(word),
             }
             continue;

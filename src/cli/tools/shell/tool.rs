@@ -8,10 +8,12 @@ use clap::error::ErrorKind;
 use futures_util::future::LocalBoxFuture;
 
 use super::flags::{switch, value};
+use super::java_style::joined;
 use super::{Flags, Output, Syntax, syntax};
 use crate::cli::CliError;
 use crate::cluster_client::ClusterError;
 use crate::config::ConfigError;
+use crate::config::error::hide_password;
 
 /// What the stock tools print for `--version`.
 pub(in crate::cli) const KAFKA_VERSION: &str = "4.4.0";
@@ -187,7 +189,10 @@ impl Tool {
             let fails = manner == Manner::Stock && FAILING_AFTER_HELP.contains(&self.name);
             return Err(ToolError::Exit(fails.into()));
         }
-        out.note(error.to_string().trim_end());
+        out.note(&joined(
+            error.to_string().trim_end().lines().map(hide_password),
+            "\n",
+        ));
         Err(ToolError::Exit(1))
     }
 
