@@ -1,7 +1,5 @@
 """delegation-tokens."""
 
-import shlex
-
 from comparison import Comparison
 
 TOOL = "delegation-tokens @ADMIN"
@@ -18,7 +16,7 @@ def compare(it: Comparison) -> None:
     assert (token["owner"], token["requester"], token["renewers"]) == ("User:dt-bob", "User:admin", ["User:admin"])
     assert token["max_timestamp_ms"] - token["issue_timestamp_ms"] == HOUR_MS
     describe, hmac = f"{TOOL} --describe --owner-principal User:dt-bob", f"--hmac {token['hmac']}"
-    print(token, it.json(describe))
+    assert it.json(describe) == {"tokens": [token]}
     it.same(describe)
     it.same(f"{describe} --owner-principal User:dt-eve")
     it.same(f"{TOOL} --describe --owner-principal User:dt-nobody")
@@ -34,9 +32,9 @@ def compare(it: Comparison) -> None:
     renewed = it.json(f"{TOOL} --renew {hmac} --renew-time-period -1")
     assert renewed == {"expiry_timestamp_ms": token["max_timestamp_ms"]}
     failures(it, hmac)
-    for each in it.json(f"{TOOL} --describe")["tokens"]:
-        requester = each["requester"].removeprefix("User:").upper()
-        it.prepare(f"delegation-tokens @{requester} --expire --hmac {each['hmac']} --expiry-time-period -1")
+    for each in it.json(f"{TOOL} --describe --owner-principal User:dt-eve --owner-principal User:dt-bob")["tokens"]:
+        user = "@ALICE" if each["owner"] == "User:alice" else "@ADMIN"
+        it.prepare(f"delegation-tokens {user} --expire --hmac {each['hmac']} --expiry-time-period -1")
     assert it.json(describe) == {"tokens": []}
 
 
@@ -45,13 +43,13 @@ def create(it: Comparison) -> None:
         f"{TOOL} --create --max-life-time-period -1",
         "delegation-tokens @ALICE --create --max-life-time-period 60000 --renewer-principal User:dt-eve",
         f"{TOOL} --create --max-life-time-period {HOUR_MS} --owner-principal User:dt-eve "
-        "--renewer-principal User:dt-one --renewer-principal ' User:dt-two'",
+        "--renewer-principal User:admin --renewer-principal ' User:dt-two'",
     ]:
         it.same(line, mask=NEW_TOKEN)
 
 
 def failures(it: Comparison, hmac: str) -> None:
-    plain = f"delegation-tokens @B --command-config {shlex.quote(str(it.file('dt.properties', '')))}"
+    plain = f"delegation-tokens @B --command-config {it.file('dt.properties', '')}"
     for line, message in [
         (f"{plain} --create --max-life-time-period -1", "not allowed on PLAINTEXT"),
         (f"{plain} --describe --owner-principal User:dt-bob", "not allowed on PLAINTEXT"),

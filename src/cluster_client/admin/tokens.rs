@@ -1,8 +1,10 @@
 //! Creates, renews, expires and describes delegation tokens.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 
 use crate::cluster_client::{Cluster, ClusterResult, Route, check};
 use crate::metadata::delegation_tokens::DelegationToken;
@@ -15,6 +17,10 @@ use crate::protocol::messages::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
 use crate::security::Principal;
+
+/// A JVM that has just started takes seconds for the credentials of its first tokens.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// It has no `Debug`, because the HMAC is a password.
 #[derive(Clone)]
@@ -141,5 +147,27 @@ impl Cluster {
             Ok(response.tokens.iter().map(IssuedToken::of).collect())
         };
         self.call(Route::Any, request, read).await
+    }
+
+    /// Returns when each broker shows the token with this expiry, or for `None` no longer shows it, or after a
+    /// short time. [`Self::settle`] is not enough: Apache Kafka derives a token's credentials only after it
+    /// has announced the new metadata.
+    pub(crate) async fn settle_token(&self, hmac: &Bytes, expiry_ms: Option<i64>) {
+        let wait_for = |id: i32| async move {
+            let request = |_| DescribeDelegationTokenRequest::default().with_owners(None);
+            while let Ok(response) = self.send_once(i16::MAX, Route::Node(id), request).await {
+                let shown = response.tokens.iter().find(|it| it.hmac == *hmac);
+                if response.error_code != 0 || shown.map(|it| it.expiry_timestamp) == expiry_ms {
+                    break;
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let wait_for_all = async {
+            // The change was made, so a failure here is none of the caller's.
+            let nodes = self.nodes().await.unwrap_or_default();
+            join_all(nodes.iter().map(|node| wait_for(node.id))).await
+        };
+        let _ = tokio::time::timeout(SETTLE_TIMEOUT, wait_for_all).await;
     }
 }

@@ -96,7 +96,7 @@ fn topic_pattern(typed: &str) -> ToolResult<Regex> {
 }
 
 /// Like Java's `split`, this drops empty parts at the end, unless the whole text is empty.
-pub(super) fn split_at_commas(list: &str) -> impl Iterator<Item = &str> {
+fn split_at_commas(list: &str) -> impl Iterator<Item = &str> {
     let trimmed = list.trim_end_matches(',');
     let has_parts = list.is_empty() || !trimmed.is_empty();
     trimmed.split(',').filter(move |_| has_parts)

@@ -13,7 +13,7 @@ use super::principals;
 use crate::cli::tools::shell::connection::{broker_flags, controller_flag};
 use crate::cli::tools::shell::flags::{optional_value, switch, value};
 use crate::cli::tools::shell::java_style::{DEFAULT_CAPACITY, java_hash, sort_by_hash};
-use crate::cli::tools::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult};
+use crate::cli::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
 use crate::cluster_client::Cluster;
 use crate::security::acl::{AccessControlEntry, AclFilter, codes};
 
@@ -104,14 +104,11 @@ fn flags(command: Command) -> Command {
 
 async fn run(call: &Call) -> ToolResult {
     let action = action(&call.flags)?;
-    let message = match act(call, action).await {
-        Err(ToolError::Cluster(error)) => error.java_text(),
-        Err(error @ (ToolError::Failed(_) | ToolError::Config(_))) => error.to_string(),
-        result => return result,
-    };
-    call.out
-        .problem(&format!("Error while executing ACL command: {message}"));
-    Err(ToolError::Exit(1))
+    let result = act(call, action).await;
+    result.map_err(|error| {
+        call.out
+            .last_problem_as_java("Error while executing ACL command: ", error)
+    })
 }
 
 fn action(flags: &Flags) -> ToolResult<&'static str> {

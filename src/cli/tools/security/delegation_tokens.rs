@@ -123,7 +123,9 @@ async fn create(call: &Call, cluster: &Cluster) -> ToolResult {
     let token = cluster
         .create_token(owners.first(), &renewers, lifetime_ms)
         .await?;
-    cluster.settle().await;
+    cluster
+        .settle_token(&token.hmac, Some(token.terms.expiration_timestamp))
+        .await;
     narrate(
         call,
         &format!("Created delegation token with tokenId : {}\n", token.id),
@@ -148,7 +150,8 @@ async fn change_expiry(call: &Call, cluster: &Cluster, action: &str) -> ToolResu
         true => cluster.renew_token(&hmac, period_ms).await?,
         false => cluster.expire_token(&hmac, period_ms).await?,
     };
-    cluster.settle().await;
+    let remains = renews || period_ms >= 0;
+    cluster.settle_token(&hmac, remains.then_some(expiry_ms)).await;
     match call.out.is_json() {
         true => call.out.json(&json!({"expiry_timestamp_ms": expiry_ms})),
         false => call.out.print(&format!(

@@ -79,6 +79,16 @@ impl Output {
         }
     }
 
+    /// Like [`Self::last_problem`], for a tool that names the class of a cluster's error. A wrong command line
+    /// stays on stderr.
+    pub(in crate::cli::tools) fn last_problem_as_java(&self, prefix: &str, error: ToolError) -> ToolError {
+        match error {
+            ToolError::Usage(_) | ToolError::Exit(_) => error,
+            ToolError::Cluster(error) => self.last_problem(prefix, &ToolError::Failed(error.java_text())),
+            error => self.last_problem(prefix, &error),
+        }
+    }
+
     /// Like [`Self::problem`], but on stderr.
     pub(in crate::cli::tools) fn problem_on_stderr(&self, text: &str) {
         self.has_failed.set(true);

@@ -97,12 +97,8 @@ fn flags(command: Command) -> Command {
 
 async fn run(call: &Call) -> ToolResult {
     let action = action(&call.flags)?;
-    let message = match act(call, action).await {
-        Err(ToolError::Cluster(error)) => error.java_text(),
-        Err(error @ (ToolError::Failed(_) | ToolError::Config(_))) => error.to_string(),
-        result => return result,
-    };
-    Err(refusal(call, &format!("Error: {message}")))
+    let result = act(call, action).await;
+    result.map_err(|error| call.out.last_problem_as_java("Error: ", error))
 }
 
 fn action(flags: &Flags) -> ToolResult<&'static str> {
@@ -131,9 +127,12 @@ async fn act(call: &Call, action: &str) -> ToolResult {
     }
 }
 
-/// Kafka's tool prints its failures to stdout.
+/// Kafka's tool prints the failures that it expects without a prefix.
 fn refusal(call: &Call, message: &str) -> ToolError {
-    call.out.problem(message);
+    let error = call.out.last_problem("", &ToolError::Failed(message.to_owned()));
+    if let ToolError::Failed(cause) = error {
+        call.out.note(&cause);
+    }
     ToolError::Exit(1)
 }
 
