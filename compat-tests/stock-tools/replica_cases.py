@@ -4,8 +4,9 @@ import json
 import re
 from collections.abc import Sequence
 
-from asking import ask_any
 from comparison import Comparison, Step
+
+from asking import ask_any
 
 
 def produce(it: Comparison, topic: str, partition: int, batch: bytes) -> None:

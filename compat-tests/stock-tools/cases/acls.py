@@ -6,12 +6,13 @@ from replica_cases import same_but_for_the_order, same_up_to_the_stack_trace
 BOB, EVE = "User:acl-bob", "User:acl-eve"
 OURS = f"acls @B --list --principal {BOB} --principal {EVE}"
 RESOURCES = (
-    "--topic acl-a --topic acl-b --topic acl- --group acl-g --transactional-id acl-t --delegation-token acl-d "
-    "--user-principal User:acl-u"
+    "--topic acl-a --topic acl-b --topic acl- --group acl-g --transactional-id acl-t "
+    "--delegation-token acl-d --user-principal User:acl-u"
 )
 CLEAR = [
     f"acls @B --remove --force {RESOURCES} --resource-pattern-type any",
-    f"acls @B --remove --force --cluster --allow-principal {BOB} --operation IdempotentWrite --operation Alter",
+    f"acls @B --remove --force --cluster --allow-principal {BOB} "
+    "--operation IdempotentWrite --operation Alter",
 ]
 READ = f"--topic acl-a --allow-principal {BOB} --operation Read"
 PREFIXED = f"--topic acl- --resource-pattern-type prefixed --deny-principal {EVE} --operation Write"
@@ -33,7 +34,7 @@ def add(it: Comparison) -> None:
         f"@ADMIN {PREFIXED}",
         f"@B --group ' acl-g ' --allow-principal ' {BOB}' --allow-host 192.0.2.1",
         f"@B --cluster --allow-principal {BOB} --operation alter",
-        f"@B --transactional-id acl-t --deny-principal {EVE} --deny-host 192.0.2.1 --operation TwoPhaseCommit",
+        f"@B --transactional-id acl-t --deny-principal {EVE} --deny-host ::1 --operation TwoPhaseCommit",
         f"@B --delegation-token acl-d --allow-principal {BOB} --operation DESCRIBE",
         f"@B --user-principal User:acl-u --allow-principal {BOB} --operation CreateTokens",
     ]:

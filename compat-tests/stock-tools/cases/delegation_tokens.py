@@ -13,7 +13,11 @@ def compare(it: Comparison) -> None:
     create(it)
     flags = f"--max-life-time-period {HOUR_MS} --owner-principal User:dt-bob --renewer-principal User:admin"
     (token,) = it.json(f"{TOOL} --create {flags}")["tokens"]
-    assert (token["owner"], token["requester"], token["renewers"]) == ("User:dt-bob", "User:admin", ["User:admin"])
+    assert (token["owner"], token["requester"], token["renewers"]) == (
+        "User:dt-bob",
+        "User:admin",
+        ["User:admin"],
+    )
     assert token["max_timestamp_ms"] - token["issue_timestamp_ms"] == HOUR_MS
     describe, hmac = f"{TOOL} --describe --owner-principal User:dt-bob", f"--hmac {token['hmac']}"
     assert it.json(describe) == {"tokens": [token]}
@@ -32,7 +36,9 @@ def compare(it: Comparison) -> None:
     renewed = it.json(f"{TOOL} --renew {hmac} --renew-time-period -1")
     assert renewed == {"expiry_timestamp_ms": token["max_timestamp_ms"]}
     failures(it, hmac)
-    for each in it.json(f"{TOOL} --describe --owner-principal User:dt-eve --owner-principal User:dt-bob")["tokens"]:
+    for each in it.json(f"{TOOL} --describe --owner-principal User:dt-eve --owner-principal User:dt-bob")[
+        "tokens"
+    ]:
         user = "@ALICE" if each["owner"] == "User:alice" else "@ADMIN"
         it.prepare(f"delegation-tokens {user} --expire --hmac {each['hmac']} --expiry-time-period -1")
     assert it.json(describe) == {"tokens": []}
@@ -56,7 +62,10 @@ def failures(it: Comparison, hmac: str) -> None:
         (f"{TOOL} --create --max-life-time-period -1 --renewer-principal Group:dt", "not supported"),
         (f"{TOOL} --create --max-life-time-period -1 --renewer-principal dt", "principalType:principalName"),
         (f"{TOOL} --create --max-life-time-period -1 --owner-principal dt", "principalType:principalName"),
-        ("delegation-tokens @ALICE --create --max-life-time-period -1 --owner-principal User:dt-bob", "failed"),
+        (
+            "delegation-tokens @ALICE --create --max-life-time-period -1 --owner-principal User:dt-bob",
+            "failed",
+        ),
         (f"delegation-tokens @ALICE --renew {hmac} --renew-time-period -1", "not valid Owner/Renewer"),
         (f"{TOOL} --renew --hmac AAAA --renew-time-period -1", "not found"),
         (f"{TOOL} --expire --hmac AAAA --expiry-time-period -1", "not found"),

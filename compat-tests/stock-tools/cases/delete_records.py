@@ -2,9 +2,10 @@
 
 import json
 
-import wire
 from comparison import Comparison
 from replica_cases import json_file, produce, same_but_for_the_order
+
+import wire
 
 STARTS = "get-offsets @B --topic dr-a --time earliest"
 

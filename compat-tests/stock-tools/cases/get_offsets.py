@@ -1,8 +1,9 @@
 """get-offsets."""
 
-import wire
 from comparison import Comparison
 from replica_cases import produce
+
+import wire
 
 START = wire.START_MS
 

@@ -2,9 +2,10 @@
 
 import functools
 
-from asking import ask_any
 from comparison import Comparison
 from replica_cases import json_file
+
+from asking import ask_any
 
 TOPICS = ("le-a", "le-b", "le-orders")
 PARTITIONS = 7
@@ -69,7 +70,9 @@ def compare(it: Comparison) -> None:
     it.same("leader-election @ALICE --election-type preferred --topic le-a --partition 0", code=1)
 
     empty = it.file("le.properties", "")
-    java, ours = it.differs(f"{PREFERRED} --admin.config {empty} --topic le-a --partition 1", "--admin.config")
+    java, ours = it.differs(
+        f"{PREFERRED} --admin.config {empty} --topic le-a --partition 1", "--admin.config"
+    )
     assert java.text.split("\n", 1)[1] == ours.text and b"deprecated" in ours.stderr, (java, ours)
     assert it.json(f"{PREFERRED} {listed('two', ('le-a', 0), ('le-a', 1))}")["partitions"] == [
         {"topic": "le-a", "partition": 0, "elected": True, "error": None},

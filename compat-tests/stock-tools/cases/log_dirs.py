@@ -1,8 +1,9 @@
 """log-dirs."""
 
-import wire
 from comparison import Comparison
 from replica_cases import produce
+
+import wire
 
 
 def compare(it: Comparison) -> None:
@@ -19,7 +20,9 @@ def compare(it: Comparison) -> None:
         "@ADMIN --topic-list ld-single --broker-list 2,",
     ]:
         it.same(f"log-dirs --describe {flags}")
-    it.same("log-dirs @B --describe --broker-list 1,9", code=1, in_stderr=": 9. Current existent brokers: 1,2,3")
+    it.same(
+        "log-dirs @B --describe --broker-list 1,9", code=1, in_stderr=": 9. Current existent brokers: 1,2,3"
+    )
     for flags in ["@B", "--describe", "@B --describe --broker-list host:9092", "@ALICE --describe"]:
         it.same(f"log-dirs {flags}", code=1)
 
@@ -28,5 +31,11 @@ def compare(it: Comparison) -> None:
     assert [(each["broker"], each["path"]) for each in log_dirs] == [(2, f"{data}"), (2, f"{data}-2")]
     assert all(each["error"] is None and each["total_bytes"] >= each["usable_bytes"] > 0 for each in log_dirs)
     replicas = [replica for each in log_dirs for replica in each["replicas"]]
-    single = {"topic": "ld-single", "partition": 0, "size_bytes": len(batch), "offset_lag": 0, "is_future": False}
+    single = {
+        "topic": "ld-single",
+        "partition": 0,
+        "size_bytes": len(batch),
+        "offset_lag": 0,
+        "is_future": False,
+    }
     assert single in replicas and len(replicas) >= 30, replicas

@@ -2,10 +2,11 @@
 
 import functools
 
-import wire
-from cluster import wait_for
 from comparison import Comparison
 from replica_cases import json_file, produce, same_up_to_the_stack_trace
+
+import wire
+from cluster import wait_for
 
 TOOL = "reassign-partitions @B"
 LIST = f"{TOOL} --list"
@@ -17,7 +18,9 @@ Move = tuple[str, int, list[int]] | tuple[str, int, list[int], list[str]]
 
 
 def plan(it: Comparison, name: str, *moves: Move) -> str:
-    entries = [dict(zip(("topic", "partition", "replicas", "log_dirs"), move, strict=False)) for move in moves]
+    entries = [
+        dict(zip(("topic", "partition", "replicas", "log_dirs"), move, strict=False)) for move in moves
+    ]
     return f"--reassignment-json-file {json_file(it, f'rp-{name}', {'version': 1, 'partitions': entries})}"
 
 
@@ -58,7 +61,9 @@ def compare(it: Comparison) -> None:
 
 def generate(it: Comparison) -> None:
     def line(brokers: str, *topics: str) -> str:
-        path = json_file(it, f"rp-topics-{'-'.join(topics)}", {"topics": [{"topic": name} for name in topics]})
+        path = json_file(
+            it, f"rp-topics-{'-'.join(topics)}", {"topics": [{"topic": name} for name in topics]}
+        )
         return f"{TOOL} --generate --topics-to-move-json-file {path} --broker-list {brokers}"
 
     # Only with one broker is there no choice to make at random.
@@ -99,7 +104,9 @@ def quick_moves(it: Comparison) -> None:
     for flags in [one, f"{some} --throttle -1 --timeout 5", f"{one} --disallow-replication-factor-change"]:
         it.same(f"{TOOL} --execute {flags}", before=reset, then=then)
     shrink = plan(it, "shrink", ("rp-a", 0, [1, 2]), ("rp-a", 1, [2, 1, 3]), ("rp-a", 3, [1]))
-    it.same(f"{TOOL} --execute {shrink} --disallow-replication-factor-change", code=1, before=reset, then=then)
+    it.same(
+        f"{TOOL} --execute {shrink} --disallow-replication-factor-change", code=1, before=reset, then=then
+    )
     throttled = f"{TOOL} --execute {one} --throttle 5000000 --replica-alter-log-dirs-throttle 7"
     it.same(throttled, before=reset, then=then)
     for flags in ["--verify --preserve-throttles", "--verify", "--cancel --preserve-throttles", "--cancel"]:
@@ -153,9 +160,15 @@ def move_between_log_dirs(it: Comparison) -> None:
     it.same(f"{TOOL} {move} --verify", then=then)
     it.same(f"{TOOL} {stay} --verify", then=then)
     (progress,) = it.json(f"{TOOL} --verify {move}")["log_dir_moves"]
-    assert (progress["state"], progress["log_dir"], progress["future_log_dir"]) == ("in_progress", here, there)
+    assert (progress["state"], progress["log_dir"], progress["future_log_dir"]) == (
+        "in_progress",
+        here,
+        there,
+    )
     it.same(cancel, before=[start], then=then)
-    same_up_to_the_stack_trace(it, f"{TOOL} --execute {plan(it, 'nowhere', ('rp-slow', 0, [1], ['/rp-none']))}")
+    same_up_to_the_stack_trace(
+        it, f"{TOOL} --execute {plan(it, 'nowhere', ('rp-slow', 0, [1], ['/rp-none']))}"
+    )
 
 
 def failures(it: Comparison) -> None:
@@ -182,6 +195,9 @@ def failures(it: Comparison) -> None:
         plan(it, "no-partition", ("rp-a", 11, [1]), ("rp-one", 2, [1])),
     ]:
         same_up_to_the_stack_trace(it, f"{TOOL} --execute {flags}")
+    for action in ("--execute", "--verify"):
+        outcome = it.link(f"{TOOL} {action} {plan(it, 'spaces', (' rp-a', 0, [1]))}")
+        assert outcome.code == 1 and '" rp-a" is not a legal name' in outcome.text, outcome
     outcome = it.link("reassign-partitions @ALICE --list")
     assert outcome.code == 1 and "ClusterAuthorizationException" in outcome.text, outcome
     beyond = plan(it, "beyond", ("rp-a", 11, [1]))

@@ -74,7 +74,7 @@ impl Cluster {
         self.ask_for_log_dirs(broker, None).await
     }
 
-    /// Says where a broker keeps these partitions. One that is in none of its online directories has no entry.
+    /// Says where a broker keeps these partitions. Only those in its online directories have an entry.
     pub(crate) async fn locate_replicas(
         &self,
         broker: i32,

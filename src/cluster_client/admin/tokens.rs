@@ -149,8 +149,8 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
-    /// Returns when each broker shows the token with this expiry, or for `None` no longer shows it, or after a
-    /// short time. [`Self::settle`] is not enough: Apache Kafka derives a token's credentials only after it
+    /// Returns when each broker shows the token with this expiry (for `None`, not at all), or after a short
+    /// time. [`Self::settle`] is not enough: Apache Kafka derives a token's credentials only after it
     /// has announced the new metadata.
     pub(crate) async fn settle_token(&self, hmac: &Bytes, expiry_ms: Option<i64>) {
         let wait_for = |id: i32| async move {

@@ -28,7 +28,10 @@ pub(super) const TOOL: Tool = Tool {
 };
 
 fn flags(command: Command) -> Command {
-    let help = r#"The first offset to keep, as in {"partitions": [{"topic": "a", "partition": 0, "offset": 5}]}. With -1, all records go."#;
+    let help = concat!(
+        "The first offset to keep, or -1 to keep nothing, as in ",
+        r#"{"partitions": [{"topic": "a", "partition": 0, "offset": 5}]}."#
+    );
     command
         .args(broker_flags())
         .arg(value("offset-json-file", "FILE", help).value_hint(ValueHint::FilePath))

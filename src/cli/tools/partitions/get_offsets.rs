@@ -80,9 +80,10 @@ async fn run(call: &Call) -> ToolResult {
         }
     }
     if call.out.is_json() {
-        let entry = |(it, offset): &(TopicPartition, Option<i64>)| json!({"topic": &*it.topic, "partition": it.partition, "offset": offset});
-        call.out
-            .json(&json!({"offsets": offsets.iter().map(entry).collect::<Vec<_>>()}));
+        let entries = offsets
+            .iter()
+            .map(|(it, offset)| json!({"topic": &*it.topic, "partition": it.partition, "offset": offset}));
+        call.out.json(&json!({"offsets": entries.collect::<Vec<_>>()}));
         return Ok(());
     }
     // Kafka's tool sorts by text, which puts partition 10 before partition 2.

@@ -188,6 +188,8 @@ fn advice(text: &str, error: &serde_json::Error) -> &'static str {
     {
         _ if error.is_eof() => " A closing bracket or quote is missing.",
         Some('\'' | '‘' | '’' | '“' | '”' | '„') => " JSON needs straight double quotes.",
+        Some('`') => " Remove the backticks of Markdown.",
+        Some('N' | 'I' | 'T' | 'F') => " JSON has no such word. A text needs double quotes.",
         Some('/' | '#') => " JSON has no comments.",
         Some('\u{a0}' | '\u{200b}' | '\u{feff}') => {
             " An invisible character stands there. Replace it with a space."
@@ -228,6 +230,7 @@ mod json_file_test {
                 "line 2 column 2. JSON needs straight double quotes.",
             ),
             ("{\u{a0}\"a\": 1}", "Replace it with a space."),
+            ("```json\n{}\n```", "Remove the backticks of Markdown."),
             ("// mine\n{}", "line 1 column 1. JSON has no comments."),
             ("{\"a\": [1,]}", "trailing comma at line 1 column 10."),
             ("{\"a\": [1]", "A closing bracket or quote is missing."),

@@ -79,8 +79,8 @@ impl Output {
         }
     }
 
-    /// Like [`Self::last_problem`], for a tool that names the class of a cluster's error. A wrong command line
-    /// stays on stderr.
+    /// Like [`Self::last_problem`], for a tool that names the class of a cluster's error. A wrong command
+    /// line stays on stderr.
     pub(in crate::cli::tools) fn last_problem_as_java(&self, prefix: &str, error: ToolError) -> ToolError {
         match error {
             ToolError::Usage(_) | ToolError::Exit(_) => error,

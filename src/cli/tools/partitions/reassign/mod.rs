@@ -74,19 +74,47 @@ fn flags(command: Command) -> Command {
         value(
             PLAN_FLAG,
             "FILE",
-            r#"The plan, as in {"partitions": [{"topic": "a", "partition": 0, "replicas": [1, 2]}]}. An entry may also have "log_dirs", with a path or "any" for each replica."#,
+            concat!(
+                r#"The plan, as in {"partitions": [{"topic": "a", "partition": 0, "replicas": [1, 2]}]}. "#,
+                r#"An entry may also have "log_dirs", with a path or "any" for each replica."#
+            ),
         )
         .value_hint(ValueHint::FilePath),
-        value("topics-to-move-json-file", "FILE", r#"The topics for --generate, as in {"topics": [{"topic": "a"}]}."#)
-            .value_hint(ValueHint::FilePath),
+        value(
+            "topics-to-move-json-file",
+            "FILE",
+            r#"The topics for --generate, as in {"topics": [{"topic": "a"}]}."#,
+        )
+        .value_hint(ValueHint::FilePath),
         value("broker-list", "ID,...", "The brokers for --generate."),
         switch("disable-rack-aware", "Makes --generate ignore racks."),
-        switch("additional", "Executes although other moves are under way, or changes their throttle."),
-        value("throttle", "BYTES", "Limits the moves between brokers to this rate per second and broker."),
-        value("replica-alter-log-dirs-throttle", "BYTES", "The same for moves between log directories."),
-        switch("disallow-replication-factor-change", "Refuses moves that change the number of replicas."),
-        value("timeout", "MS", "How long to wait until moves between log directories begin. Default: 10000."),
-        switch("preserve-throttles", "Keeps --verify and --cancel from clearing the throttles."),
+        switch(
+            "additional",
+            "Executes although other moves are under way, or changes their throttle.",
+        ),
+        value(
+            "throttle",
+            "BYTES",
+            "Limits the moves between brokers to this rate per second and broker.",
+        ),
+        value(
+            "replica-alter-log-dirs-throttle",
+            "BYTES",
+            "The same for moves between log directories.",
+        ),
+        switch(
+            "disallow-replication-factor-change",
+            "Refuses moves that change the number of replicas.",
+        ),
+        value(
+            "timeout",
+            "MS",
+            "How long to wait until moves between log directories begin. Default: 10000.",
+        ),
+        switch(
+            "preserve-throttles",
+            "Keeps --verify and --cancel from clearing the throttles.",
+        ),
     ];
     command
         .args(actions.map(|flag| flag.help_heading("Actions")))

@@ -15,16 +15,21 @@ pub(super) async fn assignment_of(cluster: &Cluster, topics: BTreeSet<&str>) -> 
     let topics: Vec<&str> = topics.into_iter().collect();
     let (metadata, mut assignment) = (cluster.metadata(Some(&topics)).await?, Assignment::new());
     for name in topics {
-        let topic = metadata.topic(name).map_err(|error| match error.code() {
-            code @ ErrorCode::UnknownTopicOrPartition => {
-                ClusterError::api(code, format!("Topic {name} not found."))
-            }
-            _ => error,
-        })?;
+        let topic = metadata.topic(name).map_err(|error| naming_topic(error, name))?;
         let partitions = topic.partitions.iter();
         assignment.extend(partitions.map(|it| (TopicPartition::new(name, it.index), it.replicas.clone())));
     }
     Ok(assignment)
+}
+
+/// A broker's refusal does not say which of a file's topics it means.
+pub(super) fn naming_topic(error: ClusterError, name: &str) -> ClusterError {
+    let message = match error.code() {
+        ErrorCode::UnknownTopicOrPartition => format!("Topic {name} not found."),
+        ErrorCode::InvalidTopicException => format!("\"{name}\" is not a legal name for a topic."),
+        _ => return error,
+    };
+    ClusterError::api(error.code(), message)
 }
 
 /// The log directories of the replicas that are on one of the running brokers.

@@ -127,7 +127,7 @@ async fn partition_progress(
     plan: &Plan,
     under_way: &BTreeMap<TopicPartition, Reassignment>,
 ) -> ToolResult<Vec<PartitionProgress>> {
-    // The controller has said that a move is over. A broker that has not heard of it would show the old replicas.
+    // A broker that has not yet heard of the end of a move would show the old replicas.
     if plan.entries.iter().any(|(it, _)| !under_way.contains_key(it)) {
         cluster.settle().await;
     }
@@ -142,7 +142,7 @@ async fn partition_progress(
             (None, Err(error)) if error.code() == ErrorCode::UnknownTopicOrPartition => {
                 (State::Elsewhere, Vec::new())
             }
-            (None, Err(error)) => return Err(error.into()),
+            (None, Err(error)) => return Err(placement::naming_topic(error, &partition.topic).into()),
         };
         progress.push(PartitionProgress {
             partition,
@@ -161,7 +161,8 @@ impl PartitionProgress {
             State::Completed => format!("Reassignment of partition {partition} is completed."),
             State::InProgress => format!("Reassignment of partition {partition} is still in progress."),
             State::Elsewhere | State::Missing => format!(
-                "There is no active reassignment of partition {partition}, but replica set is {} rather than {}.",
+                "There is no active reassignment of partition {partition}, but replica set is {} rather \
+                 than {}.",
                 joined(&self.current, ","),
                 joined(&self.target, ",")
             ),
@@ -194,20 +195,22 @@ impl LogDirProgress<'_> {
         let Replica { broker, partition } = replica;
         match (&self.location.current, &self.location.future) {
             (None, _) => format!(
-                "Partition {partition} is not found in any live log dir on broker {broker}. There is likely an \
-                 offline log directory on the broker."
+                "Partition {partition} is not found in any live log dir on broker {broker}. There is likely \
+                 an offline log directory on the broker."
             ),
             (Some(_), Some(future)) if future == target => {
                 format!("Reassignment of replica {replica} is still in progress.")
             }
             (Some(_), Some(future)) => format!(
-                "Partition {partition} on broker {broker} is being moved to log dir {future} instead of {target}."
+                "Partition {partition} on broker {broker} is being moved to log dir {future} instead of \
+                 {target}."
             ),
             (Some(current), None) if current == target => {
                 format!("Reassignment of replica {replica} completed successfully.")
             }
             (Some(current), None) => format!(
-                "Partition {partition} on broker {broker} is not being moved from log dir {current} to {target}."
+                "Partition {partition} on broker {broker} is not being moved from log dir {current} to \
+                 {target}."
             ),
         }
     }
