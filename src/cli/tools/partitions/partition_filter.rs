@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use regex::bytes::Regex;
 
-use crate::cli::tools::shell::{ToolError, ToolResult};
-use crate::config::java::java_pattern;
+use crate::cli::tools::shell::ToolResult;
+use crate::cli::tools::shell::java_style::topic_pattern;
 
 #[derive(Debug)]
 pub(super) struct PartitionFilter(Vec<Rule>);
@@ -86,13 +86,6 @@ impl Rule {
         let topics = topic_pattern(if topics.is_empty() { ".*" } else { topics })?;
         Ok(Self { topics, indexes })
     }
-}
-
-fn topic_pattern(typed: &str) -> ToolResult<Regex> {
-    let pattern = typed.trim().replace(',', "|").replace(' ', "");
-    let pattern = pattern.trim_matches(['"', '\'']);
-    java_pattern::compile_whole(pattern)
-        .ok_or_else(|| ToolError::Usage(format!("{pattern} is an invalid regex.")))
 }
 
 /// Like Java's `split`, this drops empty parts at the end, unless the whole text is empty.

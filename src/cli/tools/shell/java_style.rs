@@ -2,6 +2,10 @@
 
 use std::fmt::Display;
 
+use regex::bytes::Regex;
+
+use super::{ToolError, ToolResult};
+use crate::config::java::java_pattern;
 pub(in crate::cli::tools) use crate::config::java_order::{java_hash, sort_as_java_hash_map};
 use crate::log::TopicPartition;
 
@@ -27,6 +31,14 @@ pub(in crate::cli::tools) fn sort_by_hash<T>(entries: &mut [T], capacity: usize,
 pub(in crate::cli::tools) fn partition_hash(partition: &TopicPartition) -> u32 {
     let hash = partition.partition.cast_unsigned().wrapping_add(31);
     hash.wrapping_mul(31).wrapping_add(java_hash(&partition.topic))
+}
+
+/// Reads a pattern for whole names of topics as Kafka's tools do. A comma separates alternatives.
+pub(in crate::cli::tools) fn topic_pattern(typed: &str) -> ToolResult<Regex> {
+    let pattern = typed.trim().replace(',', "|").replace(' ', "");
+    let pattern = pattern.trim_matches(['"', '\'']);
+    java_pattern::compile_whole(pattern)
+        .ok_or_else(|| ToolError::Failed(format!("{pattern} is an invalid regex.")))
 }
 
 pub(in crate::cli::tools) fn joined(

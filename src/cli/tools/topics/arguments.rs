@@ -10,21 +10,16 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use uuid::Uuid;
 
 use crate::cli::tools::shell::java_style::{
-    DEFAULT_CAPACITY, java_hash, joined, list, sort_as_java_hash_map, sort_by_hash,
+    DEFAULT_CAPACITY, java_hash, joined, list, sort_as_java_hash_map, sort_by_hash, topic_pattern,
 };
 use crate::cli::tools::shell::{ToolError, ToolResult};
-use crate::config::java::java_pattern;
 use crate::config::{ConfigDefinition, LogConfig};
 
 const TOPIC_ID_LENGTH_MAX: usize = 24;
 
 /// Returns those of `names` that match as a whole. A comma separates alternatives.
 pub(super) fn matching<'a>(pattern: &str, mut names: Vec<&'a str>) -> ToolResult<Vec<&'a str>> {
-    let pattern = pattern.trim().replace(',', "|").replace(' ', "");
-    let pattern = pattern.trim_matches(['"', '\'']);
-    let Some(regex) = java_pattern::compile_whole(pattern) else {
-        fail!("{pattern} is an invalid regex.");
-    };
+    let regex = topic_pattern(pattern)?;
     names.retain(|name| regex.is_match(name.as_bytes()));
     Ok(names)
 }
