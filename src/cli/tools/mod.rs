@@ -30,6 +30,7 @@ macro_rules! misuse {
     };
 }
 
+mod balance;
 mod cluster;
 mod configs;
 mod consume;
@@ -58,6 +59,7 @@ const FOLDERS: &[&[Tool]] = &[
     setup::TOOLS,
     partitions::TOOLS,
     security::TOOLS,
+    balance::TOOLS,
 ];
 
 fn all() -> impl Iterator<Item = &'static Tool> {

@@ -1,0 +1,434 @@
+//! The flags of `kavka balance` and `kavka drain`, and the course of a run.
+
+use std::path::Path;
+
+use clap::{Command, ValueHint};
+use serde_json::{Value, json};
+
+use super::executor::journal::{Journal, Owner};
+use super::executor::{Executor, Pace, Site, Tally};
+use super::layout::{Drain, Layout};
+use super::planner::{self, Goal, Plan, Wishes};
+use super::real_site::RealSite;
+use super::state_file::StateFile;
+use super::units::{self, counted, listed};
+use super::{cordon, report, survey};
+use crate::cli::tools::shell::connection::broker_flags;
+use crate::cli::tools::shell::flags::{switch, value};
+use crate::cli::tools::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult};
+use crate::cluster_client::Cluster;
+
+const MOVES_PER_BROKER: usize = 4;
+const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;
+/// A cluster may change faster than it can be balanced.
+const BALANCE_PLANS_MAX: usize = 3;
+/// A drain gives up after this many plans in a row of which nothing could be started.
+const FRUITLESS_PLANS_MAX: usize = 5;
+
+pub(super) const BALANCE: Tool = Tool {
+    name: "balance",
+    classes: &[],
+    summary: "spreads replicas, bytes and leaders evenly over the brokers",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: true,
+    flags: |command| {
+        let help = "A broker this close to the mean of bytes is even, however small the mean. Default: 1GiB.";
+        shared_flags(command).arg(value("min-difference", "BYTES", help))
+    },
+    main: |call| Box::pin(run(call)),
+};
+
+pub(super) const DRAIN: Tool = Tool {
+    name: "drain",
+    classes: &[],
+    summary: "moves all replicas off a broker or one of its disks",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: true,
+    flags: |command| {
+        shared_flags(command.args([
+            value("broker", "ID", "The broker to empty. It may be repeated.").required(true),
+            value(
+                "log-dir",
+                "PATH",
+                "Empties only this log directory of the broker. It may be repeated.",
+            ),
+        ]))
+    },
+    main: |call| Box::pin(run(call)),
+};
+
+fn shared_flags(command: Command) -> Command {
+    let flags = [
+        switch(
+            "execute",
+            "Carries out the plan, or resumes it. Without this, the plan is only printed.",
+        ),
+        switch(
+            "cancel",
+            "Reverts the moves that an interrupted run has left running, and lifts a drain's cordon.",
+        ),
+        value(
+            "throttle",
+            "BYTES",
+            "The most that a broker sends or receives for moves in a second, such as 50MB.",
+        ),
+        value(
+            "moves-per-broker",
+            "N",
+            "How many moves a broker takes part in at a time. Default: 4.",
+        ),
+        value(
+            "plan-file",
+            "FILE",
+            "Writes the plan as JSON for reassign-partitions.",
+        )
+        .value_hint(ValueHint::FilePath),
+    ];
+    command.args(flags).args(broker_flags())
+}
+
+fn amount(flags: &Flags, name: &str) -> ToolResult<Option<u64>> {
+    let invalid = |text| {
+        ToolError::Usage(format!(
+            "--{name} takes bytes, such as 5000000, 50MB or 1GiB, but not '{text}'."
+        ))
+    };
+    flags
+        .text(name)?
+        .map(|text| units::parse_bytes(text).ok_or_else(|| invalid(text)))
+        .transpose()
+}
+
+fn read_flags(flags: &Flags) -> ToolResult<(Wishes, Pace)> {
+    flags.exclude("cancel", &["execute", "throttle", "plan-file"])?;
+    let mut drain = Drain::default();
+    for id in flags.texts("broker").iter().flat_map(|text| text.split(',')) {
+        match id.trim().parse() {
+            Ok(id @ 0..) => drain.brokers.insert(id),
+            _ => misuse!("--broker takes the id of a broker, but not '{id}'."),
+        };
+    }
+    drain.paths.extend(flags.texts("log-dir").iter().cloned());
+    if !drain.paths.is_empty() && drain.brokers.len() > 1 {
+        misuse!("--log-dir goes with a single --broker.");
+    }
+    let pace = Pace {
+        moves_per_broker: flags.number("moves-per-broker")?.unwrap_or(MOVES_PER_BROKER),
+        bytes_per_second: amount(flags, "throttle")?,
+    };
+    if pace.moves_per_broker == 0 || pace.bytes_per_second == Some(0) {
+        misuse!("Nothing would move with a --throttle or --moves-per-broker of 0.");
+    }
+    let min_difference_bytes = amount(flags, "min-difference")?.unwrap_or(MIN_DIFFERENCE_BYTES);
+    Ok((
+        Wishes {
+            drain,
+            min_difference_bytes,
+        },
+        pace,
+    ))
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let (wishes, pace) = read_flags(&call.flags)?;
+    let cluster = call.cluster()?;
+    let file = StateFile::of(&cluster.registrations(false).await?.cluster_id);
+    let mut run = Run {
+        call,
+        cluster: &cluster,
+        wishes,
+        pace,
+        document: json!({}),
+    };
+    let result = match call.flags.has("execute") || call.flags.has("cancel") {
+        true => run.act(&file?).await,
+        false => run.preview(file.ok()).await,
+    };
+    if call.out.is_json() && run.document != json!({}) {
+        call.out.json(&run.document);
+    }
+    result
+}
+
+struct Run<'a> {
+    call: &'a Call,
+    cluster: &'a Cluster,
+    wishes: Wishes,
+    pace: Pace,
+    /// What `--output json` prints in the end.
+    document: Value,
+}
+
+impl Run<'_> {
+    async fn preview(&mut self, file: Option<StateFile>) -> ToolResult {
+        let (layout, plan) = self.first_plan().await?;
+        if file.is_some_and(|file| file.read().is_ok_and(|journal| !journal.earlier.is_empty())) {
+            self.call
+                .out
+                .note("Another run has set throttles. If it was killed, --execute or --cancel removes them.");
+        }
+        let has_work = !plan.changes.is_empty() || !layout.due_elections(&self.wishes.drain).is_empty();
+        if has_work && !self.call.out.is_json() {
+            say!(
+                self.call,
+                "Nothing was changed. Add --execute to carry out this plan."
+            );
+        }
+        Ok(())
+    }
+
+    /// Looks at the cluster, and spells the drained directories as their broker does.
+    async fn first_look(&mut self) -> ToolResult<Layout> {
+        let layout = survey::look(self.cluster).await?;
+        let drain = &mut self.wishes.drain;
+        if let Some(&id) = drain.brokers.first().filter(|_| !drain.paths.is_empty()) {
+            let Some(broker) = layout.broker(id).filter(|broker| broker.is_live) else {
+                fail!("Broker {id} is not running, so only the whole broker can be drained.");
+            };
+            let paths = || broker.disks.iter().map(|disk| &disk.path);
+            let spelt = |typed: &String| match paths().find(|path| Path::new(path) == Path::new(typed)) {
+                Some(path) => Ok(path.clone()),
+                None => fail!(
+                    "Broker {id} has no log directory {typed}, only {}.",
+                    listed(paths())
+                ),
+            };
+            drain.paths = drain.paths.iter().map(spelt).collect::<ToolResult<_>>()?;
+        }
+        Ok(layout)
+    }
+
+    async fn first_plan(&mut self) -> ToolResult<(Layout, Plan)> {
+        let layout = self.first_look().await?;
+        let (plan, drain) = (planner::plan(&layout, &self.wishes), &self.wishes.drain);
+        if let Some(refusal) = &plan.refusal {
+            fail!("{refusal}. Add a broker first, or lower the replication factor.");
+        }
+        match self.call.out.is_json() {
+            true => self.document = report::json(&layout, drain, &plan),
+            false => self.call.out.print(&report::text(&layout, drain, &plan)),
+        }
+        if let Some(path) = self.call.flags.text("plan-file")? {
+            let written = std::fs::write(path, format!("{}\n", report::reassignment_json(&plan)));
+            written.map_err(|error| ToolError::Failed(format!("Cannot write {path}: {error}")))?;
+        }
+        Ok((layout, plan))
+    }
+
+    async fn act(&mut self, file: &StateFile) -> ToolResult {
+        let _lock = file.lock()?;
+        let site = RealSite::new(self.call, self.cluster, file)?;
+        let mut executor = Executor::new(&site, file.read()?);
+        let outcome = match self.call.flags.has("cancel") {
+            true => self.cancel(&mut executor).await.map(|()| None),
+            false => self.execute(&site, &mut executor).await.map(Some),
+        };
+        site.clear_line();
+        match executor.restore().await {
+            Ok(left) => self.tell_what_is_left(left),
+            Err(error) => {
+                outcome
+                    .err()
+                    .iter()
+                    .for_each(|error| self.call.out.note(&error.to_string()));
+                let path = file.path.display();
+                fail!(
+                    "{error}\nThrottles may be left. Run this again, and it restores the configs from {path}."
+                );
+            }
+        }
+        let is_interrupted = site.stop().is_some();
+        self.tell_tally(&executor.tally, is_interrupted);
+        if let Some((layout, plan)) = outcome? {
+            if is_interrupted {
+                fail!("Interrupted. Run the same command again to resume.");
+            }
+            self.conclude(&layout, &plan)?;
+        }
+        if executor.tally.refusals.is_empty() {
+            Ok(())
+        } else {
+            Err(ToolError::Exit(1))
+        }
+    }
+
+    async fn cancel(&mut self, executor: &mut Executor<'_, RealSite<'_>>) -> ToolResult {
+        let layout = self.first_look().await?;
+        // A copy to another disk is reverted by naming the old one, which a broker refuses while it is cordoned.
+        for broker in self.wishes.drain.brokers.iter().filter(|id| layout.is_live(**id)) {
+            cordon::lift(self.call, self.cluster, *broker, &self.wishes.drain).await?;
+        }
+        executor.cancel().await?;
+        let Tally {
+            reverted, refusals, ..
+        } = &executor.tally;
+        say!(self.call, "Reverted {}.", counted(*reverted, "move"));
+        let moving = layout.partitions.iter().filter(|it| it.is_moving()).count();
+        if let others @ 1.. = moving.saturating_sub(reverted + refusals.len()) {
+            say!(
+                self.call,
+                "Left alone {} that others have started.",
+                counted(others, "move")
+            );
+        }
+        Ok(())
+    }
+
+    /// Plans again after each plan, since topics come and go meanwhile. Returns the last layout and plan.
+    async fn execute(
+        &mut self,
+        site: &RealSite<'_>,
+        executor: &mut Executor<'_, RealSite<'_>>,
+    ) -> ToolResult<(Layout, Plan)> {
+        let (mut layout, mut plan) = self.first_plan().await?;
+        let drain = &self.wishes.drain;
+        for &broker in drain.brokers.iter().filter(|id| layout.is_live(**id)) {
+            if cordon::set(self.cluster, broker, drain).await? {
+                let paths: String = drain
+                    .paths
+                    .iter()
+                    .map(|path| format!(" --log-dir {path}"))
+                    .collect();
+                let undo = format!("kavka drain --broker {broker}{paths} --cancel");
+                say!(
+                    self.call,
+                    "{} is cordoned and stays so. `{undo}` undoes that.",
+                    drained(drain, broker)
+                );
+            } else {
+                say!(
+                    self.call,
+                    "Broker {broker} is too old for cordons, so new topics can still land on it."
+                );
+            }
+        }
+        let (mut plans, mut fruitless) = (0, 0);
+        loop {
+            let work_before = executor.tally.started + executor.tally.awaited;
+            executor.run(&plan.changes, drain, self.pace).await?;
+            site.clear_line();
+            if site.stop().is_some() {
+                return Ok((layout, plan));
+            }
+            layout = site.look().await?;
+            plan = planner::plan(&layout, &self.wishes);
+            let tally = &executor.tally;
+            plans += 1;
+            fruitless = if tally.started + tally.awaited > work_before {
+                0
+            } else {
+                fruitless + 1
+            };
+            let has_work = plan
+                .changes
+                .iter()
+                .any(|it| !tally.refusals.contains_key(&it.partition));
+            let may_go_on = if drain.is_active() {
+                fruitless < FRUITLESS_PLANS_MAX
+            } else {
+                plans < BALANCE_PLANS_MAX
+            };
+            if !has_work || !may_go_on {
+                executor.elect(&layout, drain).await?;
+                return Ok((layout, plan));
+            }
+            if !self.call.out.is_json() {
+                say!(self.call, "\nThe cluster has changed meanwhile. The plan is now:");
+                self.call.out.print(&report::text(&layout, drain, &plan));
+            }
+        }
+    }
+
+    fn tell_what_is_left(&self, left: &Journal) {
+        let out = &self.call.out;
+        if !left.started.is_empty() {
+            let moves = counted(left.started.len(), "move");
+            out.note(&format!(
+                "The cluster goes on with {moves}, unthrottled. --execute resumes, --cancel reverts."
+            ));
+        }
+        let mut owners: Vec<&Owner> = left.earlier.keys().map(|(owner, _)| owner).collect();
+        owners.dedup();
+        for owner in owners {
+            if let Owner::Broker(id) = owner {
+                out.note(&format!("Broker {id} is down and keeps our throttle's rates. A run after its return restores them."));
+            }
+        }
+    }
+
+    fn tell_tally(&mut self, tally: &Tally, is_interrupted: bool) {
+        let mut refusals = Vec::new();
+        for (name, reason) in &tally.refusals {
+            self.call.out.note(&format!("{name} was left as it is: {reason}"));
+            refusals.push(json!({"topic": &*name.topic, "partition": name.partition, "reason": reason}));
+        }
+        if tally.started + tally.awaited + tally.elected > 0 && !is_interrupted {
+            let changed = counted(tally.started + tally.awaited, "partition");
+            say!(
+                self.call,
+                "Changed {changed} and elected {}.",
+                counted(tally.elected, "preferred leader")
+            );
+        }
+        if self.document != json!({}) || self.call.flags.has("cancel") {
+            self.document["result"] = json!({
+                "started": tally.started,
+                "awaited": tally.awaited,
+                "reverted": tally.reverted,
+                "elected": tally.elected,
+                "refused": refusals,
+                "is_interrupted": is_interrupted,
+            });
+        }
+    }
+
+    fn conclude(&mut self, layout: &Layout, plan: &Plan) -> ToolResult {
+        self.document["unmet"] = report::unmet_json(plan);
+        let drain = &self.wishes.drain;
+        let replicas = layout.partitions.iter().flat_map(|it| it.all_replicas());
+        if let left @ 1.. = replicas.filter(|it| drain.covers(layout, it)).count() {
+            let unmet = plan
+                .unmet
+                .iter()
+                .filter(|it| it.goal == Goal::Drain)
+                .cloned()
+                .collect();
+            let causes = report::unmet(&Plan {
+                unmet,
+                ..Plan::default()
+            });
+            fail!(
+                "{causes}The drain is not complete: {} could not be moved.",
+                counted(left, "replica")
+            );
+        }
+        if !plan.changes.is_empty() {
+            fail!(
+                "{} could not be changed as planned. Run this again.",
+                counted(plan.changes.len(), "partition")
+            );
+        }
+        for &id in &drain.brokers {
+            let unregister = format!("remove it with `kavka cluster unregister --id {id}`");
+            let next = match layout.is_live(id) {
+                _ if !drain.paths.is_empty() => {
+                    "To remove the disk, stop the broker, take it out of log.dirs, and start the broker again"
+                        .to_owned()
+                }
+                true => format!("Stop it with SIGTERM, and then {unregister}"),
+                false => format!("It is not running. If it is still registered, {unregister}"),
+            };
+            say!(self.call, "{} is empty. {next}.", drained(drain, id));
+        }
+        Ok(())
+    }
+}
+
+fn drained(drain: &Drain, broker: i32) -> String {
+    match drain.paths.is_empty() {
+        true => format!("Broker {broker}"),
+        false => format!("{} of broker {broker}", listed(&drain.paths)),
+    }
+}

@@ -1,0 +1,30 @@
+//! `kavka balance` and `kavka drain`, which Apache Kafka has no tools for.
+//!
+//! ```text
+//! command         the flags, and the course of a run
+//! report          a plan as text and as JSON
+//! planner/        decides where replicas should be
+//! executor/       takes them there, and leaves no throttle behind
+//! real_site       the executor's door to the cluster and the user
+//! state_file      keeps the executor's journal
+//! cordon          keeps new replicas off what is drained
+//! survey, layout  ask where the replicas are, and hold the answer
+//! units           amounts of bytes, durations and counts as text
+//! ```
+
+mod command;
+mod cordon;
+mod executor;
+mod layout;
+mod planner;
+mod real_site;
+mod report;
+mod state_file;
+mod survey;
+#[cfg(test)]
+mod test_support;
+mod units;
+
+use super::shell::Tool;
+
+pub(super) const TOOLS: &[Tool] = &[command::BALANCE, command::DRAIN];

@@ -1,0 +1,154 @@
+//! The fourth goal: evens out the replicas of each topic, and then those of each broker. Pure.
+//!
+//! Each function returns true if it has moved a replica.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::Goal;
+use super::state::{Obstacle, Spot, State};
+
+/// The best of this many replicas moves. Looking at all for each move would take quadratic time.
+const CHOICES_MAX: usize = 32;
+
+pub(super) fn even_out_topics(state: &mut State<'_>) -> bool {
+    let mut has_moved = false;
+    for partitions in state.topics.clone() {
+        if uneven_pair(state, &partitions).is_some() {
+            has_moved |= Leveller::new(state, partitions, Goal::TopicReplicas).run(state);
+        }
+    }
+    has_moved
+}
+
+pub(super) fn even_out_brokers(state: &mut State<'_>) -> bool {
+    Leveller::new(state, 0..state.slots.len(), Goal::BrokerReplicas).run(state)
+}
+
+fn count_replicas(state: &State<'_>, partitions: &Range<usize>) -> Vec<usize> {
+    let mut counts = vec![0; state.brokers.len()];
+    for slot in state.slots[partitions.clone()].iter().flatten() {
+        counts[slot.at.broker] += 1;
+    }
+    counts
+}
+
+/// The open brokers with the most and the fewest replicas of these partitions, each with its count, if they
+/// differ by more than one.
+pub(super) fn uneven_pair(state: &State<'_>, partitions: &Range<usize>) -> Option<[(usize, usize); 2]> {
+    if partitions.len() < 2 {
+        return None;
+    }
+    let counts = count_replicas(state, partitions);
+    let counted = || state.open.iter().map(|broker| (*broker, counts[*broker]));
+    let (most, fewest) = (counted().max_by_key(|it| it.1)?, counted().min_by_key(|it| it.1)?);
+    (most.1 > fewest.1 + 1).then_some([most, fewest])
+}
+
+/// Moves replicas from brokers that have many of some partitions to those that have few.
+struct Leveller {
+    goal: Goal,
+    counts: Vec<usize>,
+    movable: Vec<Vec<usize>>,
+    /// Where the last search in each broker's list has ended.
+    cursors: Vec<usize>,
+    /// The brokers that have nothing more to give.
+    is_done: Vec<bool>,
+    /// For each giver, the brokers that can take nothing from it.
+    blocked: Vec<BTreeSet<usize>>,
+}
+
+impl Leveller {
+    fn new(state: &State<'_>, partitions: Range<usize>, goal: Goal) -> Self {
+        let brokers = state.brokers.len();
+        Self {
+            goal,
+            counts: count_replicas(state, &partitions),
+            movable: state.movable(partitions),
+            cursors: vec![0; brokers],
+            is_done: vec![false; brokers],
+            blocked: vec![BTreeSet::new(); brokers],
+        }
+    }
+
+    fn run(mut self, state: &mut State<'_>) -> bool {
+        let mut has_moved = false;
+        while let Some((from, to)) = self.next_pair(state) {
+            let Some((position, spot)) = self.choose(state, from, to) else {
+                continue;
+            };
+            let partition = self.movable[from].swap_remove(position);
+            state.relocate(partition, from, spot, self.goal);
+            self.movable[to].push(partition);
+            self.counts[from] -= 1;
+            self.counts[to] += 1;
+            has_moved = true;
+        }
+        has_moved
+    }
+
+    fn next_pair(&mut self, state: &State<'_>) -> Option<(usize, usize)> {
+        let fewest = state.open.iter().map(|it| self.counts[*it]).min()?;
+        loop {
+            let weight = |it: &usize| {
+                (
+                    self.counts[*it],
+                    state.brokers[*it].replicas,
+                    state.brokers[*it].bytes,
+                )
+            };
+            let open = || state.open.iter().copied();
+            let may_give = |it: &usize| {
+                self.counts[*it] > fewest + 1 && !self.is_done[*it] && !self.movable[*it].is_empty()
+            };
+            let from = open().filter(may_give).max_by_key(weight)?;
+            let may_take =
+                |it: &usize| self.counts[*it] + 1 < self.counts[from] && !self.blocked[from].contains(it);
+            match open().filter(may_take).min_by_key(weight) {
+                Some(to) => return Some((from, to)),
+                None => self.is_done[from] = true,
+            }
+        }
+    }
+
+    /// Returns a position in the giver's list, or notes that the pair is blocked.
+    fn choose(&mut self, state: &State<'_>, from: usize, to: usize) -> Option<(usize, Spot)> {
+        let (giver, taker) = (&state.brokers[from], &state.brokers[to]);
+        // A replica of this size also closes the gap in bytes, which saves a swap. Else the smallest is best.
+        let gap = giver.bytes.saturating_sub(taker.bytes);
+        let wanted = match gap > state.wishes.min_difference_bytes {
+            true => gap / giver.replicas.saturating_sub(taker.replicas).max(2) as u64,
+            false => 0,
+        };
+        let list = &self.movable[from];
+        let start = self.cursors[from].min(list.len());
+        let (mut choices, mut is_rack_closed) = (Vec::new(), true);
+        for position in (start..list.len()).chain(0..start) {
+            let partition = list[position];
+            let way = state.way(partition, from, to);
+            is_rack_closed &= way == Err(Obstacle::Racks);
+            let Some(spot) = way.ok().filter(|_| state.keeps_topic_even(partition, from, to)) else {
+                continue;
+            };
+            let is_copied_anyway = state.slot(partition, from).is_some_and(|slot| slot.has_left());
+            let savings = u8::from(is_copied_anyway) + u8::from(state.was_on(partition, to));
+            choices.push((
+                (Reverse(savings), state.size(partition).abs_diff(wanted)),
+                position,
+                spot,
+            ));
+            if choices.len() == CHOICES_MAX {
+                self.cursors[from] = position;
+                break;
+            }
+        }
+        if choices.is_empty() {
+            let shares_fate =
+                |it: &usize| *it == to || (is_rack_closed && state.brokers[*it].rack == taker.rack);
+            self.blocked[from].extend(state.open.iter().copied().filter(shares_fate));
+        }
+        let (_, position, spot) = choices.into_iter().min_by_key(|(rank, ..)| *rank)?;
+        Some((position, spot))
+    }
+}

@@ -1,0 +1,203 @@
+//! The fifth goal: evens out the bytes of brokers by swapping replicas, which keeps their counts. Pure.
+
+use std::collections::BTreeSet;
+
+use super::Goal;
+use super::state::{Obstacle, State};
+
+const TOLERANCE_PERCENT: u64 = 10;
+/// A swap must gain a tenth of the larger replica's size, and this part of the smallest difference that counts.
+const GAINS_IN_MIN_DIFFERENCE: u64 = 64;
+/// The class of the replicas that can be swapped for one of another topic.
+const ANY_TOPIC: usize = usize::MAX;
+
+/// Sizes change all the time. A plan that moves anything goes on to half of each threshold, so that the next
+/// plan does not find one crossed again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Strictness {
+    Loose = 1,
+    Tight = 2,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Band {
+    pub(super) mean: u64,
+    tolerance: u64,
+    strictness: Strictness,
+}
+
+/// The replicas that the lighter broker could give: their class, size and partition.
+type Offers = BTreeSet<(usize, u64, usize)>;
+
+impl Band {
+    pub(super) fn of(state: &State<'_>, strictness: Strictness) -> Self {
+        let total: u128 = state
+            .open
+            .iter()
+            .map(|it| u128::from(state.brokers[*it].bytes))
+            .sum();
+        let mean = (total / state.open.len().max(1) as u128) as u64;
+        let tolerance = (mean / 100 * TOLERANCE_PERCENT).max(state.wishes.min_difference_bytes);
+        Self {
+            mean,
+            tolerance: tolerance / strictness as u64,
+            strictness,
+        }
+    }
+
+    pub(super) fn holds(&self, bytes: u64) -> bool {
+        bytes.abs_diff(self.mean) <= self.tolerance
+    }
+
+    /// The bytes that should go from one broker to the other, and the gap between them.
+    fn need(&self, state: &State<'_>, heavy: usize, light: usize) -> Option<(u64, u64)> {
+        let (high, low) = (state.brokers[heavy].bytes, state.brokers[light].bytes);
+        let gap = high.checked_sub(low).filter(|gap| *gap > self.tolerance)?;
+        let wanted = match (low..=high).contains(&self.mean) {
+            true => (high - self.mean).min(self.mean - low).max(self.tolerance / 2),
+            false => gap / 2,
+        };
+        (!self.holds(high) || !self.holds(low)).then_some((wanted, gap))
+    }
+}
+
+/// Returns true if it has swapped replicas.
+pub(super) fn even_out_bytes(state: &mut State<'_>, strictness: Strictness) -> bool {
+    let band = Band::of(state, strictness);
+    if state.open.iter().all(|it| band.holds(state.brokers[*it].bytes)) {
+        return false;
+    }
+    // To call off a planned move for another copies less than a swap, and spares the other brokers.
+    let mut has_swapped = false;
+    while sweep(state, band, true) || sweep(state, band, false) {
+        has_swapped = true;
+    }
+    has_swapped
+}
+
+fn sweep(state: &mut State<'_>, band: Band, only_returns: bool) -> bool {
+    let mut lists = state.movable(0..state.slots.len());
+    let mut brokers = state.open.clone();
+    brokers.sort_by_key(|broker| state.brokers[*broker].bytes);
+    let mut has_swapped = false;
+    for &heavy in brokers.iter().rev() {
+        let mut closed_racks = BTreeSet::new();
+        for &light in &brokers {
+            let rack = state.brokers[light].rack;
+            if band.need(state, heavy, light).is_none() || closed_racks.contains(&rack) {
+                continue;
+            }
+            if lists[heavy]
+                .iter()
+                .all(|it| state.way(*it, heavy, light) == Err(Obstacle::Racks))
+            {
+                closed_racks.insert(rack);
+                continue;
+            }
+            let offered = lists[light]
+                .iter()
+                .filter(|it| !only_returns || state.was_on(**it, heavy));
+            let offers = offers(state, offered.copied(), light, heavy);
+            has_swapped |= !offers.is_empty() && trade(state, band, (heavy, light), offers, &mut lists);
+        }
+    }
+    has_swapped
+}
+
+fn offers(state: &State<'_>, partitions: impl Iterator<Item = usize>, from: usize, to: usize) -> Offers {
+    let movable = partitions.filter(|it| state.way(*it, from, to).is_ok());
+    let entries =
+        movable.flat_map(|it| classes(state, it, from, to).map(move |class| (class, state.size(it), it)));
+    entries.collect()
+}
+
+/// Two replicas that share a class can be swapped without making a topic less even.
+fn classes(
+    state: &State<'_>,
+    partition: usize,
+    from: usize,
+    to: usize,
+) -> impl Iterator<Item = usize> + use<> {
+    let any = state.keeps_topic_even(partition, from, to).then_some(ANY_TOPIC);
+    any.into_iter().chain([state.topic_of[partition]])
+}
+
+/// Swaps replicas between two brokers until one of them has reached the mean.
+fn trade(
+    state: &mut State<'_>,
+    band: Band,
+    (heavy, light): (usize, usize),
+    mut offers: Offers,
+    lists: &mut [Vec<usize>],
+) -> bool {
+    let Some((goal_bytes, _)) = band.need(state, heavy, light) else {
+        return false;
+    };
+    // The largest replicas that do not overshoot gain most for each byte that is copied.
+    let mut candidates = lists[heavy].clone();
+    candidates.sort_by_cached_key(|it| (state.size(*it) > goal_bytes, state.size(*it).abs_diff(goal_bytes)));
+    let mut shifted = 0;
+    for large in candidates {
+        let Some((_, gap)) = band
+            .need(state, heavy, light)
+            .filter(|_| shifted < goal_bytes.max(1))
+        else {
+            break;
+        };
+        let Ok(there) = state.way(large, heavy, light) else {
+            continue;
+        };
+        let size = state.size(large);
+        let gain_min = (size / 10).max(state.wishes.min_difference_bytes / GAINS_IN_MIN_DIFFERENCE);
+        let gain_min = (gain_min / band.strictness as u64).max(1);
+        let (Some(largest), Some(shift_max)) = (size.checked_sub(gain_min), gap.checked_sub(gain_min)) else {
+            continue;
+        };
+        let sizes = (
+            size.saturating_sub(shift_max),
+            size.saturating_sub(goal_bytes - shifted),
+            largest,
+        );
+        let Some(offer) = nearest(&offers, classes(state, large, heavy, light), sizes) else {
+            continue;
+        };
+        let (class, small_size, small) = offer;
+        offers.remove(&(ANY_TOPIC, small_size, small));
+        offers.remove(&(state.topic_of[small], small_size, small));
+        // An earlier swap of this trade may have spoilt the offer.
+        let is_valid = classes(state, small, light, heavy).any(|it| it == class);
+        if let (Ok(back), true) = (state.way(small, light, heavy), is_valid) {
+            state.relocate(large, heavy, there, Goal::Bytes);
+            state.relocate(small, light, back, Goal::Bytes);
+            lists[light].push(large);
+            lists[heavy].push(small);
+            shifted += size - small_size;
+        }
+    }
+    for broker in [heavy, light] {
+        lists[broker].retain(|partition| state.slot(*partition, broker).is_some());
+    }
+    shifted > 0
+}
+
+/// The offer of one of these classes whose size is within the bounds and nearest to the ideal.
+fn nearest(
+    offers: &Offers,
+    classes: impl Iterator<Item = usize>,
+    (smallest, ideal, largest): (u64, u64, u64),
+) -> Option<(usize, u64, usize)> {
+    let ideal = (smallest <= largest).then(|| ideal.clamp(smallest, largest))?;
+    let neighbours = classes.flat_map(|class| {
+        let below = offers
+            .range((class, smallest, 0)..=(class, ideal, usize::MAX))
+            .next_back();
+        below.into_iter().chain(
+            offers
+                .range((class, ideal, 0)..=(class, largest, usize::MAX))
+                .next(),
+        )
+    });
+    neighbours
+        .min_by_key(|(_, size, _)| size.abs_diff(ideal))
+        .copied()
+}
