@@ -50,10 +50,19 @@ impl<'a> RealSite<'a> {
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::spawn(async move {
             loop {
-                let is_first = sender.borrow().is_none();
-                sender.send_replace(Some(tokio::select! {
-                    _ = interrupt.recv() => if is_first { Stop::AfterRunningMoves } else { Stop::Now },
-                    _ = terminate.recv() => Stop::Now,
+                let is_interrupt = tokio::select! {
+                    _ = interrupt.recv() => true,
+                    _ = terminate.recv() => false,
+                };
+                let earlier = *sender.borrow();
+                sender.send_replace(Some(match earlier {
+                    None if is_interrupt => Stop::AfterRunningMoves,
+                    None | Some(Stop::AfterRunningMoves) => Stop::Now,
+                    // The cluster may not answer, and the journal is always fit for a kill.
+                    Some(Stop::Now) => {
+                        crate::cli::print_error("\nThrottles may be left. Run this again to remove them.");
+                        std::process::exit(1)
+                    }
                 }));
             }
         });

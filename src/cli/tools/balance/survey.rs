@@ -12,6 +12,7 @@ use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{self, Cluster, ClusterError, Node};
 use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
 
 /// A broker that is silent for this long counts as down, even if the controller has not fenced it yet.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -74,8 +75,7 @@ async fn refuse_hidden_topics(
     unlisted.dedup();
     if !unlisted.is_empty() {
         for (name, topic) in cluster.metadata(Some(&unlisted)).await?.topics {
-            if topic.is_err_and(|error| error.code() == crate::protocol::ErrorCode::TopicAuthorizationFailed)
-            {
+            if topic.is_err_and(|error| error.code() == ErrorCode::TopicAuthorizationFailed) {
                 fail!("A plan needs the permission to describe all topics, but that for {name} is missing.");
             }
         }

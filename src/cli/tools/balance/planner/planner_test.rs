@@ -6,7 +6,7 @@ use super::*;
 use crate::cli::tools::balance::layout::{
     BRIM_PERCENT, Broker, FILL_PERCENT, FULL_PERCENT, Partition, Replica,
 };
-use crate::cli::tools::balance::test_support::{GIB, applied, broker, partition, roomy_brokers};
+use crate::cli::tools::balance::test_support::{GIB, applied, broker, disk_at, partition, roomy_brokers};
 
 const SEEDS: u64 = 400;
 
@@ -222,8 +222,7 @@ fn check_change(layout: &Layout, wishes: &Wishes, change: &Change) {
             to.broker == from.broker || !change.before.contains(&to.broker),
             "{change:?}"
         );
-        let disk = &layout.broker(to.broker).unwrap().disks
-            [crate::cli::tools::balance::test_support::disk_at(layout, to)];
+        let disk = &layout.broker(to.broker).unwrap().disks[disk_at(layout, to)];
         assert!(
             disk.is_open() && !wishes.drain.covers_disk(to.broker, disk),
             "{change:?}"
@@ -356,6 +355,28 @@ fn added_broker_only_receives() {
             "{first:?}"
         );
         assert!(spread(first.loads.iter().map(|[_, after]| after.replicas)) <= 1);
+    });
+}
+
+/// If a topic does not divide evenly, what it must give the new broker can leave the old ones uneven.
+#[test]
+fn broker_added_to_any_balanced_cluster_gets_all_that_topics_give() {
+    for_each_seed(|random| {
+        let layout = healthy_cluster(random);
+        let balanced = applied(&layout, &plan(&layout, &balancing()).changes);
+        let new = balanced.brokers.len() as i32;
+        let layout = Layout::new(roomy_brokers(new + 1), balanced.partitions);
+        let counts_only = Wishes {
+            min_difference_bytes: u64::MAX,
+            ..balancing()
+        };
+        for it in plan(&layout, &counts_only)
+            .changes
+            .iter()
+            .flat_map(|it| &it.moves)
+        {
+            assert!(it.to.broker == new || it.reason == Goal::BrokerReplicas, "{it:?}");
+        }
     });
 }
 
