@@ -144,6 +144,9 @@ fn trade(
         else {
             break;
         };
+        if offers.is_empty() {
+            break;
+        }
         let Ok(there) = state.way(large, heavy, light) else {
             continue;
         };
