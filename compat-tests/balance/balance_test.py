@@ -295,7 +295,14 @@ def main() -> None:
     cluster = Cluster([Node(1, KIND), Node(2, KIND, BROKER), Node(3, KIND, BROKER)], properties=properties)
     cluster[2].properties["log.dirs"] = f"{cluster[2].data},{cluster[2].directory / 'second'}"
     with cluster:
-        for test in (under_load, refusals, interrupt_and_cancel, kill_and_resume, plan_file_for_java, dead_broker):
+        for test in (
+            under_load,
+            refusals,
+            interrupt_and_cancel,
+            kill_and_resume,
+            plan_file_for_java,
+            dead_broker,
+        ):
             check(cluster, test)
     results.finish()
 

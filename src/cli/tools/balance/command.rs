@@ -1,8 +1,7 @@
-//! The flags of `kavka balance` and `kavka drain`, and the course of a run.
+//! The course of a run of `kavka balance` or `kavka drain`, and what it tells the user.
 
 use std::path::Path;
 
-use clap::{Command, ValueHint};
 use serde_json::{Value, json};
 
 use super::executor::journal::{Journal, Owner};
@@ -11,128 +10,18 @@ use super::layout::{Drain, Layout};
 use super::planner::{self, Goal, Plan, Wishes};
 use super::real_site::RealSite;
 use super::state_file::StateFile;
-use super::units::{self, counted, listed};
-use super::{cordon, report, survey};
-use crate::cli::tools::shell::connection::broker_flags;
-use crate::cli::tools::shell::flags::{switch, value};
-use crate::cli::tools::shell::{Call, Flags, Syntax, Tool, ToolError, ToolResult};
+use super::units::{counted, listed};
+use super::{cordon, flags, report, survey};
+use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::Cluster;
 
-const MOVES_PER_BROKER: usize = 4;
-const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;
 /// A cluster may change faster than it can be balanced.
 const BALANCE_PLANS_MAX: usize = 3;
 /// A drain gives up after this many plans in a row of which nothing could be started.
 const FRUITLESS_PLANS_MAX: usize = 5;
 
-pub(super) const BALANCE: Tool = Tool {
-    name: "balance",
-    classes: &[],
-    summary: "spreads replicas, bytes and leaders evenly over the brokers",
-    syntax: Syntax::Plain,
-    old_spellings: &[],
-    has_json: true,
-    flags: |command| {
-        let help = "A broker this close to the mean of bytes is even, however small the mean. Default: 1GiB.";
-        shared_flags(command).arg(value("min-difference", "BYTES", help))
-    },
-    main: |call| Box::pin(run(call)),
-};
-
-pub(super) const DRAIN: Tool = Tool {
-    name: "drain",
-    classes: &[],
-    summary: "moves all replicas off a broker or one of its disks",
-    syntax: Syntax::Plain,
-    old_spellings: &[],
-    has_json: true,
-    flags: |command| {
-        shared_flags(command.args([
-            value("broker", "ID", "The broker to empty. It may be repeated.").required(true),
-            value(
-                "log-dir",
-                "PATH",
-                "Empties only this log directory of the broker. It may be repeated.",
-            ),
-        ]))
-    },
-    main: |call| Box::pin(run(call)),
-};
-
-fn shared_flags(command: Command) -> Command {
-    let flags = [
-        switch(
-            "execute",
-            "Carries out the plan, or resumes it. Without this, the plan is only printed.",
-        ),
-        switch(
-            "cancel",
-            "Reverts the moves that an interrupted run has left running, and lifts a drain's cordon.",
-        ),
-        value(
-            "throttle",
-            "BYTES",
-            "The most that a broker sends or receives for moves in a second, such as 50MB.",
-        ),
-        value(
-            "moves-per-broker",
-            "N",
-            "How many moves a broker takes part in at a time. Default: 4.",
-        ),
-        value(
-            "plan-file",
-            "FILE",
-            "Writes the plan as JSON for reassign-partitions.",
-        )
-        .value_hint(ValueHint::FilePath),
-    ];
-    command.args(flags).args(broker_flags())
-}
-
-fn amount(flags: &Flags, name: &str) -> ToolResult<Option<u64>> {
-    let invalid = |text| {
-        ToolError::Usage(format!(
-            "--{name} takes bytes, such as 5000000, 50MB or 1GiB, but not '{text}'."
-        ))
-    };
-    flags
-        .text(name)?
-        .map(|text| units::parse_bytes(text).ok_or_else(|| invalid(text)))
-        .transpose()
-}
-
-fn read_flags(flags: &Flags) -> ToolResult<(Wishes, Pace)> {
-    flags.exclude("cancel", &["execute", "throttle", "plan-file"])?;
-    let mut drain = Drain::default();
-    for id in flags.texts("broker").iter().flat_map(|text| text.split(',')) {
-        match id.trim().parse() {
-            Ok(id @ 0..) => drain.brokers.insert(id),
-            _ => misuse!("--broker takes the id of a broker, but not '{id}'."),
-        };
-    }
-    drain.paths.extend(flags.texts("log-dir").iter().cloned());
-    if !drain.paths.is_empty() && drain.brokers.len() > 1 {
-        misuse!("--log-dir goes with a single --broker.");
-    }
-    let pace = Pace {
-        moves_per_broker: flags.number("moves-per-broker")?.unwrap_or(MOVES_PER_BROKER),
-        bytes_per_second: amount(flags, "throttle")?,
-    };
-    if pace.moves_per_broker == 0 || pace.bytes_per_second == Some(0) {
-        misuse!("Nothing would move with a --throttle or --moves-per-broker of 0.");
-    }
-    let min_difference_bytes = amount(flags, "min-difference")?.unwrap_or(MIN_DIFFERENCE_BYTES);
-    Ok((
-        Wishes {
-            drain,
-            min_difference_bytes,
-        },
-        pace,
-    ))
-}
-
-async fn run(call: &Call) -> ToolResult {
-    let (wishes, pace) = read_flags(&call.flags)?;
+pub(super) async fn run(call: &Call) -> ToolResult {
+    let (wishes, pace) = flags::read(&call.flags)?;
     let cluster = call.cluster()?;
     let file = StateFile::of(&cluster.registrations(false).await?.cluster_id);
     let mut run = Run {
@@ -256,7 +145,7 @@ impl Run<'_> {
 
     async fn cancel(&mut self, executor: &mut Executor<'_, RealSite<'_>>) -> ToolResult {
         let layout = self.first_look().await?;
-        // A copy to another disk is reverted by naming the old one, which a broker refuses while it is cordoned.
+        // A copy to another disk is reverted by naming the old one, which must not be cordoned.
         for broker in self.wishes.drain.brokers.iter().filter(|id| layout.is_live(**id)) {
             cordon::lift(self.call, self.cluster, *broker, &self.wishes.drain).await?;
         }

@@ -1,7 +1,7 @@
 //! `kavka balance` and `kavka drain`, which Apache Kafka has no tools for.
 //!
 //! ```text
-//! command         the flags, and the course of a run
+//! flags, command  the command line, and the course of a run
 //! report          a plan as text and as JSON
 //! planner/        decides where replicas should be
 //! executor/       takes them there, and leaves no throttle behind
@@ -15,6 +15,7 @@
 mod command;
 mod cordon;
 mod executor;
+mod flags;
 mod layout;
 mod planner;
 mod real_site;
@@ -27,4 +28,4 @@ mod units;
 
 use super::shell::Tool;
 
-pub(super) const TOOLS: &[Tool] = &[command::BALANCE, command::DRAIN];
+pub(super) const TOOLS: &[Tool] = &[flags::BALANCE, flags::DRAIN];

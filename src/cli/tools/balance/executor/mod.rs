@@ -87,7 +87,7 @@ pub(super) struct Executor<'a, S> {
     saved: Journal,
     /// The configs that this run has set and not yet restored.
     written: Configs,
-    /// A config is read only once, since a broker that lags could later show our own value as the earlier one.
+    /// A config is read only once, since a broker that lags could show our value as the earlier one.
     restored: Configs,
     pub(super) tally: Tally,
 }

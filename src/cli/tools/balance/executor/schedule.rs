@@ -76,7 +76,7 @@ impl<'a> Schedule<'a> {
     }
 }
 
-/// Without a leader nobody knows which replica has all records. And a new target for a partition that is being
+/// Without a leader nobody knows which replica has all records. A new target for a partition that is being
 /// moved would replace somebody's, and could remove a replica before its successor is in sync.
 fn is_current(layout: &Layout, partition: &Partition, change: &Change) -> bool {
     let is_open = |to: &Place| {
@@ -172,7 +172,7 @@ pub(super) fn reverts(layout: &Layout, journal: &Journal) -> Reverts {
     let mut reverts = Reverts::default();
     for partition in journal.started.keys().filter_map(|name| layout.partition(name)) {
         let name = &partition.name;
-        // With unclean elections allowed, the controller would delete the only replicas that have all records.
+        // With unclean elections allowed, the controller would delete the only replicas with all records.
         let has_old_copy =
             partition.leader.is_some() && partition.isr.iter().any(|id| !partition.adding.contains(id));
         if partition.is_reassigning() && !has_old_copy {

@@ -10,9 +10,9 @@
 //! ```
 //!
 //! Each step improves one goal and harms no earlier one, so the steps come to an end. The plan is the
-//! difference between the first placement and the last, so a replica moves at most once. Whether a step exists
-//! depends on the placement alone and never on the way to it, so a second plan is empty. The way only decides
-//! which step is cheapest.
+//! difference between the first placement and the last, so a replica moves at most once. Whether a step
+//! exists depends on the placement alone and never on the way to it, so a second plan is empty. The way only
+//! decides which step is cheapest.
 
 mod counts;
 mod leaders;
@@ -126,9 +126,8 @@ pub(super) fn plan(layout: &Layout, wishes: &Wishes) -> Plan {
             placing::relieve_full_disks(&mut state),
             counts::even_out_topics(&mut state),
             counts::even_out_brokers(&mut state),
-            swaps::even_out_bytes(&mut state, strictness),
         ];
-        if !has_moved.contains(&true) {
+        if !has_moved.contains(&true) && !swaps::even_out_bytes(&mut state, strictness) {
             break;
         }
         strictness = Strictness::Tight;

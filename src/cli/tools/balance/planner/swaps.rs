@@ -1,15 +1,17 @@
 //! The fifth goal: evens out the bytes of brokers by swapping replicas, which keeps their counts. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Goal;
 use super::state::{Obstacle, State};
 
 const TOLERANCE_PERCENT: u64 = 10;
-/// A swap must gain a tenth of the larger replica's size, and this part of the smallest difference that counts.
+/// A swap must gain a tenth of the larger replica's size, and this part of the minimum difference.
 const GAINS_IN_MIN_DIFFERENCE: u64 = 64;
 /// The class of the replicas that can be swapped for one of another topic.
 const ANY_TOPIC: usize = usize::MAX;
+/// A trade between two brokers first looks at only this many of the most promising replicas of each.
+const SHORTLIST: usize = 64;
 
 /// Sizes change all the time. A plan that moves anything goes on to half of each threshold, so that the next
 /// plan does not find one crossed again.
@@ -28,6 +30,8 @@ pub(super) struct Band {
 
 /// The replicas that the lighter broker could give: their class, size and partition.
 type Offers = BTreeSet<(usize, u64, usize)>;
+/// The sizes and partitions of a broker's replicas that may move.
+type Stock = BTreeSet<(u64, usize)>;
 
 impl Band {
     pub(super) fn of(state: &State<'_>, strictness: Strictness) -> Self {
@@ -67,16 +71,44 @@ pub(super) fn even_out_bytes(state: &mut State<'_>, strictness: Strictness) -> b
     if state.open.iter().all(|it| band.holds(state.brokers[*it].bytes)) {
         return false;
     }
-    // To call off a planned move for another copies less than a swap, and spares the other brokers.
-    let mut has_swapped = false;
-    while sweep(state, band, true) || sweep(state, band, false) {
+    let sized = |list: Vec<usize>| list.into_iter().map(|it| (state.size(it), it)).collect();
+    let mut stocks: Vec<Stock> = state
+        .movable(0..state.slots.len())
+        .into_iter()
+        .map(sized)
+        .collect();
+    let mut has_swapped = exchange_arrivals(state, band, &mut stocks);
+    while sweep(state, band, &mut stocks, SHORTLIST) || sweep(state, band, &mut stocks, usize::MAX) {
         has_swapped = true;
     }
     has_swapped
 }
 
-fn sweep(state: &mut State<'_>, band: Band, only_returns: bool) -> bool {
-    let mut lists = state.movable(0..state.slots.len());
+/// To call off a planned move for another between the same brokers copies less than a swap.
+fn exchange_arrivals(state: &mut State<'_>, band: Band, stocks: &mut [Stock]) -> bool {
+    let mut arrivals = BTreeMap::<(usize, usize), Vec<usize>>::new();
+    for (partition, slots) in state.slots.iter().enumerate() {
+        for slot in slots
+            .iter()
+            .filter(|slot| slot.has_left() && state.brokers[slot.home.broker].is_open)
+        {
+            arrivals
+                .entry((slot.home.broker, slot.at.broker))
+                .or_default()
+                .push(partition);
+        }
+    }
+    let mut has_swapped = false;
+    for ((heavy, light), partitions) in arrivals {
+        if band.need(state, heavy, light).is_some() {
+            let offers = offers(state, partitions.into_iter(), (light, heavy), usize::MAX);
+            has_swapped |= trade(state, band, (heavy, light), offers, stocks, SHORTLIST);
+        }
+    }
+    has_swapped
+}
+
+fn sweep(state: &mut State<'_>, band: Band, stocks: &mut [Stock], choices_max: usize) -> bool {
     let mut brokers = state.open.clone();
     brokers.sort_by_key(|broker| state.brokers[*broker].bytes);
     let mut has_swapped = false;
@@ -87,25 +119,30 @@ fn sweep(state: &mut State<'_>, band: Band, only_returns: bool) -> bool {
             if band.need(state, heavy, light).is_none() || closed_racks.contains(&rack) {
                 continue;
             }
-            if lists[heavy]
+            if stocks[heavy]
                 .iter()
-                .all(|it| state.way(*it, heavy, light) == Err(Obstacle::Racks))
+                .all(|(_, it)| state.way(*it, heavy, light) == Err(Obstacle::Racks))
             {
                 closed_racks.insert(rack);
                 continue;
             }
-            let offered = lists[light]
-                .iter()
-                .filter(|it| !only_returns || state.was_on(**it, heavy));
-            let offers = offers(state, offered.copied(), light, heavy);
-            has_swapped |= !offers.is_empty() && trade(state, band, (heavy, light), offers, &mut lists);
+            let smallest_first = stocks[light].iter().map(|(_, partition)| *partition);
+            let offers = offers(state, smallest_first, (light, heavy), choices_max);
+            has_swapped |= trade(state, band, (heavy, light), offers, stocks, choices_max);
         }
     }
     has_swapped
 }
 
-fn offers(state: &State<'_>, partitions: impl Iterator<Item = usize>, from: usize, to: usize) -> Offers {
-    let movable = partitions.filter(|it| state.way(*it, from, to).is_ok());
+fn offers(
+    state: &State<'_>,
+    partitions: impl Iterator<Item = usize>,
+    (from, to): (usize, usize),
+    choices_max: usize,
+) -> Offers {
+    let movable = partitions
+        .filter(|it| state.way(*it, from, to).is_ok())
+        .take(choices_max);
     let entries =
         movable.flat_map(|it| classes(state, it, from, to).map(move |class| (class, state.size(it), it)));
     entries.collect()
@@ -128,14 +165,21 @@ fn trade(
     band: Band,
     (heavy, light): (usize, usize),
     mut offers: Offers,
-    lists: &mut [Vec<usize>],
+    stocks: &mut [Stock],
+    choices_max: usize,
 ) -> bool {
-    let Some((goal_bytes, _)) = band.need(state, heavy, light) else {
+    let Some((goal_bytes, _)) = band.need(state, heavy, light).filter(|_| !offers.is_empty()) else {
         return false;
     };
     // The largest replicas that do not overshoot gain most for each byte that is copied.
-    let mut candidates = lists[heavy].clone();
-    candidates.sort_by_cached_key(|it| (state.size(*it) > goal_bytes, state.size(*it).abs_diff(goal_bytes)));
+    let (stock, split) = (&stocks[heavy], (goal_bytes, usize::MAX));
+    let ordered = stock
+        .range(..split)
+        .rev()
+        .chain(stock.range(split..))
+        .map(|(_, partition)| *partition);
+    let movable = ordered.filter(|it| state.way(*it, heavy, light).is_ok());
+    let candidates: Vec<usize> = movable.take(choices_max).collect();
     let mut shifted = 0;
     for large in candidates {
         let Some((_, gap)) = band
@@ -144,9 +188,6 @@ fn trade(
         else {
             break;
         };
-        if offers.is_empty() {
-            break;
-        }
         let Ok(there) = state.way(large, heavy, light) else {
             continue;
         };
@@ -170,15 +211,13 @@ fn trade(
         // An earlier swap of this trade may have spoilt the offer.
         let is_valid = classes(state, small, light, heavy).any(|it| it == class);
         if let (Ok(back), true) = (state.way(small, light, heavy), is_valid) {
-            state.relocate(large, heavy, there, Goal::Bytes);
-            state.relocate(small, light, back, Goal::Bytes);
-            lists[light].push(large);
-            lists[heavy].push(small);
+            for (partition, from, to) in [(large, heavy, there), (small, light, back)] {
+                state.relocate(partition, from, to, Goal::Bytes);
+                stocks[from].remove(&(state.size(partition), partition));
+                stocks[to.broker].insert((state.size(partition), partition));
+            }
             shifted += size - small_size;
         }
-    }
-    for broker in [heavy, light] {
-        lists[broker].retain(|partition| state.slot(*partition, broker).is_some());
     }
     shifted > 0
 }
