@@ -67,7 +67,7 @@ def endpoints(it: Comparison) -> None:
     it.same("cluster list-endpoints @C --include-fenced-brokers", code=1, in_stderr="only supported with")
     it.same(f"cluster cluster-id @B --config {empty} --command-config {empty}", code=1)
     it.same(f"cluster cluster-id --bootstrap-controller {first.address}", code=1)
-    java, ours = it.differs(f"cluster cluster-id @B --config {empty}", "The warning about `--config`")
+    java, ours = it.differs(f"cluster cluster-id @B --config {empty}", "warning about an old spelling")
     assert java.text.endswith(ours.text) and b"deprecated" in ours.stderr
     assert it.json("cluster cluster-id @B") == {"cluster_id": servers.CLUSTER_ID}
     listed = it.json("cluster list-endpoints @C")["endpoints"]
@@ -176,7 +176,7 @@ def change_features(it: Comparison) -> None:
         it.same(f"features {line}", code=1)
     # Apache Kafka's refusal describes the connection.
     it.same("features @ALICE disable --feature group.version", code=1, mask=r"Request Request\(.*")
-    java, ours = it.differs("features @B upgrade --metadata 4.4 --dry-run", "The warning about `--metadata`")
+    java, ours = it.differs("features @B upgrade --metadata 4.4 --dry-run", "warning about an old spelling")
     assert java.text.endswith(ours.text) and "metadata.version can be upgraded" in ours.text
     assert levels() == at_first
 

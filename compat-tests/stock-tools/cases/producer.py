@@ -20,7 +20,7 @@ PERF = "producer-perf-test @B --topic producer-perf --throughput -1"
 KEYS = "--reader-property parse.key=true"
 HEADERS = "--reader-property parse.headers=true"
 FIGURES = r"(?<=records sent, ).*"
-DEPRECATED = "deprecated"
+DEPRECATED = "warning about an old spelling"
 
 
 def topic(

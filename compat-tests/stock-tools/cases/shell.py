@@ -93,7 +93,7 @@ def syntax(it: Comparison) -> None:
         if not it.kavka(f"help {tool}").text.startswith(f"kavka {tool}"):
             it.mismatches.append(f"{tool} has no help")
     it.differs("features --help", "Help texts are kavka's own")
-    it.differs("transactions --version", "`--version` names no commit")
+    it.differs("transactions --version", "without a commit id")
     bare = it.kavka("topics")
     assert bare.code == 1 and b"--describe" in bare.stderr, bare
 
