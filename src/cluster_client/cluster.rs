@@ -293,7 +293,7 @@ impl Cluster {
         }
         if metadata.brokers.is_empty() {
             // This node may be the only one that thinks so.
-            self.nodes.lock().preferred = None;
+            self.nodes.lock().demote_preferred();
             let reason = "no broker is registered and unfenced";
             return Err(ClusterError::Unanswered(reason.to_owned()));
         }

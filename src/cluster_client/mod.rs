@@ -10,6 +10,7 @@
 //! nodes                what is known about the nodes, and the idle connections to them
 //! metadata             brokers, topics and partitions as values
 //! settings, error      a client's properties; why a call failed, in the words of Kafka's Java client
+//! test_support         a fake node for tests
 //! ```
 //!
 //! Nothing here prints, and nothing reads the command line.
@@ -26,6 +27,8 @@ pub(crate) mod producer;
 mod retry;
 mod settings;
 mod settle;
+#[cfg(test)]
+mod test_support;
 
 pub(crate) use cluster::{Cluster, CoordinatorKind, Route};
 pub(crate) use coordinators::{ByGroup, take_group};

@@ -15,6 +15,8 @@ pub(super) struct Nodes {
     pub(super) active_controller: Option<i32>,
     /// A client stays with one node while it answers, so that it does not see metadata go back in time.
     pub(super) preferred: Option<Address>,
+    /// The nodes that knew no brokers, in the order in which they last said so.
+    demoted: Vec<Address>,
     pub(super) has_had_contact: bool,
     coordinators: HashMap<(CoordinatorKind, String), Node>,
     idle: HashMap<Address, Vec<Peer>>,
@@ -23,6 +25,7 @@ pub(super) struct Nodes {
 impl Nodes {
     pub(super) fn replace(&mut self, nodes: &[Node]) {
         self.addresses = nodes.iter().map(|node| (node.id, node.address.clone())).collect();
+        self.demoted.clear();
     }
 
     pub(super) fn address_of(&self, id: i32) -> Option<Address> {
@@ -42,7 +45,16 @@ impl Nodes {
                 candidates.push(address.clone());
             }
         }
+        candidates.sort_by_key(|address| self.demoted.iter().position(|each| each == address));
         candidates
+    }
+
+    /// Makes the node that was just asked the last of the candidates.
+    pub(super) fn demote_preferred(&mut self) {
+        if let Some(address) = self.preferred.take() {
+            self.demoted.retain(|each| *each != address);
+            self.demoted.push(address);
+        }
     }
 
     /// Makes the next request to this node begin with a look at the cluster, since the node may have moved.
@@ -76,5 +88,29 @@ impl Nodes {
         if idle.len() < IDLE_PEERS_OF_A_NODE_MAX {
             idle.push(peer);
         }
+    }
+}
+
+#[cfg(test)]
+mod nodes_test {
+    use crate::cluster_client::test_support::fake_node;
+    use crate::cluster_client::{ClientSettings, Cluster, Properties, text};
+    use crate::protocol::messages::MetadataResponse;
+    use crate::protocol::messages::metadata_response::MetadataResponseBroker;
+
+    #[tokio::test]
+    async fn a_node_that_knows_no_brokers_gives_way_to_the_next_address() {
+        let ignorant = fake_node(|_| Some(MetadataResponse::default())).await;
+        let healthy = fake_node(|_| {
+            let broker = MetadataResponseBroker::default()
+                .with_host(text("127.0.0.1"))
+                .with_port(1);
+            Some(MetadataResponse::default().with_brokers(vec![broker]))
+        });
+        let mut properties = Properties::default();
+        properties.set("bootstrap.servers", format!("{ignorant},{}", healthy.await));
+        properties.set("default.api.timeout.ms", 10_000);
+        let cluster = Cluster::new(ClientSettings::new(&properties).unwrap());
+        assert_eq!(cluster.make_first_contact().await, Ok(()));
     }
 }

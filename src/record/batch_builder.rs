@@ -136,7 +136,7 @@ fn offset_delta(options: &BatchOptions, offset: i64) -> Result<i32, RecordError>
 }
 
 /// Writes the header into the first 61 bytes of `batch`.
-pub(super) fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordError> {
+pub(crate) fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Bytes, RecordError> {
     let length = i32::try_from(batch.len() - LOG_OVERHEAD);
     header.batch_length = length.map_err(|_| RecordError::InvalidBatch("it would be larger than 2 GiB"))?;
     batch[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
@@ -264,7 +264,7 @@ impl BatchBuilder {
     }
 
     /// Space for the header, followed by the encoded records.
-    pub(super) fn bytes(&mut self) -> &mut BytesMut {
+    pub(crate) fn bytes(&mut self) -> &mut BytesMut {
         &mut self.batch
     }
 
@@ -320,7 +320,7 @@ impl BatchBuilder {
     }
 
     /// The header without its length and CRC.
-    pub(super) fn header(&self) -> Result<BatchHeader, RecordError> {
+    pub(crate) fn header(&self) -> Result<BatchHeader, RecordError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }

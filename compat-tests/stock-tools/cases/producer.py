@@ -121,13 +121,19 @@ def refusals(it: Comparison, news: News) -> None:
         assert ours.code == 1 and cause.encode() in ours.stderr, f"{line}: {ours}"
         if then:
             then()
+    unanswered = f"{to_small} --request-required-acks 0"
+    for run, code in ((it.kavka, 1), (it.link, 0)):
+        ours = run(unanswered, large[7:])
+        assert ours.code == code and b"may be lost" in ours.stderr, ours
+    ours = it.kavka(unanswered, b"fits\n")
+    assert (ours.code, ours.stderr) == (0, b""), ours
 
 
 def partitions(it: Comparison) -> None:
     news, send = topic(it, "producer-keys", 7), "console-producer @B --topic producer-keys"
     keyed = b"".join(b"%d%s\tv\n" % (number, "ä".encode() * (number % 5)) for number in range(10_000))
     it.same(f"{send} {KEYS}", stdin=keyed, then=news)
-    it.prepare(send, stdin=numbered(20_000, b"%050d\n"))
+    it.prepare(send, stdin=numbered(10_000, b"%01000d\n"))
     spread = {line.split()[0] for line in news().splitlines()}
     assert len(spread) >= 5, f"records without keys went only to {spread}"
     in_turn = "--command-property partitioner.class=org.apache.kafka.clients.producer.RoundRobinPartitioner"

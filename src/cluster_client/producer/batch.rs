@@ -1,12 +1,15 @@
 //! The records that a caller hands in, and the batch that they form. Pure.
 
-use bytes::{Bytes, BytesMut};
+use std::mem::take;
+
+use bytes::Bytes;
 
 use super::ProducerSettings;
-use crate::record::record_batch::{ATTRIBUTES_OFFSET, CRC_OFFSET};
+use crate::record::batch_builder::finish;
 use crate::record::varint::{put_varlong, size_of_varlong};
 use crate::record::{
-    BatchBuilder, BatchHeader, BatchOptions, RECORD_BATCH_OVERHEAD, RawRecord, RecordError, records_of,
+    BatchBuilder, BatchHeader, BatchOptions, Compression, RECORD_BATCH_OVERHEAD, RawRecord, RecordError,
+    records_of,
 };
 
 /// A record's length, attributes, timestamp and offset take at most this.
@@ -42,12 +45,21 @@ pub(crate) struct NewRecord<'a> {
     pub(crate) headers: &'a Headers,
 }
 
-impl<'a> NewRecord<'a> {
+#[derive(Debug)]
+pub(super) struct SizedRecord<'a> {
+    pub(super) record: NewRecord<'a>,
     /// The most that the record adds to a batch, by the estimate with which Java checks its limits.
-    pub(super) fn size_max(&self) -> usize {
+    pub(super) size: usize,
+}
+
+impl<'a> NewRecord<'a> {
+    pub(super) fn sized(self) -> SizedRecord<'a> {
         let sized = |field: Option<&[u8]>| field.map_or(1, |it| size_of_varlong(it.len() as i64) + it.len());
         let headers = size_of_varlong(self.headers.count.into()) + self.headers.encoded.len();
-        RECORD_OVERHEAD_MAX + sized(self.key) + sized(self.value) + headers
+        SizedRecord {
+            record: self,
+            size: RECORD_OVERHEAD_MAX + sized(self.key) + sized(self.value) + headers,
+        }
     }
 
     pub(crate) fn raw(&self) -> RawRecord<'a> {
@@ -101,9 +113,17 @@ impl Batch {
         }
     }
 
+    /// Takes the memory for a batch of this size at once.
+    pub(super) fn reserve(&mut self, size: usize) {
+        if let Some(builder) = &mut self.builder {
+            builder.bytes().reserve(size.saturating_sub(self.size));
+        }
+    }
+
     /// Adds the record unless the batch is closed or would outgrow `size_max`. A first record always fits.
-    pub(super) fn try_append(&mut self, record: &NewRecord<'_>, size_max: usize) -> bool {
-        let fits = self.count == 0 || self.size + record.size_max() <= size_max;
+    pub(super) fn try_append(&mut self, record: &SizedRecord<'_>, size_max: usize) -> bool {
+        let SizedRecord { record, size } = record;
+        let fits = self.count == 0 || self.size + size <= size_max;
         let Some(builder) = self.builder.as_mut().filter(|_| fits) else {
             return false;
         };
@@ -114,21 +134,25 @@ impl Batch {
 
     /// Closes the batch, and returns it with this producer and base sequence.
     pub(super) fn encode(&mut self, numbers: Option<(Identity, i32)>) -> Result<Bytes, RecordError> {
-        if let Some(builder) = self.builder.take() {
-            self.bytes = builder.build()?;
-        }
-        if let Some((identity, base_sequence)) = numbers {
-            let header = BatchHeader {
+        let numbered = |header| match numbers {
+            Some((identity, base_sequence)) => BatchHeader {
                 producer_id: identity.id,
                 producer_epoch: identity.epoch,
                 base_sequence,
-                ..BatchHeader::parse(&self.bytes)?
+                ..header
+            },
+            None => header,
+        };
+        if let Some(mut builder) = self.builder.take() {
+            self.bytes = match builder.options().compression {
+                // With the numbers in place from the start, one checksum is enough.
+                Compression::None => finish(numbered(builder.header()?), take(builder.bytes()))?,
+                _ => builder.build()?,
             };
-            let mut bytes = BytesMut::from(std::mem::take(&mut self.bytes));
-            bytes[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
-            let crc = crc32c::crc32c(&bytes[ATTRIBUTES_OFFSET..]);
-            bytes[CRC_OFFSET..ATTRIBUTES_OFFSET].copy_from_slice(&crc.to_be_bytes());
-            self.bytes = bytes.freeze();
+        }
+        let header = BatchHeader::parse(&self.bytes)?;
+        if numbered(header) != header {
+            self.bytes = finish(numbered(header), take(&mut self.bytes).into())?;
         }
         Ok(self.bytes.clone())
     }
@@ -148,7 +172,8 @@ impl Batch {
                 key: record.key.as_deref(),
                 value: record.value.as_deref(),
                 headers: &headers,
-            };
+            }
+            .sized();
             while !pieces
                 .last_mut()
                 .is_some_and(|it| it.try_append(&record, size_max))

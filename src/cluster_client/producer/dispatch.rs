@@ -13,6 +13,8 @@ use crate::protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId
 
 /// From the next version on, a Produce request adds its partitions to the transaction (KIP-890).
 const LAST_VERSION_OF_TRANSACTIONS_V1: i16 = 11;
+/// A user who was just created may be unknown to a broker for a moment.
+const SECOND_ATTEMPT_DELAY_MS: i64 = 200;
 
 impl Producer {
     /// Returns the time at which it has more to do.
@@ -46,6 +48,8 @@ impl Producer {
         let broker = self.brokers.entry(id).or_insert_with(|| Broker {
             shipments: None,
             is_connected: false,
+            has_refused: false,
+            has_unconfirmed: false,
             in_flight: VecDeque::new(),
             reconnect_ms: 0,
             backoff: Backoff::new(settings.reconnect_backoff_ms, settings.reconnect_backoff_max_ms),
@@ -134,7 +138,13 @@ impl Producer {
     pub(super) fn on_connected(&mut self, id: i32) {
         self.brokers
             .entry(id)
-            .and_modify(|broker| broker.is_connected = true);
+            .and_modify(|broker| (broker.is_connected, broker.has_refused) = (true, false));
+    }
+
+    pub(super) fn on_confirmed(&mut self, id: i32) {
+        self.brokers
+            .entry(id)
+            .and_modify(|broker| broker.has_unconfirmed = false);
     }
 
     pub(super) fn on_response(&mut self, id: i32, response: Option<ProduceResponse>, now_ms: i64) {
@@ -142,6 +152,7 @@ impl Producer {
             return;
         };
         broker.backoff.reset();
+        broker.has_unconfirmed = response.is_none();
         let topics = response.iter().flat_map(|response| &response.responses);
         let answers = topics.flat_map(|topic| &topic.partition_responses);
         let answers: BTreeMap<i32, _> = answers.map(|answer| (answer.index, answer)).collect();
@@ -183,12 +194,76 @@ impl Producer {
             return;
         };
         (broker.shipments, broker.is_connected) = (None, false);
-        broker.reconnect_ms = now_ms + broker.backoff.next_delay_ms();
+        if std::mem::take(&mut broker.has_unconfirmed) {
+            self.possible_loss = Some(error.clone());
+        }
+        // Waiting does not mend a refused login, certificate or version.
+        let is_refusal = !error.code().is_retriable();
+        let is_final = std::mem::replace(&mut broker.has_refused, is_refusal) && is_refusal;
+        let delay_ms_min = if is_refusal { SECOND_ATTEMPT_DELAY_MS } else { 0 };
+        broker.reconnect_ms = now_ms + broker.backoff.next_delay_ms().max(delay_ms_min);
         for partition in broker.in_flight.drain(..).flatten() {
             self.queues[partition].answer(Err(error.clone()), &self.settings, now_ms);
         }
         for queue in self.queues.iter_mut().filter(|queue| queue.leader() == Some(id)) {
             queue.obstacle = Some(error.clone());
+            if is_final {
+                queue.refuse(error);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod dispatch_test {
+    use super::super::queue::Queue;
+    use super::super::{Headers, NewRecord, ProducerSettings};
+    use super::*;
+    use crate::client::Address;
+    use crate::cluster_client::{ClientSettings, Cluster, Properties};
+
+    /// Its links are never polled, so nothing connects.
+    fn producer_with_a_record_for_each_of_two_leaders() -> Producer {
+        let mut properties = Properties::default();
+        properties.set("bootstrap.servers", "127.0.0.1:1");
+        let cluster = Cluster::new(ClientSettings::new(&properties).unwrap());
+        let mut producer = Producer::new(cluster, "topic", ProducerSettings::of("").unwrap());
+        let record = NewRecord {
+            timestamp_ms: 0,
+            key: None,
+            value: None,
+            headers: &Headers::default(),
+        };
+        for id in 0..2 {
+            let mut queue = Queue::new(id as usize, &producer.settings);
+            queue.set_leader(Some(id), 0);
+            queue.append(&record.sized(), &producer.settings, || 0);
+            producer.queues.push(queue);
+            producer.addresses.insert(id, Address::new("127.0.0.1", 1));
+        }
+        producer.dispatch(0, true);
+        producer
+    }
+
+    #[test]
+    fn the_second_refusal_by_a_leader_fails_its_batches() {
+        for (error, is_refusal) in [
+            (ClusterError::Login("refused".to_owned()), true),
+            (ClusterError::Tls("refused".to_owned()), true),
+            (ClusterError::Unsupported { api: "ApiVersions" }, true),
+            (ClusterError::Unanswered("down".to_owned()), false),
+        ] {
+            let mut producer = producer_with_a_record_for_each_of_two_leaders();
+            for is_second in [false, true] {
+                producer.on_disconnected(1, &error, 0);
+                let mut outcomes = Vec::new();
+                for queue in &mut producer.queues {
+                    queue.settle(&producer.settings, 0, &mut outcomes);
+                }
+                let found: Vec<_> = outcomes.into_iter().map(|it| (it.partition, it.result)).collect();
+                let expected = (is_refusal && is_second).then(|| (1, Err(error.clone())));
+                assert_eq!(found, Vec::from_iter(expected), "{error}");
+            }
         }
     }
 }

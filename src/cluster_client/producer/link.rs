@@ -17,6 +17,10 @@ use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProd
 use crate::protocol::messages::{ApiVersionsRequest, ProduceRequest, TopicName};
 
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
+/// A quota delays the timeout by at most this, since a batch in flight cannot expire.
+const THROTTLE_MAX: Duration = Duration::from_secs(120);
+/// With `acks=0`, a pause this long is used to ask the broker. Later, it may close the connection as idle.
+const CONFIRMATION_DELAY: Duration = Duration::from_millis(100);
 
 /// The contents of one request.
 #[derive(Debug)]
@@ -43,6 +47,8 @@ struct Session {
     in_flight: VecDeque<InFlight<ProduceRequest>>,
     /// Since when the broker can work on the oldest request. A quota moves this into the future.
     turn_began: Instant,
+    /// When the latest request with `acks=0` was written, unless the broker is known to have taken it.
+    unconfirmed_at: Option<Instant>,
 }
 
 impl Link {
@@ -63,6 +69,7 @@ impl Link {
         self.report(Event::Connected(self.broker)).await;
         loop {
             let (is_waiting, deadline) = (!session.in_flight.is_empty(), session.turn_began + self.timeout);
+            let confirmation = session.unconfirmed_at.map(|at| at + CONFIRMATION_DELAY);
             let shipment = tokio::select! {
                 biased;
                 response = self.read(&mut session), if is_waiting => {
@@ -71,13 +78,15 @@ impl Link {
                 }
                 shipment = shipments.recv() => shipment,
                 () = sleep_until(deadline), if is_waiting => return Err(ClientError::TimedOut),
+                () = sleep_until(confirmation.unwrap_or(deadline)), if confirmation.is_some() => {
+                    self.drain(&mut session).await?;
+                    continue;
+                }
             };
             let Some(shipment) = shipment else {
                 return self.drain(&mut session).await;
             };
-            if !is_waiting && !session.pipeline.is_usable() {
-                session = self.connect().await?;
-            } else if session.pipeline.needs_renewal() {
+            if (!is_waiting && !session.pipeline.is_usable()) || session.pipeline.needs_renewal() {
                 self.drain(&mut session).await?;
                 session = self.connect().await?;
             }
@@ -91,6 +100,7 @@ impl Link {
             pipeline: peer.into_pipeline(self.timeout).await?,
             in_flight: VecDeque::new(),
             turn_began: Instant::now(),
+            unconfirmed_at: None,
         })
     }
 
@@ -115,7 +125,10 @@ impl Link {
             session.turn_began = session.turn_began.max(Instant::now());
         }
         match self.template.acks {
-            0 => self.report(Event::Response(self.broker, None)).await,
+            0 => {
+                session.unconfirmed_at = Some(Instant::now());
+                self.report(Event::Response(self.broker, None)).await;
+            }
             _ => session.in_flight.push_back(request),
         }
         Ok(())
@@ -129,7 +142,7 @@ impl Link {
         let response = session.pipeline.read(oldest).await?;
         session.in_flight.pop_front();
         let throttle_ms = u64::try_from(response.throttle_time_ms).unwrap_or(0);
-        session.turn_began = Instant::now() + Duration::from_millis(throttle_ms);
+        session.turn_began = Instant::now() + Duration::from_millis(throttle_ms).min(THROTTLE_MAX);
         Ok(Event::Response(self.broker, Some(response)))
     }
 
@@ -139,9 +152,9 @@ impl Link {
             let response = timeout_at(session.turn_began + self.timeout, self.read(session)).await;
             self.report(response.unwrap_or(Err(ClientError::TimedOut))?).await;
         }
-        if self.template.acks == 0 {
-            // A broker handles the requests of a connection in order, so any response vouches for the earlier
-            // ones. Its absence changes nothing, since those were not promised to arrive.
+        if session.unconfirmed_at.take().is_some() {
+            // A broker handles the requests of a connection in order, and closes it when it refuses a batch
+            // with `acks=0`. So any response vouches for the earlier requests.
             let round_trip = async {
                 let request = session
                     .pipeline
@@ -149,7 +162,10 @@ impl Link {
                     .await?;
                 session.pipeline.read(&request).await
             };
-            let _ = timeout(self.timeout, round_trip).await;
+            timeout(self.timeout, round_trip)
+                .await
+                .unwrap_or(Err(ClientError::TimedOut))?;
+            self.report(Event::Confirmed(self.broker)).await;
         }
         Ok(())
     }
@@ -158,3 +174,7 @@ impl Link {
         let _ = self.events.send(event).await;
     }
 }
+
+#[cfg(test)]
+#[path = "link_test.rs"]
+mod link_test;

@@ -2,8 +2,9 @@
 //!
 //! A key decides by its hash. Records without one stick to a partition for about a batch (KIP-794).
 
+use super::ProducerSettings;
+use super::batch::SizedRecord;
 use super::queue::Queue;
-use super::{NewRecord, ProducerSettings};
 use crate::record::RECORD_BATCH_OVERHEAD;
 
 #[derive(Debug, Default)]
@@ -17,7 +18,7 @@ impl Partitioner {
     /// Returns a position in `queues`, which must not be empty. `random` returns a number below its argument.
     pub(super) fn choose(
         &mut self,
-        record: &NewRecord<'_>,
+        &SizedRecord { record, size }: &SizedRecord<'_>,
         queues: &[Queue],
         settings: &ProducerSettings,
         random: impl FnOnce(usize) -> usize,
@@ -32,10 +33,15 @@ impl Partitioner {
         if let Some(key) = record.key.filter(|_| !settings.ignores_keys) {
             return (murmur2(key) & 0x7fff_ffff) as usize % queues.len();
         }
-        let size = record.size_max();
         self.sticky_bytes += size;
         match self.sticky {
-            Some(index) if index < queues.len() && self.sticky_bytes <= settings.batch_size => index,
+            Some(index)
+                if queues
+                    .get(index)
+                    .is_some_and(|it| self.sticky_bytes <= it.batch_size()) =>
+            {
+                index
+            }
             _ => {
                 self.sticky_bytes = RECORD_BATCH_OVERHEAD + size;
                 *self.sticky.insert(draw(queues, settings.is_adaptive, random))
@@ -83,7 +89,7 @@ fn murmur2(bytes: &[u8]) -> u32 {
 
 #[cfg(test)]
 mod partitioner_test {
-    use super::super::Headers;
+    use super::super::{Headers, NewRecord};
     use super::*;
 
     #[test]
@@ -99,7 +105,8 @@ mod partitioner_test {
 
     #[test]
     fn records_without_keys_stick_for_a_batch_and_avoid_partitions_without_a_leader() {
-        let settings = ProducerSettings::of("batch.size=450").unwrap();
+        let mut settings = ProducerSettings::of("batch.size=1 max.request.size=450").unwrap();
+        settings.allow_large_batches();
         let mut queues: Vec<Queue> = (0..3).map(|index| Queue::new(index, &settings)).collect();
         queues[0].set_leader(Some(1), 0);
         queues[2].set_leader(Some(1), 0);
@@ -110,7 +117,8 @@ mod partitioner_test {
             headers: &Headers::default(),
         };
         let mut partitioner = Partitioner::default();
-        let chosen = (0..7).map(|turn| partitioner.choose(&record, &queues, &settings, |total| turn % total));
+        let chosen =
+            (0..7).map(|turn| partitioner.choose(&record.sized(), &queues, &settings, |total| turn % total));
         assert_eq!(chosen.collect::<Vec<_>>(), [0, 0, 0, 2, 2, 2, 0]);
     }
 }

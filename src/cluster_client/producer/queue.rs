@@ -6,13 +6,16 @@
 //! A batch that is given up leaves a gap in the sequences. A new epoch, which begins at sequence 0, closes
 //! it. A broker cannot recognize a batch of the old epoch in the new one, so the epoch changes only when the
 //! oldest batch is known not to be stored. No later batch can be stored then either.
+//!
+//! A broker may read an abandoned connection at any time. If a batch on it was given up, the broker's denial
+//! of the next one on it proves nothing, so that one is given up too.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::batch::{Batch, Identity};
-use super::{NewRecord, ProducerSettings};
+use super::ProducerSettings;
+use super::batch::{Batch, Identity, SizedRecord};
 use crate::cluster_client::{ClusterError, ClusterResult};
 use crate::protocol::ErrorCode;
 use crate::record::{RecordError, increment_sequence};
@@ -49,6 +52,8 @@ struct Entry {
     /// True if no other batch was in flight when this one was last sent.
     was_first: bool,
     may_be_stored: bool,
+    /// True if a request with it got no response.
+    may_arrive_late: bool,
     retries: i64,
 }
 
@@ -62,6 +67,7 @@ impl Entry {
             sequence: None,
             was_first: false,
             may_be_stored: false,
+            may_arrive_late: false,
             retries: 0,
         }
     }
@@ -73,6 +79,8 @@ pub(super) struct Queue {
     entries: VecDeque<Entry>,
     bytes: usize,
     batch_size: usize,
+    /// The size of the batch that got the latest record.
+    latest_size: usize,
     leader: Option<i32>,
     leader_epoch: i32,
     in_flight: usize,
@@ -81,6 +89,8 @@ pub(super) struct Queue {
     identity: Option<Identity>,
     next_sequence: i32,
     has_gap: bool,
+    /// True if the batch before the oldest was given up, but may still arrive.
+    gap_may_close: bool,
     acknowledged_ms: Option<i64>,
     /// The latest reason why the partition makes no progress.
     pub(super) obstacle: Option<ClusterError>,
@@ -93,6 +103,7 @@ impl Queue {
             entries: VecDeque::new(),
             bytes: 0,
             batch_size: settings.first_batch_size,
+            latest_size: 0,
             leader: None,
             leader_epoch: -1,
             in_flight: 0,
@@ -100,6 +111,7 @@ impl Queue {
             identity: None,
             next_sequence: 0,
             has_gap: false,
+            gap_may_close: false,
             acknowledged_ms: None,
             obstacle: None,
         }
@@ -111,6 +123,11 @@ impl Queue {
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The size up to which its batches grow.
+    pub(super) fn batch_size(&self) -> usize {
+        self.batch_size
     }
 
     pub(super) fn leader(&self) -> Option<i32> {
@@ -140,16 +157,16 @@ impl Queue {
     /// Begins the sequences anew. No batch may be in flight.
     pub(super) fn set_identity(&mut self, identity: Option<Identity>) {
         (self.identity, self.next_sequence) = (identity, 0);
-        (self.has_gap, self.acknowledged_ms) = (false, None);
+        (self.has_gap, self.gap_may_close, self.acknowledged_ms) = (false, false, None);
         for entry in &mut self.entries {
-            (entry.sequence, entry.may_be_stored) = (None, false);
+            (entry.sequence, entry.may_be_stored, entry.may_arrive_late) = (None, false, false);
         }
     }
 
     /// Returns the number of bytes by which the queue has grown. The time is read only for a new batch.
     pub(super) fn append(
         &mut self,
-        record: &NewRecord<'_>,
+        record: &SizedRecord<'_>,
         settings: &ProducerSettings,
         now_ms: impl FnOnce() -> i64,
     ) -> usize {
@@ -160,11 +177,16 @@ impl Queue {
         });
         let added = added.unwrap_or_else(|| {
             let mut batch = Batch::new(settings);
+            // Growing by doubling would copy the records, and take up to twice their size.
+            if self.latest_size > size_max / 2 {
+                batch.reserve(size_max);
+            }
             batch.try_append(record, size_max);
             let size = batch.size;
             self.entries.push_back(Entry::new(batch, now_ms()));
             size
         });
+        self.latest_size = self.entries.back().map_or(0, |it| it.batch.size);
         self.bytes += added;
         added
     }
@@ -228,10 +250,18 @@ impl Queue {
             && (entry.was_first || !is_sequence_error(error))
         {
             entry.may_be_stored |= !is_sequence_error(error);
+            entry.may_arrive_late |= error.code() == ErrorCode::NetworkException;
             let backoff_ms = settings.retry_backoff_ms << entry.retries.min(20);
             entry.not_before_ms = now_ms + backoff_ms.min(settings.retry_backoff_max_ms);
         }
         entry.stage = Stage::Answered(result);
+    }
+
+    /// Treats the waiting batches as if the leader had answered each with this error.
+    pub(super) fn refuse(&mut self, error: &ClusterError) {
+        for entry in self.entries.iter_mut().filter(|it| it.stage == Stage::Waiting) {
+            entry.stage = Stage::Answered(Err(error.clone()));
+        }
     }
 
     /// When the oldest batch runs out of time. One in flight waits for the end of its request.
@@ -273,9 +303,15 @@ impl Queue {
     }
 
     fn finish_oldest(&mut self, result: ClusterResult<()>) -> Option<Outcome> {
-        let Entry { batch, sequence, .. } = self.entries.pop_front()?;
+        let Entry {
+            batch,
+            sequence,
+            may_arrive_late,
+            ..
+        } = self.entries.pop_front()?;
         self.bytes -= batch.size;
         self.has_gap |= result.is_err() && sequence.is_some();
+        self.gap_may_close = result.is_err() && may_arrive_late;
         Some(Outcome {
             partition: self.partition,
             count: batch.count as usize,
@@ -296,6 +332,10 @@ impl Queue {
             }
             // The failure of an earlier batch explains this one.
             _ if is_sequence_error(&error) && !oldest.was_first => return Ok(()),
+            _ if is_sequence_error(&error) && self.gap_may_close && oldest.may_arrive_late => {
+                let message = "The broker may yet read these records from a connection that was given up.";
+                return Err(ClusterError::api(error.code(), message));
+            }
             _ if is_sequence_error(&error) && settings.transactional_id.is_none() => {
                 (self.has_gap, oldest.may_be_stored) = (true, false);
             }

@@ -1,8 +1,10 @@
 //! Single cases, and random runs against a model of a broker that loses requests and responses.
 
+use std::collections::BTreeMap;
+
 use fastrand::Rng;
 
-use super::super::Headers;
+use super::super::{Headers, NewRecord};
 use super::*;
 use crate::record::{BatchHeader, crc_is_valid, records_of};
 
@@ -52,7 +54,7 @@ impl Client {
                 value: Some(&number.to_be_bytes()),
                 headers: &Headers::default(),
             };
-            self.queue.append(&record, &self.settings, || self.now_ms);
+            self.queue.append(&record.sized(), &self.settings, || self.now_ms);
         }
         self.appended += count;
     }
@@ -134,6 +136,23 @@ fn a_batch_that_may_be_stored_keeps_its_sequence_until_the_broker_denies_it() {
 }
 
 #[test]
+fn batches_that_the_broker_may_still_read_behind_a_failed_one_get_no_new_epoch() {
+    let mut client = Client::with_three_in_flight("retries=2");
+    (0..3).for_each(|_| client.answer(ErrorCode::NetworkException));
+    for _ in 0..2 {
+        assert_eq!(client.send_numbers(), [(0, 1)]);
+        client.answer(ErrorCode::NetworkException);
+    }
+    client.append(1);
+    for sequence in [2, 3] {
+        assert_eq!(client.send_numbers(), [(0, sequence)]);
+        client.answer(ErrorCode::OutOfOrderSequenceNumber);
+    }
+    assert_eq!(client.acknowledged(), [true, false, false, false]);
+    assert_eq!(client.send_numbers(), [(1, 0)]);
+}
+
+#[test]
 fn a_transaction_never_changes_its_epoch_by_itself() {
     let mut client = Client::with_three_in_flight("transactional.id=a");
     (0..3).for_each(|_| client.answer(ErrorCode::OutOfOrderSequenceNumber));
@@ -163,8 +182,10 @@ fn without_retries_no_batch_is_sent_twice() {
 #[derive(Default)]
 struct Broker {
     log: Vec<u32>,
-    /// The last five batches of the latest producer id and epoch.
-    recent: VecDeque<BatchHeader>,
+    /// What a producer id has stored after its successor. Nothing fences it, so these have no order.
+    late: Vec<u32>,
+    /// The last five batches of each producer id.
+    recent: BTreeMap<i64, VecDeque<BatchHeader>>,
     batch_size_max: usize,
     /// A batch with this record is invalid.
     poison: Option<u32>,
@@ -193,20 +214,19 @@ impl Broker {
                 it.records_count,
             )
         };
-        if self.recent.iter().any(|it| range(it) == range(&header)) {
+        let mut successors = self.recent.range(header.producer_id + 1..);
+        let is_late = successors.any(|(_, batches)| !batches.is_empty());
+        let recent = self.recent.entry(header.producer_id).or_default();
+        if recent.iter().any(|it| range(it) == range(&header)) {
             return ErrorCode::None;
         }
-        match self
-            .recent
-            .back()
-            .filter(|last| last.producer_id == header.producer_id)
-        {
-            None => self.recent.clear(),
+        match recent.back() {
+            None => {}
             Some(last) if header.producer_epoch < last.producer_epoch => {
                 return ErrorCode::InvalidProducerEpoch;
             }
             Some(last) if header.producer_epoch > last.producer_epoch && header.base_sequence == 0 => {
-                self.recent.clear();
+                recent.clear();
             }
             Some(last) if header.producer_epoch > last.producer_epoch => {
                 return ErrorCode::OutOfOrderSequenceNumber;
@@ -214,9 +234,12 @@ impl Broker {
             Some(last) if header.base_sequence == last.last_sequence() + 1 => {}
             Some(_) => return ErrorCode::OutOfOrderSequenceNumber,
         }
-        self.recent.push_back(header);
-        self.recent.drain(..self.recent.len().saturating_sub(5));
-        self.log.extend(numbers);
+        recent.push_back(header);
+        recent.drain(..recent.len().saturating_sub(5));
+        match is_late {
+            true => self.late.extend(numbers),
+            false => self.log.extend(numbers),
+        }
         ErrorCode::None
     }
 }
@@ -285,8 +308,7 @@ impl Run {
             }
             94..97 => {
                 let lost = self.requests.len() + self.responses.drain(..).count();
-                self.stragglers
-                    .extend(self.requests.drain(..).filter(|_| self.is_patient));
+                self.stragglers.extend(self.requests.drain(..));
                 (0..lost).for_each(|_| client.answer(ErrorCode::NetworkException));
             }
             _ if self.stragglers.is_empty() => {}
@@ -324,6 +346,13 @@ fn no_acknowledged_record_is_lost_stored_twice_or_out_of_order() {
             (acknowledged.len(), run.client.queue.bytes()),
             (run.client.appended as usize, 0)
         );
+        for number in &run.broker.late {
+            let has_failed = !acknowledged[*number as usize];
+            assert!(
+                has_failed && !log.contains(number),
+                "seed {seed}: {number} is late"
+            );
+        }
         for (number, is_acknowledged) in (0..).zip(acknowledged) {
             match is_acknowledged {
                 true => assert!(

@@ -38,6 +38,8 @@ pub(super) enum Event {
     Connected(i32),
     /// With `acks=0` there is none, and the request has merely been written.
     Response(i32, Option<ProduceResponse>),
+    /// The broker has taken all that was written with `acks=0`.
+    Confirmed(i32),
     Disconnected(i32, ClusterError),
 }
 
@@ -46,6 +48,10 @@ pub(super) enum Event {
 pub(super) struct Broker {
     pub(super) shipments: Option<mpsc::Sender<Shipment>>,
     pub(super) is_connected: bool,
+    /// True if the latest attempt to connect ended with an error that is not retriable.
+    pub(super) has_refused: bool,
+    /// True if it may not have taken what was written with `acks=0`.
+    pub(super) has_unconfirmed: bool,
     /// The partitions of each request in flight.
     pub(super) in_flight: VecDeque<Vec<usize>>,
     pub(super) reconnect_ms: i64,
@@ -81,6 +87,7 @@ pub(crate) struct Producer {
     pub(super) is_asking_coordinator: bool,
     pub(super) failure: Option<ClusterError>,
     outcomes: Vec<Outcome>,
+    pub(super) possible_loss: Option<ClusterError>,
     clock: SystemClock,
     pub(super) jobs: FuturesUnordered<LocalBoxFuture<'static, ()>>,
     pub(super) reports: mpsc::Sender<Event>,
@@ -114,6 +121,7 @@ impl Producer {
             is_asking_coordinator: false,
             failure: None,
             outcomes: Vec::new(),
+            possible_loss: None,
             clock: SystemClock::new(),
             jobs: FuturesUnordered::new(),
             reports,
@@ -124,7 +132,8 @@ impl Producer {
     /// Queues the record and returns its partition. It waits up to `max.block.ms` for the topic and for
     /// memory. A record that is queued gets an [outcome](Self::outcomes).
     pub(crate) async fn send(&mut self, record: &NewRecord<'_>) -> ClusterResult<usize> {
-        let size = RECORD_BATCH_OVERHEAD + record.size_max();
+        let record = &record.sized();
+        let size = RECORD_BATCH_OVERHEAD + record.size;
         if !self.has_room_for(size) || size > self.settings.max_request_size || self.failure.is_some() {
             Box::pin(self.make_room_for(size)).await?;
         }
@@ -166,9 +175,20 @@ impl Producer {
     /// Flushes, and with `acks=0` also waits until the brokers have read what was written.
     pub(crate) async fn close(&mut self) {
         self.flush().await;
-        self.brokers.clear();
-        self.events.close();
-        while self.settings.acks == 0 && self.jobs.next().await.is_some() {}
+        self.brokers
+            .values_mut()
+            .for_each(|broker| broker.shipments = None);
+        while self.brokers.values().any(|broker| broker.has_unconfirmed) {
+            tokio::select! {
+                Some(()) = self.jobs.next() => {}
+                Some(event) = self.events.recv() => self.handle(event, self.clock.monotonic_ms()),
+            }
+        }
+    }
+
+    /// Why records may be lost although their outcome was good. That happens only with `acks=0`.
+    pub(crate) fn take_possible_loss(&mut self) -> Option<ClusterError> {
+        self.possible_loss.take()
     }
 
     /// The caller must take these after each call that it has awaited.
@@ -294,6 +314,7 @@ impl Producer {
             Event::AddedToTransaction(result) => self.on_added(result),
             Event::Connected(broker) => self.on_connected(broker),
             Event::Response(broker, response) => self.on_response(broker, response, now_ms),
+            Event::Confirmed(broker) => self.on_confirmed(broker),
             Event::Disconnected(broker, error) => self.on_disconnected(broker, &error, now_ms),
         }
     }

@@ -90,9 +90,10 @@ impl ProducerSettings {
     }
 
     /// Lets batches outgrow `batch.size`. No record is lost by that, since a batch that is too large for its
-    /// topic is split. With `acks=0` nobody would tell us, so nothing changes there.
+    /// topic is split. Only sequences keep later batches from overtaking the pieces, so it takes
+    /// idempotence.
     pub(crate) fn allow_large_batches(&mut self) {
-        if self.acks != 0 {
+        if self.is_idempotent {
             self.first_batch_size = LARGE_BATCH_BYTES.min(self.max_request_size).max(self.batch_size);
         }
     }
@@ -160,20 +161,16 @@ fn compression(properties: &Properties) -> Result<(Compression, Option<i32>), Co
     Ok((compression, level.map(|level| level as i32)))
 }
 
-/// Also refuses the Java classes that would change where records go, or what they hold.
 fn is_round_robin(properties: &Properties) -> Result<bool, ConfigError> {
-    let class_of = |key| properties.text(key).filter(|class| !class.is_empty());
-    let refuse = |key, class| {
-        Err(ConfigError::invalid(
+    let key = "partitioner.class";
+    match properties.text(key).unwrap_or_default() {
+        "" => Ok(false),
+        ROUND_ROBIN_CLASS => Ok(true),
+        class => Err(ConfigError::invalid(
             key,
             class,
             "kavka cannot run this Java class",
-        ))
-    };
-    match (class_of("interceptor.classes"), class_of("partitioner.class")) {
-        (Some(class), _) => refuse("interceptor.classes", class),
-        (None, Some(class)) if class != ROUND_ROBIN_CLASS => refuse("partitioner.class", class),
-        (None, class) => Ok(class.is_some()),
+        )),
     }
 }
 
@@ -204,11 +201,13 @@ mod settings_test {
     }
 
     #[test]
-    fn batches_are_large_only_if_a_refusal_would_be_seen() {
+    fn batches_are_large_only_if_a_split_keeps_the_order() {
         for (words, size) in [
             ("", 256 << 10),
             ("max.request.size=20000", 20_000),
             ("acks=0", 16_384),
+            ("acks=1", 16_384),
+            ("enable.idempotence=false", 16_384),
         ] {
             let mut settings = ProducerSettings::of(words).unwrap();
             settings.allow_large_batches();

@@ -207,6 +207,7 @@ async fn run(call: &Call) -> ToolResult {
             call,
             topic: &topic,
             count: 0,
+            may_be_more: false,
         },
         is_sync: call.flags.has("sync"),
         prompts: io::stdin().is_terminal() && io::stdout().is_terminal(),
@@ -311,6 +312,7 @@ impl Console<'_> {
     }
 
     fn report(&mut self) {
+        self.losses.add_possible(&mut self.producer);
         for outcome in self.producer.outcomes() {
             if let Err(error) = &outcome.result {
                 self.losses.add(outcome.count, error);

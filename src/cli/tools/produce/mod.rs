@@ -26,6 +26,8 @@ struct Losses<'a> {
     call: &'a Call,
     topic: &'a str,
     count: usize,
+    /// True if records that are not counted may be lost too.
+    may_be_more: bool,
 }
 
 impl Losses<'_> {
@@ -41,6 +43,17 @@ impl Losses<'_> {
             .note(&format!("Error when sending {records} to topic {topic}: {cause}"));
     }
 
+    fn add_possible(&mut self, producer: &mut Producer) {
+        if let Some(cause) = producer.take_possible_loss() {
+            self.may_be_more = true;
+            self.call.out.note(&format!(
+                "Records for topic {} may be lost: {cause}. With acks=0, a broker refuses a batch by closing \
+                 the connection; acks=1 shows its reason.",
+                self.topic
+            ));
+        }
+    }
+
     /// For a record that the producer did not take. Fails if the tool should not try the next one.
     fn add_refused(&mut self, error: ClusterError, producer: &Producer) -> ToolResult {
         producer.check()?;
@@ -54,7 +67,7 @@ impl Losses<'_> {
 
     /// Kafka's tools exit with 0 although records were lost, and scripts for them may count on that.
     fn verdict(&self) -> ToolResult {
-        match self.count > 0 && self.call.manner == Manner::Kavka {
+        match (self.count > 0 || self.may_be_more) && self.call.manner == Manner::Kavka {
             true => Err(ToolError::Exit(1)),
             false => Ok(()),
         }

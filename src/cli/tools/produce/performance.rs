@@ -219,6 +219,7 @@ async fn run(call: &Call) -> ToolResult {
             call,
             topic,
             count: 0,
+            may_be_more: false,
         },
         clock: SystemClock::new(),
         unacknowledged: BTreeMap::new(),
@@ -310,6 +311,7 @@ impl Test<'_> {
         }
         self.flush().await;
         self.producer.close().await;
+        self.count_outcomes();
         self.producer.check().map_err(|_| ToolError::Exit(1))
     }
 
@@ -335,6 +337,7 @@ impl Test<'_> {
     }
 
     fn count_outcomes(&mut self) {
+        self.losses.add_possible(&mut self.producer);
         for outcome in self.producer.outcomes() {
             let now_ms = self.clock.monotonic_ms();
             let waiting = self.unacknowledged.entry(outcome.partition).or_default();
