@@ -75,17 +75,39 @@ impl Leveller {
     fn run(mut self, state: &mut State<'_>) -> bool {
         let mut has_moved = false;
         while let Some((from, to)) = self.next_pair(state) {
-            let Some((position, spot)) = self.choose(state, from, to) else {
-                continue;
-            };
-            let partition = self.movable[from].swap_remove(position);
-            state.relocate(partition, from, spot, self.goal);
-            self.movable[to].push(partition);
-            self.counts[from] -= 1;
-            self.counts[to] += 1;
-            has_moved = true;
+            if let Some(choice) = self.choose(state, from, to) {
+                self.give(state, from, choice);
+                has_moved = true;
+            }
+        }
+        for from in state.open.clone() {
+            has_moved |= self.is_done[from] && self.relay(state, from).is_some();
         }
         has_moved
+    }
+
+    fn give(&mut self, state: &mut State<'_>, from: usize, (position, spot): (usize, Spot)) {
+        let partition = self.movable[from].swap_remove(position);
+        state.relocate(partition, from, spot, self.goal);
+        self.movable[spot.broker].push(partition);
+        self.counts[from] -= 1;
+        self.counts[spot.broker] += 1;
+    }
+
+    /// Racks may keep each replica of a giver from the broker with the fewest. A third broker can then take
+    /// one of them, and pass on one of its own.
+    fn relay(&mut self, state: &mut State<'_>, from: usize) -> Option<()> {
+        let to = state.open.iter().copied().min_by_key(|it| self.counts[*it])?;
+        let (via, onward, inward) = state.open.iter().copied().find_map(|via| {
+            let is_between = self.counts[to] < self.counts[via] && self.counts[via] < self.counts[from];
+            if !is_between || self.blocked[via].contains(&to) || self.blocked[from].contains(&via) {
+                return None;
+            }
+            Some((via, self.choose(state, via, to)?, self.choose(state, from, via)?))
+        })?;
+        self.give(state, via, onward);
+        self.give(state, from, inward);
+        Some(())
     }
 
     fn next_pair(&mut self, state: &State<'_>) -> Option<(usize, usize)> {
