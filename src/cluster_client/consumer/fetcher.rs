@@ -23,6 +23,8 @@ use crate::protocol::{ErrorCode, Request};
 
 /// No fetch begins while this much waits to be read. Each leader can add one response to it.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// With the pauses between requests for metadata, a leader has about 15 seconds to learn of a new epoch.
+const UNKNOWN_EPOCH_COUNT_MAX: u32 = 20;
 
 #[derive(Debug, Clone)]
 struct Wanted {
@@ -31,6 +33,15 @@ struct Wanted {
     leader_epoch: i32,
     position: Position,
     last_served: u64,
+    /// The leader is only asked whether the position is still in its log.
+    is_at_end: bool,
+}
+
+/// What an answer means beyond the state of its partition.
+enum Outcome {
+    Nothing,
+    Records(Box<Fetched>),
+    Truncated(Position),
 }
 
 impl Consumer {
@@ -99,7 +110,8 @@ fn plan(progress: &Progress, busy: &BTreeSet<i32>) -> Option<BTreeMap<i32, Vec<W
             continue;
         };
         let broker = followed.read_replica.unwrap_or(leader);
-        if !busy.contains(&broker) && !followed.is_revoked && position.offset < followed.end {
+        let is_at_end = position.offset >= followed.end;
+        if !busy.contains(&broker) && !followed.is_revoked && (!is_at_end || followed.is_unchecked) {
             planned.entry(broker).or_default().push(Wanted {
                 partition: partition.clone(),
                 topic_id: followed.topic_id,
@@ -107,6 +119,7 @@ fn plan(progress: &Progress, busy: &BTreeSet<i32>) -> Option<BTreeMap<i32, Vec<W
                 leader_epoch: followed.leader_epoch.max(position.leader_epoch),
                 position,
                 last_served: followed.last_served,
+                is_at_end,
             });
         }
     }
@@ -130,8 +143,9 @@ fn request(settings: &ConsumerSettings, wanted: &[Wanted]) -> FetchRequest {
             .with_topic_id(run[0].topic_id)
             .with_partitions(run.iter().map(partition).collect())
     });
+    let may_wait = !wanted.iter().any(|it| it.is_at_end);
     FetchRequest::default()
-        .with_max_wait_ms(settings.fetch_max_wait_ms)
+        .with_max_wait_ms(if may_wait { settings.fetch_max_wait_ms } else { 0 })
         .with_min_bytes(settings.fetch_min_bytes)
         .with_max_bytes(settings.fetch_max_bytes)
         .with_isolation_level(settings.isolation_level as i8)
@@ -158,7 +172,15 @@ fn receive(
                 .map(|it| ((id, it.partition_index), it)),
         );
     }
+    let mut has_seen_bytes = false;
     for it in wanted {
+        let answer = answers.remove(&(it.topic_id, it.partition.partition));
+        let has_bytes = answer
+            .iter()
+            .flat_map(|it| &it.records)
+            .any(|bytes| !bytes.is_empty());
+        // A broker exceeds the limits of a fetch only for the first batch of its response.
+        let owes_batch = has_bytes && !std::mem::replace(&mut has_seen_bytes, true);
         // A rebalance, or the response of a new leader, may have overtaken this response.
         let is_current = |followed: &&mut Followed| {
             followed.next == Next::At(it.position) && followed.topic_id == it.topic_id && !followed.is_revoked
@@ -166,20 +188,23 @@ fn receive(
         let Some(followed) = progress.partitions.get_mut(&it.partition).filter(is_current) else {
             continue;
         };
-        let fetched = match answers.remove(&(it.topic_id, it.partition.partition)) {
-            Some(answer) => apply(followed, &it, answer, &progress.settings)?,
+        let outcome = match answer {
+            Some(answer) => apply(followed, &it, answer, owes_batch, &progress.settings)?,
             None => {
                 followed.leader = None;
-                None
+                Outcome::Nothing
             }
         };
         progress.needs_metadata |= followed.leader.is_none();
-        progress.needs_positions |= !matches!(followed.next, Next::At(_));
-        if let Some(fetched) = fetched {
-            progress.served_count += 1;
-            followed.last_served = progress.served_count;
-            progress.queued_bytes += fetched.size;
-            progress.queue.push_back(fetched);
+        progress.needs_positions |= followed.needs_look_up();
+        match outcome {
+            Outcome::Nothing => {}
+            Outcome::Records(fetched) => {
+                progress.served_count += 1;
+                followed.last_served = progress.served_count;
+                progress.enqueue(*fetched);
+            }
+            Outcome::Truncated(position) => progress.seek(&it.partition, position)?,
         }
     }
     Ok(())
@@ -189,65 +214,100 @@ fn apply(
     followed: &mut Followed,
     wanted: &Wanted,
     answer: PartitionData,
+    owes_batch: bool,
     settings: &ConsumerSettings,
-) -> ClusterResult<Option<Fetched>> {
+) -> ClusterResult<Outcome> {
     let (partition, offset) = (&wanted.partition, wanted.position.offset);
-    let may_reset = settings.offset_reset != OffsetReset::None;
-    let out_of_range = |message| Err(ClusterError::api(ErrorCode::OffsetOutOfRange, message));
-    match check(answer.error_code, None) {
-        Ok(()) if answer.diverging_epoch.end_offset >= 0 => {
-            let shared_end = answer.diverging_epoch.end_offset;
-            if shared_end < offset && !may_reset {
-                return out_of_range(format!(
-                    "{partition} was truncated from {offset} to {shared_end}."
-                ));
-            }
-            followed.next = Next::At(Position {
-                offset: shared_end.min(offset),
-                leader_epoch: answer.diverging_epoch.epoch,
-            });
-            if followed.end != i64::MAX {
-                followed.end = followed.end.min(shared_end);
-            }
-        }
-        Ok(()) if answer.preferred_read_replica.0 >= 0 => {
-            followed.read_replica = Some(answer.preferred_read_replica.0);
-        }
-        Ok(()) => {
-            let bytes = answer.records.unwrap_or_default();
-            let mut fetched = Fetched::new(
-                partition.clone(),
-                offset..followed.end,
-                bytes,
-                settings.checks_crcs,
-            )?;
-            if settings.isolation_level == IsolationLevel::ReadCommitted {
-                let aborted = answer.aborted_transactions.iter().flatten();
-                fetched.hide_aborted(aborted.map(|it| (it.first_offset, it.producer_id.0)));
-            }
-            if fetched.next_fetch.offset > offset {
-                followed.next = Next::At(fetched.next_fetch);
-                return Ok(Some(fetched));
-            }
-        }
-        // Only the leader's word counts.
-        Err(_) if followed.read_replica.is_some() => followed.leader = None,
-        Err(error) => match error.code() {
-            ErrorCode::OffsetOutOfRange if may_reset => followed.next = Next::Reset(settings.offset_reset),
-            ErrorCode::OffsetOutOfRange => {
-                return out_of_range(format!("The offset {offset} is out of range for {partition}."));
-            }
-            code @ ErrorCode::CorruptMessage => {
-                return Err(ClusterError::api(
-                    code,
-                    format!("{partition} is corrupt at offset {offset}."),
-                ));
-            }
-            code if is_transient(&error) || code == ErrorCode::UnknownServerError => followed.leader = None,
-            _ => return Err(about_topic(error, &partition.topic)),
-        },
+    let (checked, shared_end) = (check(answer.error_code, None), answer.diverging_epoch.end_offset);
+    // Only the leader's word counts.
+    if followed.read_replica.is_some() && (checked.is_err() || shared_end >= 0) {
+        followed.leader = None;
+        return Ok(Outcome::Nothing);
     }
-    Ok(None)
+    if let Err(error) = checked {
+        return recover(followed, wanted, error, settings).map(|()| Outcome::Nothing);
+    }
+    (followed.is_unchecked, followed.unknown_epoch_count) = (false, 0);
+    if shared_end >= 0 {
+        if shared_end < offset && settings.offset_reset == OffsetReset::None {
+            let message = format!("{partition} was truncated from {offset} to {shared_end}.");
+            return Err(ClusterError::api(ErrorCode::OffsetOutOfRange, message));
+        }
+        followed.doubt_end();
+        return Ok(Outcome::Truncated(Position {
+            offset: shared_end.min(offset),
+            leader_epoch: answer.diverging_epoch.epoch,
+        }));
+    }
+    if answer.preferred_read_replica.0 >= 0 {
+        followed.read_replica = Some(answer.preferred_read_replica.0);
+        return Ok(Outcome::Nothing);
+    }
+    if offset >= followed.end {
+        return Ok(Outcome::Nothing);
+    }
+    let hides_aborted = settings.isolation_level == IsolationLevel::ReadCommitted;
+    let log_end = if hides_aborted {
+        answer.last_stable_offset
+    } else {
+        answer.high_watermark
+    };
+    if log_end < followed.end {
+        followed.doubt_end();
+    }
+    let bytes = answer.records.unwrap_or_default();
+    let mut fetched = Fetched::new(
+        partition.clone(),
+        offset..followed.end,
+        bytes,
+        settings.checks_crcs,
+    )?;
+    if hides_aborted {
+        let aborted = answer.aborted_transactions.iter().flatten();
+        fetched.hide_aborted(aborted.map(|it| (it.first_offset, it.producer_id.0)));
+    }
+    if fetched.next_fetch.offset > offset {
+        followed.next = Next::At(fetched.next_fetch);
+        return Ok(Outcome::Records(Box::new(fetched)));
+    }
+    if !owes_batch {
+        return Ok(Outcome::Nothing);
+    }
+    Err(fetched.damage().unwrap_or_else(|| {
+        let message = format!("A fetch of {partition} at offset {offset} has brought only earlier offsets.");
+        ClusterError::api(ErrorCode::InvalidRecord, message)
+    }))
+}
+
+/// Prepares the next attempt after an error of the leader, if one makes sense.
+fn recover(
+    followed: &mut Followed,
+    wanted: &Wanted,
+    error: ClusterError,
+    settings: &ConsumerSettings,
+) -> ClusterResult<()> {
+    let (partition, Position { offset, leader_epoch }) = (&wanted.partition, wanted.position);
+    let fail = |message: String| Err(ClusterError::api(error.code(), message));
+    match error.code() {
+        ErrorCode::OffsetOutOfRange if settings.offset_reset == OffsetReset::None => {
+            return fail(format!("The offset {offset} is out of range for {partition}."));
+        }
+        ErrorCode::OffsetOutOfRange => followed.next = Next::Reset(settings.offset_reset),
+        ErrorCode::CorruptMessage => return fail(format!("{partition} is corrupt at offset {offset}.")),
+        ErrorCode::UnknownLeaderEpoch if leader_epoch > followed.leader_epoch => {
+            (followed.leader, followed.unknown_epoch_count) = (None, followed.unknown_epoch_count + 1);
+            if followed.unknown_epoch_count >= UNKNOWN_EPOCH_COUNT_MAX {
+                return fail(format!(
+                    "The committed offset {offset} of {partition} has the leader epoch {leader_epoch}, but the \
+                     leader has {}. If the topic was created again, reset the group's offsets.",
+                    followed.leader_epoch
+                ));
+            }
+        }
+        code if is_transient(&error) || code == ErrorCode::UnknownServerError => followed.leader = None,
+        _ => return Err(about_topic(error, &partition.topic)),
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,3 +1,5 @@
+use bytes::Bytes;
+
 use super::*;
 use crate::cluster_client::consumer::group::Membership;
 use crate::cluster_client::consumer::records::records_test::batch;
@@ -56,9 +58,13 @@ fn next_fetch(progress: &Progress) -> Option<(i32, i64, i32)> {
 
 fn answer(progress: &mut Progress, data: PartitionData) -> ClusterResult<()> {
     let (_, wanted) = plan(progress, &BTreeSet::new()).unwrap().pop_first().unwrap();
+    respond(progress, wanted, vec![data])
+}
+
+fn respond(progress: &mut Progress, wanted: Vec<Wanted>, data: Vec<PartitionData>) -> ClusterResult<()> {
     let topic = FetchableTopicResponse::default()
         .with_topic_id(wanted[0].topic_id)
-        .with_partitions(vec![data]);
+        .with_partitions(data);
     receive(
         progress,
         wanted,
@@ -102,11 +108,9 @@ fn leader_is_followed_but_never_back_to_an_older_epoch() {
 
 #[test]
 fn truncation_moves_the_position_back_unless_there_is_no_reset_policy() {
-    let diverged = PartitionData::default()
-        .with_diverging_epoch(EpochEndOffset::default().with_epoch(2).with_end_offset(1));
-    assert!(answer(&mut progress("none"), diverged.clone()).is_err());
+    assert!(answer(&mut progress("none"), diverged(2, 1)).is_err());
     let mut progress = progress("latest");
-    answer(&mut progress, diverged).unwrap();
+    answer(&mut progress, diverged(2, 1)).unwrap();
     assert_eq!(next_fetch(&progress), Some((1, 1, 2)));
 }
 
@@ -140,4 +144,180 @@ fn topic_that_is_created_again_is_read_from_its_beginning() {
         (followed.next, followed.leader),
         (Next::Reset(OffsetReset::Earliest), Some(1))
     );
+}
+
+fn records(batches: &[Bytes]) -> PartitionData {
+    PartitionData::default().with_records(Some(batches.concat().into()))
+}
+
+fn diverged(epoch: i32, end_offset: i64) -> PartitionData {
+    let end = EpochEndOffset::default()
+        .with_epoch(epoch)
+        .with_end_offset(end_offset);
+    PartitionData::default().with_diverging_epoch(end)
+}
+
+/// Reads and confirms all that waits. Returns the offsets of the records, and the offset to commit.
+fn consume(progress: &mut Progress) -> (Vec<i64>, Option<i64>) {
+    let mut offsets = Vec::new();
+    progress.read(|record| {
+        offsets.push(record.offset);
+        Verdict::Take
+    });
+    progress.confirm();
+    (
+        offsets,
+        progress.partitions[&partition()].consumed.map(|it| it.offset),
+    )
+}
+
+/// A consumer that will end at offset `end`, and has no metadata yet.
+fn ending_at(end: i64, group: Option<&str>) -> Progress {
+    let mut properties = Properties::default();
+    if let Some(group) = group {
+        properties.set("group.id", group);
+    }
+    let mut plan = Plan::new(Subscription::Topic("t".to_owned()));
+    plan.ends = Some([(partition(), end)].into());
+    Progress::new(
+        plan,
+        ConsumerSettings::new(&properties).unwrap(),
+        Membership::new(),
+    )
+}
+
+/// A member whose group has committed `offset` with `leader_epoch`. The leader has the epoch 5.
+fn resumed(offset: i64, leader_epoch: i32, end: i64) -> Progress {
+    let mut progress = ending_at(end, Some("g"));
+    progress.learn(metadata(1, 1, 5)).unwrap();
+    progress.assign([partition()]);
+    progress.is_assigned = true;
+    progress
+        .seek(&partition(), Position { offset, leader_epoch })
+        .unwrap();
+    progress.needs_positions = false;
+    progress
+}
+
+#[test]
+fn nothing_behind_a_damaged_batch_is_read_or_committed() {
+    let mut progress = progress("latest");
+    let mut damaged = batch(&[3], |_| {}).to_vec();
+    *damaged.last_mut().unwrap() ^= 1;
+    answer(&mut progress, records(&[damaged.into()])).unwrap();
+    let (_, in_flight) = plan(&progress, &BTreeSet::new()).unwrap().pop_first().unwrap();
+    assert_eq!(consume(&mut progress), (vec![0, 1, 2], Some(3)));
+    respond(&mut progress, in_flight, vec![records(&[batch(&[4], |_| {})])]).unwrap();
+    progress.seek(&partition(), Position::at(9)).unwrap();
+    assert_eq!(consume(&mut progress), (vec![], Some(3)));
+}
+
+#[test]
+fn offset_of_a_deleted_topic_is_not_committed_for_its_successor() {
+    let mut progress = progress("latest");
+    progress.read(|_| Verdict::Take);
+    answer(&mut progress, records(&[batch(&[3], |_| {})])).unwrap();
+    progress.learn(metadata(2, 1, 0)).unwrap();
+    assert_eq!(consume(&mut progress), (vec![], None));
+    assert_eq!(progress.queued_bytes, 0);
+}
+
+#[test]
+fn committed_epoch_that_no_leader_reaches_is_reported() {
+    let mut progress = resumed(4, 9, 20);
+    let mut errors = (0..100).map(|_| {
+        progress.learn(metadata(1, 1, 5)).unwrap();
+        answer(&mut progress, failure(ErrorCode::UnknownLeaderEpoch)).err()
+    });
+    assert_eq!(errors.next(), Some(None));
+    assert!(
+        errors
+            .flatten()
+            .next()
+            .unwrap()
+            .to_string()
+            .contains("leader epoch 9")
+    );
+}
+
+#[test]
+fn records_that_were_written_after_an_old_truncation_are_read() {
+    // The committed offset may lie before the end, at it, or behind it.
+    for committed in [6, 7, 10] {
+        let mut progress = resumed(committed, 3, 7);
+        assert!(!progress.is_at_end());
+        answer(&mut progress, diverged(3, 5)).unwrap();
+        assert_eq!(consume(&mut progress), (vec![], Some(5)));
+        assert!(!progress.is_at_end() && progress.needs_positions);
+        answer(&mut progress, records(&[batch(&[5, 6, 7], |_| {})])).unwrap();
+        assert_eq!(consume(&mut progress), (vec![5, 6], Some(7)));
+        assert!(progress.is_at_end());
+    }
+}
+
+#[test]
+fn only_the_leader_can_report_a_truncation() {
+    let mut progress = progress("latest");
+    answer(
+        &mut progress,
+        PartitionData::default().with_preferred_read_replica(BrokerId(2)),
+    )
+    .unwrap();
+    answer(&mut progress, diverged(2, 1)).unwrap();
+    progress.learn(metadata(1, 1, 3)).unwrap();
+    assert_eq!(next_fetch(&progress), Some((1, 3, 3)));
+}
+
+#[test]
+fn end_is_not_reached_without_partitions() {
+    let mut alone = ending_at(5, None);
+    alone.learn(Metadata::default()).unwrap();
+    assert!(!alone.is_at_end());
+    assert!((0..100).any(|_| alone.learn(Metadata::default()).is_err()));
+    let mut member = ending_at(5, Some("g"));
+    member.learn(metadata(1, 1, 0)).unwrap();
+    member.is_assigned = true;
+    assert!(!member.is_at_end());
+}
+
+#[test]
+fn log_that_is_shorter_than_the_end_has_its_end_looked_up_again() {
+    let mut progress = resumed(4, 3, 9);
+    answer(&mut progress, PartitionData::default().with_high_watermark(9)).unwrap();
+    assert!(!progress.needs_positions);
+    answer(&mut progress, PartitionData::default().with_high_watermark(4)).unwrap();
+    assert!(progress.needs_positions);
+}
+
+#[test]
+fn bytes_without_progress_are_an_error_only_where_a_whole_batch_is_due() {
+    let next = batch(&[3], |_| {});
+    for bytes in [next.slice(..next.len() - 1), batch(&[1], |_| {})] {
+        let useless = records(&[bytes]);
+        let mut behind = progress("latest");
+        let (_, mut wanted) = plan(&behind, &BTreeSet::new()).unwrap().pop_first().unwrap();
+        wanted.insert(0, wanted[0].clone());
+        wanted[0].partition.partition = 1;
+        let first = records(std::slice::from_ref(&next)).with_partition_index(1);
+        respond(&mut behind, wanted, vec![first, useless.clone()]).unwrap();
+        let error = answer(&mut behind, useless).unwrap_err();
+        assert!(error.to_string().contains("t-0 at offset 3"), "{error}");
+    }
+}
+
+#[test]
+fn only_a_topic_that_was_missing_is_newer_than_the_consumer() {
+    for (code, reset) in [
+        (ErrorCode::UnknownTopicOrPartition, OffsetReset::Earliest),
+        (ErrorCode::LeaderNotAvailable, OffsetReset::Latest),
+    ] {
+        let settings = ConsumerSettings::new(&Properties::default()).unwrap();
+        let plan = Plan::new(Subscription::Topic("t".to_owned()));
+        let mut progress = Progress::new(plan, settings, Membership::new());
+        let mut first = Metadata::default();
+        first.topics.insert("t".to_owned(), Err(code.into()));
+        progress.learn(first).unwrap();
+        progress.learn(metadata(1, 1, 0)).unwrap();
+        assert_eq!(progress.partitions[&partition()].next, Next::Reset(reset));
+    }
 }

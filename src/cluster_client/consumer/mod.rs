@@ -6,6 +6,7 @@
 //! group/       members of the classic protocol and of the consumer protocol; commits
 //! share/       the share consumer
 //! bounds       where the last records of a partition begin, and where its log ends
+//! plan         the topics to read, and where their partitions begin and end
 //! progress     for each partition, what is fetched next and what has been consumed
 //! records      the records of one partition in a response
 //! settings     a consumer's properties
@@ -18,6 +19,7 @@
 mod bounds;
 mod fetcher;
 mod group;
+mod plan;
 mod progress;
 mod reader;
 mod records;
@@ -25,7 +27,7 @@ mod settings;
 mod share;
 mod watched;
 
-pub(crate) use progress::{Plan, Start, Subscription};
+pub(crate) use plan::{Plan, Start, Subscription};
 pub(crate) use reader::Consumer;
 pub(crate) use records::{ConsumerRecord, Verdict};
 pub(crate) use settings::{ConsumerSettings, OffsetReset};

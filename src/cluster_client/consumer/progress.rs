@@ -11,43 +11,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use regex::bytes::Regex;
 use uuid::Uuid;
 
 use super::group::Membership;
 use super::records::{ConsumerRecord, Fetched, Position, Verdict};
-use super::{ConsumerSettings, OffsetReset, about_topic, is_transient};
+use super::{ConsumerSettings, OffsetReset, Plan, Start, Subscription};
 use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Topic};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
 
 /// A broker that lags behind may deny a topic that exists, so one answer does not prove a deletion.
 const DENIALS_OF_A_DELETED_TOPIC: u32 = 10;
-
-#[derive(Debug, Clone)]
-pub(crate) enum Subscription {
-    Topic(String),
-    /// The expression must match a whole name.
-    Pattern(Regex),
-    /// These are read without a group.
-    Partitions(BTreeSet<TopicPartition>),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Start {
-    Offset(i64),
-    Reset(OffsetReset),
-}
-
-/// What a consumer reads.
-#[derive(Debug, Clone)]
-pub(crate) struct Plan {
-    pub(crate) subscription: Subscription,
-    /// Other partitions begin at the group's offset, or by `auto.offset.reset`.
-    pub(crate) starts: BTreeMap<TopicPartition, Start>,
-    /// If there are ends, nothing is read from them on, and nothing of other partitions.
-    pub(crate) ends: Option<BTreeMap<TopicPartition, i64>>,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
@@ -67,6 +41,12 @@ pub(super) struct Followed {
     pub(super) next: Next,
     pub(super) consumed: Option<Position>,
     pub(super) end: i64,
+    /// The log may have become shorter than `end`.
+    pub(super) is_end_in_doubt: bool,
+    /// The position may lie in a part of the log that was truncated, so it is fetched even at the end.
+    pub(super) is_unchecked: bool,
+    /// How often in a row the leader has not known the leader epoch of the position.
+    pub(super) unknown_epoch_count: u32,
     /// The partition only waits for its last commit.
     pub(super) is_revoked: bool,
     /// Partitions that had to wait longest come first in a fetch, whose size is limited.
@@ -80,14 +60,20 @@ pub(super) struct Progress {
     pub(super) settings: ConsumerSettings,
     /// The subscribed topics that exist.
     pub(super) topics: BTreeMap<Arc<str>, Topic>,
+    /// The topics of which no metadata has yet said whether they exist.
+    undecided_topics: BTreeSet<String>,
+    /// How often in a row the metadata has lacked a partition that has an end.
+    end_denials: u32,
     pub(super) metadata_count: u64,
     pub(super) needs_metadata: bool,
     pub(super) needs_positions: bool,
     pub(super) partitions: BTreeMap<TopicPartition, Followed>,
-    /// Counts the removals of partitions, so that an offset that was looked up before one is not used.
+    /// Counts the removals of partitions and topics, so that an offset from before one is not used.
     pub(super) removal_count: u64,
     /// False while more partitions are expected, as in a rebalance.
     pub(super) is_assigned: bool,
+    /// The committed offsets have reached all ends. Only a member without partitions finds this out.
+    pub(super) is_group_at_end: bool,
     pub(super) queue: VecDeque<Fetched>,
     pub(super) queued_bytes: usize,
     pub(super) served_count: u64,
@@ -97,63 +83,6 @@ pub(super) struct Progress {
     pub(super) is_stopping: bool,
 }
 
-impl Plan {
-    pub(crate) fn new(subscription: Subscription) -> Self {
-        Self {
-            subscription,
-            starts: BTreeMap::new(),
-            ends: None,
-        }
-    }
-}
-
-impl Subscription {
-    /// The topics to ask about, or `None` for all.
-    pub(super) fn names(&self) -> Option<Vec<&str>> {
-        match self {
-            Self::Topic(name) => Some(vec![name]),
-            Self::Pattern(_) => None,
-            Self::Partitions(partitions) => {
-                let mut names: Vec<&str> = partitions.iter().map(|it| &*it.topic).collect();
-                names.dedup();
-                Some(names)
-            }
-        }
-    }
-
-    /// Picks our topics from the answer to a request for [`Self::names`].
-    pub(super) fn select(
-        &self,
-        metadata: Metadata,
-        settings: &ConsumerSettings,
-    ) -> ClusterResult<BTreeMap<Arc<str>, Topic>> {
-        let mut topics = BTreeMap::new();
-        for (name, topic) in metadata.topics {
-            match (self, topic) {
-                (Self::Pattern(pattern), _) if !pattern.is_match(name.as_bytes()) => {}
-                (Self::Pattern(_), Ok(topic)) if topic.is_internal && settings.excludes_internal_topics => {}
-                (_, Ok(topic)) => drop(topics.insert(name.into(), topic)),
-                (_, Err(error)) if is_transient(&error) => {}
-                (_, Err(error)) => return Err(about_topic(error, &name)),
-            }
-        }
-        Ok(topics)
-    }
-
-    pub(super) fn partitions(&self, topics: &BTreeMap<Arc<str>, Topic>) -> Vec<TopicPartition> {
-        if let Self::Partitions(partitions) = self {
-            return partitions.iter().cloned().collect();
-        }
-        let all = topics.iter().flat_map(|(name, topic)| {
-            topic
-                .partitions
-                .iter()
-                .map(|it| TopicPartition::new(name.clone(), it.index))
-        });
-        all.collect()
-    }
-}
-
 impl Progress {
     pub(super) fn new(plan: Plan, settings: ConsumerSettings, membership: Membership) -> Self {
         Self {
@@ -161,6 +90,9 @@ impl Progress {
             plan,
             settings,
             topics: BTreeMap::new(),
+            undecided_topics: BTreeSet::new(),
+            end_denials: 0,
+            is_group_at_end: false,
             metadata_count: 0,
             needs_metadata: true,
             needs_positions: false,
@@ -185,6 +117,15 @@ impl Progress {
     }
 
     pub(super) fn learn(&mut self, metadata: Metadata) -> ClusterResult<()> {
+        let is_first = self.metadata_count == 0;
+        let undecided = metadata.topics.iter().filter(|(name, topic)| {
+            let is_open = topic
+                .as_ref()
+                .is_err_and(|it| it.code() != ErrorCode::UnknownTopicOrPartition);
+            is_open && (is_first || self.undecided_topics.contains(*name))
+        });
+        let undecided = undecided.map(|(name, _)| name.clone()).collect();
+        let were_undecided = std::mem::replace(&mut self.undecided_topics, undecided);
         self.topics = self.plan.subscription.select(metadata, &self.settings)?;
         self.needs_metadata = self.topics.is_empty();
         for (partition, followed) in &mut self.partitions {
@@ -195,40 +136,60 @@ impl Progress {
             };
         }
         if self.settings.group.is_none() {
-            // All records of a partition that appears later are newer than the consumer.
-            let reset = match self.settings.offset_reset {
-                OffsetReset::Latest if self.metadata_count > 0 => OffsetReset::Earliest,
-                reset => reset,
-            };
-            self.follow(
-                self.plan.subscription.partitions(&self.topics),
-                Next::Reset(reset),
-            );
+            for partition in self.plan.subscription.partitions(&self.topics) {
+                // All records of a partition that appears later are newer than the consumer.
+                let is_new = !is_first && !were_undecided.contains(&*partition.topic);
+                let reset = match self.settings.offset_reset {
+                    OffsetReset::Latest if is_new => OffsetReset::Earliest,
+                    reset => reset,
+                };
+                self.follow([partition], Next::Reset(reset));
+            }
             self.is_assigned = true;
         }
         self.metadata_count += 1;
         self.find_leaders();
-        self.drop_deleted_topics()
+        self.drop_deleted_topics();
+        self.expect_ends()
     }
 
-    fn drop_deleted_topics(&mut self) -> ClusterResult<()> {
-        let is_deleted = |followed: &Followed| followed.denials >= DENIALS_OF_A_DELETED_TOPIC;
+    fn drop_deleted_topics(&mut self) {
         let deleted = self
             .partitions
             .iter()
-            .filter(|(_, followed)| is_deleted(followed));
+            .filter(|(_, it)| it.denials >= DENIALS_OF_A_DELETED_TOPIC);
         let deleted: BTreeSet<TopicPartition> = deleted.map(|(it, _)| it.clone()).collect();
-        match (deleted.first(), &self.plan.subscription) {
-            (Some(first), _) if self.plan.ends.is_some() => {
-                return Err(about_topic(
-                    ErrorCode::UnknownTopicOrPartition.into(),
-                    &first.topic,
-                ));
-            }
-            (Some(_), Subscription::Pattern(_)) if self.settings.group.is_none() => self.remove(&deleted),
-            _ => {}
+        let is_pattern = matches!(self.plan.subscription, Subscription::Pattern(_));
+        if is_pattern && self.settings.group.is_none() && !deleted.is_empty() {
+            self.remove(&deleted);
         }
-        Ok(())
+    }
+
+    /// Fails if a partition stays away whose end must be reached.
+    fn expect_ends(&mut self) -> ClusterResult<()> {
+        let exists = |partition: &TopicPartition| {
+            let topic = self
+                .topics
+                .get(&partition.topic)
+                .zip(usize::try_from(partition.partition).ok());
+            topic.is_some_and(|(topic, index)| index < topic.partitions.len())
+        };
+        let Some(missing) = self
+            .plan
+            .ends
+            .iter()
+            .flat_map(BTreeMap::keys)
+            .find(|it| !exists(it))
+        else {
+            self.end_denials = 0;
+            return Ok(());
+        };
+        (self.end_denials, self.needs_metadata) = (self.end_denials + 1, true);
+        if self.end_denials < DENIALS_OF_A_DELETED_TOPIC {
+            return Ok(());
+        }
+        let message = format!("The partition {missing} does not exist.");
+        Err(ClusterError::api(ErrorCode::UnknownTopicOrPartition, message))
     }
 
     /// Adds partitions that a group has assigned.
@@ -254,6 +215,9 @@ impl Progress {
                 next,
                 consumed: None,
                 end,
+                is_end_in_doubt: false,
+                is_unchecked: false,
+                unknown_epoch_count: 0,
                 is_revoked: false,
                 last_served: 0,
                 denials: 0,
@@ -262,27 +226,45 @@ impl Progress {
     }
 
     fn find_leaders(&mut self) {
+        let mut created_again = BTreeSet::new();
         for (partition, followed) in &mut self.partitions {
+            let old_id = followed.topic_id;
             followed.find_leader(partition.partition, self.topics.get(&partition.topic));
+            if !old_id.is_nil() && old_id != followed.topic_id {
+                created_again.insert(partition.clone());
+            }
             self.needs_metadata |= followed.leader.is_none();
-            self.needs_positions |= !matches!(followed.next, Next::At(_));
+            self.needs_positions |= followed.needs_look_up();
+        }
+        if !created_again.is_empty() {
+            self.forget_offsets(&created_again);
         }
     }
 
-    /// Sets the position that a look-up has found.
+    /// Sets the position that a look-up has found, or to which a truncation leads.
     pub(super) fn seek(&mut self, partition: &TopicPartition, position: Position) -> ClusterResult<()> {
         let Some(followed) = self.partitions.get_mut(partition).filter(|it| !it.is_revoked) else {
             return Ok(());
         };
         followed.next = Next::At(position);
+        followed.is_unchecked = position.leader_epoch >= 0 || position.offset > followed.end;
         if followed.consumed.is_none() {
             followed.consumed = Some(position);
             return Ok(());
         }
         // Records from before the jump may still wait, so the new position is consumed after them.
-        let nothing = Fetched::new(partition.clone(), position.offset..i64::MAX, Bytes::new(), false)?;
-        self.queue.push_back(nothing);
+        let mut nothing = Fetched::new(partition.clone(), position.offset..i64::MAX, Bytes::new(), false)?;
+        nothing.position = position;
+        self.enqueue(nothing);
         Ok(())
+    }
+
+    /// A failure may have left a hole in the queue, and nothing behind a hole may be consumed.
+    pub(super) fn enqueue(&mut self, fetched: Fetched) {
+        if self.failure.is_none() {
+            self.queued_bytes += fetched.size;
+            self.queue.push_back(fetched);
+        }
     }
 
     pub(super) fn read(&mut self, mut visit: impl FnMut(&ConsumerRecord<'_>) -> Verdict) {
@@ -299,7 +281,7 @@ impl Progress {
                 Err(error) => {
                     self.queue.clear();
                     self.queued_bytes = 0;
-                    self.failure = Some(error);
+                    self.failure.get_or_insert(error);
                 }
             }
         }
@@ -315,11 +297,22 @@ impl Progress {
 
     /// True if the plan has ends, and everything before them has been read.
     pub(super) fn is_at_end(&self) -> bool {
-        let is_at_end = |it: &Followed| matches!(it.next, Next::At(next) if next.offset >= it.end);
-        self.plan.ends.is_some()
-            && self.is_assigned
+        let Some(ends) = &self.plan.ends else {
+            return false;
+        };
+        let is_at_end =
+            |it: &Followed| !it.is_unchecked && matches!(it.next, Next::At(next) if next.offset >= it.end);
+        self.is_assigned
+            && self.end_denials == 0
+            && (!self.partitions.is_empty() || ends.is_empty() || self.is_group_at_end)
             && self.queue.is_empty()
             && self.partitions.values().all(is_at_end)
+    }
+
+    /// The ends that a member without partitions waits for. A member that has died may still hold them.
+    pub(super) fn ends_of_others(&self) -> Option<&BTreeMap<TopicPartition, i64>> {
+        let is_idle = self.is_assigned && self.partitions.is_empty() && !self.is_group_at_end;
+        self.plan.ends.as_ref().filter(|ends| is_idle && !ends.is_empty())
     }
 
     /// No more records of these partitions are read.
@@ -329,15 +322,24 @@ impl Progress {
                 followed.is_revoked = true;
             }
         }
+        self.drop_queued(partitions);
+    }
+
+    fn drop_queued(&mut self, partitions: &BTreeSet<TopicPartition>) {
         self.queue
             .retain(|fetched| !partitions.contains(&fetched.partition));
         self.queued_bytes = self.queue.iter().map(|fetched| fetched.size).sum();
     }
 
     pub(super) fn remove(&mut self, partitions: &BTreeSet<TopicPartition>) {
-        self.revoke(partitions);
         self.partitions
             .retain(|partition, _| !partitions.contains(partition));
+        self.forget_offsets(partitions);
+    }
+
+    /// Drops all that is on its way to being consumed.
+    fn forget_offsets(&mut self, partitions: &BTreeSet<TopicPartition>) {
+        self.drop_queued(partitions);
         self.unconfirmed
             .retain(|partition, _| !partitions.contains(partition));
         self.removal_count += 1;
@@ -355,6 +357,14 @@ impl Progress {
 }
 
 impl Followed {
+    pub(super) fn needs_look_up(&self) -> bool {
+        self.is_end_in_doubt || !matches!(self.next, Next::At(_))
+    }
+
+    pub(super) fn doubt_end(&mut self) {
+        self.is_end_in_doubt = self.end != i64::MAX;
+    }
+
     fn find_leader(&mut self, index: i32, topic: Option<&Topic>) {
         self.leader = None;
         let found = topic.zip(usize::try_from(index).ok());
@@ -365,6 +375,8 @@ impl Followed {
         if !self.topic_id.is_nil() && self.topic_id != id {
             // The topic was deleted and created again.
             (self.next, self.leader_epoch) = (Next::Reset(OffsetReset::Earliest), -1);
+            self.consumed = None;
+            self.doubt_end();
         }
         self.topic_id = id;
         // A deposed leader lacks the newest records, and would call our position out of range.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::group::Membership;
 use super::progress::{Next, Progress};
@@ -14,8 +15,11 @@ use super::{
     about_topic, unless_transient,
 };
 use crate::cluster_client::admin::offsets::{EARLIEST, LATEST};
-use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
 use crate::log::TopicPartition;
+
+/// A leader that does not answer holds up the positions of other leaders' partitions for this long.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct Consumer {
@@ -44,31 +48,90 @@ impl Consumer {
     }
 
     async fn keep_metadata_current(&self) -> ClusterResult<()> {
-        let (names, mut pace) = (self.subscription.names(), Pace::new());
+        let mut pace = Pace::new();
         loop {
             let needed = self.progress.until(|progress| progress.needs_metadata);
-            let _ = tokio::time::timeout(self.settings.metadata_max_age, needed).await;
-            pace.next_round().await;
-            let metadata = match &names {
-                Some(names) if self.settings.creates_topics => self.cluster.metadata_creating(names).await,
-                names => self.cluster.metadata(names.as_deref()).await,
-            };
-            if let Some(metadata) = unless_transient(metadata)? {
+            let next = next_metadata(
+                &self.cluster,
+                &self.settings,
+                &self.subscription,
+                needed,
+                &mut pace,
+            );
+            if let Some(metadata) = next.await? {
                 self.progress.update(|progress| progress.learn(metadata))?;
             }
         }
     }
 
     async fn keep_positions_known(&self) -> ClusterResult<()> {
-        let mut pace = Pace::new();
+        let (mut pace, mut patience) = (Pace::new(), LOOK_UP_TIMEOUT);
+        let open_count = |it: &Progress| it.partitions.values().filter(|it| it.needs_look_up()).count();
         loop {
             self.progress.until(|progress| progress.needs_positions).await;
             pace.next_round().await;
             self.progress.update(|progress| progress.needs_positions = false);
             let has_committed = unless_transient(self.look_up_committed_offsets().await)?.is_some();
-            let has_reset = unless_transient(self.reset_offsets().await)?.is_some();
+            let (began, open_before) = (Instant::now(), self.progress.get(open_count));
+            let hasty = self.cluster.with_timeouts(patience, patience);
+            let has_reset = unless_transient(self.reset_offsets(&hasty).await)?.is_some();
+            let has_ends = unless_transient(self.shorten_ends(&hasty).await)?.is_some();
+            // A leader that is only slow must get its time in the end.
+            patience = match began.elapsed() >= patience && self.progress.get(open_count) >= open_before {
+                true => (patience * 2).min(self.cluster.settings().request_timeout),
+                false => LOOK_UP_TIMEOUT,
+            };
             self.progress
-                .update(|progress| progress.needs_positions |= !(has_committed && has_reset));
+                .update(|progress| progress.needs_positions |= !(has_committed && has_reset && has_ends));
+        }
+    }
+
+    /// An end never moves on, so what was written since the start stays unread.
+    async fn shorten_ends(&self, cluster: &Cluster) -> ClusterResult<()> {
+        let partitions: Vec<TopicPartition> = self.progress.get(|progress| {
+            let doubted = progress.partitions.iter().filter(|(_, it)| it.is_end_in_doubt);
+            doubted.map(|(it, _)| it.clone()).collect()
+        });
+        let ends = cluster
+            .list_offsets(partitions, LATEST, self.settings.isolation_level)
+            .await?;
+        self.progress.update(|progress| {
+            for (partition, end) in ends {
+                let end = unless_transient(end).map_err(|error| about_topic(error, &partition.topic))?;
+                match end.zip(progress.partitions.get_mut(&partition)) {
+                    Some((end, followed)) => {
+                        (followed.end, followed.is_end_in_doubt) = (followed.end.min(end), false)
+                    }
+                    None => progress.needs_metadata = true,
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Lets a member without partitions end once the others have consumed everything.
+    async fn watch_ends_of_others(&self) -> ClusterResult<()> {
+        let Some(group) = &self.settings.group else {
+            return Ok(());
+        };
+        let mut pace = Pace::new();
+        loop {
+            let ends = self
+                .progress
+                .found(|progress| progress.ends_of_others().cloned())
+                .await;
+            pace.next_round().await;
+            let partitions: Vec<TopicPartition> = ends.keys().cloned().collect();
+            let committed = self
+                .cluster
+                .committed_offsets(&group.id, Some(&partitions), true)
+                .await;
+            let committed = unless_transient(committed).map_err(|error| about_group(error, &group.id))?;
+            let committed = committed.unwrap_or_default();
+            let offset_of = |partition| committed.get(partition).map_or(0, |it| it.offset.max(0));
+            if ends.iter().all(|(partition, end)| offset_of(partition) >= *end) {
+                self.progress.update(|progress| progress.is_group_at_end = true);
+            }
         }
     }
 
@@ -109,18 +172,19 @@ impl Consumer {
     }
 
     /// A partition without a leader is left for the round that follows the next metadata.
-    async fn reset_offsets(&self) -> ClusterResult<()> {
+    async fn reset_offsets(&self, cluster: &Cluster) -> ClusterResult<()> {
         let mut by_reset = BTreeMap::<OffsetReset, BTreeSet<TopicPartition>>::new();
-        self.progress.get(|progress| {
+        let removal_count = self.progress.get(|progress| {
             for (partition, followed) in &progress.partitions {
                 if let (Next::Reset(reset), Some(_)) = (followed.next, followed.leader) {
                     by_reset.entry(reset).or_default().insert(partition.clone());
                 }
             }
+            progress.removal_count
         });
         let mut found = Vec::new();
         for (reset, partitions) in by_reset {
-            let offsets = self.offsets_for(reset, partitions).await?;
+            let offsets = self.offsets_for(cluster, reset, partitions).await?;
             found.extend(
                 offsets
                     .into_iter()
@@ -129,6 +193,10 @@ impl Consumer {
         }
         // One update sets them all, so that no record is read while a start that could be committed is open.
         self.progress.update(|progress| {
+            if progress.removal_count != removal_count {
+                progress.needs_positions = true;
+                return Ok(());
+            }
             for (partition, reset, offset) in found {
                 let next = progress.partitions.get(&partition).map(|it| it.next);
                 match unless_transient(offset).map_err(|error| about_topic(error, &partition.topic))? {
@@ -143,13 +211,13 @@ impl Consumer {
 
     async fn offsets_for(
         &self,
+        cluster: &Cluster,
         reset: OffsetReset,
         partitions: BTreeSet<TopicPartition>,
     ) -> ClusterResult<BTreeMap<TopicPartition, ClusterResult<i64>>> {
         let list = |timestamp| {
             let level = self.settings.isolation_level;
-            self.cluster
-                .list_offsets(partitions.iter().cloned(), timestamp, level)
+            cluster.list_offsets(partitions.iter().cloned(), timestamp, level)
         };
         match reset {
             OffsetReset::Earliest => list(EARLIEST).await,
@@ -178,18 +246,41 @@ impl Consumer {
     /// The other parts go on after a failure, because the last commit needs them.
     async fn report_failure(&self, part: impl Future<Output = ClusterResult<()>>) {
         if let Err(error) = part.await {
-            self.progress
-                .update(|progress| progress.failure = progress.failure.take().or(Some(error)));
+            self.progress.update(|progress| {
+                progress.failure.get_or_insert(error);
+            });
         }
         std::future::pending().await
     }
+}
+
+/// Asks for the subscription's metadata once it is `needed` or too old. `None` stands for a transient error.
+pub(super) async fn next_metadata(
+    cluster: &Cluster,
+    settings: &ConsumerSettings,
+    subscription: &Subscription,
+    needed: impl Future<Output = ()>,
+    pace: &mut Pace,
+) -> ClusterResult<Option<Metadata>> {
+    let _ = tokio::time::timeout(settings.metadata_max_age, needed).await;
+    pace.next_round().await;
+    unless_transient(match subscription.names() {
+        Some(names) if settings.creates_topics => cluster.metadata_creating(&names).await,
+        names => cluster.metadata(names.as_deref()).await,
+    })
 }
 
 impl RecordSource for Consumer {
     async fn run(&self) -> ClusterResult<()> {
         let reading = async {
             let (metadata, positions) = (self.keep_metadata_current(), self.keep_positions_known());
-            tokio::try_join!(metadata, positions, self.keep_fetching()).map(drop)
+            tokio::try_join!(
+                metadata,
+                positions,
+                self.keep_fetching(),
+                self.watch_ends_of_others()
+            )
+            .map(drop)
         };
         let committed = tokio::select! {
             () = self.report_failure(reading) => Ok(()),

@@ -18,11 +18,12 @@ use crate::record::record::{parse_record, record_timestamp};
 use crate::record::record_batch::check_crc;
 use crate::record::{
     BatchBuilder, BatchHeader, BatchOptions, Batches, NO_PARTITION_LEADER_EPOCH, RECORD_BATCH_OVERHEAD,
-    RawRecord, RecordError, TimestampType, records_of,
+    RawRecord, RecordError, TimestampType, records_of_bounded,
 };
 
-/// No Kafka client can write a larger batch.
-const INFLATED_SIZE_MAX: usize = i32::MAX as usize;
+/// A batch is inflated as a whole, and a few kilobytes can inflate to gigabytes. Producers begin a new batch
+/// after about a megabyte.
+const INFLATED_SIZE_MAX: usize = 256 << 20;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ConsumerRecord<'a> {
@@ -75,6 +76,8 @@ pub(super) struct Fetched {
     pub(super) position: Position,
     /// The position after the last whole batch.
     pub(super) next_fetch: Position,
+    /// What is wrong with the bytes after the last whole batch, if there are any.
+    defect: Option<RecordError>,
     pub(super) size: usize,
     end: i64,
     checks_crcs: bool,
@@ -104,14 +107,16 @@ impl Fetched {
         checks_crcs: bool,
     ) -> Result<Self, ClusterError> {
         let (mut batches, mut next_fetch) = (Batches::new(&bytes), Position::at(wanted.start));
+        let mut defect = None;
         for batch in &mut batches {
             match batch {
                 Ok((header, _)) if header.next_offset() > next_fetch.offset => {
                     next_fetch = Position::after(&header);
                 }
-                Ok(_) | Err(RecordError::Torn { .. }) => {}
+                Ok(_) => {}
+                Err(error @ RecordError::Torn { .. }) => defect = Some(error),
                 // The batches before the damage are read first.
-                Err(_) if next_fetch.offset > wanted.start => {}
+                Err(error) if next_fetch.offset > wanted.start => defect = Some(error),
                 Err(error) => return Err(damaged(&partition, wanted.start, &error)),
             }
         }
@@ -119,6 +124,7 @@ impl Fetched {
             partition,
             position: Position::at(wanted.start),
             next_fetch,
+            defect,
             size: batches.position(),
             end: wanted.end,
             checks_crcs,
@@ -127,6 +133,15 @@ impl Fetched {
             aborted: Vec::new(),
             aborting_producers: HashSet::new(),
         })
+    }
+
+    /// The error for a caller that needs the batch after the last whole one.
+    pub(super) fn damage(&self) -> Option<ClusterError> {
+        Some(damaged(
+            &self.partition,
+            self.next_fetch.offset,
+            self.defect.as_ref()?,
+        ))
     }
 
     /// Each transaction is given by its first offset and its producer id.
@@ -246,7 +261,7 @@ impl Fetched {
 
 /// Rewrites a message of magic 0 or 1, which old logs still hold, as an uncompressed batch.
 fn upgraded(message: &Bytes) -> Result<Bytes, RecordError> {
-    let records = records_of(message)?.collect::<Result<Vec<_>, _>>()?;
+    let records = records_of_bounded(message, INFLATED_SIZE_MAX)?.collect::<Result<Vec<_>, _>>()?;
     let mut builder = BatchBuilder::new(BatchOptions {
         base_offset: records.first().map_or(0, |record| record.offset),
         ..BatchOptions::default()
@@ -259,7 +274,16 @@ fn upgraded(message: &Bytes) -> Result<Bytes, RecordError> {
 }
 
 fn damaged(partition: &TopicPartition, offset: i64, error: &RecordError) -> ClusterError {
-    let message = format!("The batch of {partition} at offset {offset} is invalid: {error}");
+    let batch = format!("The batch of {partition} at offset {offset}");
+    let message = match error {
+        RecordError::InflatedTooLarge { limit } => {
+            format!(
+                "{batch} inflates to more than {} MiB, which is the most that kavka reads.",
+                limit >> 20
+            )
+        }
+        _ => format!("{batch} is invalid: {error}"),
+    };
     ClusterError::api(ErrorCode::InvalidRecord, message)
 }
 

@@ -159,3 +159,15 @@ fn message_of_magic_1_is_read() {
     assert_eq!(offsets(&mut fetched).unwrap(), [5]);
     assert_eq!(fetched.position.offset, 6);
 }
+
+#[test]
+fn batch_that_inflates_too_far_is_refused_with_the_limit() {
+    let error = RecordError::InflatedTooLarge {
+        limit: INFLATED_SIZE_MAX,
+    };
+    let message = damaged(&TopicPartition::new("t", 0), 7, &error).to_string();
+    assert!(
+        message.contains("t-0 at offset 7 inflates to more than 256 MiB"),
+        "{message}"
+    );
+}

@@ -17,9 +17,13 @@ const STOCK_FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1 << 30);
 const INTERRUPTED: u8 = 130;
 const TERMINATED: u8 = 143;
 
+pub(super) fn topic_flag() -> Arg {
+    value("topic", "TOPIC", "The topic to read.")
+}
+
 pub(super) fn subscription_flags() -> [Arg; 2] {
     [
-        value("topic", "TOPIC", "The topic to read."),
+        topic_flag(),
         value(
             "include",
             "PATTERN",

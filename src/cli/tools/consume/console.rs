@@ -17,7 +17,7 @@ use crate::cli::tools::shell::files::read_properties;
 use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
-use crate::cluster_client::{Cluster, ClusterError, Properties};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
 
 /// After a signal, a write that is under way gets this long, so that its records are not printed again.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -124,6 +124,16 @@ impl<'a> Console<'a> {
         })
     }
 
+    /// Gives up on what must happen before the first record when `--timeout-ms` is over.
+    pub(super) async fn prepare<T>(&self, work: impl Future<Output = ClusterResult<T>>) -> ToolResult<T> {
+        match timeout(self.idle_timeout.max(FIRST_CONTACT_TIMEOUT_MIN), work).await {
+            Ok(result) => Ok(result?),
+            Err(_) => Err(ToolError::Failed(
+                "The offsets to read were not found within --timeout-ms.".to_owned(),
+            )),
+        }
+    }
+
     /// Prints the records of `source`, and says on stderr how it has ended.
     pub(super) async fn run(mut self, cluster: &Cluster, source: &impl RecordSource) -> ToolResult {
         let call = self.call;
@@ -144,7 +154,7 @@ impl<'a> Console<'a> {
         let (ending, committed) = client::drive(source, self.print_all(source, signals)).await?;
         if let Err(error) = committed {
             call.out
-                .problem_on_stderr(&format!("The last records may be delivered again: {error}"));
+                .problem_on_stderr(&format!("Some records may be delivered again: {error}"));
         }
         self.end(ending)
     }

@@ -87,9 +87,14 @@ async fn run(call: &Call) -> ToolResult {
         client::cluster(call, &properties)?,
     );
     if tail.is_some() || call.flags.has("exit-at-end") {
-        let ends = cluster.log_ends(&plan.subscription, &settings).await?;
+        let ends = console
+            .prepare(cluster.log_ends(&plan.subscription, &settings))
+            .await?;
         if let Some(count) = tail {
-            let starts = cluster.tail_starts(&ends, count, &settings).await?.into_iter();
+            let starts = console
+                .prepare(cluster.tail_starts(&ends, count, &settings))
+                .await?
+                .into_iter();
             plan.starts = starts
                 .map(|(partition, offset)| (partition, Start::Offset(offset)))
                 .collect();
@@ -148,6 +153,10 @@ fn properties(call: &Call) -> ToolResult<Properties> {
             misuse!("Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}'.")
         }
         (_, true) => properties.set("auto.offset.reset", "earliest"),
+        // If retention takes the first records of the tail, the others are still wanted.
+        (None | Some("latest"), false) if flags.has("tail") => {
+            properties.set("auto.offset.reset", "earliest")
+        }
         (_, false) => {}
     }
     if let Some(level) = flags.text("isolation-level")? {

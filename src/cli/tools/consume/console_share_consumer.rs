@@ -28,7 +28,7 @@ pub(super) const TOOL: Tool = Tool {
 
 fn flags(command: Command) -> Command {
     let own = [
-        value("topic", "TOPIC", "The topic to read."),
+        client::topic_flag(),
         value(
             "group",
             "GROUP",

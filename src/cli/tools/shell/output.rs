@@ -1,7 +1,6 @@
 //! A tool's stdout and stderr.
 //!
-//! Printing never fails, so that a reader who leaves cannot stop a change half way. A tool that would print
-//! for ever asks [`Output::is_closed`].
+//! Printing never fails, so that a reader who leaves cannot stop a change half way.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -118,11 +117,6 @@ impl Output {
             *error = stdout.write_all(&records).and_then(|()| stdout.flush()).err();
         }
         records.clear();
-    }
-
-    /// True if something that was printed did not reach stdout.
-    pub(in crate::cli::tools) fn is_closed(&self) -> bool {
-        self.write_error.borrow().is_some()
     }
 
     /// Returns the exit code of a tool that has ended with `code`.

@@ -175,9 +175,13 @@ impl Consumer {
     }
 
     async fn wait_for_change(&self, mut basis: Basis) -> ClusterResult<()> {
+        // A topic with an error counts as 0 partitions. It may be another member's, for which nothing else
+        // would make us ask again.
+        let lacks_topic = basis.partition_counts.values().any(|count| *count == 0);
+        let mut pace = Pace::new();
         loop {
             let news = |it: &Progress| {
-                (it.metadata_count > basis.metadata_count)
+                (lacks_topic || it.metadata_count > basis.metadata_count)
                     .then(|| (it.metadata_count, it.subscribed_topics()))
             };
             let (metadata_count, topics) = self.progress.found(news).await;
@@ -186,6 +190,7 @@ impl Consumer {
                 return Ok(());
             }
             if !basis.partition_counts.is_empty() {
+                pace.next_round().await;
                 let counts = unless_transient(self.partition_counts(basis.partition_counts.keys()).await)?;
                 if counts.is_some_and(|counts| counts != basis.partition_counts) {
                     return Ok(());

@@ -9,18 +9,16 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{eager_interval, new_member_id};
+use super::{LEAVE_EPOCH, eager_interval, must_rejoin, new_member_id};
+use crate::cluster_client::consumer::Consumer;
 use crate::cluster_client::consumer::progress::Progress;
 use crate::cluster_client::consumer::settings::{GroupSettings, milliseconds};
 use crate::cluster_client::consumer::watched::Pace;
-use crate::cluster_client::consumer::{Consumer, is_transient};
 use crate::cluster_client::{ClusterResult, check, text, topic_name};
 use crate::log::TopicPartition;
-use crate::protocol::ErrorCode;
 use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-const LEAVE_EPOCH: i32 = -1;
 /// With this epoch a static member keeps its partitions until its session ends.
 const STATIC_LEAVE_EPOCH: i32 = -2;
 
@@ -43,12 +41,8 @@ impl Consumer {
             let response = match self.send_heartbeat(group, &request).await {
                 Ok(response) => response,
                 Err(error) => {
-                    match error.code() {
-                        ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => {
-                            self.progress.update(begin_again)
-                        }
-                        _ if is_transient(&error) => {}
-                        _ => return Err(error),
+                    if must_rejoin(error)? {
+                        self.progress.update(begin_again);
                     }
                     pace.next_round().await;
                     continue;

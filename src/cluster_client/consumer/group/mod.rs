@@ -33,6 +33,7 @@ use crate::protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitRespon
 
 /// The last version that names topics.
 const OFFSET_COMMIT_VERSION: i16 = 9;
+pub(super) const LEAVE_EPOCH: i32 = -1;
 /// A member that cannot say goodbye is removed when its session ends.
 pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A new member asks this often for its first partitions, which a heartbeat does not wait for.
@@ -100,6 +101,15 @@ pub(super) fn new_member_id() -> String {
 /// The time until the next heartbeat of a member without partitions, or `None` once it expects none.
 pub(super) fn eager_interval(joined: Instant, interval: Duration) -> Option<Duration> {
     (joined.elapsed() < interval + ASSIGNMENT_DELAY).then_some(interval.min(EAGER_INTERVAL))
+}
+
+/// Says whether a member must join anew after its heartbeat has failed, or fails if it must give up.
+pub(super) fn must_rejoin(error: ClusterError) -> ClusterResult<bool> {
+    match error.code() {
+        ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => Ok(true),
+        _ if is_transient(&error) => Ok(false),
+        _ => Err(error),
+    }
 }
 
 impl Consumer {

@@ -81,10 +81,14 @@ impl Delivery {
             }
             verdict
         })?;
-        if self.is_read {
-            ledger.note_until(i64::MAX, Acknowledgement::Gap);
+        if !self.is_read {
+            return Ok(());
         }
-        Ok(())
+        ledger.note_until(self.fetched.next_fetch.offset, Acknowledgement::Gap);
+        // A gap is never delivered again, and nobody knows what lies behind the last whole batch.
+        let damage = self.fetched.damage().filter(|_| !ledger.unread.is_empty());
+        ledger.note_until(i64::MAX, Acknowledgement::Release);
+        damage.map_or(Ok(()), Err)
     }
 
     pub(super) fn confirm(&mut self) {
@@ -125,7 +129,7 @@ impl Ledger {
 
 #[cfg(test)]
 mod delivery_test {
-    use super::Acknowledgement::{Accept, Gap, Reject};
+    use super::Acknowledgement::{Accept, Gap, Reject, Release};
     use super::*;
     use crate::cluster_client::consumer::records::records_test::{batch, fetched};
 
@@ -149,7 +153,7 @@ mod delivery_test {
     }
 
     #[test]
-    fn only_acquired_offsets_are_acknowledged_and_those_without_records_as_gaps() {
+    fn only_acquired_offsets_are_acknowledged_and_those_between_records_as_gaps() {
         let mut delivery = delivery();
         read(&mut delivery, |offset| {
             if offset == 5 {
@@ -165,7 +169,7 @@ mod delivery_test {
             (4, 4, Accept),
             (5, 5, Reject),
             (7, 7, Accept),
-            (8, 9, Gap),
+            (8, 9, Release),
         ];
         assert_eq!(delivery.into_acknowledgements().1, expected);
     }
@@ -183,5 +187,31 @@ mod delivery_test {
         delivery.confirm();
         read(&mut delivery, |_| Verdict::Take);
         assert_eq!(delivery.into_acknowledgements().1, [(1, 1, Accept)]);
+    }
+
+    #[test]
+    fn records_behind_a_torn_or_damaged_batch_are_released_and_the_damage_is_reported() {
+        let second = batch(&[2, 3], |_| {});
+        let mut wrong_magic = second.to_vec();
+        wrong_magic[16] = 9;
+        for broken in [second.slice(..second.len() - 1), wrong_magic.into()] {
+            let delivery = |last_offset| {
+                let acquired = vec![AcquiredRecords::default().with_last_offset(last_offset)];
+                Delivery::new(
+                    1,
+                    fetched(&[batch(&[0, 1], |_| {}), broken.clone()], 0..i64::MAX),
+                    acquired,
+                )
+            };
+            assert_eq!(delivery(1).read(Accept, &mut |_| Verdict::Take), Ok(()));
+            let mut delivery = delivery(3);
+            let result = delivery.read(Accept, &mut |_| Verdict::Take);
+            delivery.confirm();
+            assert_eq!(
+                delivery.into_acknowledgements().1,
+                [(0, 1, Accept), (2, 3, Release)]
+            );
+            assert!(result.unwrap_err().to_string().contains("t-0 at offset 2"));
+        }
     }
 }

@@ -19,18 +19,14 @@ pub(crate) use delivery::Acknowledgement;
 use delivery::Delivery;
 use session::Session;
 
-use super::group::{LEAVE_TIMEOUT, eager_interval, new_member_id};
+use super::group::{LEAVE_EPOCH, LEAVE_TIMEOUT, eager_interval, must_rejoin, new_member_id};
+use super::reader::next_metadata;
 use super::settings::{GroupSettings, milliseconds};
 use super::watched::{Pace, Watched};
-use super::{
-    ConsumerRecord, ConsumerSettings, RecordSource, Subscription, Verdict, about_group, is_transient,
-    unless_transient,
-};
+use super::{ConsumerRecord, ConsumerSettings, RecordSource, Subscription, Verdict, about_group};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Topic, check, text, topic_name};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
-
-const LEAVE_EPOCH: i32 = -1;
 
 #[derive(Debug)]
 pub(crate) struct ShareConsumer {
@@ -106,19 +102,10 @@ impl ShareConsumer {
 
     async fn keep_metadata_current(&self) -> ClusterResult<()> {
         let (subscription, mut pace) = (Subscription::Topic(self.topic.clone()), Pace::new());
-        let names = [self.topic.as_str()];
         loop {
-            let _ = timeout(
-                self.settings.metadata_max_age,
-                self.state.until(|it| it.needs_metadata),
-            )
-            .await;
-            pace.next_round().await;
-            let metadata = match self.settings.creates_topics {
-                true => self.cluster.metadata_creating(&names).await,
-                false => self.cluster.metadata(Some(&names)).await,
-            };
-            if let Some(metadata) = unless_transient(metadata)? {
+            let needed = self.state.until(|it| it.needs_metadata);
+            let next = next_metadata(&self.cluster, &self.settings, &subscription, needed, &mut pace);
+            if let Some(metadata) = next.await? {
                 let topic = subscription
                     .select(metadata, &self.settings)?
                     .into_values()
@@ -139,10 +126,8 @@ impl ShareConsumer {
             let response = match self.send_heartbeat(epoch).await {
                 Ok(response) => response,
                 Err(error) => {
-                    match error.code() {
-                        ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => epoch = 0,
-                        _ if is_transient(&error) => {}
-                        _ => return Err(error),
+                    if must_rejoin(error)? {
+                        epoch = 0;
                     }
                     pace.next_round().await;
                     continue;
@@ -213,8 +198,9 @@ impl ShareConsumer {
 
     fn fail(&self, error: ClusterError) {
         let error = about_group(error, &self.group.id);
-        self.state
-            .update(|state| state.failure = state.failure.take().or(Some(error)));
+        self.state.update(|state| {
+            state.failure.get_or_insert(error);
+        });
     }
 }
 
@@ -259,7 +245,7 @@ impl RecordSource for ShareConsumer {
             };
             for delivery in state.deliveries.iter_mut().filter(|it| !it.is_read) {
                 if let Err(error) = delivery.read(self.taken, &mut count) {
-                    state.failure = Some(error);
+                    state.failure.get_or_insert(error);
                 }
                 if !delivery.is_read {
                     break;

@@ -51,7 +51,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Runs until the consumer stops. The error is that of the last acknowledgement.
+    /// Runs until the consumer stops. The error is that of the first acknowledgement that has failed.
     pub(super) async fn run(mut self) -> ClusterResult<()> {
         let (consumer, leader) = (self.consumer, self.leader);
         let is_confirmed = |state: &ShareState| {
@@ -76,7 +76,7 @@ impl<'a> Session<'a> {
                 () = consumer.state.until(|state| state.is_stopping) => break,
                 fetched = round => fetched,
             };
-            acknowledged = self.acknowledge(self.epoch).await;
+            acknowledged = acknowledged.and(self.acknowledge(self.epoch).await);
             if let Err(error) = fetched {
                 self.recover(error).await;
             }
@@ -101,7 +101,10 @@ impl<'a> Session<'a> {
     }
 
     async fn recover(&mut self, error: ClusterError) {
-        if !is_transient(&error) && error.code() != ErrorCode::UnknownServerError {
+        // An error of our own has this code too, but time does not heal it.
+        let is_brokers_fault =
+            matches!(&error, ClusterError::Api(it) if it.code == ErrorCode::UnknownServerError);
+        if !is_transient(&error) && !is_brokers_fault {
             return self.consumer.fail(about_topic(error, &self.consumer.topic));
         }
         self.consumer.state.update(|state| state.needs_metadata = true);
