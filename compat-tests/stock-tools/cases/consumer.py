@@ -156,6 +156,18 @@ def groups(it: Comparison) -> None:
     assert committed(it.cluster, "con-bad") == {"con-a-0": 0}
     it.prepare(f"{TOOL} --topic con-a --group con-end --exit-at-end")
     assert committed(it.cluster, "con-end") == {"con-a-0": 5}
+    # The first client id gets the only partition. The other member may end only when that is consumed.
+    line = f"{TOOL} --topic con-a --from-beginning --group con-idle"
+    line += " --command-property heartbeat.interval.ms=50 --command-property auto.commit.interval.ms=50"
+    idle = f"{line} --command-property client.id=b --exit-at-end"
+    for commits in (False, True):
+        owner = f"{line} --command-property client.id=a --command-property enable.auto.commit={commits}"
+        with running(it, owner) as tool:
+            assert tool.stdout and tool.stdout.readline()
+            outcome = it.kavka(idle if commits else f"{idle} --timeout-ms 1000")
+            assert (outcome.stdout, b"No record came" in outcome.stderr) == (b"", not commits), outcome
+            tool.terminate()
+            tool.wait()
 
 
 def transact(it: Comparison, name: str, values: list[str], commits: bool) -> None:
