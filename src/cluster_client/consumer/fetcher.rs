@@ -298,8 +298,8 @@ fn recover(
             (followed.leader, followed.unknown_epoch_count) = (None, followed.unknown_epoch_count + 1);
             if followed.unknown_epoch_count >= UNKNOWN_EPOCH_COUNT_MAX {
                 return fail(format!(
-                    "The committed offset {offset} of {partition} has the leader epoch {leader_epoch}, but the \
-                     leader has {}. If the topic was created again, reset the group's offsets.",
+                    "The committed offset {offset} of {partition} has the leader epoch {leader_epoch}, but \
+                     the leader has {}. If the topic was created again, reset the group's offsets.",
                     followed.leader_epoch
                 ));
             }
