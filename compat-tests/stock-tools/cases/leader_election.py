@@ -71,7 +71,7 @@ def compare(it: Comparison) -> None:
 
     empty = it.file("le.properties", "")
     java, ours = it.differs(
-        f"{PREFERRED} --admin.config {empty} --topic le-a --partition 1", "--admin.config"
+        f"{PREFERRED} --admin.config {empty} --topic le-a --partition 1", "warning about an old spelling"
     )
     assert java.text.split("\n", 1)[1] == ours.text and b"deprecated" in ours.stderr, (java, ours)
     assert it.json(f"{PREFERRED} {listed('two', ('le-a', 0), ('le-a', 1))}")["partitions"] == [
