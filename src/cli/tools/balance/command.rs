@@ -10,8 +10,8 @@ use super::layout::{Drain, Layout};
 use super::planner::{self, Goal, Plan, Wishes};
 use super::real_site::RealSite;
 use super::state_file::StateFile;
-use super::units::{counted, listed};
 use super::{cordon, flags, report, survey};
+use crate::cli::tools::shell::units::{counted, listed};
 use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::Cluster;
 

@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use super::layout::Drain;
-use super::units::listed;
+use crate::cli::tools::shell::units::listed;
 use crate::cli::tools::shell::{Call, ToolResult};
 use crate::cluster_client::Cluster;
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};

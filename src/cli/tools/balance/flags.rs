@@ -6,9 +6,9 @@ use super::command::run;
 use super::executor::Pace;
 use super::layout::Drain;
 use super::planner::Wishes;
-use super::units;
 use crate::cli::tools::shell::connection::broker_flags;
 use crate::cli::tools::shell::flags::{switch, value};
+use crate::cli::tools::shell::units;
 use crate::cli::tools::shell::{Flags, Syntax, Tool, ToolError, ToolResult};
 
 const MOVES_PER_BROKER: usize = 4;

@@ -9,7 +9,6 @@
 //! state_file      keeps the executor's journal
 //! cordon          keeps new replicas off what is drained
 //! survey, layout  ask where the replicas are, and hold the answer
-//! units           amounts of bytes, durations and counts as text
 //! ```
 
 mod command;
@@ -24,7 +23,6 @@ mod state_file;
 mod survey;
 #[cfg(test)]
 mod test_support;
-mod units;
 
 use super::shell::Tool;
 

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use super::layout::{Broker, Drain, Layout};
 use super::planner::{Change, Goal, Load, Move, Place, Plan};
-use super::units::{bytes, counted, listed};
+use crate::cli::tools::shell::table::aligned;
+use crate::cli::tools::shell::units::{bytes, counted, listed};
 
 const MOVES_SHOWN_MAX: usize = 15;
 const UNMET_OF_A_GOAL_SHOWN_MAX: usize = 5;
@@ -176,22 +177,7 @@ fn summary(layout: &Layout, drain: &Drain, plan: &Plan) -> String {
 }
 
 fn table<const N: usize>(rows: &[[String; N]]) -> String {
-    let width = |column: usize| {
-        rows.iter()
-            .map(|row| row[column].chars().count())
-            .max()
-            .unwrap_or(0)
-    };
-    let widths: [usize; N] = std::array::from_fn(width);
-    let line = |row: &[String; N]| {
-        let cells: Vec<String> = row
-            .iter()
-            .zip(widths)
-            .map(|(cell, width)| format!("{cell:width$}"))
-            .collect();
-        format!("{}\n", cells.join("  ").trim_end())
-    };
-    rows.iter().map(line).collect()
+    aligned(rows).into_iter().map(|line| line + "\n").collect()
 }
 
 pub(super) fn json(layout: &Layout, drain: &Drain, plan: &Plan) -> Value {

@@ -7,6 +7,7 @@ use super::{api_versions, required_number};
 use crate::cli::tools::shell::connection::{broker_flags, controller_flag};
 use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::java_style::{DEFAULT_CAPACITY, sort_by_hash};
+use crate::cli::tools::shell::table::padded;
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
 use crate::cluster_client::admin::registrations::Registration;
 use crate::cluster_client::{Cluster, ClusterError, Node};
@@ -136,10 +137,8 @@ async fn list_endpoints(call: &Call, cluster: &Cluster) -> ToolResult {
         } else {
             format!("{state:10} ")
         };
-        say!(
-            call,
-            "{id:10} {host:host_width$} {port:10} {rack:rack_width$} {state}{endpoint_type:15}"
-        );
+        let (host, rack) = (padded(host, host_width), padded(rack, rack_width));
+        say!(call, "{id:10} {host} {port:10} {rack} {state}{endpoint_type:15}");
     };
     print(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]);
     for Registration { node, is_fenced } in &nodes {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::plan::Offsets;
-use super::table::java_length;
+use crate::cli::tools::shell::table::java_length;
 use crate::log::TopicPartition;
 
 /// Kafka's tools quote each longer text.

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cli::tools::shell::java_style::joined;
+use crate::cli::tools::shell::table::{java_length, padded};
 use crate::cluster_client::Node;
 use crate::log::TopicPartition;
 
@@ -65,11 +66,10 @@ pub(super) fn table(columns: &[Column], rows: &[Value]) -> String {
     let titles = columns.iter().map(|column| column.title.to_owned()).collect();
     let mut text = String::new();
     for row in std::iter::once(&titles).chain(&rows) {
-        let padded = row
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| format!("{cell}{}", " ".repeat(width.saturating_sub(java_length(cell)))));
-        text += &joined(padded, " ");
+        text += &joined(
+            row.iter().zip(&widths).map(|(cell, width)| padded(cell, *width)),
+            " ",
+        );
         text.push('\n');
     }
     text
@@ -81,10 +81,6 @@ pub(super) fn widest<'a>(texts: impl IntoIterator<Item = &'a String>, least: usi
         .into_iter()
         .map(|text| java_length(text))
         .fold(least, usize::max)
-}
-
-pub(super) fn java_length(text: &str) -> usize {
-    text.encode_utf16().count()
 }
 
 fn or_dash(value: &Value) -> String {

@@ -3,6 +3,8 @@
 use super::ROWS_MAX;
 use super::overview::{Broker, BrokerState, Overview, Part, Trouble};
 use crate::cli::tools::shell::java_style::joined;
+use crate::cli::tools::shell::table::aligned;
+use crate::cli::tools::shell::units::{bytes, counted};
 use crate::cluster_client::admin::log_dirs::LogDir;
 
 const UNKNOWN: &str = "-";
@@ -31,10 +33,9 @@ pub(super) fn text(overview: &Overview, shows_all: bool) -> String {
         text.push_str(&format!("\n{part:?}: {heading}\n"));
         let unread = overview.unread.iter().filter(|(each, _)| *each == part);
         let unread: Vec<&String> = unread.map(|(_, reason)| reason).collect();
-        let mut lines = aligned(
-            rows.get(..=rows_max.min(rows.len().saturating_sub(1)))
-                .unwrap_or_default(),
-        );
+        // A table that has only the names of its columns is left out.
+        let shown = rows.get(..=rows_max.min(rows.len().saturating_sub(1)));
+        let mut lines = aligned(shown.filter(|rows| rows.len() > 1).unwrap_or_default());
         lines.extend(more(rows.len().saturating_sub(1), rows_max));
         lines.extend(unread.iter().take(rows_max).map(ToString::to_string));
         lines.extend(more(unread.len(), rows_max));
@@ -45,27 +46,6 @@ pub(super) fn text(overview: &Overview, shows_all: bool) -> String {
 
 fn more(count: usize, shown: usize) -> Option<String> {
     (count > shown).then(|| format!("and {} more; --all lists them", count - shown))
-}
-
-/// A table that has only the names of its columns is left out.
-fn aligned(rows: &[Vec<String>]) -> Vec<String> {
-    let [names, _, ..] = rows else {
-        return Vec::new();
-    };
-    let mut widths = vec![0; names.len()];
-    for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = cell.chars().count().max(*width);
-        }
-    }
-    let line = |row: &Vec<String>| {
-        let cells = row
-            .iter()
-            .zip(&widths)
-            .map(|(cell, width)| format!("{cell}{}", " ".repeat(width - cell.chars().count())));
-        joined(cells, "  ").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect()
 }
 
 fn table<const COLUMNS: usize>(
@@ -213,21 +193,4 @@ fn groups(overview: &Overview) -> Option<Section> {
         ]
     });
     Some((heading, table(["GROUP", "STATE", "PARTITIONS", "LAG"], rows)))
-}
-
-const PREFIXES: [char; 4] = ['K', 'M', 'G', 'T'];
-
-fn bytes(bytes: u64) -> String {
-    let (mut number, mut text) = (bytes as f64, format!("{bytes} B"));
-    for prefix in PREFIXES {
-        number /= 1024.0;
-        if number >= 1.0 {
-            text = format!("{number:.1} {prefix}iB");
-        }
-    }
-    text
-}
-
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -9,6 +9,7 @@
 //! output        stdout and stderr, as text or JSON
 //! files         reads the files that flags name
 //! java_style    orders and formats values as Java does
+//! table, units  columns of text; amounts of bytes, durations and counts
 //! ```
 
 pub(super) mod connection;
@@ -18,7 +19,9 @@ pub(super) mod java_style;
 mod output;
 mod profiles;
 mod syntax;
+pub(super) mod table;
 mod tool;
+pub(super) mod units;
 
 pub(super) use flags::Flags;
 pub(super) use output::Output;

@@ -7,7 +7,7 @@ use super::state::{Obstacle, Slot, State};
 use super::swaps::{Band, Strictness};
 use super::{Goal, Unmet, counts, placing};
 use crate::cli::tools::balance::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
-use crate::cli::tools::balance::units::{bytes, counted, listed};
+use crate::cli::tools::shell::units::{bytes, counted, listed};
 
 pub(super) fn explain(state: &State<'_>) -> Vec<Unmet> {
     let mut found = vec![

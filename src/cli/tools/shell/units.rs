@@ -5,7 +5,7 @@ use std::time::Duration;
 const PREFIXES: [char; 4] = ['K', 'M', 'G', 'T'];
 
 /// Reads `5000`, `50MB` or `1.5 GiB/s`. Only units with an `i` are powers of 1024.
-pub(super) fn parse_bytes(text: &str) -> Option<u64> {
+pub(in crate::cli::tools) fn parse_bytes(text: &str) -> Option<u64> {
     let text = text.trim().to_ascii_uppercase();
     let text = text.strip_suffix("/S").unwrap_or(&text);
     let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
@@ -24,7 +24,7 @@ pub(super) fn parse_bytes(text: &str) -> Option<u64> {
     (bytes < i64::MAX as f64).then_some(bytes as u64)
 }
 
-pub(super) fn bytes(bytes: u64) -> String {
+pub(in crate::cli::tools) fn bytes(bytes: u64) -> String {
     let (mut number, mut text) = (bytes as f64, format!("{bytes} B"));
     for prefix in PREFIXES {
         number /= 1024.0;
@@ -35,7 +35,7 @@ pub(super) fn bytes(bytes: u64) -> String {
     text
 }
 
-pub(super) fn duration(duration: Duration) -> String {
+pub(in crate::cli::tools) fn duration(duration: Duration) -> String {
     match duration.as_secs() {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ ..7200 => format!("{} min", seconds / 60),
@@ -44,11 +44,11 @@ pub(super) fn duration(duration: Duration) -> String {
 }
 
 /// Writes "1 move" or "2 moves".
-pub(super) fn counted(count: usize, noun: &str) -> String {
+pub(in crate::cli::tools) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-pub(super) fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
+pub(in crate::cli::tools) fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
     let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     texts.join(",")
 }
