@@ -1,7 +1,7 @@
 """Types the commands of the README and of docs/cluster.md, as a user without Java would.
 
-Only folders are changed, and the hosts on which the nodes of different machines listen. The commands of cargo are
-left out, and so are those of Docker, which docker/test runs.
+Only folders are changed, and the hosts on which the nodes of different machines listen. The commands of
+cargo are left out, and so are those of Docker, which docker/test runs.
 """
 
 import functools
@@ -56,8 +56,8 @@ class Terminal:
                 printed += done.stdout
         return printed
 
-    def wait_until_ready(self, address: str) -> None:
-        command = [self.home / "bin" / "kavka", "health", "--ready", "--bootstrap-server", address]
+    def wait_until_healthy(self, address: str, *flags: str) -> None:
+        command = [self.home / "bin" / "kavka", "health", *flags, "--bootstrap-server", address]
         wait_for(address, lambda: subprocess.run(command, capture_output=True, check=False).returncode == 0)
 
     def stop(self, *folders: Path) -> None:
@@ -81,9 +81,11 @@ def quick_start(terminal: Terminal) -> None:
 
     settings = (servers.ROOT / "config" / "server.properties").read_text()
     (terminal.home / "config").mkdir()
-    (terminal.home / "config" / "server.properties").write_text(f"{settings}\nlog.dirs={terminal.home}/logs\n")
+    (terminal.home / "config" / "server.properties").write_text(
+        f"{settings}\nlog.dirs={terminal.home}/logs\n"
+    )
     terminal.type(from_a_file, terminal.home)
-    terminal.wait_until_ready("localhost:9092")
+    terminal.wait_until_healthy("localhost:9092", "--ready")
 
 
 def one_machine(terminal: Terminal) -> None:
@@ -103,7 +105,9 @@ def machine(terminal: Terminal, node_id: int) -> Path:
 
 
 def several_machines(terminal: Terminal) -> None:
-    _, ids, start, look, add, balance, drain, unregister, restart, empty_disk, cordon = blocks("docs/cluster.md")
+    _, ids, start, look, add, balance, drain, unregister, restart, empty_disk, cordon = blocks(
+        "docs/cluster.md"
+    )
     hosts = {node_id: machine(terminal, node_id) for node_id in (1, 2, 3, 4)}
     names = re.findall(r"(\w+)=\$", ids)
     values = terminal.type(f"{ids.strip()}; echo {' '.join(f'${name}' for name in names)}", hosts[1])
@@ -120,12 +124,12 @@ def several_machines(terminal: Terminal) -> None:
     for node_id in (1, 2, 3):
         terminal.type(start, hosts[node_id])
     for node_id in (1, 2, 3):
-        terminal.wait_until_ready(f"host{node_id}:9092")
+        terminal.wait_until_healthy(f"host{node_id}:9092", "--ready")
     terminal.type(look, hosts[1])
     terminal.type("echo kept | kavka console-producer --topic orders", hosts[1])
 
     terminal.type(add, hosts[4])
-    terminal.wait_until_ready("host4:9092")
+    terminal.wait_until_healthy("host4:9092")
     terminal.type(balance, hosts[4])
     results.expect((brokers_of_orders(), voters()), ({1, 2, 3, 4}, {1, 2, 3, 4}))
 
@@ -138,7 +142,7 @@ def several_machines(terminal: Terminal) -> None:
     terminal.type(before, hosts[1])
     terminal.stop(hosts[1])
     terminal.type("kavka server.properties", hosts[1])
-    terminal.wait_until_ready("host1:9092")
+    terminal.wait_until_healthy("host1:9092", "--ready")
     terminal.type(afterwards, hosts[1])
 
     disk = hosts[1] / "disk2"

@@ -125,9 +125,9 @@ class Comparison:
     ) -> None:
         """Both tools must exit with `code` and print the same bytes to stdout.
 
-        `before` runs before each of the two, and brings the cluster to the same state. `then` runs after each,
-        and shows what the line has changed. `mask` is a pattern for what no two runs share, such as a time.
-        Both must print `in_stderr` to stderr.
+        `before` runs before each of the two, and brings the cluster to the same state. `then` runs after
+        each, and shows what the line has changed. `mask` is a pattern for what no two runs share, such as a
+        time. Both must print `in_stderr` to stderr.
         """
         began = time.monotonic()
         java, ours = self._run_both(line, before, then, stdin, own_jvm)
@@ -153,7 +153,7 @@ class Comparison:
     def differs(
         self, line: str, documented: str, *, before: Sequence[Step] = (), stdin: bytes = b""
     ) -> tuple[Outcome, Outcome]:
-        """The two tools must differ, and the manual must hold `documented`. Returns Apache Kafka's run first."""
+        """The two tools must differ, and the manual must hold `documented`. Returns Kafka's run first."""
         (java, _), (ours, _) = self._run_both(line, before, None, stdin, own_jvm=False)
         if (java.code, java.stdout) == (ours.code, ours.stdout):
             self.mismatches.append(f"$ {line}\nthe two tools no longer differ")

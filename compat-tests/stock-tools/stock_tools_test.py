@@ -12,10 +12,11 @@ import importlib
 import time
 from pathlib import Path
 
-import cluster
-import results
 from comparison import Comparison, three_nodes
 from programs_of_tools import SharedJvm
+
+import cluster
+import results
 
 EXACT_LINES_MIN = 250
 ALL_CASES = sorted(path.stem for path in Path(__file__).with_name("cases").glob("[a-z]*.py"))

@@ -275,7 +275,9 @@ def completion(it: Comparison) -> None:
     assert in_bash("health --rea") == ["--ready"]
     assert in_bash(f"topics {connection} --describe --topic shell-t") == [TOPIC]
     login = connection.split(" ", 2)[2]
-    expect_cause(it.kavka("completion --topics", f"kavka topics {login} --topic ".encode()), "bootstrap-server")
+    expect_cause(
+        it.kavka("completion --topics", f"kavka topics {login} --topic ".encode()), "bootstrap-server"
+    )
     trace = it.directory / "evaluated"
     assert in_bash(f"topics --bootstrap-server 127.0.0.1:1 $(touch${{IFS}}{trace}) --topic s") == []
     assert not trace.exists()

@@ -227,7 +227,10 @@ def resetter(it: Comparison) -> None:
     it.same("streams-application-reset @B", code=1)
     expected = it.link(f"{RESETTER} --dry-run").stdout
     empty = it.file("empty.properties", "")
-    assert it.differs(f"{RESETTER} --dry-run --config-file {empty}", "warning about an old spelling")[1].stdout == expected
+    assert (
+        it.differs(f"{RESETTER} --dry-run --config-file {empty}", "warning about an old spelling")[1].stdout
+        == expected
+    )
     older = RESETTER.replace("@B", f"--bootstrap-servers {it.cluster.bootstrap}") + " --dry-run"
     assert it.link(older).stdout == expected
     assert application(it) == before
