@@ -57,7 +57,7 @@ class Terminal:
         return printed
 
     def wait_until_healthy(self, address: str, *flags: str) -> None:
-        command = [self.home / "bin" / "kavka", "health", *flags, "--bootstrap-server", address]
+        command = [f"{self.home}/bin/kavka", "health", *flags, "--bootstrap-server", address]
         wait_for(address, lambda: subprocess.run(command, capture_output=True, check=False).returncode == 0)
 
     def stop(self, *folders: Path) -> None:
