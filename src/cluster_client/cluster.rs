@@ -185,24 +185,15 @@ impl Cluster {
     /// The brokers that are not fenced. For a client of the controllers, the controllers.
     pub(crate) async fn nodes(&self) -> ClusterResult<Vec<Node>> {
         self.make_first_contact().await?;
-        let mut retry = self.retry();
-        loop {
-            match self.discover().await {
-                Err(error) if error.is_misrouted() => retry.pause(&error).await?,
-                result => return result,
-            }
-        }
+        self.retry()
+            .repeat(ClusterError::is_misrouted, || self.discover())
+            .await
     }
 
     pub(crate) async fn coordinator(&self, kind: CoordinatorKind, key: &str) -> ClusterResult<Node> {
         self.make_first_contact().await?;
-        let mut retry = self.retry();
-        loop {
-            match self.find_coordinator(kind, key).await {
-                Err(error) if error.is_misrouted() => retry.pause(&error).await?,
-                result => return result,
-            }
-        }
+        let attempt = || self.find_coordinator(kind, key);
+        self.retry().repeat(ClusterError::is_misrouted, attempt).await
     }
 
     /// Makes one attempt to connect. The caller may keep the peer, for requests that wait at the node.
@@ -376,7 +367,7 @@ impl Cluster {
         }
     }
 
-    async fn exchange<R: Request>(
+    pub(super) async fn exchange<R: Request>(
         &self,
         mut peer: Peer,
         max_version: i16,

@@ -100,7 +100,7 @@ impl Cluster {
 }
 
 pub(crate) fn take_group<T>(results: &mut ByGroup<T>, group: &str) -> ClusterResult<T> {
-    let left_out = || ClusterError::Invalid(format!("The response says nothing about the group {group}."));
+    let left_out = || ClusterError::left_out(format_args!("the group {group}"));
     results.remove(group).ok_or_else(left_out)?
 }
 

@@ -1,6 +1,9 @@
 //! Why a call to a cluster failed. Scripts read these texts in the output of Kafka's tools, so an error can
 //! also show itself as the exception that the Java client would throw. Pure.
 
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
 use crate::client::ClientError;
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
@@ -37,9 +40,26 @@ pub(crate) fn check(error_code: i16, message: Option<&StrBytes>) -> ClusterResul
     })
 }
 
+/// Gives each of `asked` an entry, so that what a response leaves out does not pass for a success.
+pub(crate) fn completed<K: Ord + Display, T>(
+    mut results: BTreeMap<K, ClusterResult<T>>,
+    asked: impl IntoIterator<Item = K>,
+) -> BTreeMap<K, ClusterResult<T>> {
+    for key in asked {
+        results
+            .entry(key)
+            .or_insert_with_key(|key| Err(ClusterError::left_out(key)));
+    }
+    results
+}
+
 impl ClusterError {
     pub(crate) fn api(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::Api(ApiError::new(code, message))
+    }
+
+    pub(crate) fn left_out(subject: impl Display) -> Self {
+        Self::Invalid(format!("The response says nothing about {subject}."))
     }
 
     pub(crate) fn code(&self) -> ErrorCode {

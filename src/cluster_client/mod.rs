@@ -32,7 +32,7 @@ mod test_support;
 
 pub(crate) use cluster::{Cluster, CoordinatorKind, Route};
 pub(crate) use coordinators::{ByGroup, take_group};
-pub(crate) use error::{ClusterError, ClusterResult, check};
+pub(crate) use error::{ClusterError, ClusterResult, check, completed};
 pub(crate) use leaders::{ByPartition, by_topic};
 pub(crate) use metadata::{Metadata, Node, Partition, Topic, broker_ids, text, topic_name};
 pub(crate) use retry::Retry;

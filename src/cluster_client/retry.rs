@@ -34,6 +34,20 @@ impl Retry {
         self.timeout.saturating_sub(self.elapsed())
     }
 
+    /// Makes attempts until one succeeds, or fails with an error that does not pass with time.
+    pub(crate) async fn repeat<T, F: Future<Output = ClusterResult<T>>>(
+        mut self,
+        may_pass: fn(&ClusterError) -> bool,
+        attempt: impl Fn() -> F,
+    ) -> ClusterResult<T> {
+        loop {
+            match attempt().await {
+                Err(error) if may_pass(&error) => self.pause(&error).await?,
+                result => return result,
+            }
+        }
+    }
+
     /// Waits before the next attempt. If there is no time for one, the error names `failure`.
     pub(crate) async fn pause(&mut self, failure: &ClusterError) -> ClusterResult<()> {
         tokio::time::sleep(self.backoff.next_delay().min(self.time_left())).await;

@@ -32,7 +32,7 @@ impl Cluster {
 
     async fn wait_for_nodes(&self) -> ClusterResult<()> {
         let nodes = self.nodes().await?;
-        let committed = match self.describe_quorum().await {
+        let committed = match self.describe_committed_quorum().await {
             Ok(quorum) => quorum.partition.high_watermark.saturating_sub(1),
             Err(_) => {
                 tokio::time::sleep(BLIND_WAIT).await;

@@ -7,46 +7,102 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::client::Address;
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::messages::api_versions_response::ApiVersion;
-use crate::protocol::{ApiKey, Encodable};
+use crate::protocol::{ApiKey, Encodable, HeaderVersion};
 
-/// The only version of Produce and Metadata that it serves. Their headers have no tagged fields yet.
+/// The highest version that it serves of any request.
 const VERSION: i16 = 8;
+
+/// A request that waits for its response.
+pub(super) struct Asked {
+    pub(super) key: ApiKey,
+    /// The port of the fake node.
+    pub(super) port: u16,
+    /// How many requests came before it on its connection, apart from ApiVersions.
+    number: usize,
+    version: i16,
+}
+
+impl Asked {
+    pub(super) fn answer<R: Encodable + HeaderVersion>(&self, response: R) -> Option<BytesMut> {
+        let mut bytes = BytesMut::new();
+        if R::header_version(self.version) > 0 {
+            // The header has no tagged fields.
+            bytes.put_u8(0);
+        }
+        response.encode(&mut bytes, self.version).unwrap();
+        Some(bytes)
+    }
+}
 
 /// It answers ApiVersions by itself. `answer` gets the number of each other request on its connection, and
 /// closes the connection with `None`.
-pub(super) async fn fake_node<R: Encodable + Send + 'static>(answer: fn(usize) -> Option<R>) -> Address {
+pub(super) async fn fake_node<R>(answer: fn(usize) -> Option<R>) -> Address
+where
+    R: Encodable + HeaderVersion + Send + 'static,
+{
+    fake_node_of_many_apis(move |asked| asked.answer(answer(asked.number)?)).await
+}
+
+/// Like [`fake_node`], for a test that needs responses of several types.
+pub(super) async fn fake_node_of_many_apis(
+    answer: impl Fn(&Asked) -> Option<BytesMut> + Clone + Send + 'static,
+) -> Address {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = Address::new("127.0.0.1", listener.local_addr().unwrap().port());
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(serve(stream, answer));
+            tokio::spawn(serve(stream, answer.clone()));
         }
     });
     address
 }
 
-async fn serve<R: Encodable>(mut stream: TcpStream, answer: fn(usize) -> Option<R>) -> Option<()> {
-    let mut requests = 0;
+async fn serve(mut stream: TcpStream, answer: impl Fn(&Asked) -> Option<BytesMut>) -> Option<()> {
+    let (port, mut number) = (stream.local_addr().ok()?.port(), 0);
     loop {
         let mut request = vec![0; stream.read_u32().await.ok()? as usize];
         stream.read_exact(&mut request).await.ok()?;
-        let (mut header, mut response) = (&request[..], BytesMut::new());
-        let (key, version) = (header.get_i16(), header.get_i16());
-        response.put_i32(header.get_i32());
-        if key == ApiKey::ApiVersions.code() {
-            api_versions().encode(&mut response, version).unwrap();
+        let mut header = &request[..];
+        let (code, version, correlation_id) = (header.get_i16(), header.get_i16(), header.get_i32());
+        let key = SERVED.into_iter().find(|key| key.code() == code)?;
+        let asked = Asked {
+            key,
+            port,
+            number,
+            version,
+        };
+        let body = if key == ApiKey::ApiVersions {
+            asked.answer(api_versions())?
         } else {
-            answer(requests)?.encode(&mut response, version).unwrap();
-            requests += 1;
-        }
-        stream.write_u32(response.len() as u32).await.ok()?;
+            number += 1;
+            answer(&asked)?
+        };
+        let mut response = BytesMut::new();
+        response.put_u32(body.len() as u32 + 4);
+        response.put_i32(correlation_id);
+        response.put(body);
         stream.write_all(&response).await.ok()?;
     }
 }
 
+const SERVED: [ApiKey; 12] = [
+    ApiKey::Produce,
+    ApiKey::Metadata,
+    ApiKey::ApiVersions,
+    ApiKey::AlterPartitionReassignments,
+    ApiKey::AlterUserScramCredentials,
+    ApiKey::CreateAcls,
+    ApiKey::DeleteRecords,
+    ApiKey::DeleteTopics,
+    ApiKey::DescribeQuorum,
+    ApiKey::ElectLeaders,
+    ApiKey::IncrementalAlterConfigs,
+    ApiKey::WriteTxnMarkers,
+];
+
 fn api_versions() -> ApiVersionsResponse {
     let mut response = ApiVersionsResponse::default();
-    for key in [ApiKey::Produce, ApiKey::Metadata, ApiKey::ApiVersions] {
+    for key in SERVED {
         let mut api = ApiVersion::default();
         (api.api_key, api.max_version) = (key.code(), VERSION);
         response.api_keys.push(api);

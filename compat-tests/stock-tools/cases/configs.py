@@ -120,6 +120,8 @@ def groups(it: Comparison) -> None:
     add_and_delete(it, "--group cf-group", f"{key}=50000", key)
     it.same("configs @B --describe --group cf-none --all")
     it.same("configs @ALICE --describe --group cf-none", code=1)
+    partial = it.kavka("configs @ALICE --describe --entity-type groups --output json")
+    assert partial.code == 1 and b"may be missing" in partial.stderr, partial
     it.same(f"configs @B --alter --group cf-group --add-config {key}=1", code=1)
     it.prepare(f"configs @B --alter --group cf-group --add-config {key}=50000")
     # Groups with the same hash come in the order in which their brokers answer.

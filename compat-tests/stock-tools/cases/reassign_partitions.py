@@ -200,6 +200,13 @@ def failures(it: Comparison) -> None:
         assert outcome.code == 1 and '" rp-a" is not a legal name' in outcome.text, outcome
     outcome = it.link("reassign-partitions @ALICE --list")
     assert outcome.code == 1 and "ClusterAuthorizationException" in outcome.text, outcome
+    acl = "--allow-principal User:alice --operation Describe --topic rp-a"
+    it.prepare(f"acls @B --add {acl}")
+    topics = json_file(it, "rp-alice", {"version": 1, "topics": [{"topic": "rp-a"}]})
+    line = f"reassign-partitions @ALICE --generate --broker-list 1,2,3 --topics-to-move-json-file {topics}"
+    as_text, as_json = it.link(line), it.kavka(f"{line} --output json")
+    it.prepare(f"acls @B --remove --force {acl}")
+    assert (as_text.code, as_json.code) == (0, 1) and b"log directories" in as_json.stderr, as_json
     beyond = plan(it, "beyond", ("rp-a", 11, [1]))
     java, ours = it.differs(f"{TOOL} --verify {beyond}", "one past the last")
     assert (java.code, ours.code) == (1, 0) and "replica set is  rather than 1." in ours.text, ours

@@ -38,6 +38,7 @@ def compare(it: Comparison) -> None:
         own = Comparison(cluster, SharedJvm())
         cluster.create_topic("orders", replicas=[[1, 2, 4]], configs={"min.insync.replicas": 2})
         hidden_topics(own)
+        different_defaults(own)
         paused_broker(own)
         stopped_broker(own)
         killed_broker(own)
@@ -102,6 +103,20 @@ def hidden_topics(it: Comparison) -> None:
     says(it, "restart-check @ALICE --node 4", 0)
 
 
+def different_defaults(it: Comparison) -> None:
+    # With eligible leader replicas, a broker cannot have a default of its own.
+    feature = "--feature eligible.leader.replicas.version"
+    it.prepare(f"features @B disable {feature}")
+    it.cluster.create_topic("plain", replicas=[[1, 2, 4]])
+    for broker in (2, 4):
+        it.prepare(f"configs @B --alter --broker {broker} --add-config min.insync.replicas=3")
+        says(it, "restart-check @B --node 1", 1, "plain-0 needs 3 of 1,2,4")
+        it.prepare(f"configs @B --alter --broker {broker} --delete-config min.insync.replicas")
+    says(it, "restart-check @B --node 1", 0)
+    it.prepare("topics @B --delete --topic plain")
+    it.prepare(f"features @B upgrade {feature}=1")
+
+
 def paused_broker(it: Comparison) -> None:
     it.cluster.pause(4)
     assert sorted(it.cluster.partitions("orders")[0]["isrNodes"]) == [1, 2, 4]
@@ -109,6 +124,7 @@ def paused_broker(it: Comparison) -> None:
     says(it, "status @B --timeout 1", 2, "3 of 4 running", "r4 silent", "groups of broker 4", "led by")
     assert time.monotonic() - began < 10
     says(it, "restart-check @B --node 4 --timeout 1", 0)
+    says(it, "restart-check @ALICE --node 4 --timeout 1", 1, "may not describe all topics")
     command = [servers.kavka_binary(), *it.words("restart-check @B --node 1 --timeout 1 --wait 100")]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as waiting:
         assert waiting.stderr

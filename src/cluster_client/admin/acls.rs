@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster_client::{Cluster, ClusterResult, Route, check, text};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
 use crate::protocol::messages::create_acls_request::AclCreation;
 use crate::protocol::messages::delete_acls_request::DeleteAclsFilter;
 use crate::protocol::messages::{
@@ -60,7 +60,10 @@ impl Cluster {
         let request = |_| CreateAclsRequest::default().with_creations(acls.iter().map(encode).collect());
         let read = |response: CreateAclsResponse| {
             let mut results = response.results.iter();
-            results.try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+            acls.iter().try_for_each(|_| {
+                let result = results.next().ok_or_else(|| ClusterError::left_out("an ACL"))?;
+                check(result.error_code, result.error_message.as_ref())
+            })
         };
         self.call(Route::Any, request, read).await
     }
@@ -97,6 +100,9 @@ impl Cluster {
                         permission_type: it.permission_type,
                     });
                 }
+            }
+            if response.filter_results.len() < filters.len() {
+                return Err(ClusterError::left_out("a filter"));
             }
             Ok(deleted)
         };

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::join_all;
+
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
 use crate::metadata::{ConfigResource, ConfigResourceType};
+use crate::protocol::Request;
 use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
 use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -88,21 +91,14 @@ impl Cluster {
                 let result = check(it.error_code, it.error_message.as_ref()).map(|()| it.configs);
                 (resource_of(it.resource_type, &it.resource_name), result)
             });
-            unless_misrouted(results.collect())
+            results.collect()
         };
-        let mut described = BTreeMap::new();
-        for (node, resources) in by_node(resources, |_| true) {
-            for some in resources.chunks(RESOURCES_PER_REQUEST) {
-                let request = |_| {
-                    DescribeConfigsRequest::default()
-                        .with_resources(some.iter().map(encode).collect())
-                        .with_include_synonyms(with_synonyms)
-                };
-                let route = node.map_or(Route::Any, Route::Node);
-                described.extend(self.call(route, request, read).await?);
-            }
-        }
-        Ok(described)
+        let build = |some: &[&ConfigResource]| {
+            DescribeConfigsRequest::default()
+                .with_resources(some.iter().map(encode).collect())
+                .with_include_synonyms(with_synonyms)
+        };
+        self.call_nodes(by_node(resources, |_| true), build, read).await
     }
 
     /// Describes all configs of one resource, with their synonyms.
@@ -127,24 +123,17 @@ impl Cluster {
                 let result = check(it.error_code, it.error_message.as_ref());
                 (resource_of(it.resource_type, &it.resource_name), result)
             });
-            unless_misrouted(results.collect())
+            results.collect()
         };
         // A broker checks its own configs before it forwards them. Only the active controller writes.
         let asks_its_node = |resource: &ConfigResource| {
             !self.settings().uses_controllers || resource.resource_type == ConfigResourceType::BrokerLogger
         };
-        let mut altered = BTreeMap::new();
-        for (node, resources) in by_node(changes.keys(), asks_its_node) {
-            for some in resources.chunks(RESOURCES_PER_REQUEST) {
-                let request = |_| {
-                    IncrementalAlterConfigsRequest::default()
-                        .with_resources(some.iter().map(encode).collect())
-                };
-                let route = node.map_or(Route::Any, Route::Node);
-                altered.extend(self.call(route, request, read).await?);
-            }
-        }
-        Ok(altered)
+        let build = |some: &[&ConfigResource]| {
+            IncrementalAlterConfigsRequest::default().with_resources(some.iter().map(encode).collect())
+        };
+        self.call_nodes(by_node(changes.keys(), asks_its_node), build, read)
+            .await
     }
 
     pub(crate) async fn alter_configs_of(
@@ -153,6 +142,43 @@ impl Cluster {
         changes: Vec<ConfigChange>,
     ) -> ClusterResult<()> {
         only(self.alter_configs(&[(resource.clone(), changes)].into()).await?)
+    }
+
+    /// Asks the nodes side by side. Each resource has an entry in the result, which holds the error of its
+    /// node if that has failed. The call as a whole fails only if no response came at all.
+    async fn call_nodes<R: Request, T>(
+        &self,
+        by_node: BTreeMap<Option<i32>, Vec<&ConfigResource>>,
+        build: impl Fn(&[&ConfigResource]) -> R,
+        read: impl Fn(R::Response) -> ByResource<T>,
+    ) -> ClusterResult<ByResource<T>> {
+        let (build, read) = (&build, &|response| unless_misrouted(read(response)));
+        let calls = by_node.iter().map(|(node, resources)| async move {
+            let (route, mut answers) = (node.map_or(Route::Any, Route::Node), ByResource::new());
+            for some in resources.chunks(RESOURCES_PER_REQUEST) {
+                match self.call(route, |_| build(some), read).await {
+                    Ok(more) => answers.extend(more),
+                    Err(error) => return (answers, Some(error)),
+                }
+            }
+            (answers, None)
+        });
+        let outcomes = join_all(calls).await;
+        if let Some((_, Some(error))) = outcomes.first()
+            && outcomes.iter().all(|(answers, _)| answers.is_empty())
+        {
+            return Err(error.clone());
+        }
+        let mut results = ByResource::new();
+        for (resources, (mut answers, failure)) in by_node.values().zip(outcomes) {
+            for resource in resources {
+                let left_out = || ClusterError::left_out(format_args!("the resource '{}'", resource.name));
+                let missing = || Err(failure.clone().unwrap_or_else(left_out));
+                let answer = || answers.remove(*resource).unwrap_or_else(missing);
+                results.entry((*resource).clone()).or_insert_with(answer);
+            }
+        }
+        Ok(results)
     }
 }
 
@@ -188,6 +214,6 @@ fn unless_misrouted<T>(results: ByResource<T>) -> ClusterResult<ByResource<T>> {
 }
 
 fn only<T>(results: ByResource<T>) -> ClusterResult<T> {
-    let missing = || ClusterError::Invalid("The response says nothing about the resource.".to_owned());
+    let missing = || ClusterError::left_out("the resource");
     results.into_values().next().ok_or_else(missing)?
 }

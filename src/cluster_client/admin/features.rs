@@ -50,9 +50,7 @@ impl Cluster {
             match results.iter().find(|it| it.feature.as_str() == name) {
                 Some(it) => check(it.error_code, it.error_message.as_ref()),
                 None if results.is_empty() => Ok(()),
-                None => Err(ClusterError::Invalid(format!(
-                    "The response says nothing about {name}."
-                ))),
+                None => Err(ClusterError::left_out(name)),
             }
         };
         levels

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster_client::{
-    ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, text,
+    ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, completed, text,
 };
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
@@ -145,7 +145,7 @@ impl Cluster {
                     results.insert(partition, check(it.error_code, None));
                 }
             }
-            Ok(results)
+            Ok(completed(results, targets.keys().cloned()))
         };
         self.call(Route::Node(broker), request, read).await
     }

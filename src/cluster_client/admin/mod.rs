@@ -5,6 +5,8 @@
 
 pub(crate) mod acls;
 pub(crate) mod configs;
+#[cfg(test)]
+mod failures_test;
 pub(crate) mod features;
 pub(crate) mod group_members;
 pub(crate) mod groups;

@@ -59,6 +59,19 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
+    /// Like [`Self::describe_quorum`], but waits for a high watermark. A new leader has none at first.
+    pub(crate) async fn describe_committed_quorum(&self) -> ClusterResult<Quorum> {
+        let attempt = || async {
+            let quorum = self.describe_quorum().await?;
+            if quorum.partition.high_watermark < 0 {
+                let reason = "the leader of the quorum does not yet know what is committed";
+                return Err(ClusterError::Unanswered(reason.to_owned()));
+            }
+            Ok(quorum)
+        };
+        self.retry().repeat(ClusterError::is_misrouted, attempt).await
+    }
+
     /// `listeners` holds the names and addresses of the controller's listeners, the main one first.
     pub(crate) async fn add_voter(
         &self,

@@ -73,7 +73,7 @@ impl Cluster {
             .with_ops(operations.collect());
         let request = |_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]);
         let read = |response: AlterClientQuotasResponse| {
-            let missing = || ClusterError::Invalid("The response says nothing about the entity.".to_owned());
+            let missing = || ClusterError::left_out("the entity");
             let result = response.entries.first().ok_or_else(missing)?;
             check(result.error_code, result.error_message.as_ref())
         };

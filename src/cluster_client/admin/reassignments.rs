@@ -1,10 +1,10 @@
 //! Moves replicas between brokers, and leaderships between replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::cluster_client::{
-    ByPartition, Cluster, ClusterError, ClusterResult, Route, broker_ids, by_topic, check,
+    ByPartition, Cluster, ClusterError, ClusterResult, Route, broker_ids, by_topic, check, completed,
 };
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
@@ -107,7 +107,7 @@ impl Cluster {
                     results.insert(partition, check(it.error_code, it.error_message.as_ref()));
                 }
             }
-            Ok(results)
+            Ok(completed(results, targets.keys().cloned()))
         };
         self.call(Route::Any, request, read).await
     }
@@ -155,6 +155,15 @@ impl Cluster {
                     results.push((partition, check(it.error_code, it.error_message.as_ref())));
                 }
             }
+            let mut left_out: BTreeSet<_> = partitions.into_iter().flatten().collect();
+            for (partition, _) in &results {
+                left_out.remove(partition);
+            }
+            results.extend(
+                left_out
+                    .into_iter()
+                    .map(|it| (it.clone(), Err(ClusterError::left_out(it)))),
+            );
             Ok(results)
         };
         self.call(Route::Any, request, read).await

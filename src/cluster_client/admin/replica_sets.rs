@@ -141,9 +141,14 @@ impl Cluster {
             .iter()
             .map(|voter| voter.last_fetch_timestamp)
             .max();
+        let mut committed = first.high_watermark;
         loop {
             tokio::time::sleep(VOTER_POLL_INTERVAL).await;
             let quorum = self.describe_quorum().await?.partition;
+            // A new leader has no high watermark at first, and nobody counts as in sync until it has.
+            if committed < 0 {
+                committed = quorum.high_watermark;
+            }
             let ids: Vec<i32> = quorum
                 .current_voters
                 .iter()
@@ -157,7 +162,7 @@ impl Cluster {
             voters.retain(|voter| {
                 members.contains(&voter.replica_id.0)
                     && Some(voter.last_fetch_timestamp) > began_ms
-                    && voter.log_end_offset >= first.high_watermark
+                    && (0..=voter.log_end_offset).contains(&committed)
             });
             if voters.len() == members.len() || started.elapsed() >= VOTER_PATIENCE {
                 return Ok(ReplicaSet {

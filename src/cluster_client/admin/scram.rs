@@ -70,6 +70,9 @@ impl Cluster {
             .with_deletions(deletions.collect())
             .with_upsertions(upsertions.collect::<ClusterResult<_>>()?);
         let read = |response: AlterUserScramCredentialsResponse| {
+            if response.results.is_empty() && !(added.is_empty() && deleted.is_empty()) {
+                return Err(ClusterError::left_out(format_args!("the user {user}")));
+            }
             let mut results = response.results.iter();
             results.try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
         };

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use crate::cluster_client::{
-    Cluster, ClusterError, ClusterResult, Partition, Route, Topic, broker_ids, check, text, topic_name,
+    Cluster, ClusterError, ClusterResult, Partition, Route, Topic, broker_ids, check, completed, text,
+    topic_name,
 };
 use crate::protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
@@ -119,7 +120,7 @@ impl Cluster {
                 .with_timeout_ms(self.timeout_ms())
         };
         let read = |response: CreateTopicsResponse| {
-            let missing = || ClusterError::Invalid("The response says nothing about the topic.".to_owned());
+            let missing = || ClusterError::left_out(&topic.name);
             let result = response.topics.first().ok_or_else(missing)?;
             check(result.error_code, result.error_message.as_ref())
         };
@@ -144,7 +145,10 @@ impl Cluster {
         };
         let read = |response: CreatePartitionsResponse| {
             let results = response.results.iter();
-            by_name(results.map(|it| (it.name.as_str(), it.error_code, it.error_message.as_ref())))
+            by_name(
+                topics.keys(),
+                results.map(|it| (it.name.as_str(), it.error_code, it.error_message.as_ref())),
+            )
         };
         self.call(Route::Any, request, read).await
     }
@@ -161,13 +165,16 @@ impl Cluster {
         };
         let read = |response: DeleteTopicsResponse| {
             let results = response.responses.iter();
-            by_name(results.filter_map(|it| {
-                Some((
-                    it.name.as_ref()?.as_str(),
-                    it.error_code,
-                    it.error_message.as_ref(),
-                ))
-            }))
+            by_name(
+                names.iter(),
+                results.filter_map(|it| {
+                    Some((
+                        it.name.as_ref()?.as_str(),
+                        it.error_code,
+                        it.error_message.as_ref(),
+                    ))
+                }),
+            )
         };
         self.call(Route::Any, request, read).await
     }
@@ -268,11 +275,13 @@ fn brokers(ids: &[i32]) -> Vec<BrokerId> {
 }
 
 fn by_name<'a>(
+    asked: impl Iterator<Item = impl ToString>,
     results: impl Iterator<Item = (&'a str, i16, Option<&'a StrBytes>)>,
 ) -> ClusterResult<ByTopic<()>> {
     let checked = results.map(|(name, error_code, message)| match check(error_code, message) {
         Err(error) if error.is_misrouted() => Err(error),
         result => Ok((name.to_owned(), result)),
     });
-    checked.collect()
+    let results = checked.collect::<ClusterResult<_>>()?;
+    Ok(completed(results, asked.map(|name| name.to_string())))
 }

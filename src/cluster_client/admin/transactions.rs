@@ -95,7 +95,7 @@ impl Cluster {
             DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))])
         };
         let read = |response: DescribeTransactionsResponse| {
-            let missing = || ClusterError::Invalid(format!("The response says nothing about {id}."));
+            let missing = || ClusterError::left_out(id);
             let found = response.transaction_states.first().ok_or_else(missing)?;
             check(found.error_code, None)?;
             let partitions = found.topics.iter().flat_map(|topic| {
@@ -183,8 +183,18 @@ impl Cluster {
                 .map(|it| (partition.clone(), check(it.error_code, None)))
                 .collect()
         };
-        let results = self.call_leaders([partition.clone()], build, read).await?;
-        results.into_values().collect()
+        // After other errors the marker may be in the log, and a second could abort the next transaction.
+        let may_repeat = |code| {
+            matches!(
+                code,
+                ErrorCode::NotLeaderOrFollower
+                    | ErrorCode::ReplicaNotAvailable
+                    | ErrorCode::BrokerNotAvailable
+                    | ErrorCode::UnknownTopicOrPartition
+            )
+        };
+        let results = self.call_leaders_repeating(may_repeat, [partition.clone()], build, read);
+        results.await?.into_values().collect()
     }
 
     /// Takes the transactional id over, which aborts its open transaction and fences its producer.
@@ -201,14 +211,10 @@ impl Cluster {
                 )
         };
         let read = |response: InitProducerIdResponse| check(response.error_code, None);
-        let (route, mut retry) = (Route::Coordinator(CoordinatorKind::Transaction, id), self.retry());
-        loop {
-            match self.call(route, request, read).await {
-                Err(error) if error.code() == ErrorCode::ConcurrentTransactions => {
-                    retry.pause(&error).await?
-                }
-                result => return result,
-            }
-        }
+        let route = Route::Coordinator(CoordinatorKind::Transaction, id);
+        let is_ending = |error: &ClusterError| error.code() == ErrorCode::ConcurrentTransactions;
+        self.retry()
+            .repeat(is_ending, || self.call(route, request, read))
+            .await
     }
 }

@@ -10,7 +10,7 @@ use super::entity::{Entity, EntityType};
 use crate::cli::tools::shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
 use crate::cli::tools::shell::{Call, Manner, ToolError, ToolResult};
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
-use crate::cluster_client::{Cluster, ClusterResult};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
 use crate::config::describe::ConfigSource;
 use crate::controller::topic_name;
 use crate::metadata::{ConfigResource, ConfigResourceType};
@@ -104,7 +104,13 @@ async fn chosen_names(
     entity: &Entity<'_>,
 ) -> ToolResult<Vec<String>> {
     let Some(&name) = entity.names.first() else {
-        return Ok(list(cluster, kind).await?.names);
+        let listing = list(cluster, kind).await?;
+        if let Some(refusal) = listing.refusal {
+            call.out.problem_on_stderr(&format!(
+                "Groups that have only configs may be missing: {refusal}"
+            ));
+        }
+        return Ok(listing.names);
     };
     if kind == ConfigResourceType::Topic {
         topic_name::validate(name).map_err(ToolError::Failed)?;
@@ -114,7 +120,7 @@ async fn chosen_names(
         return Ok(vec![name.to_owned()]);
     }
     let listing = list(cluster, kind).await?;
-    if listing.is_complete && !listing.names.iter().any(|each| each == name) {
+    if listing.refusal.is_none() && !listing.names.iter().any(|each| each == name) {
         let singular = entity.first_type.singular();
         call.out.problem(&format!(
             "The {singular} '{name}' doesn't exist and doesn't have dynamic config."
@@ -143,8 +149,8 @@ async fn require_running(call: &Call, cluster: &Cluster, entity: &Entity<'_>) ->
 struct Listing {
     /// In the order of Kafka's tool.
     names: Vec<String>,
-    /// False if groups that have only configs may be missing.
-    is_complete: bool,
+    /// Why groups that have only configs may be missing.
+    refusal: Option<ClusterError>,
 }
 
 async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<Listing> {
@@ -152,7 +158,7 @@ async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<List
         sort_as_java_hash_map(&mut names, |name| name);
         names
     };
-    let mut is_complete = true;
+    let mut refusal = None;
     let names = match kind {
         ConfigResourceType::Topic => in_hash_order(cluster.list_topics().await?),
         ConfigResourceType::Broker | ConfigResourceType::BrokerLogger => {
@@ -176,7 +182,7 @@ async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<List
                 ErrorCode::ClusterAuthorizationFailed,
             ];
             match cluster.list_config_resources(kind).await {
-                Err(error) if refusals.contains(&error.code()) => is_complete = false,
+                Err(error) if refusals.contains(&error.code()) => refusal = Some(error),
                 configured => names.extend(configured?),
             }
             names.into_iter().collect()
@@ -185,7 +191,7 @@ async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<List
             cluster.list_config_resources(kind).await?
         }
     };
-    Ok(Listing { names, is_complete })
+    Ok(Listing { names, refusal })
 }
 
 /// The source of the configs that were set for the resource itself.

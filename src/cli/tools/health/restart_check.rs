@@ -1,10 +1,11 @@
 //! `kavka restart-check`: can a node stop now, without costing a partition its min ISR or the quorum its
 //! majority? Whatever cannot be seen makes the answer no.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Command;
-use futures_util::future::{join_all, try_join, try_join_all};
+use futures_util::future::{join_all, try_join, try_join_all, try_join3};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -15,9 +16,11 @@ use crate::cli::tools::shell::connection::broker_flags;
 use crate::cli::tools::shell::flags::{optional_value, switch, value};
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 use crate::client::api_versions_request;
+use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::cluster_client::admin::quorum::Quorum;
 use crate::cluster_client::admin::replica_sets::ReplicaSet;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Route, Topic};
+use crate::protocol::ErrorCode;
 
 pub(super) const TOOL: Tool = Tool {
     name: "restart-check",
@@ -31,6 +34,8 @@ pub(super) const TOOL: Tool = Tool {
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// No ACL names this topic, so a user who may describe it has a permission for all topics.
+const ANY_TOPIC: &str = "any-topic.kavka-restart-check";
 
 fn flags(command: Command) -> Command {
     command
@@ -93,7 +98,7 @@ fn cannot_tell(node: i32, error: &ClusterError) -> String {
 
 async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
     let brokers = cluster.nodes().await?;
-    let quorum = cluster.describe_quorum().await.map_err(|error| {
+    let quorum = cluster.describe_committed_quorum().await.map_err(|error| {
         ClusterError::api(error.code(), format!("The quorum cannot be described: {error}"))
     })?;
     let committed = quorum.partition.high_watermark.saturating_sub(1);
@@ -104,7 +109,15 @@ async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
             false => Ok(None),
         }
     };
-    let (probes, voters) = try_join(probes, voters).await?;
+    let own_log_dirs = async {
+        match brokers.iter().find(|broker| broker.id == node) {
+            Some(broker) => Ok(log_dirs_of(cluster, broker).await),
+            None => Ok(Err(ClusterError::Unanswered(
+                "It has only just started.".to_owned(),
+            ))),
+        }
+    };
+    let (probes, voters, own_log_dirs) = try_join3(probes, voters, own_log_dirs).await?;
     let (mut findings, mut sound) = (Findings::default(), Vec::new());
     for (broker, probe) in brokers.iter().zip(probes) {
         match probe {
@@ -129,7 +142,8 @@ async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
     }
     let counts_on_node = |topic: &Topic| topic.partitions.iter().any(|it| it.isr.contains(&node));
     let topics = metadata.known_topics().filter(|(_, topic)| counts_on_node(topic));
-    let min_isrs = source.min_isrs(topics.map(|(name, _)| name)).await?;
+    let topics: Vec<&str> = topics.map(|(name, _)| name).collect();
+    let min_isrs = highest_min_isrs(cluster, &sound, &topics).await?;
     // The other topics, and those that were just deleted, need nothing.
     findings.sets = ReplicaSet::of_partitions(&metadata, &reassignments, |topic| {
         min_isrs.get(topic).copied().unwrap_or(0)
@@ -137,18 +151,60 @@ async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
     findings.sets.extend(voters);
 
     if metadata.brokers.iter().any(|broker| broker.id == node) {
-        // If the node cannot list its replicas, the other brokers list those that it shares with them.
-        sound.retain(|broker| broker.id == node || !findings.sound_brokers.contains(&node));
-        let ask = async |broker: &&Node| {
-            cluster
-                .only_at(broker.address.clone())
-                .describe_log_dirs(broker.id)
-                .await
+        let log_dirs = match findings.sound_brokers.contains(&node) {
+            true => own_log_dirs?,
+            false => log_dirs_around(cluster, &sound, own_log_dirs, &source).await?,
         };
-        let log_dirs = try_join_all(sound.iter().map(ask)).await?;
-        findings.hidden_topics = source.hidden_topics(&metadata, log_dirs.iter().flatten()).await?;
+        findings.hidden_topics = source.hidden_topics(&metadata, log_dirs.iter()).await?;
     }
     Ok(findings)
+}
+
+/// Brokers may have different defaults. Each leader enforces its own, and any of them may come to lead.
+async fn highest_min_isrs(
+    cluster: &Cluster,
+    brokers: &[&Node],
+    topics: &[&str],
+) -> ClusterResult<BTreeMap<String, usize>> {
+    let ask = async |broker: &&Node| {
+        let broker = cluster.only_at(broker.address.clone());
+        broker.min_isrs(topics.iter().copied()).await
+    };
+    let mut highest = BTreeMap::new();
+    for (topic, min_isr) in try_join_all(brokers.iter().map(ask)).await?.into_iter().flatten() {
+        let known = highest.entry(topic).or_default();
+        *known = min_isr.max(*known);
+    }
+    Ok(highest)
+}
+
+async fn log_dirs_of(cluster: &Cluster, broker: &Node) -> ClusterResult<Vec<LogDir>> {
+    cluster
+        .only_at(broker.address.clone())
+        .describe_log_dirs(broker.id)
+        .await
+}
+
+/// Directories that show the topics of a doubtful broker. Its `own` list may be incomplete, so the sound
+/// brokers list those that it shares with them. Only the broker itself can show the others.
+async fn log_dirs_around(
+    cluster: &Cluster,
+    sound: &[&Node],
+    own: ClusterResult<Vec<LogDir>>,
+    source: &Cluster,
+) -> ClusterResult<Vec<LogDir>> {
+    if own.is_err() {
+        let metadata = source.metadata(Some(&[ANY_TOPIC])).await?;
+        if metadata
+            .topic(ANY_TOPIC)
+            .is_err_and(|it| it.code() == ErrorCode::TopicAuthorizationFailed)
+        {
+            let reason = "It does not list its replicas, and this user may not describe all topics.";
+            return Err(ClusterError::Unanswered(reason.to_owned()));
+        }
+    }
+    let others = try_join_all(sound.iter().map(|broker| log_dirs_of(cluster, broker))).await?;
+    Ok(others.into_iter().chain(own).flatten().collect())
 }
 
 /// Succeeds if the broker answers, and has applied the metadata up to the offset `committed`. A kavka broker

@@ -98,7 +98,7 @@ async fn print_rollback_plan(
         let message = format!("Unable to find partition: {}", joined(missing, ", "));
         return Err(ClusterError::api(ErrorCode::UnknownTopicOrPartition, message).into());
     }
-    let log_dirs = placement::log_dirs_of(cluster, &current, &running).await?;
+    let log_dirs = placement::log_dirs_of(call, cluster, &current, &running).await?;
     if call.out.is_json() {
         call.out
             .json(&json!({"rollback": plan::to_json(&current, &log_dirs)}));
@@ -142,7 +142,7 @@ pub(super) async fn cancel(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolR
         );
     }
     // A move between log directories is cancelled by a move to where the replica is.
-    let locations = placement::locate(cluster, plan.log_dirs.keys())
+    let locations = placement::locate(call, cluster, plan.log_dirs.keys())
         .await?
         .into_iter();
     let moving = locations.filter(|(_, location)| location.future.is_some());

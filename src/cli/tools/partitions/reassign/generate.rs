@@ -24,7 +24,7 @@ pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
     let file = JsonFile::read(path, &call.out)?;
     let current = placement::assignment_of(cluster, topics(call, &file)?).await?;
     let running = cluster.nodes().await?;
-    let log_dirs = placement::log_dirs_of(cluster, &current, &running).await?;
+    let log_dirs = placement::log_dirs_of(call, cluster, &current, &running).await?;
     for id in ids.iter().filter(|id| running.iter().all(|node| node.id != **id)) {
         call.out.note(&format!(
             "Warning: Broker {id} is not running, so it gets no replicas."

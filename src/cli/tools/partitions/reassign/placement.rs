@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 
 use super::plan::{Assignment, LogDirs, Replica};
+use crate::cli::tools::shell::Call;
 use crate::cluster_client::admin::log_dirs::ReplicaLocation;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Node};
 use crate::log::TopicPartition;
@@ -34,6 +35,7 @@ pub(super) fn naming_topic(error: ClusterError, name: &str) -> ClusterError {
 
 /// The log directories of the replicas that are on one of the running brokers.
 pub(super) async fn log_dirs_of(
+    call: &Call,
     cluster: &Cluster,
     assignment: &Assignment,
     running: &[Node],
@@ -44,7 +46,7 @@ pub(super) async fn log_dirs_of(
         let brokers = brokers.iter().filter(|id| running.contains(id));
         replicas.extend(brokers.map(|id| Replica::new(partition, *id)));
     }
-    let locations = locate(cluster, &replicas).await?.into_iter();
+    let locations = locate(call, cluster, &replicas).await?.into_iter();
     Ok(locations
         .filter_map(|(replica, location)| Some((replica, location.current?)))
         .collect())
@@ -52,6 +54,7 @@ pub(super) async fn log_dirs_of(
 
 /// Each of `replicas` has an entry in the result.
 pub(super) async fn locate<'a>(
+    call: &Call,
     cluster: &Cluster,
     replicas: impl IntoIterator<Item = &'a Replica>,
 ) -> ClusterResult<BTreeMap<Replica, ReplicaLocation>> {
@@ -65,11 +68,14 @@ pub(super) async fn locate<'a>(
     let requests = by_broker
         .iter()
         .map(|(broker, partitions)| cluster.locate_replicas(*broker, partitions));
-    let mut locations = BTreeMap::new();
+    let (mut locations, mut refusal) = (BTreeMap::new(), None);
     for ((broker, partitions), answer) in by_broker.iter().zip(join_all(requests).await) {
         let mut found = match answer {
             // Like Kafka's tool, this goes on for a user who may describe the topics but not the cluster.
-            Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => BTreeMap::new(),
+            Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => {
+                refusal = Some(error);
+                BTreeMap::new()
+            }
             answer => answer?,
         };
         for partition in partitions {
@@ -78,6 +84,11 @@ pub(super) async fn locate<'a>(
                 found.remove(partition).unwrap_or_default(),
             );
         }
+    }
+    if let Some(error) = refusal {
+        call.out.problem_on_stderr(&format!(
+            "Cannot read the log directories of the replicas: {error}"
+        ));
     }
     Ok(locations)
 }

@@ -90,7 +90,7 @@ pub(super) async fn verify(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolR
         say!(call, "Status of partition reassignment:");
         partitions.iter().for_each(|it| call.out.line(&it.text()));
     }
-    let mut locations = placement::locate(cluster, plan.log_dirs.keys()).await?;
+    let mut locations = placement::locate(call, cluster, plan.log_dirs.keys()).await?;
     let moves = plan.log_dirs.iter().map(|(replica, target)| LogDirProgress {
         replica,
         location: locations.remove(replica).unwrap_or_default(),
