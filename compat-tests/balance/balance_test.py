@@ -170,6 +170,10 @@ def drain_broker(cluster: Cluster) -> None:
     expect([name for name, on in placement(cluster).items() if 3 in on], [], "partitions on broker 3")
     expect(document(cluster, "drain", "--broker", 3)["changes"], [], "a second plan")
     cluster.stop(3)
+    said = kavka(cluster, "drain", "--broker", 3, "--cancel", code=int(HAS_CORDONS))
+    expect("keeps its cordon" in said, HAS_CORDONS, "the cordon of a broker that is down")
+    said = kavka(cluster, "drain", "--broker", 3, "--execute")
+    assert "cannot be cordoned" in said and "of the topics you may describe" in said
     kavka(cluster, "cluster", "unregister", "--id", 3)
     del cluster.nodes[3]
     kavka(cluster, "balance", "--execute")
@@ -189,6 +193,11 @@ def drain_disk(cluster: Cluster) -> None:
     expect(dynamic_configs(cluster), configs | cordons, "configs")
     kavka(cluster, "drain", "--broker", 2, "--log-dir", disk, "--cancel")
     expect(dynamic_configs(cluster), configs, "configs")
+    if HAS_CORDONS:
+        kavka(cluster, "configs", "--broker", 2, "--alter", "--add-config", f"cordoned.log.dirs={disk}")
+        assert "stays" in kavka(cluster, "drain", "--broker", 2, "--cancel")
+        expect(dynamic_configs(cluster), configs | cordons, "configs with the cordon of another")
+        kavka(cluster, "configs", "--broker", 2, "--alter", "--delete-config", "cordoned.log.dirs")
 
 
 def under_load(cluster: Cluster) -> None:
@@ -254,7 +263,9 @@ def kill_and_resume(cluster: Cluster) -> None:
     assert document(cluster, "balance", "--execute", "--throttle", "1GB")["result"]["awaited"] >= 1
     expect(dynamic_configs(cluster), configs, "configs")
     expect(sorted(each["replicaNodes"] for each in cluster.partitions("heavy")), [[1], [2], [4]], "replicas")
-    expect(list((cluster.directory / "state" / "kavka").glob("*.json")), [], "state files")
+    states = [json.loads(path.read_text()) for path in (cluster.directory / "state" / "kavka").glob("*.json")]
+    left = [(it["throttles"], it["started"], [each["broker"] for each in it["cordons"]]) for it in states]
+    expect(left, [([], [], [3])] if HAS_CORDONS else [], "the state, with the cordon of the drained broker")
 
 
 def plan_file_for_java(cluster: Cluster) -> None:

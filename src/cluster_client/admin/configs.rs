@@ -26,10 +26,6 @@ pub(crate) type ByResource<T> = BTreeMap<ConfigResource, ClusterResult<T>>;
 pub(crate) enum ConfigChange {
     Set(String, String),
     Delete(String),
-    /// Adds entries to a list.
-    Append(String, String),
-    /// Takes entries from a list.
-    Subtract(String, String),
 }
 
 impl ConfigChange {
@@ -37,8 +33,6 @@ impl ConfigChange {
         let (operation, name, value) = match self {
             Self::Set(name, value) => (0, name, Some(value)),
             Self::Delete(name) => (1, name, None),
-            Self::Append(name, value) => (2, name, Some(value)),
-            Self::Subtract(name, value) => (3, name, Some(value)),
         };
         AlterableConfig::default()
             .with_name(text(name))

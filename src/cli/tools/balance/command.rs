@@ -1,6 +1,8 @@
 //! The course of a run of `kavka balance` or `kavka drain`, and what it tells the user.
 
+use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -10,7 +12,7 @@ use super::layout::{Drain, Layout};
 use super::planner::{self, Goal, Plan, Wishes};
 use super::real_site::RealSite;
 use super::state_file::StateFile;
-use super::{cordon, flags, report, survey};
+use super::{cordon, emptiness, flags, report, survey};
 use crate::cli::tools::shell::units::{counted, listed};
 use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::Cluster;
@@ -19,6 +21,9 @@ use crate::cluster_client::Cluster;
 const BALANCE_PLANS_MAX: usize = 3;
 /// A drain gives up after this many plans in a row of which nothing could be started.
 const FRUITLESS_PLANS_MAX: usize = 5;
+/// How long a broker may take to delete the replicas that have left it, and to create its new ones.
+const DOUBT_TIMEOUT: Duration = Duration::from_secs(10);
+const DOUBT_PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(call: &Call) -> ToolResult {
     let (wishes, pace) = flags::read(&call.flags)?;
@@ -53,7 +58,7 @@ struct Run<'a> {
 impl Run<'_> {
     async fn preview(&mut self, file: Option<StateFile>) -> ToolResult {
         let (layout, plan) = self.first_plan().await?;
-        if file.is_some_and(|file| file.read().is_ok_and(|journal| !journal.earlier.is_empty())) {
+        if file.is_some_and(|file| file.read().is_ok_and(|journal| !journal.throttles.is_empty())) {
             self.call
                 .out
                 .note("Another run has set throttles. If it was killed, --execute or --cancel removes them.");
@@ -146,8 +151,13 @@ impl Run<'_> {
     async fn cancel(&mut self, executor: &mut Executor<'_, RealSite<'_>>) -> ToolResult {
         let layout = self.first_look().await?;
         // A copy to another disk is reverted by naming the old one, which must not be cordoned.
-        for broker in self.wishes.drain.brokers.iter().filter(|id| layout.is_live(**id)) {
-            cordon::lift(self.call, self.cluster, *broker, &self.wishes.drain).await?;
+        let (drain, mut down) = (&self.wishes.drain, Vec::new());
+        for &broker in &drain.brokers {
+            if layout.is_live(broker) {
+                cordon::lift(self.call, self.cluster, executor, broker, drain).await?;
+            } else if !executor.cordons(broker).is_empty() {
+                down.push(broker);
+            }
         }
         executor.cancel().await?;
         let Tally {
@@ -162,6 +172,12 @@ impl Run<'_> {
                 counted(others, "move")
             );
         }
+        if !down.is_empty() {
+            fail!(
+                "Broker {} is down and keeps its cordon. Run this again after its return.",
+                listed(down)
+            );
+        }
         Ok(())
     }
 
@@ -173,25 +189,13 @@ impl Run<'_> {
     ) -> ToolResult<(Layout, Plan)> {
         let (mut layout, mut plan) = self.first_plan().await?;
         let drain = &self.wishes.drain;
-        for &broker in drain.brokers.iter().filter(|id| layout.is_live(**id)) {
-            if cordon::set(self.cluster, broker, drain).await? {
-                let paths: String = drain
-                    .paths
-                    .iter()
-                    .map(|path| format!(" --log-dir {path}"))
-                    .collect();
-                let undo = format!("kavka drain --broker {broker}{paths} --cancel");
-                say!(
-                    self.call,
-                    "{} is cordoned and stays so. `{undo}` undoes that.",
-                    drained(drain, broker)
-                );
-            } else {
-                say!(
-                    self.call,
-                    "Broker {broker} is too old for cordons, so new topics can still land on it."
-                );
-            }
+        let mut uncordoned = drain.brokers.clone();
+        self.cordon(executor, &layout, &mut uncordoned).await?;
+        for broker in &uncordoned {
+            say!(
+                self.call,
+                "Broker {broker} is down and cannot be cordoned, so new topics can land on it after its return."
+            );
         }
         let (mut plans, mut fruitless) = (0, 0);
         loop {
@@ -201,7 +205,7 @@ impl Run<'_> {
             if site.stop().is_some() {
                 return Ok((layout, plan));
             }
-            layout = site.look().await?;
+            layout = self.look_again(site, executor, &mut uncordoned).await?;
             plan = planner::plan(&layout, &self.wishes);
             let tally = &executor.tally;
             plans += 1;
@@ -230,6 +234,61 @@ impl Run<'_> {
         }
     }
 
+    /// Cordons those of these brokers that are live, and leaves the others in the set.
+    async fn cordon(
+        &self,
+        executor: &mut Executor<'_, RealSite<'_>>,
+        layout: &Layout,
+        uncordoned: &mut BTreeSet<i32>,
+    ) -> ToolResult {
+        let drain = &self.wishes.drain;
+        for broker in &*uncordoned & &layout.live_brokers() {
+            uncordoned.remove(&broker);
+            if cordon::set(self.cluster, executor, broker, drain).await? {
+                let paths: String = drain
+                    .paths
+                    .iter()
+                    .map(|path| format!(" --log-dir {path}"))
+                    .collect();
+                let undo = format!("kavka drain --broker {broker}{paths} --cancel");
+                say!(
+                    self.call,
+                    "{} is cordoned and stays so. `{undo}` undoes that.",
+                    drained(drain, broker)
+                );
+            } else {
+                say!(
+                    self.call,
+                    "Broker {broker} is too old for cordons, so new topics can still land on it."
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The look after a plan. It cordons the brokers that have returned, and gives a doubt time to pass.
+    async fn look_again(
+        &self,
+        site: &RealSite<'_>,
+        executor: &mut Executor<'_, RealSite<'_>>,
+        uncordoned: &mut BTreeSet<i32>,
+    ) -> ToolResult<Layout> {
+        let (drain, deadline) = (&self.wishes.drain, site.elapsed() + DOUBT_TIMEOUT);
+        loop {
+            let layout = site.look().await?;
+            if uncordoned.iter().any(|id| layout.is_live(*id)) {
+                self.cordon(executor, &layout, uncordoned).await?;
+                continue;
+            }
+            let is_in_doubt =
+                emptiness::left(&layout, drain) == 0 && emptiness::doubt(&layout, drain).is_some();
+            if !is_in_doubt || site.stop().is_some() || site.elapsed() >= deadline {
+                return Ok(layout);
+            }
+            tokio::time::sleep(DOUBT_PAUSE).await;
+        }
+    }
+
     fn tell_what_is_left(&self, left: &Journal) {
         let out = &self.call.out;
         if !left.started.is_empty() {
@@ -238,7 +297,7 @@ impl Run<'_> {
                 "The cluster goes on with {moves}, unthrottled. --execute resumes, --cancel reverts."
             ));
         }
-        let mut owners: Vec<&Owner> = left.earlier.keys().map(|(owner, _)| owner).collect();
+        let mut owners: Vec<&Owner> = left.throttles.keys().map(|(owner, _)| owner).collect();
         owners.dedup();
         for owner in owners {
             if let Owner::Broker(id) = owner {
@@ -276,8 +335,7 @@ impl Run<'_> {
     fn conclude(&mut self, layout: &Layout, plan: &Plan) -> ToolResult {
         self.document["unmet"] = report::unmet_json(plan);
         let drain = &self.wishes.drain;
-        let replicas = layout.partitions.iter().flat_map(|it| it.all_replicas());
-        if let left @ 1.. = replicas.filter(|it| drain.covers(layout, it)).count() {
+        if let left @ 1.. = emptiness::left(layout, drain) {
             let unmet = plan
                 .unmet
                 .iter()
@@ -292,6 +350,9 @@ impl Run<'_> {
                 "{causes}The drain is not complete: {} could not be moved.",
                 counted(left, "replica")
             );
+        }
+        if let Some(doubt) = emptiness::doubt(layout, drain) {
+            fail!("The drain may not be complete: {doubt}. Run this again.");
         }
         if !plan.changes.is_empty() {
             fail!(
@@ -309,7 +370,11 @@ impl Run<'_> {
                 true => format!("Stop it with SIGTERM, and then {unregister}"),
                 false => format!("It is not running. If it is still registered, {unregister}"),
             };
-            say!(self.call, "{} is empty. {next}.", drained(drain, id));
+            let state = match emptiness::is_confirmed(layout, drain, id) {
+                true => "is empty",
+                false => "has no replica left of the topics you may describe",
+            };
+            say!(self.call, "{} {state}. {next}.", drained(drain, id));
         }
         Ok(())
     }

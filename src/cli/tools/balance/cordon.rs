@@ -1,14 +1,17 @@
 //! Cordons what is drained, so that it gets no new replicas, and lifts that again.
+//!
+//! The journal has the directories that we have added. The cordons of others are never lifted.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use super::executor::{Executor, Site};
 use super::layout::Drain;
 use crate::cli::tools::shell::units::listed;
 use crate::cli::tools::shell::{Call, ToolResult};
-use crate::cluster_client::Cluster;
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use crate::cluster_client::{Cluster, ClusterError};
 use crate::metadata::ConfigResource;
 use crate::protocol::ErrorCode;
 
@@ -71,7 +74,12 @@ impl Cordons {
 }
 
 /// Returns false if the cluster has no cordons.
-pub(super) async fn set(cluster: &Cluster, broker: i32, drain: &Drain) -> ToolResult<bool> {
+pub(super) async fn set(
+    cluster: &Cluster,
+    executor: &mut Executor<'_, impl Site>,
+    broker: i32,
+    drain: &Drain,
+) -> ToolResult<bool> {
     let Some(cordons) = Cordons::of(cluster, broker).await? else {
         return Ok(false);
     };
@@ -79,16 +87,22 @@ pub(super) async fn set(cluster: &Cluster, broker: i32, drain: &Drain) -> ToolRe
     if wanted == cordons.cordoned {
         return Ok(true);
     }
+    let ours = &executor.cordons(broker) & &cordons.cordoned;
+    executor.save_cordons(broker, &ours | &(&wanted - &cordons.cordoned))?;
     let value = if drain.paths.is_empty() {
         ALL.to_owned()
     } else {
         listed(&wanted)
     };
     let change = ConfigChange::Set(CORDONED_LOG_DIRS.to_owned(), value);
-    match cluster
+    let result = cluster
         .alter_configs_of(&ConfigResource::broker(broker), vec![change])
-        .await
-    {
+        .await;
+    // After a timeout the cordon may be there all the same.
+    if matches!(&result, Err(error @ ClusterError::Api(_)) if error.code() != ErrorCode::RequestTimedOut) {
+        executor.save_cordons(broker, ours)?;
+    }
+    match result {
         Err(error)
             if error.code() == ErrorCode::InvalidConfig && error.to_string().contains("metadata.version") =>
         {
@@ -109,13 +123,29 @@ pub(super) async fn set(cluster: &Cluster, broker: i32, drain: &Drain) -> ToolRe
     Ok(true)
 }
 
-pub(super) async fn lift(call: &Call, cluster: &Cluster, broker: i32, drain: &Drain) -> ToolResult {
+pub(super) async fn lift(
+    call: &Call,
+    cluster: &Cluster,
+    executor: &mut Executor<'_, impl Site>,
+    broker: i32,
+    drain: &Drain,
+) -> ToolResult {
     let Some(cordons) = Cordons::of(cluster, broker).await? else {
         return Ok(());
     };
-    let wanted = &cordons.cordoned - &cordons.drained(drain);
+    let (ours, drained) = (executor.cordons(broker), cordons.drained(drain));
+    let wanted = &cordons.cordoned - &(&ours & &drained);
+    let still_ours = &ours & &wanted;
+    if !wanted.is_disjoint(&drained) {
+        say!(
+            call,
+            "The cordon on {} of broker {broker} stays, since no drain of this user on this machine has set it. \
+             `kavka configs` changes {CORDONED_LOG_DIRS}.",
+            listed(&wanted & &drained)
+        );
+    }
     if wanted == cordons.cordoned {
-        return Ok(());
+        return executor.save_cordons(broker, still_ours);
     }
     let change = match wanted.is_empty() {
         true => ConfigChange::Delete(CORDONED_LOG_DIRS.to_owned()),
@@ -124,6 +154,7 @@ pub(super) async fn lift(call: &Call, cluster: &Cluster, broker: i32, drain: &Dr
     cluster
         .alter_configs_of(&ConfigResource::broker(broker), vec![change])
         .await?;
+    executor.save_cordons(broker, still_ours)?;
     cluster.settle().await;
     match Cordons::of(cluster, broker)
         .await?
@@ -133,7 +164,7 @@ pub(super) async fn lift(call: &Call, cluster: &Cluster, broker: i32, drain: &Dr
             call,
             "Broker {broker} still has the {CORDONED_LOG_DIRS} of its own file."
         ),
-        false => say!(call, "The cordon on broker {broker} is lifted."),
+        false => say!(call, "The drain's cordon on broker {broker} is lifted."),
     }
     Ok(())
 }

@@ -34,6 +34,8 @@ pub(super) struct Disk {
     pub(super) is_offline: bool,
     pub(super) is_cordoned: bool,
     pub(super) total_bytes: Option<u64>,
+    /// The replicas and future copies that its broker reports, whether or not the metadata has them.
+    pub(super) replica_count: usize,
     pub(super) replica_bytes: u64,
     /// What else fills its file system.
     pub(super) other_bytes: u64,
@@ -94,6 +96,14 @@ impl Layout {
 
     pub(super) fn is_live(&self, id: i32) -> bool {
         self.broker(id).is_some_and(|broker| broker.is_live)
+    }
+
+    pub(super) fn live_brokers(&self) -> BTreeSet<i32> {
+        self.brokers
+            .iter()
+            .filter(|it| it.is_live)
+            .map(|it| it.id)
+            .collect()
     }
 
     pub(super) fn partition(&self, name: &TopicPartition) -> Option<&Partition> {

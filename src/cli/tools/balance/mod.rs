@@ -8,11 +8,13 @@
 //! real_site       the executor's door to the cluster and the user
 //! state_file      keeps the executor's journal
 //! cordon          keeps new replicas off what is drained
+//! emptiness       decides whether a drain is complete
 //! survey, layout  ask where the replicas are, and hold the answer
 //! ```
 
 mod command;
 mod cordon;
+mod emptiness;
 mod executor;
 mod flags;
 mod layout;

@@ -1,24 +1,25 @@
 //! The executor's door to a real cluster, the state file, the terminal and signals.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::executor::journal::{Configs, Journal, Key, Owner};
 use super::executor::progress::Progress;
-use super::executor::{Refusals, Site, Stop};
+use super::executor::{Failures, Refusals, Site, Stop};
 use super::layout::Layout;
 use super::state_file::StateFile;
 use super::survey;
 use crate::cli::tools::shell::{Call, ToolResult};
-use crate::cluster_client::admin::configs::ConfigChange;
+use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::cluster_client::admin::reassignments::ElectionType;
-use crate::cluster_client::{ByPartition, Cluster};
+use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult};
 use crate::log::TopicPartition;
 use crate::metadata::ConfigResource;
 use crate::protocol::ErrorCode;
@@ -86,6 +87,34 @@ impl<'a> RealSite<'a> {
         }
     }
 
+    /// Each broker is asked by itself, so that one that does not answer fails alone.
+    async fn ask_owners<'k, T, F>(
+        keys: impl Iterator<Item = &'k Key>,
+        ask: impl Fn(Vec<ConfigResource>) -> F,
+    ) -> BTreeMap<&'k Owner, ClusterResult<T>>
+    where
+        F: Future<Output = ClusterResult<BTreeMap<ConfigResource, ClusterResult<T>>>>,
+    {
+        let owners = Vec::from_iter(BTreeSet::from_iter(keys.map(|(owner, _)| owner)));
+        let groups = || owners.chunk_by(|a, b| matches!((a, b), (Owner::Topic(_), Owner::Topic(_))));
+        let requests = groups().map(|group| ask(group.iter().map(|it| resource(it)).collect()));
+        let answers = join_all(requests).await;
+        let missing = || ClusterError::Invalid("The response says nothing about it.".to_owned());
+        let mut results = BTreeMap::new();
+        for (group, mut answer) in groups().zip(answers) {
+            for owner in group {
+                let result = match &mut answer {
+                    Ok(answer) => answer.remove(&resource(owner)).unwrap_or_else(|| Err(missing())),
+                    Err(error) => Err(error.clone()),
+                };
+                results.insert(*owner, result);
+            }
+        }
+        results
+            .retain(|_, it| !matches!(it, Err(error) if error.code() == ErrorCode::UnknownTopicOrPartition));
+        results
+    }
+
     fn show(&self, progress: &Progress) {
         self.clear_line();
         let out = &self.call.out;
@@ -122,36 +151,51 @@ impl Site for RealSite<'_> {
         layout
     }
 
-    async fn read_configs(&self, keys: &[Key]) -> ToolResult<Configs> {
-        let mut resources: Vec<ConfigResource> = keys.iter().map(|(owner, _)| resource(owner)).collect();
-        resources.dedup();
-        let described = self.cluster.describe_configs(&resources, None, false).await?;
-        let mut configs = Configs::new();
-        for key @ (owner, name) in keys {
-            let entries = match described.get(&resource(owner)) {
-                Some(Ok(entries)) => entries,
-                Some(Err(error)) if error.code() == ErrorCode::UnknownTopicOrPartition => continue,
-                Some(Err(error)) => fail!("Cannot read {name} of {}: {error}", title(&resource(owner))),
-                None => fail!("The cluster says nothing about {}.", title(&resource(owner))),
-            };
-            let own = entries
-                .iter()
-                .find(|it| it.name.as_str() == name && DYNAMIC_SOURCES.contains(&it.config_source));
-            if own.is_some_and(|it| it.value.is_none()) {
-                fail!(
-                    "The cluster hides {name} of {}, so it could not be restored.",
-                    title(&resource(owner))
-                );
-            }
-            configs.insert(
-                key.clone(),
-                own.and_then(|it| it.value.as_ref()).map(ToString::to_string),
-            );
-        }
-        Ok(configs)
+    async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>> {
+        self.cluster.settle().await;
+        Ok(self.cluster.nodes().await?.iter().map(|node| node.id).collect())
     }
 
-    async fn write_configs(&self, configs: &Configs) -> ToolResult {
+    async fn in_sync(&self, partitions: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>> {
+        let mut topics: Vec<&str> = partitions.iter().map(|it| &*it.topic).collect();
+        topics.dedup();
+        self.cluster.settle().await;
+        let metadata = self.cluster.metadata(Some(&topics)).await?;
+        let in_sync = |name: &TopicPartition| {
+            let partition = metadata.partition(name).ok().filter(|it| it.leader.is_some())?;
+            let online = partition
+                .isr
+                .iter()
+                .filter(|id| !partition.offline_replicas.contains(id));
+            Some((name.clone(), online.copied().collect()))
+        };
+        Ok(partitions.iter().filter_map(in_sync).collect())
+    }
+
+    async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures) {
+        let describe = |resources: Vec<ConfigResource>| async move {
+            self.cluster.describe_configs(&resources, None, false).await
+        };
+        let described = Self::ask_owners(keys.iter(), describe).await;
+        let (mut configs, mut failures) = (Configs::new(), Failures::new());
+        for key @ (owner, name) in keys {
+            let value = match described.get(owner) {
+                Some(Ok(entries)) => own_value(entries, name),
+                Some(Err(error)) => Err(error.to_string()),
+                None => continue,
+            };
+            match value {
+                Ok(value) => drop(configs.insert(key.clone(), value)),
+                Err(cause) => {
+                    let failure = format!("Cannot read {name} of {}: {cause}", title(owner));
+                    failures.insert(owner.clone(), failure);
+                }
+            }
+        }
+        (configs, failures)
+    }
+
+    async fn write_configs(&self, configs: &Configs) -> Failures {
         let mut changes = BTreeMap::<ConfigResource, Vec<ConfigChange>>::new();
         for ((owner, name), value) in configs {
             changes.entry(resource(owner)).or_default().push(match value {
@@ -159,21 +203,34 @@ impl Site for RealSite<'_> {
                 None => ConfigChange::Delete(name.clone()),
             });
         }
-        for (resource, result) in self.cluster.alter_configs(&changes).await? {
-            if let Some(error) = result
-                .err()
-                .filter(|it| it.code() != ErrorCode::UnknownTopicOrPartition)
-            {
-                fail!("Cannot change the throttle of {}: {error}", title(&resource));
-            }
-        }
+        let alter = |resources: Vec<ConfigResource>| {
+            let some = BTreeMap::from_iter(resources.into_iter().filter_map(|it| {
+                let changes = changes.get(&it)?.clone();
+                Some((it, changes))
+            }));
+            async move { self.cluster.alter_configs(&some).await }
+        };
+        let results = Self::ask_owners(configs.keys(), alter).await;
         self.cluster.settle().await;
-        Ok(())
+        let failure = |(owner, result): (&Owner, ClusterResult<()>)| {
+            let (title, error) = (title(owner), result.err()?);
+            Some((
+                owner.clone(),
+                format!("Cannot change the throttle of {title}: {error}"),
+            ))
+        };
+        results.into_iter().filter_map(failure).collect()
     }
 
     async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals> {
-        // Kafka 3.9 cannot be asked to keep the replication factor. The schedule has checked it.
-        let results = self.cluster.reassign(targets, true).await?;
+        // A revert needs no guard. Before Kafka 4.1 there is none, and only the schedule checks the factor.
+        let is_revert = targets.values().all(Option::is_none);
+        let results = match self.cluster.reassign(targets, is_revert).await {
+            Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
+                self.cluster.reassign(targets, true).await?
+            }
+            results => results?,
+        };
         Ok(refusals(results, ErrorCode::NoReassignmentInProgress))
     }
 
@@ -186,16 +243,17 @@ impl Site for RealSite<'_> {
         Ok(refusals(results, ErrorCode::ReplicaNotAvailable))
     }
 
-    async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult {
+    async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult<usize> {
         let results = self
             .cluster
             .elect_leaders(ElectionType::Preferred, Some(partitions))
             .await?;
+        let elected = results.values().filter(|it| it.is_ok()).count();
         for (name, reason) in refusals(results, ErrorCode::ElectionNotNeeded) {
             self.call.out.note(&format!("{name} keeps its leader: {reason}"));
         }
         self.cluster.settle().await;
-        Ok(())
+        Ok(elected)
     }
 
     fn save(&self, journal: &Journal) -> ToolResult {
@@ -229,12 +287,20 @@ fn resource(owner: &Owner) -> ConfigResource {
     }
 }
 
-fn title(resource: &ConfigResource) -> String {
-    format!(
-        "{} {}",
-        format!("{:?}", resource.resource_type).to_lowercase(),
-        resource.name
-    )
+fn title(owner: &Owner) -> String {
+    match owner {
+        Owner::Broker(id) => format!("broker {id}"),
+        Owner::Topic(name) => format!("topic {name}"),
+    }
+}
+
+fn own_value(entries: &[ConfigEntry], name: &str) -> Result<Option<String>, String> {
+    let is_own = |it: &&ConfigEntry| it.name.as_str() == name && DYNAMIC_SOURCES.contains(&it.config_source);
+    match entries.iter().find(is_own).map(|it| &it.value) {
+        None => Ok(None),
+        Some(Some(value)) => Ok(Some(value.to_string())),
+        Some(None) => Err("The cluster hides it, so it could not be restored.".to_owned()),
+    }
 }
 
 fn refusals(results: ByPartition<()>, harmless: ErrorCode) -> Refusals {

@@ -86,7 +86,7 @@ async fn refuse_hidden_topics(
 fn broker(node: &Node, mut log_dirs: Vec<LogDir>, stored: &mut Stored) -> Broker {
     log_dirs.sort_by(|a, b| a.path.cmp(&b.path));
     let disk = |(position, log_dir): (usize, LogDir)| {
-        let mut replica_bytes = 0_u64;
+        let (replica_count, mut replica_bytes) = (log_dir.replicas.len(), 0_u64);
         for each in log_dir.replicas {
             let bytes = u64::try_from(each.size_bytes).unwrap_or(0);
             replica_bytes = replica_bytes.saturating_add(bytes);
@@ -106,6 +106,7 @@ fn broker(node: &Node, mut log_dirs: Vec<LogDir>, stored: &mut Stored) -> Broker
             is_offline: log_dir.error.is_some(),
             is_cordoned: log_dir.is_cordoned,
             total_bytes: space.map(|(total, _)| total),
+            replica_count,
             replica_bytes,
             other_bytes: used_bytes.saturating_sub(replica_bytes),
         }

@@ -2,7 +2,6 @@ use std::cell::{Cell, RefCell};
 
 use futures_util::FutureExt;
 
-use super::journal::Owner;
 use super::*;
 use crate::cli::tools::balance::layout::{Partition, Replica};
 use crate::cli::tools::balance::planner::{Wishes, plan};
@@ -24,6 +23,8 @@ const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 struct Model {
     layout: RefCell<Layout>,
     configs: RefCell<BTreeMap<Key, String>>,
+    /// If set, reading shows the configs from before the last change.
+    stale_configs: RefCell<Option<BTreeMap<Key, String>>>,
     file: RefCell<Option<String>>,
     steps_left: Cell<Option<usize>>,
     stop: Cell<Option<Stop>>,
@@ -32,6 +33,11 @@ struct Model {
     interrupt: Cell<Option<(u64, Stop)>>,
     must_throttle: Cell<bool>,
     is_stuck: Cell<bool>,
+    is_blind: Cell<bool>,
+    /// What the cluster turns into while the next look waits for a broker.
+    next_layout: RefCell<Option<Layout>>,
+    /// Its configs cannot be changed.
+    locked: RefCell<Option<Owner>>,
     lines: RefCell<Vec<String>>,
 }
 
@@ -160,27 +166,54 @@ fn retarget(partition: &mut Partition, target: Option<&Vec<i32>>) {
 
 impl Site for Model {
     async fn look(&self) -> ToolResult<Layout> {
-        self.step().map(|()| self.layout.borrow().clone())
-    }
-
-    async fn read_configs(&self, keys: &[Key]) -> ToolResult<Configs> {
         self.step()?;
-        Ok(keys
-            .iter()
-            .map(|key| (key.clone(), self.configs.borrow().get(key).cloned()))
-            .collect())
+        if self.is_blind.get() {
+            return Err(ToolError::Exit(8));
+        }
+        let layout = self.layout.borrow().clone();
+        if let Some(next) = self.next_layout.take() {
+            self.layout.replace(next);
+        }
+        Ok(layout)
     }
 
-    async fn write_configs(&self, configs: &Configs) -> ToolResult {
+    async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>> {
+        self.step().map(|()| self.layout.borrow().live_brokers())
+    }
+
+    async fn in_sync(&self, _: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>> {
+        self.step()?;
+        Ok(self.moving().into_iter().map(|it| (it.name, it.isr)).collect())
+    }
+
+    async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures) {
+        if self.step().is_err() {
+            let failures = keys.iter().map(|key| (key.0.clone(), "killed".to_owned()));
+            return (Configs::new(), failures.collect());
+        }
+        let configs = self.stale_configs.borrow().clone();
+        let configs = configs.unwrap_or_else(|| self.configs.borrow().clone());
+        let read = keys.iter().map(|key| (key.clone(), configs.get(key).cloned()));
+        (read.collect(), Failures::new())
+    }
+
+    async fn write_configs(&self, configs: &Configs) -> Failures {
+        let mut failures = Failures::new();
+        if self.stale_configs.borrow().is_some() {
+            self.stale_configs.replace(Some(self.configs.borrow().clone()));
+        }
         for (key, value) in configs {
-            self.step()?;
             assert!(!matches!(key.0, Owner::Broker(id) if !self.layout.borrow().is_live(id)));
+            if self.step().is_err() || self.locked.borrow().as_ref() == Some(&key.0) {
+                failures.insert(key.0.clone(), "refused".to_owned());
+                continue;
+            }
             match value {
                 Some(value) => self.configs.borrow_mut().insert(key.clone(), value.clone()),
                 None => self.configs.borrow_mut().remove(key),
             };
         }
-        self.step()
+        failures
     }
 
     async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals> {
@@ -198,8 +231,8 @@ impl Site for Model {
         panic!("each broker has one disk");
     }
 
-    async fn elect(&self, _: &[TopicPartition]) -> ToolResult {
-        self.step()
+    async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult<usize> {
+        self.step().map(|()| partitions.len())
     }
 
     fn save(&self, journal: &Journal) -> ToolResult {
@@ -320,6 +353,86 @@ fn cancel_spares_the_moves_of_others_and_the_only_replica_in_sync() {
         (0, vec![&moving[0].name])
     );
     assert_eq!(model.moving().len(), 2);
+}
+
+#[test]
+fn cancel_needs_an_old_replica_that_is_online_and_in_sync_just_before() {
+    let model = interrupted(Stop::Now);
+    let moving = model.moving();
+    model.edit(&moving[0].name, |it| {
+        let all = it.replicas.iter_mut().chain(&mut it.removing);
+        all.for_each(|replica| replica.is_offline = replica.broker != 3);
+        it.leader = Some(3);
+        it.isr.push(3);
+    });
+    let seen = model.layout.borrow().clone();
+    model.edit(&moving[1].name, |it| (it.leader, it.isr) = (Some(3), vec![3]));
+    model.next_layout.replace(Some(model.layout.replace(seen)));
+    let tally = model.cancel().unwrap();
+    assert_eq!(
+        (tally.reverted, tally.refusals.len(), model.moving().len()),
+        (0, 2, 2)
+    );
+}
+
+/// A run that was killed while its throttles were set and its first moves ran.
+fn killed_while_moving() -> Model {
+    let mut models = (0..).map_while(killed_after);
+    models.find(|model| model.moving().len() == 2).unwrap()
+}
+
+#[test]
+fn throttles_are_removed_although_no_look_succeeds() {
+    let model = killed_while_moving();
+    model.is_blind.set(true);
+    assert!(model.execute(&[], UNTHROTTLED).is_err());
+    assert_eq!(model.configs, Model::new().configs);
+}
+
+#[test]
+fn what_others_have_changed_meanwhile_is_neither_destroyed_nor_revived() {
+    let model = killed_while_moving();
+    let rate = |id| (Owner::Broker(id), "leader.replication.throttled.rate".to_owned());
+    let list = (Owner::Topic("a".into()), FOLLOWERS.to_owned());
+    let mut configs = model.configs.take();
+    configs.remove(&rate(1));
+    configs.insert(rate(2), "88".to_owned());
+    assert_ne!(configs[&list], "5:2");
+    configs.insert(list.clone(), configs[&list].replace("5:2", "4:0"));
+    model.configs.replace(configs);
+    model.cancel().unwrap();
+    let theirs = [(rate(2), "88".to_owned()), (list, "4:0".to_owned())];
+    assert_eq!(model.configs.take(), BTreeMap::from(theirs));
+}
+
+#[test]
+fn broker_that_lags_does_not_make_our_throttles_look_like_those_of_others() {
+    let model = Model::new();
+    model.stale_configs.replace(Some(Model::new().configs.take()));
+    model.execute(&model.changes(), THROTTLED).unwrap();
+    model.assert_clean();
+}
+
+#[test]
+fn refused_throttle_starts_no_move_and_leaves_nothing_behind() {
+    let model = Model::new();
+    model.locked.replace(Some(Owner::Broker(2)));
+    assert!(model.execute(&model.changes(), THROTTLED).is_err());
+    model.assert_clean();
+}
+
+#[test]
+fn config_that_cannot_be_restored_holds_back_neither_the_others_nor_the_moves() {
+    let model = killed_while_moving();
+    model.locked.replace(Some(Owner::Broker(0)));
+    assert!(model.execute(&model.changes(), UNTHROTTLED).is_err());
+    assert_eq!(model.moving(), []);
+    let mut configs = model.configs.borrow().clone();
+    configs.retain(|(owner, _), _| *owner != Owner::Broker(0));
+    assert_eq!(configs, Model::new().configs.take());
+    model.locked.take();
+    model.cancel().unwrap();
+    model.assert_clean();
 }
 
 #[test]

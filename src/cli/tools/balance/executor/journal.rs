@@ -1,6 +1,6 @@
 //! What a run must leave to the next one if it is killed, and its form as JSON. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -21,17 +21,28 @@ pub(in crate::cli::tools::balance) type Key = (Owner, String);
 /// `None` stands for a config that its owner does not set.
 pub(in crate::cli::tools::balance) type Configs = BTreeMap<Key, Option<String>>;
 
+/// Our part in a config that others may change too.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(in crate::cli::tools::balance) struct Claim {
+    /// The value that it would have without us.
+    pub(super) earlier: Option<String>,
+    /// The rates that we may have set, or the entries that we may have added to a list.
+    pub(super) ours: BTreeSet<String>,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::cli::tools::balance) struct Journal {
-    /// The values of the configs that we may have changed, from before we did.
-    pub(in crate::cli::tools::balance) earlier: Configs,
+    /// The configs that we may have changed.
+    pub(in crate::cli::tools::balance) throttles: BTreeMap<Key, Claim>,
+    /// The directories of each broker that we may have cordoned, spelt as in its `log.dirs`.
+    pub(in crate::cli::tools::balance) cordons: BTreeMap<i32, BTreeSet<String>>,
     /// The targets of the moves that we may have started.
     pub(in crate::cli::tools::balance) started: BTreeMap<TopicPartition, Vec<i32>>,
 }
 
 impl Journal {
     pub(in crate::cli::tools::balance) fn is_empty(&self) -> bool {
-        self.earlier.is_empty() && self.started.is_empty()
+        self.throttles.is_empty() && self.cordons.is_empty() && self.started.is_empty()
     }
 
     /// A move that somebody has given another target is no longer ours.
@@ -44,50 +55,53 @@ impl Journal {
     }
 
     pub(in crate::cli::tools::balance) fn to_json(&self) -> Value {
-        let config = |((owner, name), value): (&Key, &Option<String>)| match owner {
-            Owner::Broker(id) => json!({"broker": id, "name": name, "value": value}),
-            Owner::Topic(topic) => json!({"topic": &**topic, "name": name, "value": value}),
+        let throttle = |((owner, name), claim): (&Key, &Claim)| {
+            let mut entry = json!({"name": name, "earlier": claim.earlier, "ours": claim.ours});
+            match owner {
+                Owner::Broker(id) => entry["broker"] = json!(id),
+                Owner::Topic(topic) => entry["topic"] = json!(&**topic),
+            }
+            entry
         };
+        let cordon = |(id, paths): (&i32, &BTreeSet<String>)| json!({"broker": id, "log_dirs": paths});
         let started = |(name, target): (&TopicPartition, &Vec<i32>)| json!({"topic": &*name.topic, "partition": name.partition, "replicas": target});
         json!({
             "version": VERSION,
-            "earlier_configs": Vec::from_iter(self.earlier.iter().map(config)),
+            "throttles": Vec::from_iter(self.throttles.iter().map(throttle)),
+            "cordons": Vec::from_iter(self.cordons.iter().map(cordon)),
             "started": Vec::from_iter(self.started.iter().map(started)),
         })
     }
 
     pub(in crate::cli::tools::balance) fn from_json(document: &Value) -> Option<Self> {
         let number = |value: &Value| i32::try_from(value.as_i64()?).ok();
-        let config = |it: &Value| {
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let throttle = |it: &Value| {
             let owner = match it.get("topic") {
                 Some(topic) => Owner::Topic(topic.as_str()?.into()),
                 None => Owner::Broker(number(it.get("broker")?)?),
             };
-            let value = match it.get("value")? {
+            let earlier = match it.get("earlier")? {
                 Value::Null => None,
-                value => Some(value.as_str()?.to_owned()),
+                value => Some(text(value)?),
             };
-            Some(((owner, it.get("name")?.as_str()?.to_owned()), value))
+            let ours = list(it, "ours", text)?;
+            Some(((owner, text(it.get("name")?)?), Claim { earlier, ours }))
         };
+        let cordon = |it: &Value| Some((number(it.get("broker")?)?, list(it, "log_dirs", text)?));
         let started = |it: &Value| {
             let name = TopicPartition::new(it.get("topic")?.as_str()?, number(it.get("partition")?)?);
-            let target: Option<Vec<i32>> = it.get("replicas")?.as_array()?.iter().map(number).collect();
-            Some((name, target?))
+            Some((name, list(it, "replicas", number)?))
         };
         document.get("version").filter(|version| **version == VERSION)?;
         Some(Self {
-            earlier: document
-                .get("earlier_configs")?
-                .as_array()?
-                .iter()
-                .map(config)
-                .collect::<Option<_>>()?,
-            started: document
-                .get("started")?
-                .as_array()?
-                .iter()
-                .map(started)
-                .collect::<Option<_>>()?,
+            throttles: list(document, "throttles", throttle)?,
+            cordons: list(document, "cordons", cordon)?,
+            started: list(document, "started", started)?,
         })
     }
+}
+
+fn list<T, C: FromIterator<T>>(object: &Value, key: &str, read: impl Fn(&Value) -> Option<T>) -> Option<C> {
+    object.get(key)?.as_array()?.iter().map(read).collect()
 }

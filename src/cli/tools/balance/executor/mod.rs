@@ -3,7 +3,7 @@
 //! ```text
 //! schedule    which moves start now, and which can be reverted safely
 //! throttle    the configs that the running moves need
-//! journal     what has to be known after a kill: the earlier configs, and which moves are ours
+//! journal     what has to be known after a kill: which throttles, cordons and moves are ours
 //! progress    bytes, rate, time left and stalls
 //! ```
 //!
@@ -16,12 +16,13 @@ pub(super) mod progress;
 mod schedule;
 mod throttle;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use journal::{Configs, Journal, Key};
+use journal::{Configs, Journal, Key, Owner};
 use progress::{Meter, Progress};
 use schedule::Schedule;
+use throttle::Needs;
 
 use super::layout::{Drain, Layout};
 use super::planner::Change;
@@ -33,6 +34,8 @@ const PARTITIONS_PER_REQUEST: usize = 1000;
 
 /// Why the cluster has refused each of these partitions. One that was deleted is not among them.
 pub(super) type Refusals = BTreeMap<TopicPartition, String>;
+/// Why the configs of each of these could not be read or changed, as a sentence.
+pub(super) type Failures = BTreeMap<Owner, String>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stop {
@@ -44,10 +47,14 @@ pub(super) enum Stop {
 pub(super) trait Site {
     /// It shows every change that was made before.
     async fn look(&self) -> ToolResult<Layout>;
+    /// It asks for less than a look, and so can succeed where that fails.
+    async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>>;
+    /// The replicas that are in sync and online at this moment, of the partitions that have a leader.
+    async fn in_sync(&self, partitions: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>>;
     /// Topics that were deleted are left out.
-    async fn read_configs(&self, keys: &[Key]) -> ToolResult<Configs>;
+    async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures);
     /// Topics that were deleted are passed over.
-    async fn write_configs(&self, configs: &Configs) -> ToolResult;
+    async fn write_configs(&self, configs: &Configs) -> Failures;
     /// A target of `None` reverts a reassignment.
     async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals>;
     async fn choose_log_dirs(
@@ -55,7 +62,8 @@ pub(super) trait Site {
         broker: i32,
         paths: &BTreeMap<TopicPartition, String>,
     ) -> ToolResult<Refusals>;
-    async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult;
+    /// Returns how many leaders were elected.
+    async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult<usize>;
     fn save(&self, journal: &Journal) -> ToolResult;
     /// Shows the progress, and gives the moves some time.
     async fn pause(&self, progress: &Progress);
@@ -85,10 +93,10 @@ pub(super) struct Executor<'a, S> {
     site: &'a S,
     journal: Journal,
     saved: Journal,
-    /// The configs that this run has set and not yet restored.
-    written: Configs,
-    /// A config is read only once, since a broker that lags could show our value as the earlier one.
-    restored: Configs,
+    /// The needs that this run has met, and not yet withdrawn.
+    met: Needs,
+    /// The values before and after our last change of each config. A broker that lags still shows the first.
+    last_writes: BTreeMap<Key, [Option<String>; 2]>,
     pub(super) tally: Tally,
 }
 
@@ -98,8 +106,8 @@ impl<'a, S: Site> Executor<'a, S> {
             site,
             saved: journal.clone(),
             journal,
-            written: Configs::new(),
-            restored: Configs::new(),
+            met: Needs::new(),
+            last_writes: BTreeMap::new(),
             tally: Tally::default(),
         }
     }
@@ -132,10 +140,15 @@ impl<'a, S: Site> Executor<'a, S> {
                     .started
                     .insert(change.partition.clone(), change.after.clone());
             }
-            let configs = pace
+            let needs = pace
                 .bytes_per_second
-                .map(|rate| throttle::configs(&layout, &self.journal, rate));
-            self.set_throttles(&layout, configs.unwrap_or_default()).await?;
+                .map(|rate| throttle::configs(&layout, &self.journal, rate))
+                .unwrap_or_default();
+            let failures = self.set_throttles(&layout.live_brokers(), &needs).await?;
+            // A config that cannot be restored holds no move back. The end of the run reports it.
+            if let Some(failure) = needs.keys().find_map(|(owner, _)| failures.get(owner)) {
+                fail!("{failure}");
+            }
             self.start(&starting).await?;
             let waiting = starting.iter().copied().chain(schedule.waiting());
             let progress = meter.measure(self.site.elapsed(), &layout, &running, waiting);
@@ -177,34 +190,67 @@ impl<'a, S: Site> Executor<'a, S> {
         Ok(())
     }
 
-    /// Sets these configs and restores all others. It saves the journal first.
-    async fn set_throttles(&mut self, layout: &Layout, wanted: BTreeMap<Key, String>) -> ToolResult {
-        let is_unknown =
-            |key: &&Key| !self.journal.earlier.contains_key(key) && !self.restored.contains_key(key);
-        let unknown: Vec<Key> = wanted.keys().filter(is_unknown).cloned().collect();
-        if !unknown.is_empty() {
-            self.journal
-                .earlier
-                .extend(self.site.read_configs(&unknown).await?);
+    /// Meets these needs, and takes our part out of all other configs. A broker that is down has to wait,
+    /// since only it accepts changes of its configs.
+    async fn set_throttles(&mut self, live: &BTreeSet<i32>, needs: &Needs) -> ToolResult<Failures> {
+        let is_due = |key: &&Key| {
+            !matches!(key.0, Owner::Broker(id) if !live.contains(&id))
+                && needs.get(*key).is_none_or(|it| self.met.get(*key) != Some(it))
+        };
+        let keys = needs.keys().chain(self.journal.throttles.keys());
+        let due = Vec::from_iter(BTreeSet::from_iter(keys.filter(is_due).cloned()));
+        let (mut shown, mut failures) = self.site.read_configs(&due).await;
+        let (mut writes, mut outcomes, nothing) = (Configs::new(), Vec::new(), BTreeSet::new());
+        for key in due.into_iter().filter(|key| !failures.contains_key(&key.0)) {
+            self.met.remove(&key);
+            let Some(shown) = shown.remove(&key) else {
+                self.journal.throttles.remove(&key);
+                continue;
+            };
+            let current = match self.last_writes.get(&key) {
+                Some([before, after]) if *before == shown => after.clone(),
+                _ => shown.clone(),
+            };
+            let claim = self.journal.throttles.entry(key.clone()).or_default();
+            let needed = needs.get(&key).unwrap_or(&nothing);
+            let (value, next) = throttle::next(&key.0, current.as_deref(), claim, needed);
+            // Until the cluster has answered, the config may have either value.
+            claim.earlier.clone_from(&next.earlier);
+            claim.ours.extend(next.ours.iter().cloned());
+            if value != current || value != shown {
+                writes.insert(key.clone(), value);
+            }
+            outcomes.push((key, current, next));
         }
-        self.journal
-            .earlier
-            .extend(wanted.keys().filter_map(|key| self.restored.remove_entry(key)));
         self.save()?;
-        let writes = throttle::writes(layout, &self.journal.earlier, &wanted, &self.written);
-        if writes.is_empty() {
-            return Ok(());
+        if !writes.is_empty() {
+            failures.extend(self.site.write_configs(&writes).await);
         }
-        // If the request fails, any of them may have either value.
-        self.written.retain(|key, _| !writes.contains_key(key));
-        self.site.write_configs(&writes).await?;
-        for (key, value) in writes {
-            if wanted.contains_key(&key) {
-                self.written.insert(key, value);
+        for (key, before, claim) in outcomes {
+            match writes.remove(&key) {
+                Some(_) if failures.contains_key(&key.0) => continue,
+                Some(after) => drop(self.last_writes.insert(key.clone(), [before, after])),
+                None => {}
+            }
+            if let Some(needed) = needs.get(&key) {
+                self.met.insert(key.clone(), needed.clone());
+                self.journal.throttles.insert(key, claim);
             } else {
-                self.restored.extend(self.journal.earlier.remove_entry(&key));
+                self.journal.throttles.remove(&key);
             }
         }
+        self.save()?;
+        Ok(failures)
+    }
+
+    /// The directories of a broker that we have cordoned.
+    pub(super) fn cordons(&self, broker: i32) -> BTreeSet<String> {
+        self.journal.cordons.get(&broker).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn save_cordons(&mut self, broker: i32, log_dirs: BTreeSet<String>) -> ToolResult {
+        self.journal.cordons.insert(broker, log_dirs);
+        self.journal.cordons.retain(|_, log_dirs| !log_dirs.is_empty());
         self.save()
     }
 
@@ -219,10 +265,21 @@ impl<'a, S: Site> Executor<'a, S> {
     /// Ends each run, also one that has failed. Returns what is left for a later one: moves that are still
     /// running, and the configs of brokers that are down.
     pub(super) async fn restore(&mut self) -> ToolResult<&Journal> {
-        if !self.journal.is_empty() || !self.saved.is_empty() {
-            let layout = self.site.look().await?;
-            self.journal.forget_finished(&layout);
-            self.set_throttles(&layout, BTreeMap::new()).await?;
+        if self.journal.throttles.is_empty() && self.journal.started.is_empty() {
+            self.save()?;
+            return Ok(&self.journal);
+        }
+        // Whatever keeps us from seeing the moves must not keep the throttles in place.
+        let live = match self.site.look().await {
+            Ok(layout) => {
+                self.journal.forget_finished(&layout);
+                layout.live_brokers()
+            }
+            Err(_) => self.site.live_brokers().await?,
+        };
+        let failures = self.set_throttles(&live, &Needs::new()).await?;
+        if !failures.is_empty() {
+            fail!("{}", Vec::from_iter(failures.into_values()).join("\n"));
         }
         Ok(&self.journal)
     }
@@ -239,8 +296,22 @@ impl<'a, S: Site> Executor<'a, S> {
                 .extend(self.site.choose_log_dirs(*broker, paths).await?);
         }
         for some in reverts.reassignments.chunks(PARTITIONS_PER_REQUEST) {
-            let targets = some.iter().map(|name| (name.clone(), None)).collect();
-            self.tally.refusals.extend(self.site.reassign(&targets).await?);
+            // The look may have waited long for a silent broker, which has left the ISR meanwhile.
+            let in_sync = self.site.in_sync(some).await?;
+            let mut targets = BTreeMap::new();
+            for name in some {
+                let known = layout.partition(name).zip(in_sync.get(name));
+                if known.is_some_and(|(partition, isr)| schedule::has_old_copy(partition, isr)) {
+                    targets.insert(name.clone(), None);
+                } else {
+                    self.tally
+                        .refusals
+                        .insert(name.clone(), schedule::NO_OLD_COPY.to_owned());
+                }
+            }
+            if !targets.is_empty() {
+                self.tally.refusals.extend(self.site.reassign(&targets).await?);
+            }
         }
         self.tally.reverted = self
             .journal
@@ -252,8 +323,7 @@ impl<'a, S: Site> Executor<'a, S> {
 
     pub(super) async fn elect(&mut self, layout: &Layout, drain: &Drain) -> ToolResult {
         for some in layout.due_elections(drain).chunks(PARTITIONS_PER_REQUEST) {
-            self.site.elect(some).await?;
-            self.tally.elected += some.len();
+            self.tally.elected += self.site.elect(some).await?;
         }
         Ok(())
     }

@@ -12,6 +12,8 @@ use crate::log::TopicPartition;
 const SMALL_BYTES: u64 = 1 << 20;
 const SMALL_MOVES_IN_ONE: usize = 16;
 
+pub(super) const NO_OLD_COPY: &str = "none of its old replicas is in sync, so reverting could lose records";
+
 pub(super) struct Schedule<'a> {
     waiting: Vec<&'a Change>,
     weight_max: usize,
@@ -168,16 +170,20 @@ pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) 
         .collect()
 }
 
+/// Without one, a controller that may elect uncleanly would delete the only replicas with all records.
+pub(super) fn has_old_copy(partition: &Partition, isr: &[i32]) -> bool {
+    let mut old = partition
+        .all_replicas()
+        .filter(|it| !partition.adding.contains(&it.broker));
+    partition.leader.is_some() && old.any(|it| !it.is_offline && isr.contains(&it.broker))
+}
+
 pub(super) fn reverts(layout: &Layout, journal: &Journal) -> Reverts {
     let mut reverts = Reverts::default();
     for partition in journal.started.keys().filter_map(|name| layout.partition(name)) {
         let name = &partition.name;
-        // With unclean elections allowed, the controller would delete the only replicas with all records.
-        let has_old_copy =
-            partition.leader.is_some() && partition.isr.iter().any(|id| !partition.adding.contains(id));
-        if partition.is_reassigning() && !has_old_copy {
-            let reason = "none of its old replicas is in sync, so reverting could lose records";
-            reverts.unsafe_ones.insert(name.clone(), reason.to_owned());
+        if partition.is_reassigning() && !has_old_copy(partition, &partition.isr) {
+            reverts.unsafe_ones.insert(name.clone(), NO_OLD_COPY.to_owned());
             continue;
         }
         reverts

@@ -3,9 +3,9 @@
 //! All traffic of a listed replica counts towards the rate, also that of a replica in sync. So a partition is
 //! listed only while it moves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::journal::{Configs, Journal, Key, Owner};
+use super::journal::{Claim, Journal, Key, Owner};
 use crate::cli::tools::balance::layout::Layout;
 
 const RATES: [&str; 3] = [
@@ -16,9 +16,12 @@ const RATES: [&str; 3] = [
 const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
+/// For each config, its rate or the entries of its list.
+pub(super) type Needs = BTreeMap<Key, BTreeSet<String>>;
+
 /// What the moves in the journal need, whether they run already or are about to.
-pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64) -> BTreeMap<Key, String> {
-    let mut configs = BTreeMap::<Key, String>::new();
+pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64) -> Needs {
+    let mut configs = Needs::new();
     for (name, target) in &journal.started {
         let Some(partition) = layout.partition(name) else {
             continue;
@@ -33,10 +36,11 @@ pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64)
             let list = configs
                 .entry((Owner::Topic(name.topic.clone()), config.to_owned()))
                 .or_default();
-            for broker in brokers {
-                let comma = if list.is_empty() { "" } else { "," };
-                list.push_str(&format!("{comma}{}:{broker}", name.partition));
-            }
+            list.extend(
+                brokers
+                    .iter()
+                    .map(|broker| format!("{}:{broker}", name.partition)),
+            );
         }
     }
     for broker in layout
@@ -47,42 +51,53 @@ pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64)
         configs.extend(RATES.map(|it| {
             (
                 (Owner::Broker(broker.id), it.to_owned()),
-                bytes_per_second.to_string(),
+                BTreeSet::from([bytes_per_second.to_string()]),
             )
         }));
     }
     configs
 }
 
-/// The changes after which the wanted configs are set, and all others are as they were earlier. A broker that
-/// is down has to wait, since only it accepts changes of its configs.
-pub(super) fn writes(
-    layout: &Layout,
-    earlier: &Configs,
-    wanted: &BTreeMap<Key, String>,
-    written: &Configs,
-) -> Configs {
-    let write = |(key, earlier): (&Key, &Option<String>)| {
-        let value = match (&key.0, wanted.get(key)) {
-            (Owner::Broker(id), _) if !layout.is_live(*id) => return None,
-            (_, None) => return Some((key.clone(), earlier.clone())),
-            (Owner::Broker(_), Some(rate)) => Some(rate.clone()),
-            (Owner::Topic(_), Some(ours)) => Some(joined(earlier.as_deref().unwrap_or(""), ours)),
+/// The value that a config must get if it has `current` now, and our claim on it afterwards. What is not in
+/// our claim belongs to others, who may have changed the config since we did.
+pub(super) fn next(
+    owner: &Owner,
+    current: Option<&str>,
+    claim: &Claim,
+    needed: &BTreeSet<String>,
+) -> (Option<String>, Claim) {
+    if let Owner::Broker(_) = owner {
+        let earlier = match current.is_some_and(|rate| claim.ours.contains(rate)) {
+            true => claim.earlier.clone(),
+            false => current.map(str::to_owned),
         };
-        (written.get(key) != Some(&value)).then(|| (key.clone(), value))
+        let ours = needed.clone();
+        return (
+            needed.first().cloned().or(earlier.clone()),
+            Claim { earlier, ours },
+        );
+    }
+    let theirs = &entries(current) - &claim.ours;
+    // A list keeps its spelling for as long as it has the same entries.
+    let spelt = |wanted: &BTreeSet<String>, like: Option<&str>| match entries(like) == *wanted {
+        true => like.map(str::to_owned),
+        false => (!wanted.is_empty()).then(|| Vec::from_iter(wanted.iter().cloned()).join(",")),
     };
-    earlier.iter().filter_map(write).collect()
+    let earlier = match entries(current) == theirs {
+        true => current.map(str::to_owned),
+        false => spelt(&theirs, claim.earlier.as_deref()),
+    };
+    let ours = match theirs.contains("*") {
+        true => BTreeSet::new(),
+        false => needed - &theirs,
+    };
+    (
+        spelt(&(&theirs | &ours), earlier.as_deref()),
+        Claim { earlier, ours },
+    )
 }
 
-/// The replicas that others have throttled stay so.
-fn joined(earlier: &str, ours: &str) -> String {
-    let mut entries: Vec<&str> = earlier.split(',').chain(ours.split(',')).map(str::trim).collect();
-    entries.retain(|entry| !entry.is_empty());
-    entries.sort_unstable();
-    entries.dedup();
-    if entries.contains(&"*") {
-        "*".to_owned()
-    } else {
-        entries.join(",")
-    }
+fn entries(list: Option<&str>) -> BTreeSet<String> {
+    let entries = list.unwrap_or("").split(',').map(str::trim);
+    entries.filter(|it| !it.is_empty()).map(str::to_owned).collect()
 }
