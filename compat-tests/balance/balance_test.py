@@ -165,7 +165,7 @@ def drain_broker(cluster: Cluster) -> None:
         said = kavka(cluster, "drain", "--broker", 3, "--execute")
     if not HAS_CORDONS:
         said = kavka(cluster, "drain", "--broker", 3, "--execute")
-    assert "`kavka cluster unregister --id 3`" in said
+    assert "`kavka cluster unregister --id 3`" in said and "metadata-quorum remove-controller" in said
     expect("`kavka drain --broker 3 --cancel` undoes" in said, HAS_CORDONS, "the cordon")
     expect([name for name, on in placement(cluster).items() if 3 in on], [], "partitions on broker 3")
     expect(document(cluster, "drain", "--broker", 3)["changes"], [], "a second plan")
@@ -211,6 +211,7 @@ def under_load(cluster: Cluster) -> None:
 def refusals(cluster: Cluster) -> None:
     configs = dynamic_configs(cluster)
     assert "only 2 brokers would remain" in kavka(cluster, "drain", "--broker", 4, "--execute", code=1)
+    assert "and has no replica" in kavka(cluster, "drain", "--broker", 9, "--execute", code=1)
     assert "no log directory /none" in kavka(cluster, "drain", "--broker", 2, "--log-dir", "/none", code=1)
     assert "but not 'fast'" in kavka(cluster, "balance", "--throttle", "fast", code=1)
     expect(dynamic_configs(cluster), configs, "configs")

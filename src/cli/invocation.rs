@@ -89,6 +89,12 @@ impl Process<'_> {
         match first {
             _ if wants_help(&arguments) => help_for(if is_file { "" } else { first }),
             "--version" | "-V" => Invocation::Print(format!("{}\n", help::VERSION), 0),
+            _ if first.starts_with('-') => match command_after_flags(&arguments) {
+                Some(name) => {
+                    Invocation::Refusal(format!("Flags follow the command: begin with `kavka {name}`."))
+                }
+                None => Invocation::Node(arguments),
+            },
             _ if is_file || !help::looks_like_a_command(first) => Invocation::Node(arguments),
             _ => no_such_command(first),
         }
@@ -190,6 +196,13 @@ fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invo
     }
 }
 
+/// The first command in a line that cannot be meant for a node.
+fn command_after_flags(arguments: &[OsString]) -> Option<&'static str> {
+    start::parse_arguments(arguments.to_vec()).err()?;
+    let command = |word: &OsString| help::command_names().find(|name| word == name);
+    arguments.iter().find_map(command)
+}
+
 fn wants_help(arguments: &[OsString]) -> bool {
     arguments.iter().any(|flag| flag == "--help" || flag == "-h")
 }
@@ -203,6 +216,7 @@ fn help_for(name: &str) -> Invocation {
 
 fn no_such_command(word: &str) -> Invocation {
     let advice = match help::similar_command(word) {
+        _ if word == "version" => "Did you mean `kavka --version`?".to_owned(),
         Some(similar) => format!("Did you mean `kavka {similar}`?"),
         None => "`kavka --help` lists the commands.".to_owned(),
     };

@@ -250,6 +250,10 @@ impl Cluster {
             if !self.has_resolvable_bootstrap().await {
                 return Err(ClusterError::Invalid(failure.to_string()));
             }
+            let failure = match self.settings.no_contact_advice {
+                Some(advice) => ClusterError::Unanswered(format!("{failure}. {advice}")),
+                None => failure,
+            };
             let is_slow = retry.elapsed() >= SLOW_CONTACT && retry.time_left() >= SLOW_CONTACT;
             if let Some(report) = on_slow_contact.take_if(|_| is_slow) {
                 report(&failure.to_string());

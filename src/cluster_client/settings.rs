@@ -84,6 +84,8 @@ pub(crate) struct ClientSettings {
     pub(crate) first_contact_timeout: Duration,
     /// Is told once why no node answers, when the first contact has taken a while.
     pub(crate) on_slow_contact: Option<fn(&str)>,
+    /// A sentence that follows the cause when no node answers at first.
+    pub(crate) no_contact_advice: Option<&'static str>,
 }
 
 impl ClientSettings {
@@ -105,6 +107,7 @@ impl ClientSettings {
             call_timeout,
             first_contact_timeout: call_timeout,
             on_slow_contact: None,
+            no_contact_advice: None,
         })
     }
 
@@ -118,6 +121,7 @@ impl ClientSettings {
             call_timeout: timeout,
             first_contact_timeout: timeout,
             on_slow_contact: None,
+            no_contact_advice: None,
         }
     }
 

@@ -60,6 +60,10 @@ def mistakes(it: Comparison) -> None:
     ):
         it.same(f"{TOOL} {flags}", code=1)
     it.same("console-consumer --topic con-a", code=1)
+    keys = ("print.keys=true", "print.offset=false", "key.deserializer.encoding=UTF-8")
+    warned = it.link(f"{FIRST} 1 " + " ".join(f"--formatter-property {key}" for key in keys))
+    assert (warned.code, warned.text, warned.stderr.count(b"Warning")) == (0, "one\n", 1), warned
+    assert b"Did you mean print.key?" in warned.stderr, warned
     nothing = "Processed a total of 0 messages"
     it.same("console-consumer @ALICE --topic con-a --partition 0", in_stderr=nothing)
     it.same("console-consumer @ALICE --topic con-a --group con-g", in_stderr=nothing)
@@ -209,6 +213,8 @@ def transactions(it: Comparison) -> None:
     assert it.kavka(f"{line} --partition 0 --tail 4 --max-messages 2").text.split() == ["d", "x"]
     assert it.kavka(f"{line} --tail 1 --group con-g").code == 1
     assert b"does not exist" in it.kavka(f"{TOOL} --topic con-missing --exit-at-end").stderr
+    assert b"does not exist" in it.kavka(f"{TOOL} --topic con-missing --tail 1").stderr
+    assert it.kavka("topics @B --list --topic con-missing").text.split() == []
     reading.produce(it.cluster, "con-txn", wire.batch(["e"]))
     it.same(f"{line} --from-beginning --max-messages 8 --formatter-property print.offset=true")
     it.same(f"{stable} --from-beginning --max-messages 5 --formatter-property print.offset=true")

@@ -95,6 +95,13 @@ def mistakes(it: Comparison) -> None:
         it.same(f"{SEND} {flags}", stdin=b"a\n", code=1)
     for flags in ("--line-reader ", "--command-property partitioner.class="):
         it.same(f"{SEND} {flags}com.example.Own", code=1, in_stderr="com.example.Own")
+    for flags, advice in (
+        ("--reader-property parse.keys=true", b"Did you mean parse.key?"),
+        ("--command-property parse.key=true", b"Did you mean --reader-property?"),
+    ):
+        warned = it.link(f"{SEND} {flags}")
+        assert (warned.code, warned.stdout) == (0, b"") and advice in warned.stderr, warned
+    assert it.link(f"{SEND} {KEYS} {HEADERS}").stderr == b""
     # Kafka's tool fails too, but takes long to end.
     assert it.link(f"{SEND} --command-property transactional.id=producer-console", b"a\n").code == 1
 

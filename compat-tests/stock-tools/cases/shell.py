@@ -83,6 +83,14 @@ def syntax(it: Comparison) -> None:
     ):
         it.same(line, code=1)
     expect_cause(it.link("topics --zookeeper 127.0.0.1:1 --list"), "--bootstrap-server")
+    expect_cause(it.kavka("version"), "`kavka --version`")
+    expect_cause(it.kavka("--profile dev topics --list"), "Flags follow the command")
+    unknown = it.kavka("topics @B --list --topik orders").stderr
+    assert b"--topik" in unknown and b"Warning" not in unknown, unknown
+    failing = "topics @B --describe --topic shell-absent"
+    merged = subprocess.run([kavka(), *it.words(failing)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    assert (merged.returncode, merged.stdout.count(b"does not exist")) == (1, 1), merged
+    expect_cause(it.kavka(failing), "does not exist")
     assert b"'--list'" in it.kavka("topics --lits").stderr
     for tool in CLASSES:
         for flags in ("--version", "--help", ""):
@@ -157,6 +165,10 @@ def profiles(it: Comparison) -> None:
     assert listing("--command-property client.id=mine").text == LISTED
     expect_cause(listing("", as_link=True), "bootstrap-server")
     expect_cause(listing("--profile admin @B"), "--profile")
+    (folder / "typo.properties").write_text(f"bootstrap.server={it.cluster.bootstrap}\n")
+    # A link has no default address to fall back on.
+    typo = listing("--profile typo", as_link=True)
+    expect_cause(typo, f"{folder}/typo.properties has no address. Set bootstrap.servers")
     expect_cause(listing("--profile absent"), f"{folder}/absent.properties")
 
 

@@ -40,6 +40,7 @@ def compare(it: Comparison) -> None:
         hidden_topics(own)
         different_defaults(own)
         paused_broker(own)
+        unregistered_broker(own)
         stopped_broker(own)
         killed_broker(own)
         lost_voters(own)
@@ -134,6 +135,16 @@ def paused_broker(it: Comparison) -> None:
         assert (waiting.communicate()[0], waiting.returncode) == ("Node 1 can stop now.\n", 0)
 
 
+def unregistered_broker(it: Comparison) -> None:
+    outcome = it.link("cluster unregister @B --id 4")
+    assert (outcome.code, outcome.text) == (0, "Broker 4 is no longer registered.\n"), outcome
+    assert b"broker 4 is running" in outcome.stderr and b"restarted" in outcome.stderr, outcome
+    it.cluster.kill(4)
+    it.cluster.start(4)
+    it.cluster.wait_for_full_isr("orders")
+    it.cluster.wait_for_metadata()
+
+
 def stopped_broker(it: Comparison) -> None:
     it.cluster.create_topic("single", replicas=[[4]])
     it.cluster.create_topic("strict", replicas=[[3, 4]], configs={"min.insync.replicas": 2})
@@ -145,8 +156,10 @@ def stopped_broker(it: Comparison) -> None:
     in_trouble = ask(it, "status @B", 2)["partitions"]["in_trouble"]
     expected = [("single", "offline"), ("strict", "under_min_isr"), ("orders", "under_replicated")]
     assert [(each["topic"], each["trouble"]) for each in in_trouble] == expected
-    says(it, "restart-check @B --node 2 --wait 1", 1, "orders-0 needs 2 of 1,2,4 in sync")
-    it.prepare("cluster unregister @B --id 4")
+    shortage = "orders-0 needs 2 of 1,2,4 in sync, but only node 1 would be left; not in sync: 4"
+    says(it, "restart-check @B --node 2 --wait 1", 1, shortage)
+    unregistered = it.link("cluster unregister @B --id 4")
+    assert (unregistered.code, unregistered.stderr) == (0, b""), unregistered
     says(it, "status @B", 2, "4 - - missing 3 0")
     it.cluster.start(4)
     for topic in ["orders", "strict"]:
@@ -159,6 +172,7 @@ def killed_broker(it: Comparison) -> None:
     assert sorted(it.cluster.partitions("orders")[0]["isrNodes"]) == [1, 2, 4]
     assert [(each["topic"], sorted(each["in_sync"])) for each in verdict["behind"]] == [("orders", [1, 2])]
     assert [each["id"] for each in verdict["doubtful_brokers"]] == [4]
+    says(it, "status @B --timeout 1", 2, "ISRs may be stale", "single-0 offline 4")
     it.prepare("topics @B --delete --topic orders|single|strict")
 
 

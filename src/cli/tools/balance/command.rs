@@ -17,6 +17,8 @@ use crate::cli::tools::shell::units::{counted, listed};
 use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::Cluster;
 
+const VOTER_ADVICE: &str =
+    "If it is also a voter, first take it out of the quorum with `kavka metadata-quorum remove-controller`";
 /// A cluster may change faster than it can be balanced.
 const BALANCE_PLANS_MAX: usize = 3;
 /// A drain gives up after this many plans in a row of which nothing could be started.
@@ -96,6 +98,7 @@ impl Run<'_> {
 
     async fn first_plan(&mut self) -> ToolResult<(Layout, Plan)> {
         let layout = self.first_look().await?;
+        survey::refuse_unknown_brokers(self.cluster, &layout, &self.wishes.drain).await?;
         let (plan, drain) = (planner::plan(&layout, &self.wishes), &self.wishes.drain);
         if let Some(refusal) = &plan.refusal {
             fail!("{refusal}. Add a broker first, or lower the replication factor.");
@@ -367,8 +370,10 @@ impl Run<'_> {
                     "To remove the disk, stop the broker, take it out of log.dirs, and start the broker again"
                         .to_owned()
                 }
-                true => format!("Stop it with SIGTERM, and then {unregister}"),
-                false => format!("It is not running. If it is still registered, {unregister}"),
+                true => format!("{VOTER_ADVICE}. Stop it with SIGTERM, and then {unregister}"),
+                false => {
+                    format!("It is not running. {VOTER_ADVICE}. If it is still registered, {unregister}")
+                }
             };
             let state = match emptiness::is_confirmed(layout, drain, id) {
                 true => "is empty",

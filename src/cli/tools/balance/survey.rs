@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::layout::{Broker, Disk, Layout, Partition, Replica};
+use super::layout::{Broker, Disk, Drain, Layout, Partition, Replica};
 use crate::cli::tools::shell::ToolResult;
 use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::cluster_client::admin::reassignments::Reassignment;
@@ -59,6 +59,22 @@ pub(super) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
     }
     refuse_hidden_topics(cluster, &metadata, &stored).await?;
     Ok(Layout::new(brokers, partitions))
+}
+
+/// A mistyped id would always be empty, and a script would go on to stop the broker that was meant.
+pub(super) async fn refuse_unknown_brokers(cluster: &Cluster, layout: &Layout, drain: &Drain) -> ToolResult {
+    for id in drain.brokers.iter().filter(|id| layout.broker(**id).is_none()) {
+        let registrations = cluster.registrations(true).await?;
+        if !registrations.nodes.iter().any(|it| it.node.id == *id) {
+            let state = if registrations.includes_fenced {
+                "registered"
+            } else {
+                "running"
+            };
+            fail!("Broker {id} is not {state} and has no replica. Check the id.");
+        }
+    }
+    Ok(())
 }
 
 /// Metadata leaves out the topics that the user may not describe, and a drain would leave them behind.

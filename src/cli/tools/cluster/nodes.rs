@@ -76,6 +76,13 @@ async fn run(call: &Call) -> ToolResult {
 async fn unregister(call: &Call, cluster: &Cluster, is_broker: bool) -> ToolResult {
     let id = required_number(call, "id")?;
     cluster.make_first_contact().await?;
+    // The controllers do not list the brokers.
+    let is_running = is_broker
+        && !cluster.settings().uses_controllers
+        && cluster
+            .nodes()
+            .await
+            .is_ok_and(|nodes| nodes.iter().any(|node| node.id == id));
     let (role, result) = match is_broker {
         true => ("Broker", cluster.unregister_broker(id).await),
         false => ("Controller", cluster.unregister_controller(id).await),
@@ -83,6 +90,12 @@ async fn unregister(call: &Call, cluster: &Cluster, is_broker: bool) -> ToolResu
     match result {
         Ok(()) => {
             say!(call, "{role} {id} is no longer registered.");
+            if is_running {
+                call.out.note(&format!(
+                    "Warning: broker {id} is running, or was a moment ago. It must be restarted to register \
+                     again."
+                ));
+            }
             cluster.settle().await;
         }
         Err(error) if error.code() == ErrorCode::UnsupportedVersion => {

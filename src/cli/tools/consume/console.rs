@@ -15,7 +15,7 @@ use super::formatter::{self, Formatter};
 use super::stdout::{self, Stdout};
 use crate::cli::tools::shell::files::read_properties;
 use crate::cli::tools::shell::flags::{switch, value};
-use crate::cli::tools::shell::{Call, ToolError, ToolResult};
+use crate::cli::tools::shell::{Call, ToolError, ToolResult, property_keys};
 use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
 
@@ -270,6 +270,12 @@ fn formatter_properties(call: &Call) -> ToolResult<Properties> {
             found.set(key, class);
         }
     }
+    property_keys::warn_of_ignored(
+        call,
+        "formatter-property",
+        &formatter::keys(),
+        &formatter::DESERIALIZER_KEYS,
+    );
     for (key, value) in call.flags.key_values("formatter-property") {
         found.set(key, value);
     }

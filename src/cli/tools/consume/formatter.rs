@@ -35,6 +35,20 @@ const COLUMNS: [(&str, Column); 8] = [
     ("print.value", Column::Value),
 ];
 
+const TEXT_KEYS: [&str; 4] = [
+    "key.separator",
+    "line.separator",
+    "headers.separator",
+    "null.literal",
+];
+pub(super) const DESERIALIZER_KEYS: [&str; 3] =
+    ["key.deserializer", "value.deserializer", "headers.deserializer"];
+
+/// The properties of the default formatter, except those of its deserializers.
+pub(super) fn keys() -> Vec<&'static str> {
+    COLUMNS.iter().map(|(key, _)| *key).chain(TEXT_KEYS).collect()
+}
+
 type FormatResult = Result<(), Box<dyn std::error::Error>>;
 
 #[derive(Debug)]

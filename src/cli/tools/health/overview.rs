@@ -202,9 +202,19 @@ impl Overview {
             self.unread.push((Part::Groups, text));
         }
         let total = sets.len();
+        // Without a quorum, nobody takes a partition from a leader that has died.
+        let is_silent = |id| {
+            self.brokers
+                .get(&id)
+                .is_some_and(|it| it.state == BrokerState::Silent)
+        };
+        let trouble = |set: &ReplicaSet| match set.leader.is_some_and(is_silent) {
+            true => Some(Trouble::Offline),
+            false => Trouble::of(set),
+        };
         let mut in_trouble: Vec<_> = sets
             .into_iter()
-            .filter_map(|set| Some((Trouble::of(&set)?, set)))
+            .filter_map(|set| Some((trouble(&set)?, set)))
             .collect();
         in_trouble.sort_by_key(|(trouble, _)| *trouble);
         self.partitions = Some(Partitions {

@@ -156,6 +156,13 @@ fn partitions(overview: &Overview) -> Option<Section> {
         });
         heading.push_str(&format!(", {} {}", count.count(), trouble.name()));
     }
+    if overview
+        .brokers
+        .values()
+        .any(|it| it.state == BrokerState::Silent)
+    {
+        heading.push_str("; ISRs may be stale");
+    }
     let rows = partitions.in_trouble.iter().map(|(trouble, set)| {
         [
             set.name(),

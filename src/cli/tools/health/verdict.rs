@@ -70,14 +70,7 @@ impl Verdict {
     pub(super) fn lines(&self) -> Vec<String> {
         let can = if self.can_stop() { "can" } else { "cannot" };
         let mut lines = vec![format!("Node {} {can} stop now.", self.node)];
-        let describe = |set: &ReplicaSet| {
-            let (members, in_sync) = (joined(&set.members, ","), joined(&set.in_sync, ","));
-            format!(
-                "{} needs {} of {members} in sync, and has {in_sync}",
-                set.name(),
-                set.required
-            )
-        };
+        let describe = |set: &ReplicaSet| shortage(set, self.node);
         let no_spare = match self.accepts_no_spare {
             true => "These have no replica to spare, and will pause while it is down:",
             false => {
@@ -122,6 +115,20 @@ impl Verdict {
             "doubtful_brokers": Value::from_iter(doubts),
         })
     }
+}
+
+/// Says what would be left of `set` without `node`.
+fn shortage(set: &ReplicaSet, node: i32) -> String {
+    let (name, required, members) = (set.name(), set.required, joined(&set.members, ","));
+    let left = match joined(set.in_sync.iter().filter(|id| **id != node), ",") {
+        ids if ids.is_empty() => "none".to_owned(),
+        ids => format!("only node {ids}"),
+    };
+    let missing = match joined(set.members.iter().filter(|id| !set.in_sync.contains(id)), ",") {
+        ids if ids.is_empty() => ids,
+        ids => format!("; not in sync: {ids}"),
+    };
+    format!("{name} needs {required} of {members} in sync, but {left} would be left{missing}")
 }
 
 #[cfg(test)]
@@ -196,7 +203,10 @@ mod verdict_test {
     #[test]
     fn long_list_is_cut_with_a_count() {
         let lines = verdict(vec![partition(&[1, 2, 3], &[1, 2]); 25], &[1, 2], false).lines();
-        assert_eq!(lines[2], "  orders-0 needs 2 of 1,2,3 in sync, and has 1,2");
+        assert_eq!(
+            lines[2],
+            "  orders-0 needs 2 of 1,2,3 in sync, but only node 2 would be left; not in sync: 3"
+        );
         assert_eq!(lines[12..], ["  and 15 more"]);
     }
 }

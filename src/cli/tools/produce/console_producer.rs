@@ -8,11 +8,13 @@ use clap::{Command, ValueHint};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 
-use super::line_reader::LineReader;
+use super::line_reader::{self, LineReader};
 use super::{Losses, input};
 use crate::cli::tools::shell::files::read_properties;
 use crate::cli::tools::shell::flags::{optional_value, switch, value};
-use crate::cli::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, connection};
+use crate::cli::tools::shell::{
+    Call, Manner, Syntax, Tool, ToolError, ToolResult, connection, property_keys,
+};
 use crate::cluster_client::Properties;
 use crate::cluster_client::producer::{Headers, Producer, ProducerSettings};
 use crate::io::clock::{Clock, SystemClock};
@@ -145,6 +147,7 @@ fn reader_properties(call: &Call) -> ToolResult<Properties> {
         properties.0 = read_properties(path)?;
     }
     properties.set("topic", topic);
+    property_keys::warn_of_ignored(call, "reader-property", &line_reader::KEYS, &[]);
     for (key, value) in call.flags.key_values("reader-property") {
         properties.set(key, value);
     }

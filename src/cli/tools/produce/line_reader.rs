@@ -7,6 +7,17 @@ use crate::cluster_client::Properties;
 use crate::cluster_client::producer::{Headers, NewRecord};
 use crate::config::java::java_pattern;
 
+pub(super) const KEYS: [&str; 9] = [
+    "topic",
+    "parse.key",
+    "key.separator",
+    "parse.headers",
+    "headers.delimiter",
+    "headers.separator",
+    "headers.key.separator",
+    "null.marker",
+    "ignore.error",
+];
 /// These pairs of properties must differ.
 const DISTINCT: [(&str, &str); 7] = [
     ("headers.delimiter", "headers.separator"),

@@ -11,9 +11,10 @@ use crate::config::java::jvm_options;
 use crate::config::providers::{self, ConfigProviders};
 
 const DEFAULT_ADDRESS: &str = "localhost:9092";
+const DEFAULT_ADDRESS_ADVICE: &str = "That is the default address; --bootstrap-server names another.";
 /// A person who has mistyped an address does not want to wait for the minute that scripts rely on.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
-const BROKERS: &str = "bootstrap.servers";
+pub(super) const BROKERS: &str = "bootstrap.servers";
 const CONTROLLERS: &str = "bootstrap.controllers";
 const SECURITY_PREFIXES: [&str; 3] = ["sasl.", "security.", "ssl."];
 const HEADING: &str = "Connection";
@@ -83,6 +84,13 @@ pub(in crate::cli::tools) fn cluster_of_partial_line(
     call.cluster_with(&call.properties_with(!has_properties)?)
 }
 
+pub(super) fn has_address(properties: &Properties) -> bool {
+    properties
+        .text(BROKERS)
+        .or(properties.text(CONTROLLERS))
+        .is_some()
+}
+
 impl Call {
     /// The client that the command line describes. It connects at its first call.
     pub(in crate::cli::tools) fn cluster(&self) -> ToolResult<Cluster> {
@@ -98,6 +106,10 @@ impl Call {
                 settings.first_contact_timeout = FIRST_CONTACT_TIMEOUT;
             }
             _ => settings.on_slow_contact = Some(|cause| output::note(&format!("Still trying: {cause}"))),
+        }
+        let is_named = self.flags.has("bootstrap-server") || self.flags.has("profile");
+        if !is_named && properties.text(BROKERS) == Some(DEFAULT_ADDRESS) {
+            settings.no_contact_advice = Some(DEFAULT_ADDRESS_ADVICE);
         }
         Ok(Cluster::new(settings))
     }
@@ -115,7 +127,6 @@ impl Call {
 
     fn properties_with(&self, has_default_address: bool) -> ToolResult<Properties> {
         let mut properties = self.given_properties()?;
-        let has_address = |it: &Properties| it.text(BROKERS).or(it.text(CONTROLLERS)).is_some();
         // The credentials of a profile must never go to another cluster.
         match (has_address(&properties), self.flags.text("profile")?) {
             (true, Some(_)) => misuse!("--profile cannot be used together with another bootstrap address."),
@@ -169,5 +180,29 @@ impl Call {
             (None, None) => {}
         }
         Ok(properties)
+    }
+}
+
+#[cfg(test)]
+mod connection_test {
+    use super::*;
+
+    #[test]
+    fn only_an_address_that_was_not_named_is_called_the_default() {
+        let mut properties = Properties::default();
+        properties.set(BROKERS, DEFAULT_ADDRESS);
+        for (words, expected) in [
+            (&["kavka"][..], Some(DEFAULT_ADDRESS_ADVICE)),
+            (&["kavka", "--bootstrap-server", DEFAULT_ADDRESS], None),
+        ] {
+            let matches = Command::new("kavka").args(broker_flags()).get_matches_from(words);
+            let call = Call {
+                flags: Flags::of(&matches, Syntax::Plain),
+                out: Output::new(Manner::Kavka),
+                manner: Manner::Kavka,
+            };
+            let cluster = call.cluster_with(&properties).unwrap();
+            assert_eq!(cluster.settings().no_contact_advice, expected);
+        }
     }
 }

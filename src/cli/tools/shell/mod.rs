@@ -6,6 +6,7 @@
 //! flags         declares flags, and gives their values
 //! connection    the flags and files that lead to a cluster
 //! profiles      stored addresses with their properties
+//! property_keys warns of mistyped properties of a reader or formatter
 //! output        stdout and stderr, as text or JSON
 //! files         reads the files that flags name
 //! java_style    orders and formats values as Java does
@@ -18,6 +19,7 @@ pub(super) mod flags;
 pub(super) mod java_style;
 mod output;
 mod profiles;
+pub(super) mod property_keys;
 mod syntax;
 pub(super) mod table;
 mod tool;

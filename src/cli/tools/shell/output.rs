@@ -71,8 +71,8 @@ impl Output {
     /// For a tool that ends with its error on stdout, after `prefix`. Returns what the tool should return.
     pub(in crate::cli::tools) fn last_problem(&self, prefix: &str, error: &ToolError) -> ToolError {
         self.problem(&format!("{prefix}{error}"));
-        // The cause must not vanish in a pipe, nor stand twice on a screen.
-        match self.is_json || io::stdout().is_terminal() {
+        // The cause must not vanish in a pipe, nor stand twice on a screen or in a file.
+        match self.is_json || io::stdout().is_terminal() || is_stderr_stdout() {
             true => ToolError::Exit(1),
             false => ToolError::Failed(error.to_string()),
         }
@@ -131,6 +131,14 @@ impl Output {
         }
         let has_failed = lost.is_some() || (self.is_json && self.has_failed.get());
         code.max(has_failed.into())
+    }
+}
+
+/// True after `2>&1`.
+fn is_stderr_stdout() -> bool {
+    match (rustix::fs::fstat(io::stdout()), rustix::fs::fstat(io::stderr())) {
+        (Ok(stdout), Ok(stderr)) => (stdout.st_dev, stdout.st_ino) == (stderr.st_dev, stderr.st_ino),
+        _ => false,
     }
 }
 

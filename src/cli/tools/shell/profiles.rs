@@ -3,6 +3,7 @@
 use std::env;
 use std::path::PathBuf;
 
+use super::connection::{BROKERS, has_address};
 use super::{Manner, ToolResult, files};
 use crate::cluster_client::Properties;
 
@@ -14,8 +15,18 @@ pub(super) fn read(named: Option<&str>, manner: Manner) -> ToolResult<Properties
         (None, Manner::Kavka) => path_of("default").filter(|path| path.exists()),
         (None, Manner::Stock) => None,
     };
-    let read = path.map(|path| files::read_properties(&path)).transpose()?;
-    Ok(Properties(read.unwrap_or_default()))
+    let Some(path) = path else {
+        return Ok(Properties::default());
+    };
+    let properties = Properties(files::read_properties(&path)?);
+    // After a typo in the key, changes would go to the default address.
+    if !has_address(&properties) {
+        fail!(
+            "The profile {} has no address. Set {BROKERS} in it.",
+            path.display()
+        );
+    }
+    Ok(properties)
 }
 
 fn existing_path(name: &str) -> ToolResult<PathBuf> {

@@ -169,9 +169,10 @@ impl Tool {
             return Err(ToolError::Exit(0));
         }
         let normalized = syntax::normalize(self.syntax, &command, self.old_spellings, words)?;
-        normalized.warnings.iter().for_each(|warning| out.note(warning));
         let error = match command.try_get_matches_from(normalized.words) {
             Ok(matches) => {
+                // In a line that is refused, they would blame the value of an unknown flag.
+                normalized.warnings.iter().for_each(|warning| out.note(warning));
                 let flags = Flags::of(&matches, self.syntax);
                 if self.syntax != Syntax::Plain && flags.has("version") {
                     out.line(KAFKA_VERSION);

@@ -480,12 +480,16 @@ fn throttle_of_a_broker_that_is_down_is_restored_after_its_return() {
 
 #[test]
 fn progress_has_rate_and_time_left_and_names_a_stall_once() {
-    let model = Model::new();
-    model.execute(&model.changes(), THROTTLED).unwrap();
-    assert_eq!(
-        model.lines.borrow()[1],
-        "2.0 GiB of 12.0 GiB, 6 to go, 2.0 GiB/s, 5 s left"
-    );
+    // The model copies as fast with a throttle as without, like the first fetches of a broker.
+    for (pace, outlook) in [
+        (UNTHROTTLED, "2.0 GiB/s, 5 s left"),
+        (THROTTLED, "1000 B/s, 2982 h 36 min left"),
+    ] {
+        let model = Model::new();
+        model.execute(&model.changes(), pace).unwrap();
+        let expected = format!("2.0 GiB of 12.0 GiB, 6 to go, {outlook}");
+        assert_eq!(model.lines.borrow()[1], expected);
+    }
     let model = Model::new();
     model.is_stuck.set(true);
     model.interrupt.set(Some((200, Stop::Now)));

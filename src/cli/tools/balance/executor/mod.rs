@@ -119,7 +119,7 @@ impl<'a, S: Site> Executor<'a, S> {
             .iter()
             .filter(|it| !self.tally.refusals.contains_key(&it.partition));
         let mut schedule = Schedule::new(wanted.collect(), pace.moves_per_broker);
-        let (mut meter, mut is_first) = (Meter::default(), true);
+        let (mut meter, mut is_first) = (Meter::new(pace.bytes_per_second), true);
         loop {
             let layout = self.site.look().await?;
             self.journal.forget_finished(&layout);

@@ -1,6 +1,6 @@
 //! Measures how far the moves are, how fast they go, and which of them have stalled. Pure.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ pub(in crate::cli::tools::balance) struct Progress {
 
 #[derive(Debug, Default)]
 pub(super) struct Meter {
+    /// The bytes that one broker may receive in a second.
+    throttle: Option<u64>,
     /// The most that was ever left to copy.
     total_bytes: u64,
     /// When how many bytes were left, within the window.
@@ -40,6 +42,13 @@ struct Watch {
 }
 
 impl Meter {
+    pub(super) fn new(throttle: Option<u64>) -> Self {
+        Self {
+            throttle,
+            ..Self::default()
+        }
+    }
+
     /// The rate is that at which the rest shrinks, so the time left allows for what is written meanwhile.
     pub(super) fn measure<'a>(
         &mut self,
@@ -70,6 +79,11 @@ impl Meter {
             let shrunk = left.saturating_sub(progress.left_bytes) as f64;
             progress.bytes_per_second = (shrunk / (now - *then).as_secs_f64()) as u64;
         }
+        if let Some(throttle) = self.throttle {
+            // The first fetches pass before a throttle bites, and say nothing about the rest.
+            let rate_max = throttle.saturating_mul(receiver_count(running).max(1) as u64);
+            progress.bytes_per_second = progress.bytes_per_second.min(rate_max);
+        }
         self.samples.push_back((now, progress.left_bytes));
         let earlier = std::mem::take(&mut self.watches);
         for partition in running {
@@ -93,6 +107,17 @@ impl Meter {
         }
         progress
     }
+}
+
+/// A broker's copies between its own disks have a throttle of their own, and so count as a further receiver.
+fn receiver_count(running: &[&Partition]) -> usize {
+    let mut receivers = BTreeSet::new();
+    for partition in running {
+        let between_disks = partition.replicas.iter().filter(|it| it.future.is_some());
+        receivers.extend(between_disks.map(|it| (it.broker, true)));
+        receivers.extend(partition.adding.iter().map(|id| (*id, false)));
+    }
+    receivers.len()
 }
 
 fn left_bytes(partition: &Partition) -> u64 {
@@ -132,6 +157,43 @@ impl fmt::Display for Progress {
         match self.left_bytes.checked_div(self.bytes_per_second) {
             Some(seconds) => write!(formatter, ", {} left", duration(Duration::from_secs(seconds))),
             None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod progress_test {
+    use super::*;
+    use crate::cli::tools::balance::layout::Replica;
+
+    fn rate_at(meter: &mut Meter, second: u64, copied_bytes: u64) -> u64 {
+        let replica = |broker| Replica {
+            broker,
+            bytes: copied_bytes,
+            ..Replica::default()
+        };
+        let partition = Partition {
+            name: TopicPartition::new("orders", 0),
+            bytes: 10_000_000,
+            leader: Some(1),
+            isr: vec![1],
+            replicas: vec![replica(2), replica(3)],
+            adding: vec![2, 3],
+            removing: Vec::new(),
+        };
+        let now = Duration::from_secs(second);
+        meter
+            .measure(now, &Layout::default(), &[&partition], std::iter::empty())
+            .bytes_per_second
+    }
+
+    #[test]
+    fn early_burst_is_capped_by_the_throttle_and_then_forgotten() {
+        for (throttle, in_burst) in [(None, 2_000_000), (Some(50), 100)] {
+            let mut meter = Meter::new(throttle);
+            rate_at(&mut meter, 0, 0);
+            assert_eq!(rate_at(&mut meter, 1, 1_000_000), in_burst);
+            assert_eq!(rate_at(&mut meter, 31, 1_000_300), 20);
         }
     }
 }
