@@ -238,6 +238,15 @@ class _Reader:
         return values
 
 
+def encode(message, version, fields):
+    """The body of any message."""
+    return _Writer(message, version).struct(message.fields, fields)
+
+
+def decode(message, version, body):
+    return _Reader(message, version, body).struct(message.fields)
+
+
 def encode_request(name, version, fields, correlation=0, client_id="raw"):
     """A request's header and body, without the size in front."""
     message = MESSAGES[name + "Request"]
@@ -245,7 +254,7 @@ def encode_request(name, version, fields, correlation=0, client_id="raw"):
     header = struct.pack(">hhih", message.key, version, correlation, len(client)) + client
     if message.is_flexible(version):
         header += b"\0"
-    return header + _Writer(message, version).struct(message.fields, fields)
+    return header + encode(message, version, fields)
 
 
 class Connection:

@@ -101,8 +101,9 @@ def with_members(it: Comparison) -> None:
     assert [(row["partition"], row["start_offset"]) for row in rows] == [(0, 3), (1, 1), (0, 1)], rows
     for member in ("z-first", "a-member-without-partitions"):
         beat(member, -1)
-    current = f"{TOOL} --reset-offsets --group sg-live --topic sg-a:0 --to-current --dry-run"
-    assert it.differs(current, "has not read yet")[1].text.split()[-1] == "6"
+    current = f"{TOOL} --reset-offsets --group sg-live --topic sg-a:0 --to-current --execute"
+    assert b"sg-a-0 has no start offset" in it.differs(current, "has not read yet")[1].stderr
+    assert offsets(it, "sg-live") == before
 
 
 def plans(it: Comparison) -> None:

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 
 use crate::cluster_client::{
-    ByGroup, ByPartition, Cluster, ClusterResult, CoordinatorKind, Node, Route, by_topic, check, text,
+    ByGroup, ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Node, Route, by_topic,
+    check, text,
 };
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
@@ -44,6 +45,9 @@ pub(crate) struct CommittedOffset {
     pub(crate) metadata: String,
 }
 
+/// What a group has stored for each of its partitions, in the order of the response.
+pub(crate) type GroupOffsets<T> = Vec<(TopicPartition, ClusterResult<T>)>;
+
 impl Cluster {
     /// The groups of all brokers, each once, in the order of the responses.
     pub(crate) async fn list_groups(&self) -> ClusterResult<Vec<ListedGroup>> {
@@ -66,8 +70,8 @@ impl Cluster {
         Ok(groups.collect())
     }
 
-    /// The offsets of these partitions, or of all. Partitions without a commit are left out. With
-    /// `require_stable`, it waits for the transactions that are committing offsets.
+    /// The offsets of these partitions, or of all. Partitions without a commit are left out, and an error of
+    /// one fails the call. With `require_stable`, it waits for the transactions that commit offsets.
     pub(crate) async fn committed_offsets(
         &self,
         group: &str,
@@ -88,8 +92,12 @@ impl Cluster {
             .with_topics(topics);
         let request = |_| offset_fetch_request(vec![wanted.clone()]).with_require_stable(require_stable);
         let read = |response: OffsetFetchResponse| {
-            let found = response.groups.first();
-            let offsets = offsets_of(found.ok_or(ErrorCode::CoordinatorNotAvailable)?)?.into_iter();
+            let found = response
+                .groups
+                .first()
+                .ok_or(ErrorCode::CoordinatorNotAvailable)?;
+            let offsets = offsets_of(found)?.into_iter();
+            require_answers(found, partitions.unwrap_or_default())?;
             offsets
                 .map(|(partition, offset)| Ok((partition, offset?)))
                 .collect::<ClusterResult<_>>()
@@ -104,12 +112,11 @@ impl Cluster {
         }
     }
 
-    /// All offsets that each group has committed, in the order of the response. Partitions with an error are
-    /// left out.
+    /// All offsets that each group has committed.
     pub(crate) async fn offsets_of_groups(
         &self,
         groups: &[String],
-    ) -> ByGroup<Vec<(TopicPartition, CommittedOffset)>> {
+    ) -> ByGroup<GroupOffsets<CommittedOffset>> {
         let wanted = |group| {
             OffsetFetchRequestGroup::default()
                 .with_group_id(group)
@@ -118,12 +125,10 @@ impl Cluster {
         let request =
             |_, groups: Vec<GroupId>| offset_fetch_request(groups.into_iter().map(wanted).collect());
         let read = |response: OffsetFetchResponse, _: &Node| {
-            let known = |(partition, offset): (_, ClusterResult<_>)| Some((partition, offset.ok()?));
-            let groups = response.groups.iter().map(|it| {
-                let offsets = offsets_of(it).map(|all| all.into_iter().filter_map(known).collect());
-                (it.group_id.to_string(), offsets)
-            });
-            groups.collect()
+            let groups = response.groups.iter();
+            groups
+                .map(|it| (it.group_id.to_string(), offsets_of(it)))
+                .collect()
         };
         self.call_coordinators(LAST_VERSION_WITH_TOPIC_NAMES, groups, request, read)
             .await
@@ -160,7 +165,7 @@ impl Cluster {
                     };
                 }
             }
-            Ok(results)
+            Ok(with_left_out(results, offsets))
         };
         self.call_coordinator(LAST_VERSION_WITH_TOPIC_NAMES, group, request, read)
             .await
@@ -210,13 +215,45 @@ impl Cluster {
     }
 }
 
+fn left_out(partition: &TopicPartition) -> ClusterError {
+    ClusterError::Invalid(format!("The response says nothing about {partition}."))
+}
+
+/// Adds an error for each of the `changes` that a response does not mention.
+pub(super) fn with_left_out(
+    mut results: ByPartition<()>,
+    changes: &[(TopicPartition, i64)],
+) -> ByPartition<()> {
+    for (partition, _) in changes {
+        results
+            .entry(partition.clone())
+            .or_insert_with(|| Err(left_out(partition)));
+    }
+    results
+}
+
+/// A partition that the response does not mention may well have a commit.
+fn require_answers(group: &OffsetFetchResponseGroup, partitions: &[TopicPartition]) -> ClusterResult<()> {
+    let mut answered = HashSet::new();
+    for topic in &group.topics {
+        answered.extend(
+            topic
+                .partitions
+                .iter()
+                .map(|it| (topic.name.as_str(), it.partition_index)),
+        );
+    }
+    let missing = partitions
+        .iter()
+        .find(|it| !answered.contains(&(&*it.topic, it.partition)));
+    missing.map_or(Ok(()), |partition| Err(left_out(partition)))
+}
+
 fn offset_fetch_request(groups: Vec<OffsetFetchRequestGroup>) -> OffsetFetchRequest {
     OffsetFetchRequest::default().with_groups(groups)
 }
 
-fn offsets_of(
-    group: &OffsetFetchResponseGroup,
-) -> ClusterResult<Vec<(TopicPartition, ClusterResult<CommittedOffset>)>> {
+fn offsets_of(group: &OffsetFetchResponseGroup) -> ClusterResult<GroupOffsets<CommittedOffset>> {
     check(group.error_code, None)?;
     let mut offsets = Vec::new();
     for topic in &group.topics {

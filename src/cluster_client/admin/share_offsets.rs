@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::groups::{GroupOffsets, with_left_out};
 use crate::cluster_client::{
     ByGroup, ByPartition, Cluster, ClusterResult, Node, by_topic, check, text, topic_name,
 };
@@ -21,15 +22,13 @@ use crate::protocol::messages::{
 /// The values are missing until the group has read the partition or was given an offset.
 #[derive(Debug, Clone)]
 pub(crate) struct ShareOffset {
-    pub(crate) partition: TopicPartition,
     pub(crate) start_offset: Option<i64>,
     pub(crate) leader_epoch: Option<i32>,
     pub(crate) lag: Option<i64>,
 }
 
 impl Cluster {
-    /// The partitions of each group, in the order of the response. Those with an error are left out.
-    pub(crate) async fn share_offsets(&self, groups: &[String]) -> ByGroup<Vec<ShareOffset>> {
+    pub(crate) async fn share_offsets(&self, groups: &[String]) -> ByGroup<GroupOffsets<ShareOffset>> {
         let wanted = |group| {
             DescribeShareGroupOffsetsRequestGroup::default()
                 .with_group_id(group)
@@ -82,7 +81,7 @@ impl Cluster {
                         .or_insert(check(it.error_code, it.error_message.as_ref()));
                 }
             }
-            Ok(results)
+            Ok(with_left_out(results, offsets))
         };
         self.call_coordinator(i16::MAX, group, request, read).await
     }
@@ -115,18 +114,21 @@ impl Cluster {
     }
 }
 
-fn offsets_of(group: &DescribeShareGroupOffsetsResponseGroup) -> ClusterResult<Vec<ShareOffset>> {
+fn offsets_of(group: &DescribeShareGroupOffsetsResponseGroup) -> ClusterResult<GroupOffsets<ShareOffset>> {
     check(group.error_code, group.error_message.as_ref())?;
     let mut offsets = Vec::new();
     for topic in &group.topics {
-        for it in topic.partitions.iter().filter(|it| it.error_code == 0) {
+        for it in &topic.partitions {
             let has_begun = it.start_offset >= 0;
-            offsets.push(ShareOffset {
-                partition: TopicPartition::new(topic.topic_name.as_str(), it.partition_index),
+            let offset = check(it.error_code, it.error_message.as_ref()).map(|()| ShareOffset {
                 start_offset: has_begun.then_some(it.start_offset),
                 leader_epoch: (has_begun && it.leader_epoch >= 0).then_some(it.leader_epoch),
                 lag: (has_begun && it.lag >= 0).then_some(it.lag),
             });
+            offsets.push((
+                TopicPartition::new(topic.topic_name.as_str(), it.partition_index),
+                offset,
+            ));
         }
     }
     Ok(offsets)

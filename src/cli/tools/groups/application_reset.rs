@@ -2,7 +2,7 @@
 //!
 //! It acts unless `--dry-run` is given, and never while the application has members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use clap::Command;
 
@@ -15,7 +15,7 @@ use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::java_style::{
     java_hash, joined, list, partition_hash, sort_as_java_hash_map, sort_by_hash,
 };
-use crate::cli::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::cli::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::{Cluster, Metadata, Properties, take_group};
 use crate::log::TopicPartition;
@@ -37,6 +37,9 @@ pub(super) const TOOL: Tool = Tool {
     flags,
     main: |call| Box::pin(run(call)),
 };
+
+/// Without `--bootstrap-server`, Kafka's tool puts this in place of the address in its file.
+const STOCK_ADDRESS: &str = "localhost:9092";
 
 fn flags(command: Command) -> Command {
     let flags = [
@@ -79,25 +82,55 @@ struct Reset<'a> {
     application: &'a str,
     inputs: Vec<&'a str>,
     intermediates: Vec<&'a str>,
+    /// Empty for all internal topics.
+    internals: Vec<&'a str>,
     is_dry_run: bool,
 }
 
-fn topics_of<'a>(call: &'a Call, flag: &str) -> Vec<&'a str> {
-    let names = call.flags.texts(flag).iter().flat_map(|list| list.split(','));
-    names.filter(|name| !name.is_empty()).collect()
+/// An empty list, as from an unset shell variable, must not count as a missing flag, which deletes more.
+fn topics_of<'a>(call: &'a Call, flag: &str) -> ToolResult<Vec<&'a str>> {
+    let lists = call.flags.texts(flag);
+    if lists
+        .iter()
+        .any(|list| list.split(',').all(|name| name.trim().is_empty()))
+    {
+        misuse!("--{flag} names no topic. Nothing was changed.");
+    }
+    let names = lists.iter().flat_map(|list| list.split(','));
+    Ok(names.filter(|name| !name.is_empty()).collect())
+}
+
+/// A script that was written for Kafka's tool must not reach another cluster than it did with that.
+fn check_address(call: &Call, properties: &Properties) -> ToolResult {
+    let (flags, key) = (&call.flags, "bootstrap.servers");
+    let is_named = flags.has("bootstrap-server")
+        || flags.has("profile")
+        || flags
+            .key_values("command-property")
+            .any(|(given, _)| given == key);
+    let is_from_file = flags.has("command-config") && !is_named;
+    if call.manner == Manner::Stock && is_from_file && properties.text(key) != Some(STOCK_ADDRESS) {
+        misuse!(
+            "Name the cluster with --bootstrap-server. Without it, Kafka's tool ignores the address in \
+             --command-config and resets the application at {STOCK_ADDRESS}."
+        );
+    }
+    Ok(())
 }
 
 async fn run(call: &Call) -> ToolResult {
     let application = call.flags.required("application-id")?;
     syntax::at_most_one(&call.flags, &target::FLAGS)?;
     let properties = call.properties_with_default_address()?;
+    check_address(call, &properties)?;
     let reset = Reset {
         call,
         cluster: call.cluster_with(&properties)?,
         properties,
         application,
-        inputs: topics_of(call, "input-topics"),
-        intermediates: topics_of(call, "intermediate-topics"),
+        inputs: topics_of(call, "input-topics")?,
+        intermediates: topics_of(call, "intermediate-topics")?,
+        internals: topics_of(call, "internal-topics")?,
         is_dry_run: call.flags.has("dry-run"),
     };
     reset.require_no_members().await?;
@@ -262,7 +295,7 @@ impl Reset<'_> {
             call,
             "Following input topics offsets will be reset to (for consumer group {application})"
         );
-        let target = target::target_of(&call.flags, Some(application))?.unwrap_or(Target::Earliest);
+        let target = self.target(partitions)?;
         let logs = self.read_logs(partitions, target.time_ms()).await?;
         let bases = self.bases(&target, partitions, &logs).await?;
         let (mut offsets, mut remarks) = (Vec::new(), Vec::new());
@@ -306,6 +339,23 @@ impl Reset<'_> {
             say!(call, "Topic: {topic} Partition: {partition} Offset: {offset}");
         }
         Ok(offsets)
+    }
+
+    /// Unlike the tools for groups, this one stops at a repeated flag and at a line that it would not use.
+    fn target(&self, partitions: &[TopicPartition]) -> ToolResult<Target> {
+        let flags = &self.call.flags;
+        for flag in target::FLAGS {
+            flags.text(flag)?;
+        }
+        let target = target::target_of(flags, Some(self.application))?.unwrap_or(Target::Earliest);
+        if let Target::File(plans) = &target {
+            let inputs: HashSet<&TopicPartition> = partitions.iter().collect();
+            let mut listed = plans.get(self.application).into_iter().flatten();
+            if let Some((other, _)) = listed.find(|(partition, _)| !inputs.contains(partition)) {
+                fail!("The reset plan has an offset for {other}, which is no partition of --input-topics.");
+            }
+        }
+        Ok(target)
     }
 
     /// A shift begins where a consumer of the application would, also in a partition without a commit.
@@ -371,7 +421,7 @@ impl Reset<'_> {
                 && !self.inputs.contains(topic)
                 && !self.intermediates.contains(topic)
         });
-        let specified = topics_of(self.call, "internal-topics");
+        let specified = self.internals.clone();
         if let Some(other) = specified.iter().find(|topic| !inferred.contains(topic)) {
             fail!(
                 "{other} is no internal topic of {}. A dry run without --internal-topics lists them.",

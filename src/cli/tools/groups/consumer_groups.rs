@@ -159,9 +159,10 @@ fn remark_on_state(session: &Session<'_>, name: &str, group: &GroupDescription) 
 async fn offset_rows(session: &Session<'_>, groups: &Groups) -> ClusterResult<BTreeMap<String, Vec<Value>>> {
     let names: Vec<String> = groups.keys().cloned().collect();
     let mut found = session.cluster.offsets_of_groups(&names).await;
-    let committed = names
-        .iter()
-        .map(|name| take_group(&mut found, name).map(Committed::from_iter));
+    let committed = names.iter().map(|name| {
+        let offsets = take_group(&mut found, name)?;
+        Ok(Committed::from_iter(session.readable(name, offsets)))
+    });
     let committed = committed.collect::<ClusterResult<Vec<Committed>>>()?;
     let assigned = groups
         .values()

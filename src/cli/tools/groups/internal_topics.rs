@@ -40,10 +40,18 @@ pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String,
         return Vec::new();
     }
     let mut failures: Vec<(String, ClusterError)> = match cluster.delete_topics(&names).await {
-        Ok(results) => results
-            .into_iter()
-            .filter_map(|(name, result)| Some((name, result.err()?)))
-            .collect(),
+        Ok(mut results) => {
+            let failures = names.iter().filter_map(|name| {
+                let left_out = || {
+                    Err(ClusterError::Invalid(format!(
+                        "The response says nothing about {name}."
+                    )))
+                };
+                let error = results.remove(*name).unwrap_or_else(left_out).err()?;
+                Some(((*name).to_owned(), error))
+            });
+            failures.collect()
+        }
         Err(error) => names
             .iter()
             .map(|name| ((*name).to_owned(), error.clone()))
@@ -123,17 +131,23 @@ pub(super) async fn delete_with_groups(
     failed_groups
 }
 
-pub(super) async fn delete_after_reset(session: &Session<'_>, group: &StreamsGroup) {
+/// `is_whole` is false if the reset has missed a partition, whose offset would not fit an empty state.
+pub(super) async fn delete_after_reset(session: &Session<'_>, group: &StreamsGroup, is_whole: bool) {
+    let name = group.described.group_id.as_str();
     let topics = match session.has("delete-all-internal-topics") {
         true => of_group(session, group),
         false => session.call.flags.texts("delete-internal-topic").to_vec(),
     };
+    if !is_whole && !topics.is_empty() {
+        return session.call.out.problem_on_stderr(&format!(
+            "The internal topics of the group '{name}' are kept, because not all its partitions were reset."
+        ));
+    }
     if let Some((_, error)) = delete(&session.cluster, &topics).await.first() {
         let cause = match error.code() {
             ErrorCode::UnknownTopicOrPartition => "because the topics do not exist.".to_owned(),
             _ => format!("due to {}", error.java_text()),
         };
-        let name = group.described.group_id.as_str();
         session.error(&format!(
             "Deleting internal topics for group '{name}' failed {cause}"
         ));

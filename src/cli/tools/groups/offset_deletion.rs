@@ -72,7 +72,10 @@ async fn input_partitions(session: &Session<'_>, group: &str) -> ClusterResult<V
     let described = take_group(&mut cluster.describe_streams_groups(&groups, false).await, group)?;
     let topics: HashSet<&str> = described.input_topics().collect();
     let offsets = take_group(&mut cluster.offsets_of_groups(&groups).await, group)?;
-    let partitions = offsets.into_iter().map(|(partition, _)| partition);
+    let partitions = session
+        .readable(group, offsets)
+        .into_iter()
+        .map(|(partition, _)| partition);
     Ok(partitions.filter(|it| topics.contains(&*it.topic)).collect())
 }
 

@@ -15,6 +15,7 @@ use super::session::{Kind, Session};
 use super::table::{PARTITION, TOPIC, fixed, widest};
 use super::{consumer_groups, internal_topics, plan_file, target};
 use crate::cli::tools::shell::java_style::{java_hash, joined, list, sort_as_java_hash_map, sort_by_hash};
+use crate::cluster_client::admin::groups::GroupOffsets;
 use crate::cluster_client::admin::streams_groups::StreamsGroup;
 use crate::cluster_client::{ClusterError, ClusterResult, take_group};
 use crate::log::TopicPartition;
@@ -28,6 +29,8 @@ struct Group {
     /// A group that does not exist is `Dead`, and the reset creates it.
     state: Outcome<&'static str>,
     positions: Outcome<Positions>,
+    /// The partitions for which the coordinator has answered with an error. They are not among `positions`.
+    unreadable: BTreeMap<TopicPartition, ClusterError>,
     /// Only for streams groups.
     streams: Option<ClusterResult<StreamsGroup>>,
 }
@@ -80,6 +83,7 @@ async fn read_groups(session: &Session<'_>, names: &[String]) -> Vec<Group> {
             name: name.clone(),
             state,
             positions: Ok(Vec::new()),
+            unreadable: BTreeMap::new(),
             streams,
         });
     };
@@ -119,23 +123,31 @@ async fn read_positions(session: &Session<'_>, groups: &mut [Group]) {
         let mut offsets = session.cluster.share_offsets(&names).await;
         for group in groups {
             let found = take_group(&mut offsets, &group.name).map_err(|error| Failure::plain(&error));
-            group.positions = found.map(|all| {
-                all.into_iter()
-                    .map(|it| (it.partition, it.start_offset))
-                    .collect()
-            });
+            group.set_positions(found, |it| it.start_offset);
         }
     } else {
         let mut offsets = session.cluster.offsets_of_groups(&names).await;
         for group in groups {
             let found = take_group(&mut offsets, &group.name).map_err(|error| Failure::rethrown(&error));
-            group.positions =
-                found.map(|all| all.into_iter().map(|(it, at)| (it, Some(at.offset))).collect());
+            group.set_positions(found, |it| Some(it.offset));
         }
     }
 }
 
 impl Group {
+    fn set_positions<T>(&mut self, found: Outcome<GroupOffsets<T>>, position: impl Fn(T) -> Option<i64>) {
+        self.positions = found.map(|offsets| {
+            let mut positions = Vec::new();
+            for (partition, offset) in offsets {
+                match offset {
+                    Ok(offset) => positions.push((partition, position(offset))),
+                    Err(error) => drop(self.unreadable.insert(partition, error)),
+                }
+            }
+            positions
+        });
+    }
+
     /// For a streams group, only its input topics count, and perhaps its repartition topics.
     fn positions(&self, with_repartition_topics: bool) -> Outcome<Positions> {
         let mut positions = self.positions.clone()?;
@@ -220,6 +232,7 @@ fn plan(session: &Session<'_>, request: &Request, group: &Group, logs: &Logs) ->
         ));
         return Ok(None);
     }
+    report_unreadable(session, request, group);
     let scope = scope(session, request, group, logs)?;
     let target = request.target.as_ref().map_err(Clone::clone)?;
     let mut bases: Positions = scope.iter().flatten().map(|it| (it.clone(), None)).collect();
@@ -239,6 +252,17 @@ fn plan(session: &Session<'_>, request: &Request, group: &Group, logs: &Logs) ->
             for (partition, base) in &mut bases {
                 *base = present.get(partition).copied().flatten();
             }
+            if *target == Target::Current {
+                // The end of the log is no stand-in for an offset that is unknown or is still to be chosen.
+                bases.retain(|(partition, _)| {
+                    let is_unread = present.get(partition) == Some(&None);
+                    if is_unread {
+                        let note = format!("Warning: {partition} has no start offset yet, and is left out.");
+                        session.call.out.note(&note);
+                    }
+                    !is_unread && !group.unreadable.contains_key(partition)
+                });
+            }
             bases.sort_by_key(|(_, base)| base.is_none());
         }
         _ => {}
@@ -247,6 +271,18 @@ fn plan(session: &Session<'_>, request: &Request, group: &Group, logs: &Logs) ->
         return Ok(None);
     }
     new_offsets(session, target, bases, logs).map(Some)
+}
+
+/// Reports the partitions that the reset misses because their offsets cannot be read.
+fn report_unreadable(session: &Session<'_>, request: &Request, group: &Group) {
+    let needs_offsets =
+        session.kind == Kind::Streams || matches!(request.target, Ok(Target::Current | Target::Shift(_)));
+    let named: HashSet<&TopicPartition> = request.named_partitions.iter().flatten().collect();
+    for (partition, error) in &group.unreadable {
+        if session.has(session.kind.topic_flags().1) || (needs_offsets && named.contains(partition)) {
+            session.report_unreadable(&group.name, partition, error);
+        }
+    }
 }
 
 /// The partitions to reset, unless a file lists them. `None` if the group does not read the named ones.
@@ -364,7 +400,8 @@ async fn execute(session: &Session<'_>, plans: &[(&Group, Option<Offsets>)]) -> 
         }
         done.push(&group.name);
         if let Some(Ok(streams)) = &group.streams {
-            internal_topics::delete_after_reset(session, streams).await;
+            let is_whole = group.unreadable.is_empty() || !session.has("all-input-topics");
+            internal_topics::delete_after_reset(session, streams, is_whole).await;
         }
     }
     Ok(())

@@ -12,8 +12,9 @@ use super::target;
 use crate::cli::tools::shell::java_style::sort_as_java_hash_map;
 use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::admin::group_members::{GroupDescription, is_consumer_protocol};
-use crate::cluster_client::admin::groups::ListedGroup;
-use crate::cluster_client::{Cluster, ClusterResult};
+use crate::cluster_client::admin::groups::{GroupOffsets, ListedGroup};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
+use crate::log::TopicPartition;
 
 const DEFAULT_TIMEOUT_MS: i64 = 30_000;
 
@@ -126,6 +127,25 @@ impl<'a> Session<'a> {
 
     pub(super) fn error(&self, message: &str) {
         self.call.out.problem(&format!("\nError: {message}"));
+    }
+
+    /// Kafka's tools pass over such a partition in silence, so stdout does not mention it.
+    pub(super) fn report_unreadable(&self, group: &str, partition: &TopicPartition, error: &ClusterError) {
+        self.call.out.problem_on_stderr(&format!(
+            "The offset of the group '{group}' for {partition} cannot be read: {error}"
+        ));
+    }
+
+    /// Reports the partitions that have an error, and returns the others.
+    pub(super) fn readable<T>(&self, group: &str, offsets: GroupOffsets<T>) -> Vec<(TopicPartition, T)> {
+        let mut readable = Vec::new();
+        for (partition, offset) in offsets {
+            match offset {
+                Ok(offset) => readable.push((partition, offset)),
+                Err(error) => self.report_unreadable(group, &partition, &error),
+            }
+        }
+        readable
     }
 
     /// The groups of this kind that `is_wanted` accepts, in the order in which Kafka's tool has them.

@@ -15,6 +15,7 @@ use crate::cli::tools::shell::java_style::sort_as_java_hash_map;
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
 use crate::cluster_client::admin::group_members::GroupDescription;
 use crate::cluster_client::admin::share_offsets::ShareOffset;
+use crate::log::TopicPartition;
 
 pub(super) const TOOL: Tool = Tool {
     name: "share-groups",
@@ -66,7 +67,7 @@ async fn describe(session: &Session<'_>) -> Outcome {
     for (name, group) in &groups {
         let mut summary = session.summary(name, group);
         if let Some(offsets) = offsets.remove(name) {
-            summary["offsets"] = print_offsets(session, name, offsets).into();
+            summary["offsets"] = print_offsets(session, name, session.readable(name, offsets)).into();
         } else {
             match session.kind.state(&group.state) {
                 "Dead" => session.error(&format!("Share group '{name}' does not exist.")),
@@ -88,13 +89,17 @@ async fn describe(session: &Session<'_>) -> Outcome {
 }
 
 /// Returns the rows.
-fn print_offsets(session: &Session<'_>, name: &str, mut offsets: Vec<ShareOffset>) -> Vec<Value> {
-    offsets.sort_by(|one, other| one.partition.cmp(&other.partition));
-    let rows = offsets.iter().map(|it| {
+fn print_offsets(
+    session: &Session<'_>,
+    name: &str,
+    mut offsets: Vec<(TopicPartition, ShareOffset)>,
+) -> Vec<Value> {
+    offsets.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let rows = offsets.iter().map(|(partition, it)| {
         json!({
             "group": name,
-            "topic": &*it.partition.topic,
-            "partition": it.partition.partition,
+            "topic": &*partition.topic,
+            "partition": partition.partition,
             "leader_epoch": it.leader_epoch,
             "start_offset": it.start_offset,
             "lag": it.lag,

@@ -148,8 +148,13 @@ impl Offsets {
     async fn read(session: &Session<'_>, groups: &ByGroup<StreamsGroup>) -> ClusterResult<Self> {
         let names: Vec<String> = groups.keys().cloned().collect();
         let partitions: Vec<TopicPartition> = groups.values().flatten().flat_map(active_partitions).collect();
+        let mut committed = ByGroup::new();
+        for (name, found) in session.cluster.offsets_of_groups(&names).await {
+            let readable = found.map(|offsets| session.readable(&name, offsets));
+            committed.insert(name, readable);
+        }
         Ok(Self {
-            committed: session.cluster.offsets_of_groups(&names).await,
+            committed,
             logs: Logs::read(&session.cluster, &partitions, Wanted::RANGES).await?,
         })
     }

@@ -37,6 +37,11 @@ pub(in crate::cli::tools) fn partition_hash(partition: &TopicPartition) -> u32 {
 pub(in crate::cli::tools) fn topic_pattern(typed: &str) -> ToolResult<Regex> {
     let pattern = typed.trim().replace(',', "|").replace(' ', "");
     let pattern = pattern.trim_matches(['"', '\'']);
+    let is_possessive = |warning: &String| warning.contains("has a possessive repetition");
+    // It would run as a greedy one, which matches more names, and those may be deleted.
+    if java_pattern::warnings(pattern).iter().any(is_possessive) {
+        fail!("{pattern} has a possessive repetition, such as *+ or ++, which kavka does not support.");
+    }
     java_pattern::compile_whole(pattern)
         .ok_or_else(|| ToolError::Failed(format!("{pattern} is an invalid regex.")))
 }

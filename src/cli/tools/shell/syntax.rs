@@ -4,10 +4,13 @@ use clap::{Arg, Command};
 
 use super::ToolResult;
 
+/// A tool that ignored one of these would change more than it was asked to.
+const RESTRAINING_FLAGS: [&str; 3] = ["dry-run", "node-id", "process-role"];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli::tools) enum Syntax {
     /// jopt-simple, as Kafka sets it up: a flag has one dash or two and cannot be shortened, its value may
-    /// begin with a dash, and words that belong to no flag are ignored.
+    /// begin with a dash, and words that belong to no flag or follow `--` are ignored.
     Jopt,
     /// argparse4j: flags and subcommands can be shortened, and the last value of a repeated flag counts.
     Argparse,
@@ -39,6 +42,10 @@ pub(super) fn normalize(
     let (mut normalized, mut names) = (Normalized::default(), Vec::<String>::new());
     let mut words = words.into_iter().peekable();
     while let Some(word) = words.next() {
+        if syntax == Syntax::Jopt && word == "--" {
+            normalized.warnings.extend(ignore_rest(words)?);
+            break;
+        }
         let long = match syntax {
             Syntax::Jopt if word != "-h" => word.strip_prefix("--").or(word.strip_prefix('-')),
             _ => word.strip_prefix("--"),
@@ -92,6 +99,20 @@ pub(super) fn normalize(
     Ok(normalized)
 }
 
+/// Returns the warning about the words that follow `--`.
+fn ignore_rest(words: impl Iterator<Item = String>) -> ToolResult<Option<String>> {
+    let mut warning = None;
+    for word in words {
+        let flag = word.split('=').next().filter(|flag| flag.starts_with('-'));
+        let name = flag.unwrap_or_default().trim_start_matches('-');
+        if RESTRAINING_FLAGS.contains(&name) {
+            misuse!("--{name} would be ignored, because it follows `--`. Nothing was done.");
+        }
+        warning = Some("Warning: all that follows `--` is ignored.");
+    }
+    Ok(warning.map(str::to_owned))
+}
+
 enum Value {
     None,
     Optional,
@@ -140,6 +161,8 @@ mod syntax_test {
             ("--state Stable stray", "--state=Stable"),
             ("-when=a=b", "--time=a=b"),
             ("--lis", "--lis"),
+            ("--state -- --list", "--state"),
+            ("--time -- --list", "--time=-- --list"),
         ] {
             assert_eq!(normalized(line).unwrap().words.join(" "), expected, "{line}");
         }
