@@ -99,12 +99,13 @@ impl<'a> RealSite<'a> {
         let groups = || owners.chunk_by(|a, b| matches!((a, b), (Owner::Topic(_), Owner::Topic(_))));
         let requests = groups().map(|group| ask(group.iter().map(|it| resource(it)).collect()));
         let answers = join_all(requests).await;
-        let missing = || ClusterError::Invalid("The response says nothing about it.".to_owned());
         let mut results = BTreeMap::new();
         for (group, mut answer) in groups().zip(answers) {
             for owner in group {
                 let result = match &mut answer {
-                    Ok(answer) => answer.remove(&resource(owner)).unwrap_or_else(|| Err(missing())),
+                    Ok(answer) => answer
+                        .remove(&resource(owner))
+                        .unwrap_or_else(|| Err(ClusterError::left_out(title(owner)))),
                     Err(error) => Err(error.clone()),
                 };
                 results.insert(*owner, result);
