@@ -107,6 +107,9 @@ impl Cluster {
         };
         let read = |response: LeaveGroupResponse| {
             check(response.error_code, None)?;
+            if response.members.len() < members.len() {
+                return Err(ClusterError::left_out("some of the members"));
+            }
             let codes = response.members.iter().map(|member| member.error_code);
             let mut codes = codes.filter(|code| *code != ErrorCode::UnknownMemberId.code());
             codes.try_for_each(|code| check(code, None))
