@@ -153,6 +153,10 @@ impl From<ClientError> for ClusterError {
     fn from(error: ClientError) -> Self {
         let message = error.to_string();
         match error {
+            // A connection that broke during the login says nothing about the credentials.
+            ClientError::Login { reason, .. } if reason.starts_with("the connection to ") => {
+                Self::Unanswered(message)
+            }
             ClientError::Login { .. } => Self::Login(message),
             ClientError::UnsupportedVersion { api } => Self::Unsupported { api },
             _ if error.is_tls_refusal() => Self::Tls(message),
@@ -166,6 +170,28 @@ impl From<ClientError> for ClusterError {
 #[cfg(test)]
 mod error_test {
     use super::*;
+
+    #[test]
+    fn login_is_repeated_only_if_its_connection_broke() {
+        let address = crate::client::Address::new("host", 1);
+        let is_repeated = |reason: String| {
+            let (address, mechanism) = (address.clone(), "PLAIN".to_owned());
+            ClusterError::from(ClientError::Login {
+                address,
+                mechanism,
+                reason,
+            })
+            .is_misrouted()
+        };
+        let broken = ClientError::Disconnected {
+            address: address.clone(),
+            source: std::io::ErrorKind::ConnectionReset.into(),
+        };
+        assert!(is_repeated(broken.to_string()));
+        assert!(!is_repeated(
+            "it answered \"the connection to a database failed\"".to_owned()
+        ));
+    }
 
     #[test]
     fn errors_are_named_as_in_java() {

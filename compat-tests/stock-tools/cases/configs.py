@@ -84,6 +84,8 @@ def brokers(it: Comparison) -> None:
     add_and_delete(it, "--broker 2", f"{key}=14000", key)
     add_and_delete(it, "--entity-type brokers --entity-default", f"{key}=13000", key)
     add_and_delete(it, "--broker-defaults", f"{key}=12000", key, via="@C")
+    # A client of the controllers cannot wait for the brokers.
+    it.cluster.wait_for_metadata()
     for line in [
         "@B --describe --entity-type brokers",
         "@B --describe --broker 1 --all",

@@ -324,6 +324,8 @@ def performance(it: Comparison) -> None:
         "--topic con-a --num-records 1 --command-property group.protocol=none",
     ):
         it.same(f"{tool} {flags}", code=1)
+    old = f"{tool} --topic con-many --num-records 600 --threads 2 --num-fetch-threads 2"
+    assert it.differs(old, "`--threads`")[1].code == 0
     it.same("consumer-perf-test @ALICE --topic con-a --num-records 1", code=1)
     # This leaves the times' form, the megabytes and the number of records.
     rates = (

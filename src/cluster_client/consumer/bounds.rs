@@ -1,6 +1,7 @@
 //! Finds where the logs of a subscription end, and where their last records begin.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use super::{
     Consumer, ConsumerSettings, OffsetReset, Plan, RecordSource, Start, Subscription, Verdict, about_topic,
@@ -31,16 +32,16 @@ impl Cluster {
     /// For each partition, the offset from which a consumer sees its last `count` records before `ends`.
     ///
     /// Markers, aborted records and compaction take offsets too, so the records must be counted. Each round
-    /// reads a window before the last one, twice as long.
+    /// reads a window before the last one, twice as long. `patience` limits each wait for a broker, not all.
     pub(crate) async fn tail_starts(
         &self,
         ends: &Offsets,
         count: usize,
         settings: &ConsumerSettings,
+        patience: Duration,
     ) -> ClusterResult<Offsets> {
-        let log_starts = self
-            .offsets_of_all(ends.keys().cloned().collect(), EARLIEST, settings)
-            .await?;
+        let log_starts = self.offsets_of_all(ends.keys().cloned().collect(), EARLIEST, settings);
+        let log_starts = within(patience, log_starts).await?;
         let mut starts = ends.clone();
         let mut missing: BTreeMap<TopicPartition, usize> =
             ends.keys().map(|it| (it.clone(), count)).collect();
@@ -59,7 +60,7 @@ impl Cluster {
             if windows.is_empty() {
                 return Ok(starts);
             }
-            self.scan(&mut windows, settings).await?;
+            self.scan(&mut windows, settings, patience).await?;
             for (partition, window) in windows {
                 missing.insert(partition.clone(), window.count - window.last_offsets.len());
                 if let Some(first) = window.last_offsets.front().filter(|_| window.is_full()) {
@@ -74,6 +75,7 @@ impl Cluster {
         &self,
         windows: &mut BTreeMap<TopicPartition, Window>,
         settings: &ConsumerSettings,
+        patience: Duration,
     ) -> ClusterResult<()> {
         let plan = Plan {
             subscription: Subscription::Partitions(windows.keys().cloned().collect()),
@@ -94,7 +96,7 @@ impl Cluster {
             (None, OffsetReset::Earliest, false);
         let consumer = Consumer::new(self.clone(), settings, plan);
         let counting = async {
-            while consumer.ready().await? {
+            while within(patience, consumer.ready()).await? {
                 consumer.read(|record| {
                     if let Some(window) = windows.get_mut(record.partition) {
                         window.note(record.offset);
@@ -126,6 +128,11 @@ impl Cluster {
         });
         checked.collect()
     }
+}
+
+async fn within<T>(patience: Duration, work: impl Future<Output = ClusterResult<T>>) -> ClusterResult<T> {
+    let silent = |_| ClusterError::TimedOut("a leader has not sent the last records of its log".to_owned());
+    tokio::time::timeout(patience, work).await.map_err(silent)?
 }
 
 /// A range of offsets, and the last `count` records in it.

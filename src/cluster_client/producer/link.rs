@@ -162,7 +162,8 @@ impl Link {
                     .await?;
                 session.pipeline.read(&request).await
             };
-            timeout(self.timeout, round_trip)
+            // A quota may hold the earlier requests back, and without responses the broker cannot say so.
+            timeout(self.timeout + THROTTLE_MAX, round_trip)
                 .await
                 .unwrap_or(Err(ClientError::TimedOut))?;
             self.report(Event::Confirmed(self.broker)).await;

@@ -45,7 +45,7 @@ fn flags(command: Command) -> Command {
         value(
             "add-config-file",
             "FILE",
-            "A properties file with configs to add.",
+            "Reads the new configs from this file of KEY=VALUE lines.",
         )
         .value_hint(ValueHint::FilePath),
         value("delete-config", "KEY,...", "The configs to delete."),

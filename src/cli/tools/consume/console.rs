@@ -124,9 +124,14 @@ impl<'a> Console<'a> {
         })
     }
 
+    /// How long `--timeout-ms` lets one step before the first record take.
+    pub(super) fn patience(&self) -> Duration {
+        self.idle_timeout.max(FIRST_CONTACT_TIMEOUT_MIN)
+    }
+
     /// Gives up on what must happen before the first record when `--timeout-ms` is over.
     pub(super) async fn prepare<T>(&self, work: impl Future<Output = ClusterResult<T>>) -> ToolResult<T> {
-        match timeout(self.idle_timeout.max(FIRST_CONTACT_TIMEOUT_MIN), work).await {
+        match timeout(self.patience(), work).await {
             Ok(result) => Ok(result?),
             Err(_) => Err(ToolError::Failed(
                 "The offsets to read were not found within --timeout-ms.".to_owned(),

@@ -91,8 +91,8 @@ async fn run(call: &Call) -> ToolResult {
             .prepare(cluster.log_ends(&plan.subscription, &settings))
             .await?;
         if let Some(count) = tail {
-            let starts = console
-                .prepare(cluster.tail_starts(&ends, count, &settings))
+            let starts = cluster
+                .tail_starts(&ends, count, &settings, console.patience())
                 .await?
                 .into_iter();
             plan.starts = starts

@@ -43,6 +43,9 @@ fn flags(command: Command) -> Command {
             "How many records to read. It is required.",
         ),
         value("group", "GROUP", "The consumer group. The default is a new one."),
+        // Old scripts give these two, which had no effect long before Kafka 4.0 removed them.
+        value("threads", "COUNT", "").hide(true),
+        value("num-fetch-threads", "COUNT", "").hide(true),
         switch(
             "from-latest",
             "Begins at the end where the group has no offset, not at the first record.",

@@ -302,9 +302,9 @@ impl Console<'_> {
     async fn wait_for_acknowledgement(&mut self) -> ToolResult {
         self.producer.flush().await;
         self.report();
-        match self.losses.count {
-            0 => Ok(()),
-            _ => Err(ToolError::Exit(1)),
+        match self.losses.are_possible() {
+            false => Ok(()),
+            true => Err(ToolError::Exit(1)),
         }
     }
 

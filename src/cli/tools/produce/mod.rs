@@ -31,6 +31,10 @@ struct Losses<'a> {
 }
 
 impl Losses<'_> {
+    fn are_possible(&self) -> bool {
+        self.count > 0 || self.may_be_more
+    }
+
     fn add(&mut self, count: usize, error: &ClusterError) {
         self.count += count;
         let records = match count {
@@ -67,7 +71,7 @@ impl Losses<'_> {
 
     /// Kafka's tools exit with 0 although records were lost, and scripts for them may count on that.
     fn verdict(&self) -> ToolResult {
-        match (self.count > 0 || self.may_be_more) && self.call.manner == Manner::Kavka {
+        match self.are_possible() && self.call.manner == Manner::Kavka {
             true => Err(ToolError::Exit(1)),
             false => Ok(()),
         }
