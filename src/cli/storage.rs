@@ -121,7 +121,20 @@ pub(super) fn parse_feature(text: &str) -> Result<(String, i16), CliError> {
     Ok((name.trim().to_owned(), level))
 }
 
-fn info(disk: &dyn Disk, config: &KafkaConfig, out: &mut dyn Write) -> Result<(), CliError> {
+/// What `info` finds in a node's log directories.
+pub(super) struct StorageInfo {
+    pub(super) found: Vec<PathBuf>,
+    /// The ids in the first directory that is formatted.
+    pub(super) first: Option<MetaProperties>,
+    pub(super) problems: Vec<String>,
+}
+
+pub(super) fn info_for(arguments: Vec<OsString>) -> Result<StorageInfo, CliError> {
+    let config = load_config(&parse_arguments("info", arguments)?)?;
+    Ok(inspect(&SystemDisk::new(), &config))
+}
+
+fn inspect(disk: &dyn Disk, config: &KafkaConfig) -> StorageInfo {
     let mut problems: Vec<String> = Vec::new();
     let mut found: Vec<PathBuf> = Vec::new();
     let mut first: Option<MetaProperties> = None;
@@ -144,6 +157,19 @@ fn info(disk: &dyn Disk, config: &KafkaConfig, out: &mut dyn Write) -> Result<()
             metadata.node_id, config.node_id
         ));
     }
+    StorageInfo {
+        found,
+        first,
+        problems,
+    }
+}
+
+fn info(disk: &dyn Disk, config: &KafkaConfig, out: &mut dyn Write) -> Result<(), CliError> {
+    let StorageInfo {
+        found,
+        first,
+        problems,
+    } = inspect(disk, config);
     if !found.is_empty() {
         let noun = if found.len() == 1 {
             "directory"

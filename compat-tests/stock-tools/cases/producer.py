@@ -134,6 +134,13 @@ def refusals(it: Comparison, news: News) -> None:
         assert ours.code == code and b"may be lost" in ours.stderr, ours
     ours = it.kavka(unanswered, b"fits\n")
     assert (ours.code, ours.stderr) == (0, b""), ours
+    # A quota makes the broker wait for longer than a request may take, and nothing tells the producer so.
+    quota = "configs @B --alter --client producer-slow"
+    it.prepare(f"{quota} --add-config producer_byte_rate=100")
+    slow = f"{unanswered} --request-timeout-ms 1000 --command-property client.id=producer-slow"
+    ours = it.kavka(slow, b"x" * 1100)
+    it.prepare(f"{quota} --delete-config producer_byte_rate")
+    assert (ours.code, ours.stderr) == (0, b""), ours
 
 
 def partitions(it: Comparison) -> None:

@@ -49,6 +49,12 @@ def storage(it: Comparison) -> None:
     ):
         it.same(f"{formatting} {flags}", before=[wipe], then=files)
     it.same(info)
+    described = it.json(info)
+    assert (described["cluster_id"], described["node_id"], described["problems"]) == (CLUSTER_ID, 1, [])
+    assert described["log_dirs"] == [str(data)] and described["directory_id"] in it.link(info).text
+    assert it.kavka(f"{info} --override node.id=2 --output json").code == 1
+    for line in ("version-mapping --release-version 3.9", "feature-dependencies --feature kraft.version=1"):
+        assert it.json(f"storage {line}") == it.json(f"features @B {line}")
     it.same(f"{formatting} -s", code=1)
     it.same(f"{formatting} -s --ignore-formatted")
     it.same("storage random-uuid", mask=RANDOM_ID)

@@ -233,6 +233,9 @@ def resetter(it: Comparison) -> None:
     )
     older = RESETTER.replace("@B", f"--bootstrap-servers {it.cluster.bootstrap}") + " --dry-run"
     assert it.link(older).stdout == expected
+    planned = it.json(f"{RESETTER} --dry-run --input-topics st-in")
+    assert not planned["executed"] and {each["topic"] for each in planned["offsets"]} == {"st-in"}, planned
+    assert f"[{', '.join(planned['internal_topics'])}]" in expected.decode() and planned["internal_topics"]
     assert application(it) == before
     for flags in (
         f"--internal-topics {APP_TOPICS[0]}",

@@ -149,7 +149,7 @@ fn storage_text(call: &Call, flag: Option<String>) -> ToolResult<String> {
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-fn version_mapping(call: &Call) -> ToolResult {
+pub(in crate::cli::tools) fn version_mapping(call: &Call) -> ToolResult {
     let release = call.flags.text("release-version")?;
     if call.out.is_json() {
         let version = release.map_or(Ok(MetadataVersion::LATEST_PRODUCTION), parse_release)?;
@@ -164,7 +164,7 @@ fn version_mapping(call: &Call) -> ToolResult {
     Ok(())
 }
 
-fn feature_dependencies(call: &Call) -> ToolResult {
+pub(in crate::cli::tools) fn feature_dependencies(call: &Call) -> ToolResult {
     let mut features = Vec::new();
     for wanted in call.flags.texts("feature") {
         let text = storage_text(call, Some(format!("--feature={wanted}")))?;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use clap::Command;
+use serde_json::json;
 
 use super::logs::{Logs, Wanted, partitions_of};
 use super::names::{distinct, sort_by_partition_hash};
@@ -33,7 +34,7 @@ pub(super) const TOOL: Tool = Tool {
         ("config-file", "command-config"),
         ("bootstrap-servers", "bootstrap-server"),
     ],
-    has_json: false,
+    has_json: true,
     flags,
     main: |call| Box::pin(run(call)),
 };
@@ -141,8 +142,18 @@ async fn run(call: &Call) -> ToolResult {
             "----Dry run displays the actions which will be performed when running Streams Reset Tool----"
         );
     }
-    let has_found_all = reset.move_offsets(&metadata).await?;
-    reset.delete_internal_topics(&metadata).await?;
+    let (offsets, has_found_all) = reset.move_offsets(&metadata).await?;
+    let internal_topics = reset.delete_internal_topics(&metadata).await?;
+    if call.out.is_json() {
+        let offsets = offsets
+            .iter()
+            .map(|(it, at)| json!({"topic": &*it.topic, "partition": it.partition, "new_offset": at}));
+        call.out.json(&json!({
+            "executed": !reset.is_dry_run,
+            "offsets": offsets.collect::<Vec<_>>(),
+            "internal_topics": internal_topics,
+        }));
+    }
     match has_found_all {
         true => Ok(()),
         false => Err(ToolError::Exit(1)),
@@ -197,8 +208,8 @@ impl Reset<'_> {
         Ok(())
     }
 
-    /// Returns false if a topic does not exist.
-    async fn move_offsets(&self, metadata: &Metadata) -> ToolResult<bool> {
+    /// Returns the new offsets, and whether all topics exist.
+    async fn move_offsets(&self, metadata: &Metadata) -> ToolResult<(Offsets, bool)> {
         let call = self.call;
         if call.flags.has("intermediate-topics") {
             say!(
@@ -208,7 +219,7 @@ impl Reset<'_> {
         }
         let (mut topics, has_found_all) = self.announce_topics(metadata);
         if topics.is_empty() {
-            return Ok(has_found_all);
+            return Ok((Vec::new(), has_found_all));
         }
         let capacity = self.inputs.len() + self.intermediates.len();
         sort_by_hash(&mut topics, capacity, |topic| java_hash(topic));
@@ -237,7 +248,7 @@ impl Reset<'_> {
             }
         }
         say!(call, "Done.");
-        Ok(has_found_all)
+        Ok((offsets, has_found_all))
     }
 
     /// Returns the topics that exist, and whether these are all.
@@ -412,7 +423,8 @@ impl Reset<'_> {
             .collect()
     }
 
-    async fn delete_internal_topics(&self, metadata: &Metadata) -> ToolResult {
+    /// Returns their names.
+    async fn delete_internal_topics(&self, metadata: &Metadata) -> ToolResult<Vec<String>> {
         let visible = metadata.known_topics().filter(|(_, topic)| !topic.is_internal);
         let mut inferred: Vec<&str> = visible.map(|(name, _)| name).collect();
         sort_as_java_hash_map(&mut inferred, |name| name);
@@ -434,8 +446,8 @@ impl Reset<'_> {
             ("specified", specified)
         };
         say!(self.call, "Deleting {how} internal topics {}", list(&topics));
+        let topics: Vec<String> = topics.into_iter().map(str::to_owned).collect();
         if !self.is_dry_run {
-            let topics: Vec<String> = topics.into_iter().map(str::to_owned).collect();
             let failures = internal_topics::delete(&self.cluster, &topics).await;
             if !failures.is_empty() {
                 let failures = failures.iter().map(|(topic, error)| format!("{topic}: {error}"));
@@ -443,6 +455,6 @@ impl Reset<'_> {
             }
         }
         say!(self.call, "Done.");
-        Ok(())
+        Ok(topics)
     }
 }

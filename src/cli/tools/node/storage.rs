@@ -1,10 +1,15 @@
 //! `kafka-storage.sh`. Its subcommands are `kavka format`, `kavka info` and the others of `cli/storage.rs`.
 
+use std::ffi::OsString;
+
 use clap::{Arg, Command, ValueHint};
+use serde_json::json;
 
 use crate::cli::storage;
+use crate::cli::tools::cluster::features;
 use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+use crate::log::meta_properties::directory_id_text;
 
 pub(super) const TOOL: Tool = Tool {
     name: "storage",
@@ -12,7 +17,7 @@ pub(super) const TOOL: Tool = Tool {
     summary: "has format, info and the like as subcommands",
     syntax: Syntax::Argparse,
     old_spellings: &[],
-    has_json: false,
+    has_json: true,
     flags: |command| command.subcommands(subcommands()).subcommand_required(true),
     main: |call| Box::pin(async { run(call) }),
 };
@@ -73,6 +78,9 @@ fn run(call: &Call) -> ToolResult {
     let subcommands = subcommands();
     let chosen = subcommands.iter().filter(|command| command.get_name() == name);
     let words = super::words_of(&call.flags, chosen.flat_map(Command::get_arguments));
+    if call.out.is_json() {
+        return print_json(call, name, words);
+    }
     let mut printed = Vec::new();
     let result = storage::run(name, words, &mut printed);
     call.out.print(&String::from_utf8_lossy(&printed));
@@ -80,5 +88,26 @@ fn run(call: &Call) -> ToolResult {
         // `info` has printed its problems.
         Err(error) if error.0.is_empty() => Err(ToolError::Exit(1)),
         result => Ok(result?),
+    }
+}
+
+fn print_json(call: &Call, subcommand: &str, words: Vec<OsString>) -> ToolResult {
+    let info = match subcommand {
+        "info" => storage::info_for(words)?,
+        "version-mapping" => return features::version_mapping(call),
+        "feature-dependencies" => return features::feature_dependencies(call),
+        _ => misuse!("{subcommand} describes nothing, so it has no JSON."),
+    };
+    let (ids, found) = (info.first.as_ref(), info.found.iter());
+    call.out.json(&json!({
+        "log_dirs": found.map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
+        "cluster_id": ids.map(|it| &it.cluster_id),
+        "node_id": ids.map(|it| it.node_id),
+        "directory_id": ids.and_then(|it| it.directory_id).map(directory_id_text),
+        "problems": info.problems,
+    }));
+    match info.problems.is_empty() {
+        true => Ok(()),
+        false => Err(ToolError::Exit(1)),
     }
 }
