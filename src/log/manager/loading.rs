@@ -69,6 +69,7 @@ impl LogManager {
         });
         let future_logs: Logs = chosen.collect();
         self.is_assigned.lock().take();
+        self.dismissed.lock().clear();
         for (dir, checkpointed) in loaded_dirs.lock().iter() {
             // A log became a stray, or the process died between a deletion and the next checkpoint.
             for partition in checkpointed.iter().filter(|tp| !dir.has(&logs, tp)) {
@@ -192,7 +193,11 @@ impl LogManager {
         }
         let (files, partition) = (self.files_at(dir, path), folder.topic_partition.clone());
         let log = LogLoader::new(files, partition, config, offsets).load(dir.had_clean_shutdown)?;
-        match standing_of(&log) {
+        let standing = standing_of(&log);
+        if standing != LogStanding::Assigned && folder.kind == FolderKind::Current {
+            self.dismissed.lock().insert(folder.topic_partition.clone());
+        }
+        match standing {
             LogStanding::Assigned => {}
             LogStanding::Removed => return self.delete_removed(&log),
             LogStanding::Unknown => return self.keep_as_stray(&log),

@@ -122,6 +122,8 @@ pub struct LogManager {
     cordoned_dirs: Mutex<Vec<PathBuf>>,
     /// During loading, this decides between two logs of one partition.
     is_assigned: Mutex<Option<IsAssigned>>,
+    /// During loading, the partitions of which a folder has been set aside.
+    dismissed: Mutex<BTreeSet<TopicPartition>>,
     /// The `-stray` folders and their sizes.
     strays: Mutex<BTreeMap<PathBuf, u64>>,
     /// The folders that become strays when their logs are deleted.
@@ -224,6 +226,7 @@ impl LogManager {
             preferred_dirs: Mutex::default(),
             cordoned_dirs: Mutex::default(),
             is_assigned: Mutex::default(),
+            dismissed: Mutex::default(),
             strays: Mutex::default(),
             spared: Mutex::default(),
             changes: Mutex::new(()),

@@ -19,11 +19,14 @@ pub(crate) enum LogStanding {
 }
 
 impl LogManager {
-    /// True if no other log directory has a folder of this log's partition, and none is offline.
+    /// True if no other log directory had a folder of this log's partition at the start, and none is offline.
     pub(crate) fn is_only_folder(&self, log: &UnifiedLog) -> bool {
         let name = log.topic_partition().to_string();
         let mut others = self.log_dirs().iter().filter(|dir| **dir != *log.parent_dir());
+        // The directories are loaded side by side. A folder is noted before it is renamed, so a look at the
+        // disk and then at the notes cannot miss it.
         others.all(|dir| self.is_log_dir_online(dir) && !self.disk().exists(&dir.join(&name)))
+            && !self.dismissed.lock().contains(log.topic_partition())
     }
 
     pub(super) fn delete_removed(&self, log: &UnifiedLog) -> Result<(), LogError> {

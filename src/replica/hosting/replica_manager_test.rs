@@ -215,7 +215,8 @@ fn log_that_lost_its_topic_id_is_kept_if_the_metadata_names_none_of_the_director
     };
     assert!(has_log_after_start(LOST, false));
     assert!(has_log_after_start(directory_id(7), false));
-    assert!(!has_log_after_start(directory_id(7), true));
+    // Either directory may be loaded first.
+    assert!((0..40).all(|_| !has_log_after_start(directory_id(7), true)));
 }
 
 #[test]
