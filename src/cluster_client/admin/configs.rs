@@ -19,6 +19,13 @@ use crate::protocol::messages::{
 /// This keeps a response at about a megabyte.
 const RESOURCES_PER_REQUEST: usize = 500;
 
+// The throttles of replication: three rates of a broker, and two lists of a topic.
+pub(crate) const LEADER_RATE: &str = "leader.replication.throttled.rate";
+pub(crate) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+pub(crate) const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+pub(crate) const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+pub(crate) const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+
 pub(crate) type ConfigEntry = DescribeConfigsResourceResult;
 pub(crate) type ByResource<T> = BTreeMap<ConfigResource, ClusterResult<T>>;
 

@@ -215,10 +215,6 @@ impl Cluster {
     }
 }
 
-fn left_out(partition: &TopicPartition) -> ClusterError {
-    ClusterError::Invalid(format!("The response says nothing about {partition}."))
-}
-
 /// Adds an error for each of the `changes` that a response does not mention.
 pub(super) fn with_left_out(
     mut results: ByPartition<()>,
@@ -227,7 +223,7 @@ pub(super) fn with_left_out(
     for (partition, _) in changes {
         results
             .entry(partition.clone())
-            .or_insert_with(|| Err(left_out(partition)));
+            .or_insert_with(|| Err(ClusterError::left_out(partition)));
     }
     results
 }
@@ -246,7 +242,7 @@ fn require_answers(group: &OffsetFetchResponseGroup, partitions: &[TopicPartitio
     let missing = partitions
         .iter()
         .find(|it| !answered.contains(&(&*it.topic, it.partition)));
-    missing.map_or(Ok(()), |partition| Err(left_out(partition)))
+    missing.map_or(Ok(()), |partition| Err(ClusterError::left_out(partition)))
 }
 
 fn offset_fetch_request(groups: Vec<OffsetFetchRequestGroup>) -> OffsetFetchRequest {

@@ -1,20 +1,27 @@
-//! The order in which a `java.util.HashMap` of strings iterates. It shows in Kafka's answers when they list
+//! The order in which a `java.util.HashMap` iterates. It shows in Kafka's answers and tools when they list
 //! several names or report the first of several errors. Pure.
 
 /// Entries of the same bucket keep their order, as they do in Java.
 pub fn sort_as_java_hash_map<T>(entries: &mut [T], name: impl Fn(&T) -> &str) {
-    // A table is grown when it is three quarters full.
+    sort_by_hash(entries, DEFAULT_CAPACITY, |entry| java_hash(name(entry)));
+}
+
+/// `new HashMap<>()` begins with this many buckets.
+pub(crate) const DEFAULT_CAPACITY: usize = 16;
+
+/// Puts entries, given in the order of their insertion, into the order of `new HashMap<>(capacity)`.
+pub(crate) fn sort_by_hash<T>(entries: &mut [T], capacity: usize, hash: impl Fn(&T) -> u32) {
+    // A table is grown when it is more than three quarters full.
     let buckets = entries
         .len()
         .saturating_mul(4)
         .div_ceil(3)
-        .next_power_of_two()
-        .max(16);
-    let bucket = |name: &str| {
-        let hash = java_hash(name);
+        .max(capacity)
+        .next_power_of_two();
+    entries.sort_by_cached_key(|entry| {
+        let hash = hash(entry);
         (hash ^ (hash >> 16)) as usize & (buckets - 1)
-    };
-    entries.sort_by_key(|entry| bucket(name(entry)));
+    });
 }
 
 /// `String.hashCode`.

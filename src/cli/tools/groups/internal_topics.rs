@@ -42,11 +42,7 @@ pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String,
     let mut failures: Vec<(String, ClusterError)> = match cluster.delete_topics(&names).await {
         Ok(mut results) => {
             let failures = names.iter().filter_map(|name| {
-                let left_out = || {
-                    Err(ClusterError::Invalid(format!(
-                        "The response says nothing about {name}."
-                    )))
-                };
+                let left_out = || Err(ClusterError::left_out(name));
                 let error = results.remove(*name).unwrap_or_else(left_out).err()?;
                 Some(((*name).to_owned(), error))
             });

@@ -105,7 +105,7 @@ fn result_of<K: Ord + std::fmt::Display>(
     answer: &ClusterResult<std::collections::BTreeMap<K, ClusterResult<()>>>,
     key: &K,
 ) -> ClusterResult<()> {
-    let left_out = || ClusterError::Invalid(format!("The response says nothing about {key}."));
+    let left_out = || ClusterError::left_out(key);
     answer
         .as_ref()
         .map_err(Clone::clone)?

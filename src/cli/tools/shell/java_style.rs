@@ -6,26 +6,10 @@ use regex::bytes::Regex;
 
 use super::{ToolError, ToolResult};
 use crate::config::java::java_pattern;
-pub(in crate::cli::tools) use crate::config::java_order::{java_hash, sort_as_java_hash_map};
+pub(in crate::cli::tools) use crate::config::java_order::{
+    DEFAULT_CAPACITY, java_hash, sort_as_java_hash_map, sort_by_hash,
+};
 use crate::log::TopicPartition;
-
-/// `new HashMap<>()` begins with this many buckets.
-pub(in crate::cli::tools) const DEFAULT_CAPACITY: usize = 16;
-
-/// Puts entries, given in the order of their insertion, into the order of `new HashMap<>(capacity)`.
-pub(in crate::cli::tools) fn sort_by_hash<T>(entries: &mut [T], capacity: usize, hash: impl Fn(&T) -> u32) {
-    // A table is grown when it is more than three quarters full.
-    let buckets = entries
-        .len()
-        .saturating_mul(4)
-        .div_ceil(3)
-        .max(capacity)
-        .next_power_of_two();
-    entries.sort_by_cached_key(|entry| {
-        let hash = hash(entry);
-        (hash ^ (hash >> 16)) as usize & (buckets - 1)
-    });
-}
 
 /// `TopicPartition.hashCode`.
 pub(in crate::cli::tools) fn partition_hash(partition: &TopicPartition) -> u32 {

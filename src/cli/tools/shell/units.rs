@@ -1,6 +1,9 @@
 //! Reads and writes amounts of bytes, and writes durations and counts. Pure.
 
+use std::fmt::Display;
 use std::time::Duration;
+
+use super::java_style::joined;
 
 const PREFIXES: [char; 4] = ['K', 'M', 'G', 'T'];
 
@@ -48,9 +51,8 @@ pub(in crate::cli::tools) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-pub(in crate::cli::tools) fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
-    let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    texts.join(",")
+pub(in crate::cli::tools) fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
+    joined(items, ",")
 }
 
 #[cfg(test)]

@@ -7,17 +7,13 @@ use super::plural;
 use crate::cli::tools::partitions::as_java_set;
 use crate::cli::tools::shell::java_style::{joined, sort_as_java_hash_map};
 use crate::cli::tools::shell::{Call, ToolResult};
-use crate::cluster_client::admin::configs::ConfigChange;
+use crate::cluster_client::admin::configs::{
+    ConfigChange, FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
+};
 use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{Cluster, ClusterResult};
 use crate::log::TopicPartition;
-use crate::metadata::{ConfigResource, ConfigResourceType};
-
-const LEADER_RATE: &str = "leader.replication.throttled.rate";
-const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
-const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
-const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
-const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+use crate::metadata::ConfigResource;
 
 /// The replicas that send and receive copies, as the configs of their topic name them.
 #[derive(Debug, Default)]
@@ -79,14 +75,19 @@ impl<'a> Throttled<'a> {
         let changes = [set(LEADER_RATE, rate), set(FOLLOWER_RATE, rate)];
         alter(
             cluster,
-            self.brokers.iter().map(|id| (broker(*id), changes.to_vec())),
+            self.brokers
+                .iter()
+                .map(|id| (ConfigResource::broker(*id), changes.to_vec())),
         )
         .await
     }
 }
 
 pub(super) async fn limit_log_dir_moves(cluster: &Cluster, plan: &Plan, rate: i64) -> ClusterResult<()> {
-    let brokers = plan.log_dirs.keys().map(|replica| broker(replica.broker));
+    let brokers = plan
+        .log_dirs
+        .keys()
+        .map(|replica| ConfigResource::broker(replica.broker));
     alter(
         cluster,
         brokers.map(|broker| (broker, vec![set(LOG_DIR_RATE, rate)])),
@@ -106,7 +107,13 @@ pub(super) async fn clear(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolRe
     let (ending, ids) = (plural(brokers.len()), joined(&brokers, ","));
     say!(call, "Clearing broker-level throttles on broker{ending} {ids}");
     let rates = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
-    alter(cluster, brokers.iter().map(|id| (broker(*id), deletions(&rates)))).await?;
+    alter(
+        cluster,
+        brokers
+            .iter()
+            .map(|id| (ConfigResource::broker(*id), deletions(&rates))),
+    )
+    .await?;
 
     let mut seen = HashSet::new();
     let topics = plan.entries.iter().map(|(partition, _)| &*partition.topic);
@@ -128,10 +135,6 @@ pub(super) async fn clear(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolRe
 
 fn set(key: &str, value: impl ToString) -> ConfigChange {
     ConfigChange::Set(key.to_owned(), value.to_string())
-}
-
-fn broker(id: i32) -> ConfigResource {
-    ConfigResource::new(ConfigResourceType::Broker, &id.to_string())
 }
 
 async fn alter(
