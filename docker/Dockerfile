@@ -1,10 +1,10 @@
-# kavka in a container, configured as the official apache/kafka image is: by KAFKA_* variables, CLUSTER_ID, or a file at
-# /mnt/shared/config/server.properties. With none of them: a node of both roles on port 9092.
+# kavka in a container. docs/docker.md is the manual.
 #
-#     docker build -f docker/Dockerfile -t kavka .
-#     docker run -p 9092:9092 kavka
+#     docker build -f docker/Dockerfile -t kavka .                            stands in for apache/kafka and cp-kafka
+#     docker build -f docker/Dockerfile -t kavka-bitnami --target bitnami .   stands in for bitnami/kafka
+#     docker build -f docker/Dockerfile -t kavka-bare --target bare .         has no shell
 #
-# The final image holds the binary, its libraries and the public root certificates; no shell, no package manager.
+# With --build-context binary=DIR, the images get DIR/kavka and nothing is compiled.
 
 FROM rust:1-slim-bookworm AS build
 WORKDIR /build
@@ -21,28 +21,61 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     find build.rs src benches -type f -exec touch {} + && \
     cargo build --release --locked --bin kavka && \
     mkdir -p /image/usr/local/bin && cp target/release/kavka /image/usr/local/bin/kavka
-# Shared libraries and the loader, under the paths that the binary names; and the folders that a node writes.
-# Kerberos is loaded only for GSSAPI, and the root certificates serve an identity provider's https address.
-RUN set -eu; \
-    kerberos=$(ls /usr/lib/*/libgssapi_krb5.so.2); \
-    linked=$(ldd /image/usr/local/bin/kavka "$kerberos" | grep -o '/[^ ]* '); \
-    for library in $kerberos $linked /etc/ssl/certs/ca-certificates.crt; do \
-        mkdir -p "/image$(dirname "$library")"; cp -L "$library" "/image$library"; \
-    done; \
-    mkdir -p /image/etc /image/mnt/shared/config /image/var/lib/kafka/data /image/tmp /image/var/tmp; \
-    echo 'appuser:x:1000:1000::/:/sbin/nologin' > /image/etc/passwd; \
-    echo 'appuser:x:1000:' > /image/etc/group; \
-    echo 'hosts: files dns' > /image/etc/nsswitch.conf; \
-    chown -R 1000:1000 /image/mnt/shared /image/var/lib/kafka; \
-    chmod 1777 /image/tmp /image/var/tmp
 
-FROM scratch
-COPY --from=build /image /
+FROM scratch AS binary
+COPY --from=build /image/usr/local/bin/kavka /kavka
+
+# Each of the next stages fills /layer with one layer of the images.
+FROM rust:1-slim-bookworm AS bare-layer
+COPY --from=binary /kavka /usr/local/bin/kavka
+COPY LICENSE docker/image/assemble /source/
+RUN /source/assemble bare
+
+FROM rust:1-slim-bookworm AS shell-layer
+RUN apt-get update && apt-get install -y --no-install-recommends busybox netcat-openbsd procps
+COPY --from=bare-layer /layer /below
+COPY docker/image/assemble /source/
+COPY docker/image/shell /layer
+RUN /source/assemble shell
+
+FROM bare-layer AS bitnami-layer
+RUN rm -r /layer
+COPY docker/image/bitnami /layer
+RUN /source/assemble bitnami
+
+FROM bare-layer AS default-layer
+RUN rm -r /layer
+COPY docker/image/default /layer
+RUN /source/assemble default
+
+FROM scratch AS base
+COPY --from=bare-layer /layer /
+EXPOSE 9092
+STOPSIGNAL SIGTERM
+HEALTHCHECK --interval=2s --timeout=10s --start-period=10s --retries=8 CMD ["kavka", "health"]
+
+FROM base AS bare
 USER 1000:1000
 ENV PATH=/usr/local/bin
-EXPOSE 9092
 VOLUME ["/var/lib/kafka/data", "/mnt/shared/config"]
-STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=5s --timeout=10s --start-period=10s --retries=3 CMD ["kavka", "health"]
 ENTRYPOINT ["kavka"]
+CMD ["docker-run"]
+
+# It declares no volume, because one at /bitnami/kafka would hide the data of one that is mounted at /bitnami.
+FROM base AS bitnami
+COPY --from=shell-layer /layer /
+COPY --from=bitnami-layer /layer /
+USER 1001:0
+ENV PATH=/opt/bitnami/kafka/bin:/usr/local/bin:/usr/bin:/bin KAVKA_STANDS_IN_FOR=bitnami
+ENTRYPOINT ["/opt/bitnami/scripts/kafka/entrypoint.sh"]
+CMD ["/opt/bitnami/scripts/kafka/run.sh"]
+
+# Compose hands an anonymous volume on to the next container only if the new image declares it too.
+FROM base AS default
+COPY --from=shell-layer /layer /
+COPY --from=default-layer /layer /
+USER 1000:1000
+ENV PATH=/usr/local/bin:/usr/bin:/bin
+VOLUME ["/var/lib/kafka/data", "/mnt/shared/config"]
+ENTRYPOINT ["kavka-entrypoint"]
 CMD ["docker-run"]

@@ -1,0 +1,5 @@
+#!/bin/bash
+# The entry point of the bitnami/kafka image. It sets the node up only if the command starts one.
+set -e
+if [[ $* == */run.sh* ]]; then /opt/bitnami/scripts/kafka/setup.sh; fi
+exec kavka-entrypoint "$@"
