@@ -14,6 +14,7 @@ mod fatal;
 mod heap;
 mod listeners;
 mod log_tasks;
+mod monitoring;
 mod node;
 mod peer_names;
 mod quota_publisher;
@@ -94,6 +95,8 @@ struct NodeEnvironment {
     bulk: Handle,
     fatal: Fatal,
     broker_incarnation: Uuid,
+    /// The Prometheus JMX agents for which the node stands in.
+    jmx_agents: Vec<monitoring::AgentOption>,
 }
 
 impl NodeEnvironment {
@@ -115,6 +118,7 @@ impl NodeEnvironment {
             bulk,
             fatal: Fatal::new(),
             broker_incarnation: Uuid::from_u128(fastrand::u128(..)),
+            jmx_agents: Vec::new(),
         })
     }
 }
@@ -131,7 +135,8 @@ pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let runtimes = [&control, &data, &bulk].map(|runtime| runtime.handle().clone());
     let disk = Arc::new(SystemDisk::new());
-    let environment = NodeEnvironment::new(Arc::new(config), descriptors, disk, clock, runtimes)?;
+    let mut environment = NodeEnvironment::new(Arc::new(config), descriptors, disk, clock, runtimes)?;
+    environment.jmx_agents = monitoring::agents_of_process();
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     let _trimming = heap::start_trimming();
     let outcome = control.block_on(async {

@@ -4,6 +4,7 @@
 //! it.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 use super::dial::{DialedName, dial};
 use super::error::{HandshakeFailed, OtherProtocol};
 use super::stream::Stream;
-use super::{Address, ClientError, Connector, codec};
+use super::{Address, ClientError, Connector, Traffic, codec};
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::protocol::{ApiKey, ErrorCode, Request, StrBytes};
 use crate::security::Socket;
@@ -37,6 +38,7 @@ pub(super) struct Connection {
     /// Its memory is used again once the caller has dropped the previous response.
     received: BytesMut,
     correlation_id: i32,
+    traffic: Option<Arc<Traffic>>,
     pub(super) api_versions: ApiVersionsResponse,
     /// From this time on, the SASL session is too near its end for a new request.
     pub(super) renewal: Option<Instant>,
@@ -64,6 +66,7 @@ impl Connection {
             dialed,
             received: BytesMut::new(),
             correlation_id: 0,
+            traffic: connector.traffic.clone(),
             api_versions: ApiVersionsResponse::default(),
             renewal: None,
         };
@@ -159,6 +162,9 @@ impl Connection {
         let size = i32::try_from(request.len())
             .map_err(ClientError::invalid_request)?
             .to_be_bytes();
+        if let Some(traffic) = &self.traffic {
+            traffic.outgoing.add(SIZE_PREFIX_BYTES + request.len());
+        }
         let written = self
             .stream
             .write_all_buf(&mut Buf::chain(&size[..], request))
@@ -172,6 +178,9 @@ impl Connection {
         let size = usize::try_from((&self.received[..]).get_i32())
             .map_err(|_| ClientError::invalid_response("its size is negative"))?;
         self.receive(SIZE_PREFIX_BYTES + size).await?;
+        if let Some(traffic) = &self.traffic {
+            traffic.incoming.add(SIZE_PREFIX_BYTES + size);
+        }
         self.received.advance(SIZE_PREFIX_BYTES);
         Ok(self.received.split_to(size).freeze())
     }

@@ -8,6 +8,7 @@
 //! dial, names          the addresses of a host name, and which of them to connect to
 //! probe                finds out whether anybody listens at an address
 //! sasl                 the login of a new connection
+//! traffic              counts what passes the connections of a connector
 //! codec                requests and responses as bytes
 //! ```
 //!
@@ -27,6 +28,7 @@ mod pipeline;
 mod probe;
 mod sasl;
 mod stream;
+mod traffic;
 
 pub use address::Address;
 pub use backoff::Backoff;
@@ -39,3 +41,4 @@ pub(crate) use names::look_up_ahead;
 pub use peer::{Connector, Peer};
 pub(crate) use pipeline::{InFlight, Pipeline};
 pub(crate) use probe::Probe;
+pub(crate) use traffic::Traffic;

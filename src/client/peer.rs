@@ -6,7 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::connection::Connection;
-use super::{Address, ClientError, Pipeline, sasl};
+use super::{Address, ClientError, Pipeline, Traffic, sasl};
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::{Request, StrBytes};
 use crate::security::sasl::SaslClient;
@@ -27,6 +27,7 @@ pub struct Connector {
     pub(super) broker_id: Option<i32>,
     /// Without a size, the system grows the buffer with the traffic.
     pub(super) receive_buffer_bytes: Option<u32>,
+    pub(super) traffic: Option<Arc<Traffic>>,
 }
 
 impl Connector {
@@ -40,6 +41,7 @@ impl Connector {
             cluster_id: None,
             broker_id: None,
             receive_buffer_bytes: None,
+            traffic: None,
         }
     }
 
@@ -76,6 +78,13 @@ impl Connector {
         Self {
             receive_buffer_bytes,
             ..self
+        }
+    }
+
+    pub(crate) fn counting(&self, traffic: Arc<Traffic>) -> Self {
+        Self {
+            traffic: Some(traffic),
+            ..self.clone()
         }
     }
 

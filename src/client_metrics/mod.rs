@@ -102,7 +102,9 @@ impl ClientMetrics {
             of_kavka("DroppedPointsPerSec"),
             dropped.map(|(labels, count)| (&labels[..], count as f64)),
         );
-        series::write_lines(&clients, page.text_mut());
+        if page.is_own() {
+            series::write_lines(&clients, page.text_mut());
+        }
     }
 }
 

@@ -1,7 +1,8 @@
-//! The clock, the disk and threads, with simulated ones and a simulated network for tests.
+//! The clock, the disk, threads and an HTTP server, with simulated ones and a simulated network for tests.
 
 pub mod clock;
 pub mod disk;
+pub(crate) mod http;
 pub(crate) mod lookout;
 pub mod sim_disk;
 #[cfg(test)]

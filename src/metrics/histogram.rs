@@ -12,6 +12,39 @@ const BUCKETS: usize = 240;
 /// Quantiles cover at least this much of the recent past.
 const WINDOW: Duration = Duration::from_secs(60);
 
+pub(super) struct Quantile {
+    share: f64,
+    pub label: &'static str,
+    pub attribute: &'static str,
+}
+
+const fn quantile(share: f64, label: &'static str, attribute: &'static str) -> Quantile {
+    Quantile {
+        share,
+        label,
+        attribute,
+    }
+}
+
+pub(super) const QUANTILES: [Quantile; 6] = [
+    quantile(0.5, "0.50", "50thPercentile"),
+    quantile(0.75, "0.75", "75thPercentile"),
+    quantile(0.95, "0.95", "95thPercentile"),
+    quantile(0.98, "0.98", "98thPercentile"),
+    quantile(0.99, "0.99", "99thPercentile"),
+    quantile(0.999, "0.999", "999thPercentile"),
+];
+
+/// The count covers all time. The others are milliseconds of the recent past, or 0 if that is empty.
+pub(super) struct Summary {
+    pub count: u64,
+    pub min: f64,
+    pub max: f64,
+    pub mean: f64,
+    pub deviation: f64,
+    pub quantiles: [f64; QUANTILES.len()],
+}
+
 #[derive(Debug)]
 pub struct Histogram {
     counts: Vec<AtomicU64>,
@@ -51,6 +84,31 @@ impl Histogram {
 
     /// The quantiles of the previous and the current window in milliseconds, or 0 if both are empty.
     pub fn recent_quantiles_ms<const N: usize>(&self, quantiles: [f64; N], now: Instant) -> [f64; N] {
+        let counts = self.recent_counts(now);
+        quantiles.map(|share| quantile_ms(&counts, share))
+    }
+
+    pub(super) fn summary(&self, now: Instant) -> Summary {
+        let counts = self.recent_counts(now);
+        let filled = counts.iter().enumerate().filter(|(_, count)| **count > 0);
+        let filled = Vec::from_iter(filled.map(|(bucket, count)| (highest_ms(bucket), *count as f64)));
+        let total = counts.iter().sum::<u64>().max(1) as f64;
+        let mean = filled.iter().fold(0.0, |sum, (ms, count)| sum + ms * count) / total;
+        let squares = filled
+            .iter()
+            .fold(0.0, |sum, (ms, count)| sum + (ms - mean).powi(2) * count);
+        Summary {
+            count: self.count(),
+            min: filled.first().map_or(0.0, |(ms, _)| *ms),
+            max: filled.last().map_or(0.0, |(ms, _)| *ms),
+            mean,
+            deviation: (squares / (total - 1.0).max(1.0)).sqrt(),
+            quantiles: QUANTILES.map(|quantile| quantile_ms(&counts, quantile.share)),
+        }
+    }
+
+    /// The counts of the previous and the current window.
+    fn recent_counts(&self, now: Instant) -> Vec<u64> {
         let mut windows = self.windows.lock();
         let mut counts: Vec<u64> = self
             .counts
@@ -61,18 +119,26 @@ impl Histogram {
             windows.previous = std::mem::replace(&mut windows.current, counts.clone());
             windows.current_began = Some(now);
         }
-        let mut total = 0;
-        for (bucket, count) in counts.iter_mut().enumerate() {
-            total += *count - windows.previous.get(bucket).unwrap_or(&0);
-            *count = total;
+        for (count, before) in counts.iter_mut().zip(&windows.previous) {
+            *count -= before;
         }
-        quantiles.map(|quantile| {
-            let bucket = counts.partition_point(|up_to| (*up_to as f64) < quantile * total as f64) as u32;
-            let shift = (bucket / STEPS).saturating_sub(1);
-            let highest_micros = (u64::from(bucket - shift * STEPS + 1) << shift) - 1;
-            highest_micros as f64 / 1000.0
-        })
+        counts
     }
+}
+
+fn quantile_ms(counts: &[u64], share: f64) -> f64 {
+    let (wanted, mut up_to) = (share * counts.iter().sum::<u64>() as f64, 0);
+    let bucket = counts.iter().position(|count| {
+        up_to += count;
+        up_to as f64 >= wanted
+    });
+    highest_ms(bucket.unwrap_or(BUCKETS))
+}
+
+fn highest_ms(bucket: usize) -> f64 {
+    let bucket = bucket as u32;
+    let shift = (bucket / STEPS).saturating_sub(1);
+    ((u64::from(bucket - shift * STEPS + 1) << shift) - 1) as f64 / 1000.0
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
-use super::server::{HttpMethod, parse_request};
+use std::time::Duration;
+
+use super::server::accepts_gzip;
 use super::*;
 
 #[test]
@@ -21,28 +23,64 @@ fn gauges_have_the_names_that_the_jmx_exporter_gives_them() {
 }
 
 #[test]
-fn request_for_anything_but_the_page_is_refused() {
-    let cases: &[(&[u8], Result<HttpMethod, &str>)] = &[
-        (b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n", Ok(HttpMethod::Get)),
-        (b"GET /metrics?name[]=x HTTP/1.0\r\n\r\n", Ok(HttpMethod::Get)),
-        (b"HEAD /metrics HTTP/1.1\r\n\r\n", Ok(HttpMethod::Head)),
-        (b"HEAD / HTTP/1.1\r\n\r\n", Err("404 Not Found")),
-        (b"POST /metrics HTTP/1.1\r\n\r\n", Err("405 Method Not Allowed")),
-        (b"GET / HTTP/1.1\r\n\r\n", Err("404 Not Found")),
-        (b"GET /metrics/../etc HTTP/1.1\r\n\r\n", Err("404 Not Found")),
-        (b"GET /metrics HTTP/2\r\n\r\n", Err("400 Bad Request")),
-        (b"GET /metrics HTTP/1.1\r\nHost: x\r\n", Err("400 Bad Request")),
-        (b"GET\r\n\r\n", Err("400 Bad Request")),
-        (b"", Err("400 Bad Request")),
-        (b"\0\0\0\x12\xff\xfe\r\n\r\n", Err("400 Bad Request")),
+fn gzip_is_used_only_if_the_client_accepts_it() {
+    assert!(["gzip", "br, GZIP;q=0.5"].into_iter().all(accepts_gzip));
+    assert!(
+        !["", "identity", "gzip; q=0", "gzipped"]
+            .into_iter()
+            .any(accepts_gzip)
+    );
+}
+
+fn attribute(beans: &Beans, name: &str) -> f64 {
+    let found = beans.attributes().find(|attribute| attribute.name == name);
+    found.unwrap().value.number().unwrap()
+}
+
+#[test]
+fn rates_of_a_meter_follow_its_count_from_page_to_page() {
+    let began = Instant::now();
+    let page_at = |history, seconds, count: f64| {
+        let mut registry = Registry::default();
+        registry.add(move |page| page.counter(("a", "B", "BytesPerSec"), [(&[][..], count)]));
+        registry.beans(history, began + Duration::from_secs(seconds)).1
+    };
+    let first = page_at(MeterHistory::new(began), 60, 600.0);
+    assert_eq!(attribute(&first, "OneMinuteRate"), 10.0);
+    let second = page_at(first.into_history(), 120, 600.0);
+    assert_eq!(attribute(&second, "MeanRate"), 5.0);
+    assert!((attribute(&second, "OneMinuteRate") - 3.679).abs() < 0.001);
+    assert!((attribute(&second, "FiveMinuteRate") - 8.187).abs() < 0.001);
+}
+
+#[test]
+fn histogram_has_the_attributes_of_kafkas_and_keys_keep_their_order() {
+    let mut registry = Registry::default();
+    registry.add(|page| {
+        let times = Histogram::default();
+        [2, 4, 6]
+            .into_iter()
+            .for_each(|micros| times.record(Duration::from_micros(micros)));
+        let keys = [("z", "a*\"b"), ("none", ""), ("a", "1")];
+        page.histogram(("a", "B", "TimeMs"), [(&keys[..], &times)]);
+    });
+    let (_, beans) = registry.beans(MeterHistory::new(Instant::now()), Instant::now());
+    let name = beans.attributes().next().unwrap().object_name;
+    assert_eq!(name, r#"a:type=B,name=TimeMs,z="a\*\"b",a=1"#);
+    let names = [
+        "Count",
+        "Min",
+        "Max",
+        "Mean",
+        "StdDev",
+        "50thPercentile",
+        "999thPercentile",
     ];
-    for (request, expected) in cases {
-        assert_eq!(
-            parse_request(request),
-            *expected,
-            "{}",
-            String::from_utf8_lossy(request)
-        );
+    for (name, expected) in names
+        .into_iter()
+        .zip([3.0, 0.002, 0.006, 0.004, 0.002, 0.004, 0.006])
+    {
+        assert!((attribute(&beans, name) - expected).abs() < 1e-9, "{name}");
     }
 }
 

@@ -1,14 +1,31 @@
 //! Metrics under the names of Kafka's MBeans, served as Prometheus text at `kavka.metrics.listener`.
 //!
 //! Each layer registers a collector, which writes its current values to a [`Page`] when one is requested.
+//!
+//! ```text
+//! server      the route of kavka's own page, and the threads that make pages
+//! page        what collectors write to (with `text`)
+//!   beans     the same values as MBeans, for the rules of a JMX agent (with `rates`)
+//! histogram   times, and their recent quantiles
+//! process     what Linux knows of this process
+//! ```
 
+mod beans;
 mod histogram;
 mod page;
+pub(crate) mod process;
+mod rates;
 mod server;
+pub(crate) mod text;
 
+use std::time::Instant;
+
+pub(crate) use beans::{Attribute, AttributeValue, Beans, MeterHistory};
 pub use histogram::Histogram;
 pub use page::Page;
+pub(crate) use rates::RecentRate;
 pub use server::{MetricsServer, bind};
+pub(crate) use server::{PAGES_MAX, QuietThreads};
 
 type Collector = Box<dyn Fn(&mut Page) + Send + Sync>;
 
@@ -24,11 +41,23 @@ impl Registry {
     }
 
     pub fn page(&self) -> String {
-        let mut page = Page::default();
-        for collector in &self.collectors {
-            collector(&mut page);
-        }
-        page.into_text()
+        self.collect(Page::default()).into_text()
+    }
+
+    /// Returns the text of the metrics that are no MBeans, and the MBeans.
+    pub(crate) fn beans(&self, history: MeterHistory, now: Instant) -> (String, Beans) {
+        let (text, beans) = self
+            .collect(Page::of_beans(Beans::new(history, now)))
+            .into_parts();
+        (
+            text,
+            beans.unwrap_or_else(|| Beans::new(MeterHistory::new(now), now)),
+        )
+    }
+
+    fn collect(&self, mut page: Page) -> Page {
+        self.collectors.iter().for_each(|collector| collector(&mut page));
+        page
     }
 }
 

@@ -1,5 +1,6 @@
-//! The text that Prometheus reads. Names and labels are those that the JMX exporter's example rules for Kafka
-//! derive from Kafka's MBeans:
+//! What collectors write to. It becomes either MBeans for the rules of a JMX agent, or kavka's own text.
+//!
+//! In that text, names and labels are those that the JMX exporter's example rules derive from the MBeans:
 //!
 //! | MBean | on the page |
 //! | --- | --- |
@@ -8,32 +9,111 @@
 //! | histogram `kafka.network:type=X,name=TimeMs` | `kafka_network_x_timems{quantile}` and `..._count` |
 
 use std::fmt::Write;
+use std::time::Instant;
+
+use super::beans::{AttributeValue, Beans, needs_quotes};
+use super::histogram::{Histogram, QUANTILES};
+use super::text::{push_head, push_label, quoted};
 
 /// A page that collectors are writing to. Each metric must be written by one call, with all its samples.
 #[derive(Debug, Default)]
 pub struct Page {
     text: String,
+    /// If this is set, only what is no MBean goes into `text`.
+    beans: Option<Beans>,
 }
 
 /// The domain, type and name of an MBean.
 pub type MBean<'a> = (&'a str, &'a str, &'a str);
 
+/// The further keys of an MBean. Rules depend on their order, so it must be Kafka's.
+pub(super) type Keys<'a> = &'a [(&'a str, &'a str)];
+
 /// The further keys of an MBean, and its value.
 pub type Sample<'a> = (&'a [(&'a str, &'a str)], f64);
 
 impl Page {
+    pub(super) fn of_beans(beans: Beans) -> Self {
+        Self {
+            text: String::new(),
+            beans: Some(beans),
+        }
+    }
+
+    pub(super) fn into_parts(self) -> (String, Option<Beans>) {
+        (self.text, self.beans)
+    }
+
+    /// False if the page is made for the rules of a JMX agent.
+    pub(crate) fn is_own(&self) -> bool {
+        self.beans.is_none()
+    }
+
     /// Writes a gauge. A metric without samples is left out.
     pub fn gauge<'a>(&mut self, mbean: MBean<'_>, samples: impl IntoIterator<Item = Sample<'a>>) {
-        self.write(mbean, mbean.2, "gauge", samples);
+        let Some(beans) = &mut self.beans else {
+            return self.write(mbean, mbean.2, "gauge", samples);
+        };
+        let ends = ["rate", "Rate", "total", "avg", "max", "time", "Percent"];
+        let is_real = ends.iter().any(|end| mbean.2.ends_with(end));
+        for (keys, value) in samples {
+            let value = match is_real || value.fract() != 0.0 {
+                true => AttributeValue::Real(value + 0.0),
+                false => AttributeValue::Whole(value + 0.0),
+            };
+            beans.add_value(mbean, keys, value);
+        }
+    }
+
+    /// Writes a gauge that has no further keys.
+    pub(crate) fn value(&mut self, mbean: MBean<'_>, value: f64) {
+        self.gauge(mbean, [(&[][..], value)]);
+    }
+
+    /// Writes a gauge whose value is a text. On the own page the text becomes a label, and the value is 1.
+    pub(crate) fn text_value(&mut self, mbean: MBean<'_>, label: &str, text: &str) {
+        match &mut self.beans {
+            Some(beans) => beans.add_value(mbean, &[], AttributeValue::Text(text.to_owned())),
+            None => self.gauge(mbean, [(&[(label, text)][..], 1.0)]),
+        }
     }
 
     /// Writes the `Count` attribute of a meter or a histogram.
     pub fn counter<'a>(&mut self, mbean: MBean<'_>, samples: impl IntoIterator<Item = Sample<'a>>) {
+        if let Some(beans) = &mut self.beans {
+            for (keys, count) in samples {
+                beans.add_meter(mbean, keys, count);
+            }
+            return;
+        }
         let name = match mbean.2.strip_suffix("PerSec") {
             Some(events) => format!("{events}_total"),
             None => format!("{}_count", mbean.2),
         };
         self.write(mbean, &name, "counter", samples);
+    }
+
+    pub(crate) fn histogram<'a>(
+        &mut self,
+        mbean: MBean<'_>,
+        samples: impl IntoIterator<Item = (Keys<'a>, &'a Histogram)>,
+    ) {
+        let now = Instant::now();
+        let summaries = samples
+            .into_iter()
+            .map(|(keys, times)| (keys, times.summary(now)));
+        if let Some(beans) = &mut self.beans {
+            return summaries.for_each(|(keys, summary)| beans.add_histogram(mbean, keys, &summary));
+        }
+        let (mut counts, mut times) = (Vec::new(), Vec::new());
+        for (keys, summary) in summaries {
+            counts.push((keys, summary.count as f64));
+            for (quantile, value) in QUANTILES.iter().zip(summary.quantiles) {
+                times.push(([keys, &[("quantile", quantile.label)]].concat(), value));
+            }
+        }
+        self.counter(mbean, counts);
+        self.gauge(mbean, times.iter().map(|(keys, value)| (&keys[..], *value)));
     }
 
     fn write<'a>(
@@ -43,20 +123,34 @@ impl Page {
         metric_type: &str,
         samples: impl IntoIterator<Item = Sample<'a>>,
     ) {
-        let metric = sanitized(&format!("{domain}_{kind}_{suffix}")).to_ascii_lowercase();
-        // Writing to a String cannot fail.
-        for (index, (labels, value)) in samples.into_iter().enumerate() {
+        let metric = format!("{domain}_{kind}_{suffix}")
+            .replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
+            .to_ascii_lowercase();
+        let (text, mut sorted) = (&mut self.text, Vec::new());
+        for (index, (keys, value)) in samples.into_iter().enumerate() {
             if index == 0 {
-                let _ = writeln!(self.text, "# HELP {metric} {domain}:type={kind},name={name}");
-                let _ = writeln!(self.text, "# TYPE {metric} {metric_type}");
+                push_head(
+                    text,
+                    &metric,
+                    metric_type,
+                    &format!("{domain}:type={kind},name={name}"),
+                );
             }
-            // The sum of no floats is -0, and adding 0 turns that into 0.
-            let value = value + 0.0;
-            let labels: Vec<String> = labels.iter().map(|(key, value)| label(key, value)).collect();
-            let _ = match labels.is_empty() {
-                true => writeln!(self.text, "{metric} {value}"),
-                false => writeln!(self.text, "{metric}{{{}}} {value}", labels.join(",")),
-            };
+            text.push_str(&metric);
+            sorted.clear();
+            sorted.extend_from_slice(keys);
+            sorted.sort_unstable();
+            for (position, (key, value)) in sorted.iter().enumerate() {
+                text.push(if position == 0 { '{' } else { ',' });
+                // The exporter keeps the quotes that Kafka has put around a value.
+                match needs_quotes(value) {
+                    true => push_label(text, key, &quoted(value)),
+                    false => push_label(text, key, value),
+                }
+            }
+            let end = if keys.is_empty() { "" } else { "}" };
+            // Writing to a String cannot fail. The sum of no floats is -0, and adding 0 turns that into 0.
+            let _ = writeln!(text, "{end} {}", value + 0.0);
         }
     }
 
@@ -68,22 +162,4 @@ impl Page {
     pub fn into_text(self) -> String {
         self.text
     }
-}
-
-fn sanitized(name: &str) -> String {
-    name.replace(|c: char| !c.is_ascii_alphanumeric(), "_")
-}
-
-/// Kafka quotes a value in an MBean's name if it has special characters, and the exporter keeps the quotes.
-fn label(key: &str, value: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-%. \t".contains(c);
-    match value.chars().all(is_plain) {
-        true => format!("{}={}", sanitized(key), quoted(value)),
-        false => format!("{}={}", sanitized(key), quoted(&quoted(value))),
-    }
-}
-
-fn quoted(value: &str) -> String {
-    let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
-    format!("\"{}\"", escaped.replace('\n', "\\n"))
 }

@@ -1,31 +1,30 @@
-//! Serves `GET /metrics` and `HEAD /metrics` over HTTP/1.1, with one request for each connection.
+//! Serves kavka's own page at `/metrics`, and makes the responses of all pages.
 //!
-//! Pages are made on a bounded number of blocking threads, so a stalled disk cannot hold up the node. At the
-//! limit of connections, the oldest one that has not sent a request is closed for the new one.
+//! Each page is made on a thread of its own with a low priority, and only a few at a time. So neither a
+//! large page nor a stalled disk holds up the node.
 
-use std::collections::VecDeque;
-use std::io;
+use std::io::{self, Write};
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::sync::{Semaphore, oneshot};
 
 use super::Registry;
+use crate::io::http::HttpServer;
+use crate::io::threads;
 
-const REQUEST_BYTES_MAX: usize = 8 * 1024;
-const CONNECTIONS_MAX: usize = 64;
-/// The most pages that are made at the same time.
-const PAGES_MAX: usize = 4;
-/// It covers reading the request and writing the response.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a failed `accept`, which mostly means that descriptors have run out.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The most pages that one port makes at the same time.
+pub(crate) const PAGES_MAX: usize = 4;
+/// On a busy processor such a thread still gets a tenth of the time, so a page comes when it is needed most.
+const NICENESS: i32 = 10;
+const TEXT_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Listens on `host:port`, or with `:port` on every interface. A malformed address is `InvalidInput`.
 pub fn bind(address: &str) -> io::Result<TcpListener> {
@@ -41,139 +40,77 @@ pub fn bind(address: &str) -> io::Result<TcpListener> {
 /// The server stops when this is dropped.
 #[derive(Debug)]
 pub struct MetricsServer {
-    accepting: JoinHandle<()>,
-}
-
-impl Drop for MetricsServer {
-    fn drop(&mut self) {
-        self.accepting.abort();
-    }
+    _http: HttpServer,
 }
 
 impl MetricsServer {
     pub fn start(listener: TcpListener, registry: Arc<Registry>, runtime: &Handle) -> io::Result<Self> {
-        let _entered = runtime.enter();
-        let listener = tokio::net::TcpListener::from_std(listener)?;
-        let accepting = runtime.spawn(accept(listener, registry));
-        Ok(Self { accepting })
+        let threads = QuietThreads::new(PAGES_MAX);
+        let page =
+            move |headers: HeaderMap| async move { threads.respond(&headers, move || registry.page()).await };
+        let routes = Router::new().route("/metrics", get(page));
+        let _http = HttpServer::start(listener, None, routes, runtime)?;
+        Ok(Self { _http })
     }
 }
 
-async fn accept(listener: tokio::net::TcpListener, registry: Arc<Registry>) {
-    let pages = Arc::new(Semaphore::new(PAGES_MAX));
-    let mut connections = HttpConnections::default();
-    loop {
-        let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
+/// Runs a bounded number of jobs, each on a new thread of low priority.
+#[derive(Clone)]
+pub(crate) struct QuietThreads(Arc<Semaphore>);
+
+impl QuietThreads {
+    pub(crate) fn new(threads_max: usize) -> Self {
+        Self(Arc::new(Semaphore::new(threads_max)))
+    }
+
+    /// Returns `None` if no thread can be started, or if the job panics.
+    pub(crate) async fn run<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+        let permit = self.0.clone().acquire_owned().await.ok()?;
+        let (sender, outcome) = oneshot::channel();
+        // The thread holds the permit, because it goes on even if the caller is dropped.
+        let work = move || {
+            // On Linux this concerns only the calling thread. If it is refused, the job is still due.
+            let _ = rustix::process::nice(NICENESS);
+            let _ = sender.send(job());
+            drop(permit);
         };
-        connections.make_room();
-        let has_asked = Arc::new(AtomicBool::new(false));
-        let serving = serve(stream, registry.clone(), pages.clone(), has_asked.clone());
-        let task = tokio::spawn(tokio::time::timeout(REQUEST_TIMEOUT, serving)).abort_handle();
-        connections.open.push_back(HttpConnection { task, has_asked });
+        threads::spawn("kavka-metrics", work).ok()?;
+        outcome.await.ok()
+    }
+
+    /// Answers a request that has these headers with the page that `make` returns.
+    pub(crate) async fn respond(
+        &self,
+        headers: &HeaderMap,
+        make: impl FnOnce() -> String + Send + 'static,
+    ) -> Response {
+        let encodings = headers.get_all(header::ACCEPT_ENCODING);
+        let compresses = encodings.iter().any(|list| list.to_str().is_ok_and(accepts_gzip));
+        let body = self.run(move || match compresses {
+            true => gzip(&make()),
+            false => Ok(make().into_bytes()),
+        });
+        let Some(Ok(body)) = body.await else {
+            return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+        };
+        let encoding = compresses.then_some([(header::CONTENT_ENCODING, "gzip")]);
+        ([(header::CONTENT_TYPE, TEXT_FORMAT)], encoding, body).into_response()
     }
 }
 
-struct HttpConnection {
-    task: AbortHandle,
-    /// True once the whole request has arrived.
-    has_asked: Arc<AtomicBool>,
+pub(super) fn accepts_gzip(encodings: &str) -> bool {
+    encodings.split(',').any(|entry| {
+        let (name, weight) = entry.split_once(';').unwrap_or((entry, ""));
+        let weight = weight
+            .trim()
+            .strip_prefix("q=")
+            .and_then(|text| text.parse().ok());
+        name.trim().eq_ignore_ascii_case("gzip") && weight != Some(0.0_f64)
+    })
 }
 
-/// The connections from oldest to newest. Some may have ended already.
-#[derive(Default)]
-struct HttpConnections {
-    open: VecDeque<HttpConnection>,
-}
-
-impl HttpConnections {
-    fn make_room(&mut self) {
-        if self.open.len() < CONNECTIONS_MAX {
-            return;
-        }
-        self.open.retain(|connection| !connection.task.is_finished());
-        if self.open.len() < CONNECTIONS_MAX {
-            return;
-        }
-        let silent = self
-            .open
-            .iter()
-            .position(|connection| !connection.has_asked.load(Ordering::Relaxed));
-        if let Some(oldest) = self.open.remove(silent.unwrap_or(0)) {
-            oldest.task.abort();
-        }
-    }
-}
-
-async fn serve(
-    mut stream: TcpStream,
-    registry: Arc<Registry>,
-    pages: Arc<Semaphore>,
-    has_asked: Arc<AtomicBool>,
-) -> io::Result<()> {
-    let request = read_head(&mut stream).await?;
-    has_asked.store(true, Ordering::Relaxed);
-    let asked = parse_request(&request);
-    let (status, body) = match asked {
-        Ok(_) => {
-            let permit = pages.acquire_owned().await.map_err(io::Error::other)?;
-            // The thread holds the permit, because it goes on even if this connection is dropped.
-            let made = tokio::task::spawn_blocking(move || (registry.page(), permit)).await;
-            match made {
-                Ok((page, _permit)) => ("200 OK", page),
-                Err(_) => ("500 Internal Server Error", String::new()),
-            }
-        }
-        Err(status) => (status, String::new()),
-    };
-    let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\nContent-Length: {}\r\n\
-         Connection: close\r\n\r\n",
-        body.len()
-    );
-    stream.write_all(head.as_bytes()).await?;
-    if asked != Ok(HttpMethod::Head) {
-        stream.write_all(body.as_bytes()).await?;
-    }
-    stream.shutdown().await
-}
-
-/// Reads up to the empty line that ends the request, the size limit, or the end of the stream.
-async fn read_head(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut request = Vec::with_capacity(512);
-    while !request.windows(4).any(|four| four == b"\r\n\r\n") && request.len() < REQUEST_BYTES_MAX {
-        if stream.read_buf(&mut request).await? == 0 {
-            break;
-        }
-    }
-    Ok(request)
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum HttpMethod {
-    Get,
-    Head,
-}
-
-/// The error is the HTTP status with which the request is refused.
-pub(super) fn parse_request(request: &[u8]) -> Result<HttpMethod, &'static str> {
-    const BAD: &str = "400 Bad Request";
-    if request.len() > REQUEST_BYTES_MAX || !request.windows(4).any(|four| four == b"\r\n\r\n") {
-        return Err(BAD);
-    }
-    let line = request.split(|byte| *byte == b'\r').next().unwrap_or_default();
-    let line = std::str::from_utf8(line).map_err(|_| BAD)?;
-    let mut words = line.split(' ');
-    let (Some(method), Some(target), Some(version)) = (words.next(), words.next(), words.next()) else {
-        return Err(BAD);
-    };
-    let path = target.split('?').next().unwrap_or_default();
-    match (method, path) {
-        _ if !version.starts_with("HTTP/1.") || words.next().is_some() => Err(BAD),
-        ("GET", "/metrics") => Ok(HttpMethod::Get),
-        ("HEAD", "/metrics") => Ok(HttpMethod::Head),
-        (_, "/metrics") => Err("405 Method Not Allowed"),
-        _ => Err("404 Not Found"),
-    }
+fn gzip(page: &str) -> io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(page.as_bytes())?;
+    encoder.finish()
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use super::connection_metrics::CountedConnection;
 use super::connection_quota::{RequestBytes, Usage};
 use super::frame::{Frame, FrameError, FrameReader};
 use super::login::{ExpiringSession, ListenerLogin};
@@ -125,6 +126,7 @@ pub struct ServedConnection {
     pub metrics: Option<Arc<RequestMetrics>>,
     /// With `metrics`, one entry for each pending answer.
     pub(super) unanswered: VecDeque<TimedRequest>,
+    pub(super) counted: Option<CountedConnection>,
     /// With `None`, the connection may be idle for ever.
     pub max_idle: Option<Duration>,
     pub sasl: Option<Arc<ListenerLogin>>,
@@ -235,37 +237,54 @@ impl ServedConnection {
             return self.log_in(Some(bytes)).await;
         }
         self.request_bytes.set_complete(bytes.len());
-        let timed = TimedRequest::new(&bytes, arrived);
+        let mut timed = self.metrics.as_ref().map(|_| TimedRequest::new(&bytes, arrived));
         let handler = self.handler.clone();
         let context = self.context.clone();
-        let mut handling = pin!(catch_panic(handler.handle(&context, bytes)));
-        let answer = loop {
-            tokio::select! {
-                biased;
-                answer = &mut handling => break answer?,
-                ready = front_ready(pending) => {
-                    ready?;
-                    self.write_ready(pending).await?;
+        let answer = {
+            let mut handling = pin!(run_handler(handler.handle(&context, bytes), timed.as_mut()));
+            loop {
+                tokio::select! {
+                    biased;
+                    answer = &mut handling => break answer?,
+                    ready = front_ready(pending) => {
+                        ready?;
+                        self.write_ready(pending).await?;
+                    }
                 }
             }
         };
         drop(memory);
         self.request_bytes.release();
-        match (&self.metrics, &answer) {
-            (Some(metrics), Answer::Nothing) => metrics.record(timed, false, Instant::now()),
-            (Some(_), _) => self.unanswered.push_back(timed),
-            (None, _) => {}
+        let mute = context.mute.lock().take();
+        if let Some(mut timed) = timed {
+            timed.throttle = mute.as_ref().map(|mute| mute.duration).unwrap_or_default();
+            self.note_handled(timed, &answer);
         }
         match answer {
             Answer::Ready(frame) => pending.push_back(PendingAnswer::Ready(frame)),
             Answer::Later(later) => pending.push_back(PendingAnswer::Later(later)),
             Answer::Nothing => {}
         }
-        let mute = context.mute.lock().take();
         match mute {
             Some(mute) => Box::pin(self.stay_muted(mute, pending)).await,
             None => Ok(()),
         }
+    }
+
+    fn note_handled(&mut self, mut timed: TimedRequest, answer: &Answer) {
+        let (Some(metrics), Some(counted)) = (&self.metrics, &mut self.counted) else {
+            return;
+        };
+        counted.note_software(&self.context);
+        match answer {
+            Answer::Ready(_) => {}
+            Answer::Later(_) => timed.ready = None,
+            Answer::Nothing => {
+                let now = Instant::now();
+                return metrics.record(&timed, false, now, now);
+            }
+        }
+        self.unanswered.push_back(timed);
     }
 
     /// Sends the pending answers, but reads nothing until the throttle time is over.
@@ -309,6 +328,9 @@ impl ServedConnection {
         let mut together = ResponseFrame::default();
         let mut count = 0;
         while let Some(PendingAnswer::Ready(frame)) = pending.front_mut() {
+            if let (Some(metrics), Some(request)) = (&self.metrics, self.unanswered.get(count)) {
+                metrics.count_errors(request, frame);
+            }
             together.parts.append(&mut frame.parts);
             pending.pop_front();
             count += 1;
@@ -316,11 +338,16 @@ impl ServedConnection {
         if count == 0 {
             return Ok(());
         }
+        let writing = self.counted.as_mut().map(|counted| {
+            counted.set_responses_in_writing(count);
+            Instant::now()
+        });
         let written = write_frame(&self.stream, together, &self.bytes_moved).await;
-        if let Some(metrics) = &self.metrics {
+        if let (Some(metrics), Some(counted), Some(writing)) = (&self.metrics, &mut self.counted, writing) {
+            counted.set_responses_in_writing(0);
             let (is_follower, now) = (self.context.is_follower.load(Ordering::Relaxed), Instant::now());
             for request in self.unanswered.drain(..count) {
-                metrics.record(request, is_follower, now);
+                metrics.record(&request, is_follower, writing, now);
             }
         }
         written.map_err(ConnectionEnd::Write)
@@ -401,9 +428,16 @@ impl Activity {
 }
 
 /// Turns a handler's panic into an error, so that earlier answers are still sent.
-async fn catch_panic(mut handling: Handling<'_>) -> Result<Answer, ConnectionEnd> {
+async fn run_handler(
+    mut handling: Handling<'_>,
+    mut timed: Option<&mut TimedRequest>,
+) -> Result<Answer, ConnectionEnd> {
     poll_fn(|context| {
-        let polled = catch_unwind(AssertUnwindSafe(|| handling.as_mut().poll(context)));
+        let mut turn = || catch_unwind(AssertUnwindSafe(|| handling.as_mut().poll(context)));
+        let polled = match &mut timed {
+            Some(timed) => timed.run(turn),
+            None => turn(),
+        };
         match polled {
             Ok(polled) => polled.map_err(ConnectionEnd::Request),
             Err(_) => Poll::Ready(Err(ConnectionEnd::Panicked)),

@@ -18,6 +18,7 @@ mod buffer_pool;
 mod cold_read;
 pub mod connection;
 mod connection_limits;
+mod connection_metrics;
 pub mod connection_quota;
 pub mod descriptors;
 pub mod frame;

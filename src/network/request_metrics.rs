@@ -1,89 +1,169 @@
-//! The rates and times of requests (Kafka's `RequestMetrics`).
+//! The rates, times and errors of requests (Kafka's `RequestMetrics`).
 //!
-//! A request costs two atomic additions and its share of one reading of the clock for each write. Nothing is
-//! measured on a node without a metrics listener.
+//! ```text
+//! arrived -queue-> started -local and remote-> ready -response queue-> writing -send-> written
+//! ```
+//!
+//! The local time is that in which the handler runs, and the remote time that in which it waits. A request
+//! costs a few readings of the clock and atomic additions. Nothing is measured on a node that serves no page.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::connection_metrics::ConnectionMetrics;
+use crate::api::{ResponseFrame, ResponsePart};
 use crate::metrics::{Histogram, Page};
-use crate::protocol::ApiKey;
+use crate::protocol::{ApiKey, ErrorCode, layout};
 
 /// The slots below this one belong to the API key of the same number.
 const FETCH_CONSUMER: usize = 128;
 const FETCH_FOLLOWER: usize = 129;
-const QUANTILES: [(&str, f64); 6] = [
-    ("0.50", 0.5),
-    ("0.75", 0.75),
-    ("0.95", 0.95),
-    ("0.98", 0.98),
-    ("0.99", 0.99),
-    ("0.999", 0.999),
+/// The codes begin at -1.
+const ERROR_CODES: usize = 256;
+const TIMES: [&str; 7] = [
+    "TotalTimeMs",
+    "RequestQueueTimeMs",
+    "LocalTimeMs",
+    "RemoteTimeMs",
+    "ResponseQueueTimeMs",
+    "ResponseSendTimeMs",
+    "ThrottleTimeMs",
 ];
 
 /// A request whose answer has not been sent yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TimedRequest {
-    key: u16,
-    version: u16,
+    key: i16,
+    version: i16,
     arrived: Instant,
+    started: Instant,
+    local: Duration,
+    /// When the handler last ran. It is `None` if the answer had to wait for replicas after that.
+    pub ready: Option<Instant>,
+    pub throttle: Duration,
 }
 
 impl TimedRequest {
     pub(super) fn new(frame: &[u8], arrived: Instant) -> Self {
         let [a, b, c, d] = frame.first_chunk().copied().unwrap_or([0xff; 4]);
         Self {
-            key: u16::from_be_bytes([a, b]),
-            version: u16::from_be_bytes([c, d]),
+            key: i16::from_be_bytes([a, b]),
+            version: i16::from_be_bytes([c, d]),
             arrived,
+            started: Instant::now(),
+            local: Duration::ZERO,
+            ready: None,
+            throttle: Duration::ZERO,
         }
+    }
+
+    /// Runs one turn of the handler.
+    pub(super) fn run<T>(&mut self, turn: impl FnOnce() -> T) -> T {
+        let began = self.ready.map_or(self.started, |_| Instant::now());
+        let outcome = turn();
+        self.local += *self.ready.insert(Instant::now()) - began;
+        outcome
+    }
+
+    /// In the order of [`TIMES`].
+    fn times(&self, writing: Instant, written: Instant) -> [Duration; 7] {
+        let ready = self.ready.unwrap_or(writing);
+        [
+            written - self.arrived,
+            self.started - self.arrived,
+            self.local,
+            (ready - self.started).saturating_sub(self.local),
+            writing - ready,
+            written - writing,
+            self.throttle,
+        ]
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct ApiMetrics {
     count_by_version: [AtomicU64; 32],
-    total_time: Histogram,
+    count_by_error: [AtomicU64; ERROR_CODES],
+    times: [Histogram; TIMES.len()],
 }
 
 /// An API takes memory, and appears on the page, from its first request on.
 #[derive(Debug)]
 pub struct RequestMetrics {
     slots: [OnceLock<Box<ApiMetrics>>; FETCH_FOLLOWER + 1],
+    pub(super) connections: ConnectionMetrics,
 }
 
 impl RequestMetrics {
     pub(super) fn new() -> Self {
         Self {
             slots: std::array::from_fn(|_| OnceLock::new()),
+            connections: ConnectionMetrics::default(),
         }
     }
 
-    pub(super) fn record(&self, request: TimedRequest, is_follower: bool, now: Instant) {
-        let record_in = |slot: usize| {
-            let Some(slot) = self.slots.get(slot) else { return };
-            let api = slot.get_or_init(Box::default);
-            api.total_time.record(now - request.arrived);
-            if let Some(count) = api.count_by_version.get(usize::from(request.version)) {
-                count.fetch_add(1, Ordering::Relaxed);
-            }
-        };
-        record_in(usize::from(request.key));
+    fn slot(&self, slot: usize) -> Option<&ApiMetrics> {
+        let api = self.slots.get(slot)?.get_or_init(|| {
+            Box::new(ApiMetrics {
+                count_by_version: Default::default(),
+                count_by_error: std::array::from_fn(|_| AtomicU64::new(0)),
+                times: Default::default(),
+            })
+        });
+        Some(api)
+    }
+
+    /// The answer was written between the two times.
+    pub(super) fn record(
+        &self,
+        request: &TimedRequest,
+        is_follower: bool,
+        writing: Instant,
+        written: Instant,
+    ) {
+        let times = request.times(writing, written);
         // Kafka counts a fetch a second time, by who sent it.
-        if request.key == ApiKey::Fetch as u16 {
-            record_in(if is_follower {
-                FETCH_FOLLOWER
-            } else {
-                FETCH_CONSUMER
-            });
+        let sender = if is_follower {
+            FETCH_FOLLOWER
+        } else {
+            FETCH_CONSUMER
+        };
+        let again = (request.key == ApiKey::Fetch.code()).then_some(sender);
+        for slot in [usize::try_from(request.key).ok(), again] {
+            let Some(api) = slot.and_then(|slot| self.slot(slot)) else {
+                continue;
+            };
+            for (histogram, time) in api.times.iter().zip(times) {
+                histogram.record(time);
+            }
+            add(&api.count_by_version, request.version, 1);
         }
+    }
+
+    /// As in Kafka, each code in the response counts, such as that of each partition.
+    pub(super) fn count_errors(&self, request: &TimedRequest, response: &ResponseFrame) {
+        let slot = usize::try_from(request.key).ok().and_then(|slot| self.slot(slot));
+        let (Some(key), Some(api)) = (ApiKey::from_code(request.key), slot) else {
+            return;
+        };
+        let parts = response.parts.iter().map(|part| match part {
+            ResponsePart::Bytes(bytes) => (&bytes[..], bytes.len()),
+            ResponsePart::File(slice) => (&[][..], slice.length),
+        });
+        let mut successes = 0;
+        layout::visit_error_codes(key, request.version, parts, |code| match code {
+            0 => successes += 1,
+            _ => add(&api.count_by_error, code.saturating_add(1), 1),
+        });
+        add(&api.count_by_error, 1, successes);
     }
 
     pub fn collect_metrics(&self, page: &mut Page) {
         let versions: [String; 32] = std::array::from_fn(|version| version.to_string());
-        let (mut rates, mut counts, mut times) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut apis, mut rates, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         for (slot, api) in self.slots.iter().enumerate() {
             let name = match slot {
                 FETCH_CONSUMER => Some("FetchConsumer"),
@@ -93,24 +173,38 @@ impl RequestMetrics {
             let (Some(name), Some(api)) = (name, api.get()) else {
                 continue;
             };
-            for (version, count) in versions.iter().zip(&api.count_by_version) {
-                if let count @ 1.. = count.load(Ordering::Relaxed) {
-                    rates.push(([("request", name), ("version", version.as_str())], count as f64));
+            apis.push(([("request", name)], api));
+            for (version, count) in counted(versions.iter(), &api.count_by_version) {
+                rates.push(([("request", name), ("version", version.as_str())], count));
+            }
+            for (code, count) in counted(-1.., &api.count_by_error) {
+                let error = ErrorCode::from_code(code);
+                // A newer controller may answer a forwarded request with a code that has no name here.
+                if error.code() == code {
+                    errors.push(([("request", name), ("error", error.name())], count));
                 }
             }
-            counts.push(([("request", name)], api.total_time.count() as f64));
-            let quantiles = QUANTILES.map(|(_, quantile)| quantile);
-            let values = api
-                .total_time
-                .recent_quantiles_ms(quantiles, Instant::now().into_std());
-            for ((label, _), value) in QUANTILES.into_iter().zip(values) {
-                times.push(([("quantile", label), ("request", name)], value));
-            }
         }
-        let rate = ("kafka.network", "RequestMetrics", "RequestsPerSec");
-        let time = ("kafka.network", "RequestMetrics", "TotalTimeMs");
-        page.counter(rate, rates.iter().map(|(labels, value)| (&labels[..], *value)));
-        page.counter(time, counts.iter().map(|(labels, value)| (&labels[..], *value)));
-        page.gauge(time, times.iter().map(|(labels, value)| (&labels[..], *value)));
+        let mbean = |name| ("kafka.network", "RequestMetrics", name);
+        for (name, rows) in [("RequestsPerSec", rates), ("ErrorsPerSec", errors)] {
+            page.counter(mbean(name), rows.iter().map(|(keys, count)| (&keys[..], *count)));
+        }
+        for (column, name) in TIMES.into_iter().enumerate() {
+            let samples = apis.iter().map(|(keys, api)| (&keys[..], &api.times[column]));
+            page.histogram(mbean(name), samples);
+        }
+        self.connections.collect_metrics(page);
     }
+}
+
+fn add(counts: &[AtomicU64], index: i16, amount: u64) {
+    if let Some(count) = usize::try_from(index).ok().and_then(|index| counts.get(index)) {
+        count.fetch_add(amount, Ordering::Relaxed);
+    }
+}
+
+/// Pairs the names with their counts, and leaves out those that are 0.
+fn counted<T>(names: impl Iterator<Item = T>, counts: &[AtomicU64]) -> impl Iterator<Item = (T, f64)> {
+    let counts = counts.iter().map(|count| count.load(Ordering::Relaxed) as f64);
+    names.zip(counts).filter(|(_, count)| *count > 0.0)
 }

@@ -19,6 +19,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::accept_limits::AcceptLimits;
 use super::connection::{ConnectionEnd, ServedConnection};
+use super::connection_metrics::ListenerMetrics;
 use super::connection_quota::{ConnectionQuota, ConnectionSlot};
 use super::frame::{FrameReader, RequestMemory};
 use super::log_limiter::LogLimiter;
@@ -396,6 +397,7 @@ impl ServedListeners {
                         listener_name: Arc::from(bound.endpoint.listener_name.as_str()),
                         scope: bound.scope,
                         tls: bound.tls,
+                        metrics: OnceLock::new(),
                         sasl: bound.sasl,
                         is_privileged,
                         shutdown: self.shutdown.subscribe(),
@@ -455,12 +457,15 @@ struct Acceptor {
     scope: ListenerScope,
     tls: Option<Arc<ListenerTls>>,
     sasl: Option<Arc<ListenerLogin>>,
+    metrics: OnceLock<Arc<ListenerMetrics>>,
     is_privileged: bool,
     shutdown: watch::Receiver<bool>,
 }
 
 impl Acceptor {
     async fn run(self, mut stop: watch::Receiver<bool>) {
+        // The listener appears on the page before its first connection.
+        self.metrics();
         let mut connections = JoinSet::new();
         let mut stopped = pin!(super::wait_for_signal(&mut stop));
         loop {
@@ -481,18 +486,31 @@ impl Acceptor {
                 }
             };
             let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-            tokio::select! {
+            let accepted_at = Instant::now();
+            let admitted = tokio::select! {
                 biased;
                 _ = &mut stopped => break,
-                admitted = self.admit(stream, peer.ip()) => if let Some((stream, slot)) = admitted {
-                    self.serve(stream, peer, slot, &mut connections);
-                }
+                admitted = self.admit(stream, peer.ip()) => admitted,
+            };
+            if let Some(metrics) = self.metrics() {
+                metrics.add_blocked_time(accepted_at.elapsed());
+            }
+            if let Some((stream, slot)) = admitted {
+                self.serve(stream, peer, slot, &mut connections);
             }
         }
         drop(self);
         while let Some(ended) = connections.join_next().await {
             Self::report_panic(ended);
         }
+    }
+
+    fn metrics(&self) -> Option<&Arc<ListenerMetrics>> {
+        let connections = &self.shared.metrics.get()?.connections;
+        Some(
+            self.metrics
+                .get_or_init(|| connections.of_listener(&self.listener_name)),
+        )
     }
 
     async fn accept(&self, open: usize) -> io::Result<(TcpStream, SocketAddr)> {
@@ -588,6 +606,7 @@ impl Acceptor {
             handler: shared.handler.clone(),
             metrics: shared.metrics.get().cloned(),
             unanswered: Default::default(),
+            counted: self.metrics().map(ListenerMetrics::open),
             max_idle: u64::try_from(shared.config.connections_max_idle_ms)
                 .ok()
                 .map(Duration::from_millis),

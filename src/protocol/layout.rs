@@ -3,8 +3,10 @@
 //!
 //! Kafka repairs strings that are not UTF-8, and [`Layout::replace_invalid_text`] does the same.
 
+mod error_codes;
 mod text;
 
+pub(crate) use error_codes::visit_error_codes;
 pub(crate) use text::request_text;
 
 use super::java_text;

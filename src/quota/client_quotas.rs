@@ -183,15 +183,21 @@ impl ClientQuotas {
                 by_client.push((kind, resource.clone(), percent_encoded(&reading.names.0), reading));
             }
         }
-        let mut by_name: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        let mut by_name: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (kind, resource, user, reading) in &by_client {
-            let labels = [
-                ("clientId", &reading.names.1),
-                ("resource", resource),
-                ("user", user),
-            ];
-            let labels = labels.map(|(key, value)| (key, value.as_str()));
-            let mut add = |name, value: f64| by_name.entry(name).or_default().push((labels, value));
+            let (resource, user, client_id) = (resource.as_str(), user.as_str(), reading.names.1.as_str());
+            // The example rules turn the type of Kafka's MBean into a label.
+            let (mbean_type, labels) = match page.is_own() {
+                true => (
+                    "quota",
+                    vec![("clientId", client_id), ("resource", resource), ("user", user)],
+                ),
+                false => (resource, vec![("user", user), ("client-id", client_id)]),
+            };
+            let mut add = |name, value: f64| {
+                let samples = by_name.entry(("kafka.server", mbean_type, name)).or_default();
+                samples.push((labels.clone(), value));
+            };
             add("throttle-time", reading.throttle_time_ms);
             match kind {
                 QuotaType::Produce | QuotaType::Fetch => add("byte-rate", reading.rate),
@@ -202,9 +208,9 @@ impl ClientQuotas {
                 }
             }
         }
-        for (name, samples) in by_name {
+        for (mbean, samples) in by_name {
             let samples = samples.iter().map(|(labels, value)| (&labels[..], *value));
-            page.gauge(("kafka.server", "quota", name), samples);
+            page.gauge(mbean, samples);
         }
         let exempt = self
             .exempt_time

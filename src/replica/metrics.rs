@@ -6,9 +6,9 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::log::LogAppendInfo;
+use crate::log::{LogAppendInfo, LogError, UnifiedLog};
 use crate::metrics::Page;
-use crate::replica::{Partition, ReplicaManager};
+use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 const SERVER: &str = "kafka.server";
 const NO_LABELS: &[(&str, &str)] = &[];
@@ -26,22 +26,86 @@ impl Meter {
     }
 }
 
-/// What was produced and consumed, without replication.
+/// As in Kafka, a request counts once for each of its partitions.
+#[derive(Debug, Default)]
+pub(crate) struct PartitionRequests {
+    all: Meter,
+    failed: Meter,
+}
+
+impl PartitionRequests {
+    /// As in Kafka, an error is no failure if it is part of ordinary life, or has a metric of its own.
+    pub fn count(&self, error: Option<&ReplicaError>) {
+        self.all.add(1);
+        match error {
+            None
+            | Some(
+                ReplicaError::NotLeaderOrFollower { .. }
+                | ReplicaError::UnknownTopicOrPartition { .. }
+                | ReplicaError::FencedLeaderEpoch { .. }
+                | ReplicaError::UnknownLeaderEpoch { .. }
+                | ReplicaError::OffsetOutOfRange { .. }
+                | ReplicaError::KafkaStorage { .. }
+                | ReplicaError::Log(
+                    LogError::OffsetOutOfRange { .. }
+                    | LogError::RecordTooLarge { .. }
+                    | LogError::RecordBatchTooLarge { .. },
+                ),
+            ) => {}
+            Some(_) => self.failed.add(1),
+        }
+    }
+}
+
+/// What was produced and consumed. Only `fetches` includes replication.
 #[derive(Debug, Default)]
 pub(crate) struct ClientTraffic {
     bytes_in: Meter,
     messages_in: Meter,
     pub bytes_out: Meter,
+    conversions: Meter,
+    pub produces: PartitionRequests,
+    pub fetches: PartitionRequests,
 }
 
 impl ClientTraffic {
-    const NAMES: [&str; 3] = ["BytesInPerSec", "MessagesInPerSec", "BytesOutPerSec"];
+    const NAMES: [&str; 8] = [
+        "BytesInPerSec",
+        "MessagesInPerSec",
+        "BytesOutPerSec",
+        "ProduceMessageConversionsPerSec",
+        "TotalProduceRequestsPerSec",
+        "FailedProduceRequestsPerSec",
+        "TotalFetchRequestsPerSec",
+        "FailedFetchRequestsPerSec",
+    ];
 
-    fn totals(&self) -> [f64; 3] {
-        [&self.bytes_in, &self.messages_in, &self.bytes_out].map(Meter::total)
+    fn totals(&self) -> [f64; 8] {
+        let Self {
+            bytes_in,
+            messages_in,
+            bytes_out,
+            conversions,
+            produces,
+            fetches,
+        } = self;
+        [
+            bytes_in,
+            messages_in,
+            bytes_out,
+            conversions,
+            &produces.all,
+            &produces.failed,
+            &fetches.all,
+            &fetches.failed,
+        ]
+        .map(Meter::total)
     }
 
-    pub fn count_append(&self, info: &LogAppendInfo) {
+    pub fn count_append(&self, info: &LogAppendInfo, converted_records: usize) {
+        if converted_records > 0 {
+            self.conversions.add(converted_records);
+        }
         if info.valid_bytes > 0 {
             self.bytes_in.add(info.valid_bytes);
             self.messages_in
@@ -106,13 +170,15 @@ impl ReplicaCounters {
         }
         for (column, name) in ClientTraffic::NAMES.into_iter().enumerate() {
             let samples = rows.iter().map(|(labels, totals)| (&labels[..], totals[column]));
-            page.counter((SERVER, "BrokerTopicMetrics", name), samples);
+            // As in Kafka, a topic gets its further meters only when they have counted something.
+            let is_shown = |(labels, total): &(&[_], f64)| labels.is_empty() || *total > 0.0 || column < 3;
+            page.counter((SERVER, "BrokerTopicMetrics", name), samples.filter(is_shown));
         }
     }
 }
 
 /// For each value of `gauges_of`: its name for one partition, and the name of its sum over the broker.
-const PARTITION_GAUGES: [(Option<&str>, Option<&str>); 7] = [
+const PARTITION_GAUGES: [(Option<&str>, Option<&str>); 8] = [
     (None, Some("LeaderCount")),
     (None, Some("ReassigningPartitions")),
     (Some("UnderReplicated"), Some("UnderReplicatedPartitions")),
@@ -120,13 +186,28 @@ const PARTITION_GAUGES: [(Option<&str>, Option<&str>); 7] = [
     (Some("AtMinIsr"), Some("AtMinIsrPartitionCount")),
     (Some("InSyncReplicasCount"), None),
     (Some("ReplicasCount"), None),
+    (Some("LastStableOffsetLag"), None),
 ];
 
+/// The names of the values of `gauges_of_log`.
+const LOG_GAUGES: [&str; 4] = ["Size", "LogStartOffset", "LogEndOffset", "NumLogSegments"];
+
+fn gauges_of_log(log: &UnifiedLog) -> [f64; 4] {
+    [
+        log.size_in_bytes() as f64,
+        log.log_start_offset() as f64,
+        log.log_end_offset() as f64,
+        log.number_of_segments() as f64,
+    ]
+}
+
 /// Only the leader reports a partition, so that a sum over all brokers counts it once.
-fn gauges_of(partition: &Partition) -> [usize; 7] {
+fn gauges_of(partition: &Partition) -> [usize; 8] {
+    let log = partition.log();
+    let (configured_min_isr, unstable) = (log.config().min_insync_replicas, log.last_stable_offset_lag());
     let state = partition.state();
     if !state.is_leader() {
-        return [0; 7];
+        return [0; 8];
     }
     let registration = state.registration();
     let (adding, removing) = (
@@ -135,7 +216,7 @@ fn gauges_of(partition: &Partition) -> [usize; 7] {
     );
     let replication_factor = registration.replicas.len().saturating_sub(adding);
     let in_sync = state.isr().len();
-    let min_isr = state.effective_min_isr(partition.log().config().min_insync_replicas);
+    let min_isr = state.effective_min_isr(configured_min_isr);
     [
         1,
         (adding + removing > 0).into(),
@@ -144,6 +225,7 @@ fn gauges_of(partition: &Partition) -> [usize; 7] {
         (in_sync == min_isr).into(),
         in_sync,
         replication_factor,
+        usize::try_from(unstable).unwrap_or(0),
     ]
 }
 
@@ -152,6 +234,14 @@ impl ReplicaManager {
         self.collect_partition_metrics(page);
         self.collect_fetcher_metrics(page);
         self.context.counters.collect(page);
+        let (sessions, partitions, evictions) = self.fetch_sessions().counts();
+        let cache = |name| (SERVER, "FetchSessionCache", name);
+        page.value(cache("NumIncrementalFetchSessions"), sessions as f64);
+        page.value(cache("NumIncrementalFetchPartitionsCached"), partitions as f64);
+        page.counter(
+            cache("IncrementalFetchSessionEvictionsPerSec"),
+            [(NO_LABELS, evictions as f64)],
+        );
         let failures = self.context.proposals.lock().failures() as f64;
         page.counter(
             (SERVER, "ReplicaManager", "FailedIsrUpdatesPerSec"),
@@ -175,16 +265,23 @@ impl ReplicaManager {
         for (partition, index) in partitions.iter().zip(&indexes) {
             rows.push((
                 [
-                    ("partition", index.as_str()),
                     ("topic", &*partition.topic_partition().topic),
+                    ("partition", index.as_str()),
                 ],
                 gauges_of(partition),
+                gauges_of_log(&partition.log()),
             ));
+        }
+        for (column, name) in LOG_GAUGES.into_iter().enumerate() {
+            let samples = rows
+                .iter()
+                .map(|(labels, _, values)| (&labels[..], values[column]));
+            page.gauge(("kafka.log", "Log", name), samples);
         }
         for (column, (name, name_of_sum)) in PARTITION_GAUGES.into_iter().enumerate() {
             let samples = rows
                 .iter()
-                .map(|(labels, values)| (&labels[..], values[column] as f64));
+                .map(|(labels, values, _)| (&labels[..], values[column] as f64));
             if let Some(name) = name_of_sum {
                 let sum = samples.clone().map(|(_, value)| value).sum();
                 page.gauge((SERVER, "ReplicaManager", name), [(NO_LABELS, sum)]);
@@ -196,17 +293,20 @@ impl ReplicaManager {
     }
 
     fn collect_fetcher_metrics(&self, page: &mut Page) {
-        let (mut lags, mut failed) = (Vec::new(), 0);
+        let (mut lags, mut rates, mut failed) = (Vec::new(), Vec::new(), 0);
         for handle in self.fetchers().all() {
-            let client_id = format!("ReplicaFetcherThread-{}-{}", handle.index, handle.leader_id);
             let fetcher = handle.fetcher.lock();
             failed += fetcher.failed_partitions();
-            for (id, lag) in fetcher.lags() {
-                let name = &id.topic_partition;
+            let found = Vec::from_iter(fetcher.lags().map(|(id, lag)| (id.topic_partition.clone(), lag)));
+            drop(fetcher);
+            let rate = handle.fetch_rate.of(handle.fetches.total());
+            rates.extend((!found.is_empty()).then_some(rate));
+            let client_id = format!("ReplicaFetcherThread-{}-{}", handle.index, handle.leader_id);
+            for (name, lag) in found {
                 lags.push((
                     client_id.clone(),
                     name.partition.to_string(),
-                    name.topic.clone(),
+                    name.topic,
                     lag as f64,
                 ));
             }
@@ -217,8 +317,8 @@ impl ReplicaManager {
                 (
                     [
                         ("clientId", &**client_id),
-                        ("partition", &**index),
                         ("topic", &**topic),
+                        ("partition", &**index),
                     ],
                     *lag,
                 )
@@ -227,7 +327,12 @@ impl ReplicaManager {
         let samples = rows.iter().map(|(labels, lag)| (&labels[..], *lag));
         page.gauge((SERVER, "FetcherLagMetrics", "ConsumerLag"), samples);
         let max_lag = rows.iter().map(|(_, lag)| *lag).fold(0.0, f64::max);
-        for (name, value) in [("MaxLag", max_lag), ("FailedPartitionsCount", failed as f64)] {
+        let min_rate = rates.into_iter().reduce(f64::min).unwrap_or(0.0);
+        for (name, value) in [
+            ("MaxLag", max_lag),
+            ("MinFetchRate", min_rate),
+            ("FailedPartitionsCount", failed as f64),
+        ] {
             page.gauge(
                 (SERVER, "ReplicaFetcherManager", name),
                 [(&[("clientId", "Replica")][..], value)],

@@ -17,6 +17,7 @@ use super::cordons::CordonPublisher;
 use super::dynamic_config::DynamicConfigPublisher;
 use super::listeners::NodeListeners;
 use super::log_tasks::LogTasks;
+use super::monitoring::{self, BrokerStatus, Monitoring};
 use super::peer_names::PeerNames;
 use super::quota_publisher::QuotaPublisher;
 use super::storage::{self, Storage};
@@ -29,8 +30,7 @@ use crate::config::authorizer_config;
 use crate::metadata::lifecycle::heartbeat_channel::HeartbeatChannel;
 use crate::metadata::lifecycle::incarnation;
 use crate::metadata::{BrokerLifecycleManager, MetadataPublisher};
-use crate::metrics::{MetricsServer, Registry};
-use crate::network::{NetworkConfig, SocketServer, login};
+use crate::network::{NetworkConfig, SocketServer};
 use crate::replica::ClusterLinks;
 
 /// Kafka's broker waits as long for its controlled shutdown.
@@ -50,7 +50,8 @@ pub(super) struct Node {
     _local_controller: Option<Arc<dyn LocalController>>,
     lifecycle: Option<BrokerLifecycleManager>,
     log_tasks: Option<LogTasks>,
-    metrics: Option<MetricsServer>,
+    metrics: Option<Monitoring>,
+    broker_status: BrokerStatus,
     began: Instant,
 }
 
@@ -90,6 +91,7 @@ impl Node {
             lifecycle: None,
             log_tasks: None,
             metrics: None,
+            broker_status: BrokerStatus::default(),
             began,
         })
     }
@@ -119,10 +121,16 @@ impl Node {
     pub(super) async fn start(&mut self) -> Result<(), ServerError> {
         let control = &self.environment.control.clone();
         self.sockets.connection_limits().update(&self.broker.config)?;
-        if let Some(listener) = self.listeners.metrics.take() {
-            let server = MetricsServer::start(listener, Arc::new(self.metrics_registry()), control);
-            self.metrics = Some(server.map_err(ServerError::system("serve its metrics"))?);
-        }
+        self.metrics = Monitoring::start(&self.environment, self.listeners.metrics.take(), || {
+            let (listeners, status) = (self.broker_listeners.clone(), self.broker_status.clone());
+            monitoring::registry(
+                &self.environment,
+                self.broker.clone(),
+                &self.sockets,
+                listeners,
+                status,
+            )
+        })?;
         self.start_controller_listeners().await?;
         let advertised = if self.broker.config.is_broker() {
             self.start_broker().await?;
@@ -178,6 +186,7 @@ impl Node {
         let claims_clean_shutdown = logs.previous_broker_epoch() >= 0;
         let lifecycle = self.register();
         self.lifecycle = Some(lifecycle.clone());
+        self.broker_status.get_or_init(|| lifecycle.status());
         let cordons = Arc::new(CordonPublisher {
             current: broker.current_config.clone(),
             directory_ids: self.storage.identities.directory_ids.clone(),
@@ -327,33 +336,6 @@ impl Node {
         self.environment
             .security
             .tls_publisher(self.broker.current_config.clone())
-    }
-
-    fn metrics_registry(&self) -> Registry {
-        let (broker, requests) = (self.broker.clone(), self.sockets.request_metrics());
-        let connections = self.sockets.connection_limits();
-        let mut registry = Registry::default();
-        let listeners = self.broker_listeners.clone();
-        let tls = self.broker.tls.clone();
-        registry.add(move |page| login::collect_metrics(&listeners.logins(), &tls, page));
-        registry.add(move |page| {
-            requests.collect_metrics(page);
-            connections.collect_metrics(page, broker.clock.monotonic_ms());
-            broker.quotas.collect_metrics(page);
-            broker.raft.write_metrics(page);
-            if let Some(controller) = &broker.controller {
-                controller.collect_metrics(page);
-            }
-            if broker.config.is_broker() {
-                broker.group_coordinator.collect_metrics(page);
-                broker.replica_manager.log_manager().collect_metrics(page);
-                broker.replica_manager.collect_metrics(page);
-                broker.share_coordinator.collect_metrics(page);
-                broker.share_partitions.collect_metrics(page);
-                broker.client_metrics.collect_metrics(page);
-            }
-        });
-        registry
     }
 
     /// Shuts down cleanly, so that the next start has nothing to recover.

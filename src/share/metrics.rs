@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
 
 use super::service::SharePartitionService;
 use super::share_partition::{Confirmation, Outcome, SharePartition};
@@ -134,10 +133,7 @@ impl Meters {
         let samples = records.map(|(labels, meter)| (&labels[..], meter.total()));
         page.counter((SERVER, GROUPS, "RecordAcknowledgementsPerSec"), samples);
         let load_time = (SERVER, GROUPS, "PartitionLoadTimeMs");
-        page.counter(load_time, [(NO_LABELS, self.load_time.count() as f64)]);
-        let labels = ["0.50", "0.99"].map(|quantile| [("quantile", quantile)]);
-        let times = self.load_time.recent_quantiles_ms([0.5, 0.99], Instant::now());
-        page.gauge(load_time, labels.iter().map(|labels| &labels[..]).zip(times));
+        page.histogram(load_time, [(NO_LABELS, &self.load_time)]);
     }
 }
 
@@ -148,8 +144,8 @@ fn collect_of_partitions(partitions: &[Arc<SharePartition>], page: &mut Page) {
         let topic = &*shared.partition.topic_partition().topic;
         let labels = [
             ("group", &*shared.key.group_id),
-            ("partition", index),
             ("topic", topic),
+            ("partition", index),
         ];
         let (offsets, runs) = shared
             .state

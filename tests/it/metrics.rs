@@ -111,7 +111,7 @@ fn what_is_no_request_for_metrics_is_refused() {
     let endless = [b"GET /metrics HTTP/1.1\r\nX: ", &[b'x'; 20_000][..]].concat();
     let answer = ask(port, &endless);
     assert!(
-        answer.is_empty() || answer.starts_with("HTTP/1.1 400 "),
+        answer.is_empty() || answer.starts_with("HTTP/1.1 431 "),
         "{answer}"
     );
     let head = ask(port, b"HEAD /metrics HTTP/1.1\r\n\r\n");

@@ -73,6 +73,7 @@ const HORIZONTAL_SPACE: &str = r"\t\p{Zs}\u180e";
 /// The translation of a class calls itself for a class within it.
 const CLASS_DEPTH_MAX: usize = 32;
 
+const LOOK_AROUND: [&str; 4] = ["?=", "?!", "?<=", "?<!"];
 const BOUNDARY: &str = r"(?-u:\b)";
 const NO_BOUNDARY: &str = r"(?-u:\B)";
 /// Java may count these as parts of a word, but the crate is built without the tables for that.
@@ -95,6 +96,16 @@ pub(crate) fn compile(pattern: &str) -> Option<Regex> {
 pub(crate) fn compile_whole(pattern: &str) -> Option<Regex> {
     let (expression, _) = translate(pattern)?;
     build(&format!(r"\A(?:{expression})\z"))
+}
+
+/// Like [`compile`], but it takes look-around too. The expression ignores that, so it may match too much. If
+/// there is any, the second part is the exact expression, for the crate `fancy-regex`.
+pub(crate) fn compile_with_look_around(pattern: &str) -> Option<(Regex, Option<String>)> {
+    let (exact, _) = translate_with(pattern, true)?;
+    let make_optional =
+        |expression: String, opening: &&str| expression.replace(&format!("({opening}"), "(?:|");
+    let loose = LOOK_AROUND.iter().fold(exact.clone(), make_optional);
+    Some((build(&loose)?, (loose != exact).then_some(exact)))
 }
 
 /// True if Java's answer for this text may depend on a `\b` or `\B` that a compiled pattern judges otherwise.
@@ -123,9 +134,14 @@ fn build(expression: &str) -> Option<Regex> {
 }
 
 fn translate(pattern: &str) -> Option<(String, BTreeSet<&'static str>)> {
+    translate_with(pattern, false)
+}
+
+fn translate_with(pattern: &str, allows_look_around: bool) -> Option<(String, BTreeSet<&'static str>)> {
     let pattern = without_quoting(pattern);
     let mut translator = PatternTranslator {
         rest: &pattern,
+        allows_look_around,
         flags: String::new(),
         outer_flags: Vec::new(),
         doubts: BTreeSet::new(),
@@ -175,6 +191,7 @@ enum PatternAtom {
 
 struct PatternTranslator<'a> {
     rest: &'a str,
+    allows_look_around: bool,
     /// The letters of the flags in force.
     flags: String,
     /// The flags that return at the end of each open group.
@@ -277,6 +294,11 @@ impl<'a> PatternTranslator<'a> {
 
     fn group(&mut self) -> Option<String> {
         self.outer_flags.push(self.flags.clone());
+        if self.allows_look_around
+            && let Some(opening) = LOOK_AROUND.into_iter().find(|opening| self.eat(opening))
+        {
+            return Some(format!("({opening}"));
+        }
         if self.eat("?<") || self.eat("?P<") {
             let name = self.until('>')?;
             let is_name = name

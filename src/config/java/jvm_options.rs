@@ -70,6 +70,14 @@ pub(crate) fn variable_of(name: &str) -> Option<&'static str> {
     OPTIONS.properties.get(name).map(|property| property.variable)
 }
 
+/// Returns what follows each `-javaagent:`, after the name of its variable.
+pub(crate) fn java_agents() -> impl Iterator<Item = (&'static str, &'static str)> {
+    OPTIONS
+        .agents
+        .iter()
+        .map(|(variable, option)| (*variable, option.as_str()))
+}
+
 /// Fails if some options cannot be read. Java would not start then, and neither may a node.
 pub(crate) fn check() -> Result<(), ConfigError> {
     OPTIONS.failure.clone().map_or(Ok(()), Err)
@@ -185,6 +193,7 @@ struct SystemProperty {
 #[derive(Default)]
 struct JvmOptions {
     properties: BTreeMap<String, SystemProperty>,
+    agents: Vec<(&'static str, String)>,
     /// Why the options of a variable are missing from `properties`.
     failure: Option<ConfigError>,
 }
@@ -214,6 +223,8 @@ impl JvmOptions {
             let value = value.to_owned();
             self.properties
                 .insert(name.to_owned(), SystemProperty { value, variable });
+        } else if let Some(option) = word.strip_prefix("-javaagent:") {
+            self.agents.push((variable, option.to_owned()));
         }
     }
 }
@@ -306,7 +317,7 @@ fn insert_files(
     Ok(inserted)
 }
 
-fn read_file(path: &Path) -> std::io::Result<String> {
+pub(crate) fn read_file(path: &Path) -> std::io::Result<String> {
     // A pipe would be empty for a process that has restarted itself, as it does for Kerberos.
     let metadata = std::fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {

@@ -7,9 +7,31 @@ use crate::controller::partitions::log_reports::is_comparable;
 use crate::controller::partitions::waiting_partitions::is_waiting;
 use crate::controller::state::ControllerState;
 use crate::metadata::{BrokerRegistration, PartitionRegistration};
-use crate::metrics::Page;
+use crate::metrics::{Histogram, Page};
 use crate::protocol::records::metadata::MetadataRecord;
 use crate::raft::VersionedRecord;
+
+#[derive(Debug, Default)]
+pub(super) struct EventTimes {
+    /// How long requests have waited for the active controller's task.
+    pub in_queue: Histogram,
+    /// How long the task has taken for each event.
+    pub processing: Histogram,
+}
+
+impl EventTimes {
+    fn collect_metrics(&self, page: &mut Page) {
+        for (name, times) in [
+            ("EventQueueTimeMs", &self.in_queue),
+            ("EventQueueProcessingTimeMs", &self.processing),
+        ] {
+            page.histogram(
+                ("kafka.controller", "ControllerEventManager", name),
+                [(&[][..], times)],
+            );
+        }
+    }
+}
 
 /// The values that cannot be read from the image.
 #[derive(Debug, Clone, Copy, Default)]
@@ -63,6 +85,7 @@ impl ControllerCounters {
 
 impl ControllerService {
     pub fn collect_metrics(&self, page: &mut Page) {
+        self.event_times.collect_metrics(page);
         let status = self.status.borrow().clone();
         let (image, counters) = (&status.image, status.counters);
         let brokers = |is_counted: fn(&BrokerRegistration) -> bool| {

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::context::ControllerContext;
-use super::metrics::ControllerCounters;
+use super::metrics::{ControllerCounters, EventTimes};
 use super::worker::{ControllerEvent, ControllerOperation, ControllerWorker};
 use crate::config::KafkaConfig;
 use crate::controller::nodes::heartbeats::BrokerIdAndEpoch;
@@ -97,6 +98,7 @@ pub struct ControllerService {
     pub(in crate::controller) own_registration: Option<Arc<ControllerRegistrationRequest>>,
     pub(in crate::controller) liveness: Arc<OnceLock<Arc<Liveness>>>,
     contacts: Arc<Mutex<Contacts>>,
+    pub(super) event_times: Arc<EventTimes>,
     active_epoch: watch::Receiver<Option<i32>>,
 }
 
@@ -125,6 +127,7 @@ struct ControllerTask {
     worker: ControllerWorker,
     clock: Arc<dyn Clock>,
     contacts: Arc<Mutex<Contacts>>,
+    event_times: Arc<EventTimes>,
     status: watch::Sender<ControllerStatus>,
     active_epoch: watch::Sender<Option<i32>>,
 }
@@ -154,6 +157,7 @@ impl ControllerTask {
                 Some(event) = requests.recv() => Some(event),
             };
             let Some(event) = event else { break };
+            let began = Instant::now();
             let contacts = std::mem::take(&mut *self.contacts.lock());
             for (broker, at_ms) in contacts.heartbeat_times {
                 self.worker.note_heartbeat(broker, at_ms);
@@ -167,6 +171,7 @@ impl ControllerTask {
                 Err(_) => return self.worker.stop_node("the controller panicked"),
             };
             self.publish();
+            self.event_times.processing.record(began.elapsed());
         }
         self.worker
             .turn(ControllerEvent::LeaderChange(LeaderAndEpoch::UNKNOWN));
@@ -230,12 +235,14 @@ impl ControllerService {
             own_registration: config.own_registration.clone().map(Arc::new),
             liveness: Arc::default(),
             contacts: Arc::default(),
+            event_times: Arc::default(),
             active_epoch,
         };
         let task = ControllerTask {
             worker: ControllerWorker::new(config, log, clock.clone(), fastrand::u64(..)),
             clock,
             contacts: service.contacts.clone(),
+            event_times: service.event_times.clone(),
             status: status_sender,
             active_epoch: active_sender,
         };
@@ -261,9 +268,11 @@ impl ControllerService {
             + 'static,
     {
         let (reply, answer) = oneshot::channel::<Result<T, ApiError>>();
+        let (event_times, queued) = (self.event_times.clone(), Instant::now());
         // A decision only reads the state, so its panic need only fail its request. If it ended the node, the
         // client's retries would end one controller after the other.
         let decide = move |state: &ControllerState, inputs: &mut Inputs<'_>| {
+            event_times.in_queue.record(queued.elapsed());
             catch_unwind(AssertUnwindSafe(move || decide(state, inputs)))
                 .unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
         };

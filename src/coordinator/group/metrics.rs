@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use super::offsets::OffsetKey;
 use super::service::GroupCoordinatorService;
 use super::shard::GroupShard;
 use crate::metrics::Page;
@@ -11,18 +12,12 @@ use crate::metrics::Page;
 /// A shard that hangs on its disk must not hold up the page. Its groups are left out after this long.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A shard copies this many offsets in one turn, so that its requests do not wait long.
+const OFFSETS_AT_ONCE: usize = 1024;
+
 /// Kafka's states of each type of group. No group is ever Dead here, but dashboards ask for that state.
 const STATES: &[(&str, &[&str])] = &[
-    (
-        "classic",
-        &[
-            "Empty",
-            "PreparingRebalance",
-            "CompletingRebalance",
-            "Stable",
-            "Dead",
-        ],
-    ),
+    ("classic", CLASSIC_STATES),
     (
         "consumer",
         &["Empty", "Assigning", "Reconciling", "Stable", "Dead"],
@@ -32,6 +27,14 @@ const STATES: &[(&str, &[&str])] = &[
         "streams",
         &["Empty", "NotReady", "Assigning", "Reconciling", "Stable", "Dead"],
     ),
+];
+
+const CLASSIC_STATES: &[&str] = &[
+    "Empty",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Stable",
+    "Dead",
 ];
 
 /// The number of groups by type and state.
@@ -50,9 +53,28 @@ impl GroupShard {
 impl GroupCoordinatorService {
     /// Blocks until the shards have answered, so it must not be called from a task.
     pub(crate) fn collect_metrics(&self, page: &mut Page) {
-        let counts = self.executor.block_on(self.count_groups());
+        let (counts, offsets) = self.executor.block_on(self.count_groups());
         let count =
             |kind: &'static str, state: &'static str| counts.get(&(kind, state)).copied().unwrap_or(0) as f64;
+        let of_manager = |name: &str, count: f64, page: &mut Page| {
+            page.value(
+                (
+                    "kafka.coordinator.group",
+                    "GroupMetadataManager",
+                    &format!("Num{name}"),
+                ),
+                count,
+            );
+        };
+        of_manager("Offsets", offsets as f64, page);
+        of_manager(
+            "Groups",
+            CLASSIC_STATES.iter().map(|state| count("classic", state)).sum(),
+            page,
+        );
+        for state in CLASSIC_STATES {
+            of_manager(&format!("Groups{state}"), count("classic", state), page);
+        }
         let mut write = |name: &str, samples: Vec<(Vec<(&str, &str)>, f64)>| {
             let samples = samples.iter().map(|(labels, value)| (&labels[..], *value));
             page.gauge(("kafka.server", "group-coordinator-metrics", name), samples);
@@ -92,16 +114,52 @@ impl GroupCoordinatorService {
         }
     }
 
-    async fn count_groups(&self) -> GroupCounts {
+    /// Also returns the number of committed offsets.
+    async fn count_groups(&self) -> (GroupCounts, usize) {
         let (mut counts, deadline) = (GroupCounts::new(), tokio::time::Instant::now() + SHARDS_TIMEOUT);
+        let mut offsets = 0;
         for partition in self.runtime.partition_ids() {
-            let read = self.runtime.read(partition, |shard, _| shard.count_groups());
-            if let Ok(Ok(found)) = tokio::time::timeout_at(deadline, read).await {
+            let read = self.runtime.read(partition, |shard, _| {
+                (shard.count_groups(), shard.offsets.count())
+            });
+            if let Ok(Ok((found, offsets_of_shard))) = tokio::time::timeout_at(deadline, read).await {
+                offsets += offsets_of_shard;
                 for (key, count) in found {
                     *counts.entry(key).or_default() += count;
                 }
             }
         }
-        counts
+        (counts, offsets)
+    }
+
+    /// Returns at most `limit` committed offsets, and the number of further ones that are known to exist. It
+    /// blocks like [`Self::collect_metrics`].
+    pub(crate) fn committed_offsets(&self, limit: usize) -> (Vec<(OffsetKey, i64)>, usize) {
+        self.executor.block_on(async {
+            let (mut all, mut unread) = (Vec::new(), 0);
+            let deadline = tokio::time::Instant::now() + SHARDS_TIMEOUT;
+            for partition in self.runtime.partition_ids() {
+                let (before, mut last, mut total) = (all.len(), None, 0);
+                loop {
+                    let (after, wanted) = (last.take(), OFFSETS_AT_ONCE.min(limit - all.len()));
+                    let read = self.runtime.read(partition, move |shard, _| {
+                        (
+                            shard.offsets.positions_after(after, wanted),
+                            shard.offsets.count(),
+                        )
+                    });
+                    let Ok(Ok((slice, count))) = tokio::time::timeout_at(deadline, read).await else {
+                        break;
+                    };
+                    (last, total) = (slice.get(OFFSETS_AT_ONCE - 1).map(|(key, _)| key.clone()), count);
+                    all.extend(slice);
+                    if last.is_none() {
+                        break;
+                    }
+                }
+                unread += total.saturating_sub(all.len() - before);
+            }
+            (all, unread)
+        })
     }
 }

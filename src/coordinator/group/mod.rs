@@ -38,6 +38,7 @@ pub mod subscription_regex;
 
 pub use classic::join::JoiningClient;
 pub use config::GroupConfig;
+pub(crate) use offsets::OffsetKey;
 pub use service::{GroupCoordinatorService, random_uuid};
 pub(crate) use streams::service::{HeartbeatResult, StreamsClient};
 

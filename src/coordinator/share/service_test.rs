@@ -118,7 +118,7 @@ async fn coordinator_that_loads_right_after_pruning_has_the_idle_and_the_busy_ke
     for line in [
         "write_total 30",
         "num_partitions{state=\"active\"} 1",
-        "last_pruned_offset{topic=\"__share_group_state\",partition=\"0\"} 16",
+        "last_pruned_offset{partition=\"0\",topic=\"__share_group_state\"} 16",
     ] {
         assert!(
             page.contains(&format!("\nkafka_server_share_coordinator_metrics_{line}\n")),

@@ -48,6 +48,14 @@ pub(crate) struct ValidatedAppend {
     outcome: Result<ValidatedRecords, ValidationError>,
 }
 
+impl ValidatedAppend {
+    /// The number of records that were compressed anew, with the topic's codec.
+    pub(crate) fn converted_records(&self) -> usize {
+        let rewritten = self.outcome.as_ref().ok().filter(|batch| batch.rewritten);
+        rewritten.map_or(0, |batch| batch.header.records_count.unsigned_abs() as usize)
+    }
+}
+
 /// The changes to the producer state that take effect once the write has succeeded.
 #[derive(Default)]
 struct ProducerChanges {

@@ -14,7 +14,7 @@ use super::appends::AppendQueue;
 use super::driver::{RaftCommand, RaftDriver};
 use super::status::{QuorumContact, QuorumStatus};
 use super::timings::QuorumTimings;
-use crate::client::{Connector, ControllerNode};
+use crate::client::{Connector, ControllerNode, Traffic};
 use crate::io::clock::Clock;
 use crate::io::disk::Disk;
 use crate::io::threads::{self, Thread};
@@ -42,6 +42,7 @@ pub(in crate::raft) struct RaftShared {
     pub(super) appends: Mutex<AppendQueue>,
     pub(super) status: Mutex<QuorumStatus>,
     pub(super) timings: Mutex<QuorumTimings>,
+    pub(super) traffic: Arc<Traffic>,
     pub(super) active_controller: watch::Sender<Option<ControllerNode>>,
 }
 
@@ -82,8 +83,9 @@ impl RaftClient {
         connector: &Connector,
         runtime: &Handle,
     ) -> Result<Self, RaftError> {
-        let transport = Arc::new(RaftTransport::new(&config, connector, runtime));
-        let (client, driver) = RaftDriver::open(config, log, disk, clock)?;
+        let (client, driver) = RaftDriver::open(config.clone(), log, disk, clock)?;
+        let connector = connector.counting(client.shared.traffic.clone());
+        let transport = Arc::new(RaftTransport::new(&config, &connector, runtime));
         let shared = Arc::clone(&client.shared);
         let worker = driver.into_worker(move |request| transport.send(request, &shared));
         let handle = threads::spawn_worker("raft", worker)
@@ -242,7 +244,15 @@ impl RaftClient {
             .timings
             .lock()
             .gauges(self.shared.clock.monotonic_ms());
-        status.write_metrics(self.shared.log.end_offset(), &timings, page);
+        let log_end = self.shared.log.end_offset();
+        status.write_metrics(("raft-metrics", "state"), log_end, &timings, page);
+        // Many dashboards spell the quorum's metrics in this way.
+        if page.is_own() {
+            status.write_metrics(("raftmetrics", "current_state"), log_end, &timings, page);
+        }
+        for (name, total) in self.shared.traffic.totals() {
+            page.value(("kafka.server", "raft-channel-metrics", name), total);
+        }
     }
 
     pub fn kraft_version(&self) -> i16 {

@@ -101,6 +101,7 @@ impl RaftDriver {
             commands: sender,
             appends: Mutex::default(),
             timings: Mutex::default(),
+            traffic: Arc::default(),
             status: Mutex::new(QuorumStatus::of(&node)),
             active_controller: watch::Sender::new(None),
         });

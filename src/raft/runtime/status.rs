@@ -75,12 +75,13 @@ impl QuorumStatus {
 
     pub(super) fn write_metrics(
         &self,
+        (kind, state_label): (&str, &str),
         log_end: OffsetAndEpoch,
         timings: &[(&'static str, f64)],
         page: &mut Page,
     ) {
-        let mbean = |name: &'static str| ("kafka.server", "raft-metrics", name);
-        page.gauge(mbean("current-state"), [(&[("state", self.state)][..], 1.0)]);
+        let mbean = |name: &'static str| ("kafka.server", kind, name);
+        page.text_value(mbean("current-state"), state_label, self.state);
         for (name, value) in timings {
             page.gauge(mbean(name), [(&[][..], *value)]);
         }

@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{FetcherConfig, ReplicaFetcher};
+use crate::metrics::RecentRate;
+use crate::replica::metrics::Meter;
 use crate::replica::{PartitionKey, TopicIdPartition};
 
 /// A fetcher that is shared between the task that drives it and the partitions that change their role.
@@ -18,6 +20,9 @@ pub struct FetcherHandle {
     pub index: u32,
     pub fetcher: Mutex<ReplicaFetcher>,
     pub(super) partition_added: Notify,
+    /// The fetches that were answered.
+    pub(in crate::replica) fetches: Meter,
+    pub(in crate::replica) fetch_rate: RecentRate,
 }
 
 struct FetcherAssignment {
@@ -109,6 +114,8 @@ impl FetcherPool {
                     index: existing,
                     fetcher,
                     partition_added: Notify::new(),
+                    fetches: Meter::default(),
+                    fetch_rate: RecentRate::default(),
                 });
                 assignment.fetchers.push(handle.clone());
                 self.fetcher_created.notify_one();

@@ -106,6 +106,7 @@ impl FetcherTask {
             }
         };
         let Some(response) = response else { return };
+        handle.fetches.add(1);
         let (mut fetcher, now_ms) = (handle.fetcher.lock(), self.now_ms());
         let errors = fetcher.on_fetch_response(now_ms, response);
         if fetcher.should_reconnect(now_ms) {

@@ -63,6 +63,7 @@ impl Partition {
         if let Some(batch) = &sequenced {
             self.check_overtakes_nothing(batch, now_ms)?;
         }
+        let converted = batch.converted_records();
         let mut info = log
             .append_validated(batch, leader_epoch, now_ms, check)
             .inspect_err(|error| {
@@ -74,8 +75,8 @@ impl Partition {
         self.list_for_check();
         self.update_mirror()?;
         info.last_leader_epoch = leader_epoch;
-        for traffic in [&*self.topic_traffic, &self.context.counters.all_topics] {
-            traffic.count_append(&info);
+        for traffic in self.traffic() {
+            traffic.count_append(&info, converted);
         }
         let appended = match origin {
             _ if info.duplicate => NewBytes::Records(0),

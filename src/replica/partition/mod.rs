@@ -177,6 +177,11 @@ impl Partition {
         state.is_leader() && state.registration().replicas.len() == 1
     }
 
+    /// The counters of this partition's topic, and those of all topics.
+    pub(in crate::replica) fn traffic(&self) -> [&ClientTraffic; 2] {
+        [&self.topic_traffic, &self.context.counters.all_topics]
+    }
+
     pub(crate) fn state(&self) -> MutexGuard<'_, PartitionState> {
         self.state.lock()
     }

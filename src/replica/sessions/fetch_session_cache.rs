@@ -48,6 +48,14 @@ impl FetchSessionCache {
         session_id
     }
 
+    /// The numbers of sessions, of their partitions, and of evictions so far.
+    pub(in crate::replica) fn counts(&self) -> (usize, usize, u64) {
+        let counts = self.shards.iter().map(|shard| shard.lock().counts());
+        counts.fold((0, 0, 0), |sum, one| {
+            (sum.0 + one.0, sum.1 + one.1, sum.2 + one.2)
+        })
+    }
+
     pub fn idle_partitions(&self, session_id: i32) -> Option<Arc<IdlePartitions>> {
         self.shard_of(session_id).idle_partitions(session_id)
     }

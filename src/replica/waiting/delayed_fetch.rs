@@ -222,7 +222,11 @@ impl ReplicaManager {
         self.context.counters.fetch_reads.add(1);
         let work = move || {
             let events = partition.waiters.events();
-            let read = partition.fetch_records(&params, &request, limits, is_first_read)?;
+            let read = partition.fetch_records(&params, &request, limits, is_first_read);
+            for traffic in partition.traffic() {
+                traffic.fetches.count(read.as_ref().err());
+            }
+            let read = read?;
             Ok(WatchedRead {
                 partition,
                 events,

@@ -379,7 +379,11 @@ impl ReplicaManager {
                 Box::pin(self.gate.run_long(&log_dir, append)).await
             }
         };
-        match appended.unwrap_or(Err(ReplicaError::RequestTimedOut)) {
+        let appended = appended.unwrap_or(Err(ReplicaError::RequestTimedOut));
+        for traffic in partition.traffic() {
+            traffic.produces.count(appended.as_ref().err());
+        }
+        match appended {
             Ok(info) => (
                 AppendResult::appended(&info),
                 Some((partition, info.last_leader_epoch)),

@@ -10,6 +10,7 @@
 //!     verifier    plugs `trust` into rustls
 //!     trust       judges a peer's certificates as Java does (`signature`, `host_name`, `name_constraints`)
 //!     principal_mapper, distinguished_name    turn a certificate into a principal
+//! https_server    the same options and stores, for a port that serves HTTP
 //! handshake       drives rustls until it hands over the keys
 //! session         an established connection (with `record`, `writer` and `kernel`)
 //! ```
@@ -24,6 +25,7 @@ mod disabled_algorithms;
 mod distinguished_name;
 mod handshake;
 mod host_name;
+mod https_server;
 mod jvm_guards;
 mod kernel;
 mod key_chooser;
@@ -45,6 +47,7 @@ mod writer;
 
 pub use handshake::HandshakeError;
 pub(super) use handshake::explain;
+pub(crate) use https_server::HttpsServerTls;
 pub use listener::{ListenerTls, TlsClient};
 pub use node::NodeTls;
 pub use options::crypto_provider;

@@ -8,6 +8,7 @@ mod replay;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound;
 
 use uuid::Uuid;
 
@@ -103,6 +104,18 @@ impl OffsetStore {
     #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.committed.is_empty()
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.committed.len()
+    }
+
+    /// Copies the next committed offsets in the order of their keys.
+    pub(super) fn positions_after(&self, after: Option<OffsetKey>, limit: usize) -> Vec<(OffsetKey, i64)> {
+        let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let next = self.committed.range::<OffsetKey, _>(range).take(limit);
+        next.map(|(key, offset)| (key.clone(), offset.committed_offset))
+            .collect()
     }
 
     pub fn of_group(&self, group: &StrBytes) -> impl Iterator<Item = (&OffsetKey, &OffsetAndMetadata)> {

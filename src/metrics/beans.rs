@@ -1,0 +1,193 @@
+//! The metrics as Kafka's JVM would show them: MBeans, with their keys in Kafka's order, and attributes.
+//!
+//! | Kafka's library | MBean | attributes |
+//! | --- | --- | --- |
+//! | Yammer | `kafka.log:type=Log,name=Size,topic=t` | `Value`, or those of a meter or a histogram |
+//! | its own | `kafka.server:type=raft-metrics` | the name of each metric, such as `current-epoch` |
+
+use std::collections::HashMap;
+use std::fmt::{self, Write};
+use std::ops::Range;
+use std::time::Instant;
+
+use super::histogram::{QUANTILES, Summary};
+use super::page::{Keys, MBean};
+use super::rates::Rates;
+
+const RATES: [&str; 4] = ["MeanRate", "OneMinuteRate", "FiveMinuteRate", "FifteenMinuteRate"];
+const QUOTA_TYPES: [&str; 4] = ["Produce", "Fetch", "Request", "ControllerMutation"];
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum AttributeValue {
+    Whole(f64),
+    Real(f64),
+    Text(String),
+}
+
+impl AttributeValue {
+    pub(crate) fn number(&self) -> Option<f64> {
+        match self {
+            Self::Whole(number) | Self::Real(number) => Some(*number),
+            Self::Text(_) => None,
+        }
+    }
+}
+
+/// As in Java, only a real number has a decimal point.
+impl fmt::Display for AttributeValue {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Whole(number) => write!(formatter, "{number}"),
+            Self::Real(number) => write!(formatter, "{number:?}"),
+            Self::Text(text) => formatter.write_str(text),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Attribute<'a> {
+    /// Such as `kafka.log:type=Log,name=Size,topic=t,partition=0`.
+    pub object_name: &'a str,
+    pub name: &'a str,
+    pub value: &'a AttributeValue,
+}
+
+/// The attributes of one page. The names share one string, because a page may have a million of them.
+#[derive(Debug)]
+pub(crate) struct Beans {
+    names: String,
+    attributes: Vec<(Range<usize>, Range<usize>, AttributeValue)>,
+    now: Instant,
+    earlier: MeterHistory,
+    meters: HashMap<String, Rates>,
+}
+
+/// What one page leaves to the next.
+#[derive(Debug)]
+pub(crate) struct MeterHistory {
+    time: Instant,
+    meters: HashMap<String, Rates>,
+}
+
+impl MeterHistory {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self {
+            time: now,
+            meters: HashMap::new(),
+        }
+    }
+}
+
+impl Beans {
+    pub(crate) fn new(earlier: MeterHistory, now: Instant) -> Self {
+        Self {
+            names: String::new(),
+            attributes: Vec::new(),
+            now,
+            earlier,
+            meters: HashMap::new(),
+        }
+    }
+
+    /// Meters that this page lacks are forgotten.
+    pub(crate) fn into_history(self) -> MeterHistory {
+        MeterHistory {
+            time: self.now,
+            meters: self.meters,
+        }
+    }
+
+    pub(crate) fn attributes(&self) -> impl Iterator<Item = Attribute<'_>> {
+        self.attributes.iter().map(|(bean, name, value)| Attribute {
+            object_name: &self.names[bean.clone()],
+            name: &self.names[name.clone()],
+            value,
+        })
+    }
+
+    pub(super) fn add_value(&mut self, mbean: MBean<'_>, keys: Keys<'_>, value: AttributeValue) {
+        let bean = self.add_name(mbean, keys);
+        self.add(&bean, if is_yammer(mbean) { "Value" } else { mbean.2 }, value);
+    }
+
+    pub(super) fn add_meter(&mut self, mbean: MBean<'_>, keys: Keys<'_>, count: f64) {
+        let bean = self.add_name(mbean, keys);
+        if !is_yammer(mbean) {
+            return self.add(&bean, &format!("{}-count", mbean.2), AttributeValue::Real(count));
+        }
+        let name = &self.names[bean.clone()];
+        let known = self.earlier.meters.remove_entry(name);
+        let (name, mut rates) = known.unwrap_or_else(|| (name.to_owned(), Rates::new(self.earlier.time)));
+        let values = rates.update(count, self.now);
+        self.meters.insert(name, rates);
+        self.add(&bean, "Count", AttributeValue::Whole(count));
+        // Such a meter counts nanoseconds, and its rates are shares of the time.
+        let unit = if mbean.2.ends_with("Percent") { 1e-9 } else { 1.0 };
+        for (name, rate) in RATES.into_iter().zip(values) {
+            self.add(&bean, name, AttributeValue::Real(rate * unit));
+        }
+    }
+
+    pub(super) fn add_histogram(&mut self, mbean: MBean<'_>, keys: Keys<'_>, summary: &Summary) {
+        let bean = self.add_name(mbean, keys);
+        self.add(&bean, "Count", AttributeValue::Whole(summary.count as f64));
+        let moments = [
+            ("Min", summary.min),
+            ("Max", summary.max),
+            ("Mean", summary.mean),
+            ("StdDev", summary.deviation),
+        ];
+        let percentiles = QUANTILES.iter().map(|quantile| quantile.attribute);
+        for (name, value) in moments.into_iter().chain(percentiles.zip(summary.quantiles)) {
+            self.add(&bean, name, AttributeValue::Real(value));
+        }
+    }
+
+    fn add(&mut self, bean: &Range<usize>, name: &str, value: AttributeValue) {
+        let start = self.names.len();
+        self.names.push_str(name);
+        self.attributes
+            .push((bean.clone(), start..self.names.len(), value));
+    }
+
+    /// As in Kafka, a key without a value is left out.
+    fn add_name(&mut self, mbean: MBean<'_>, keys: Keys<'_>) -> Range<usize> {
+        let start = self.names.len();
+        self.names.extend([mbean.0, ":type=", mbean.1]);
+        if is_yammer(mbean) {
+            self.names.extend([",name=", mbean.2]);
+        }
+        for (key, value) in keys.iter().filter(|(_, value)| !value.is_empty()) {
+            self.names.extend([",", key, "="]);
+            match needs_quotes(value) {
+                true => push_quoted(&mut self.names, value),
+                false => self.names.push_str(value),
+            }
+        }
+        start..self.names.len()
+    }
+}
+
+fn is_yammer((_, kind, _): MBean<'_>) -> bool {
+    !kind.ends_with("-metrics") && !QUOTA_TYPES.contains(&kind)
+}
+
+/// Kafka quotes a value in an MBean's name if it has special characters.
+pub(super) fn needs_quotes(value: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-%. \t".contains(&byte);
+    !value.bytes().all(is_plain)
+}
+
+/// Follows Java's `ObjectName.quote`.
+fn push_quoted(text: &mut String, value: &str) {
+    text.push('"');
+    for letter in value.chars() {
+        // Writing to a String cannot fail.
+        let _ = match letter {
+            '\n' => text.write_str("\\n"),
+            '"' | '\\' | '*' | '?' => write!(text, "\\{letter}"),
+            _ => text.write_char(letter),
+        };
+    }
+    text.push('"');
+}

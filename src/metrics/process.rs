@@ -1,0 +1,66 @@
+//! What Linux knows of this process: Prometheus's usual `process_*` metrics, and Kafka's `linux-disk-*`.
+//!
+//! A value that `/proc` does not show is left out.
+
+use std::fs;
+
+use rustix::param::{clock_ticks_per_second, page_size};
+use rustix::process::{Resource, getrlimit};
+
+use super::Page;
+use super::text::push_metric;
+
+/// `server_type` is the type of the MBeans under which Kafka shows the disk's traffic for this node's role.
+pub(crate) fn collect_metrics(server_type: &str, page: &mut Page) {
+    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    // The second field is the program's name in brackets, which may hold anything.
+    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
+    let field = |number: usize| fields.split_whitespace().nth(number - 3)?.parse::<f64>().ok();
+    let seconds = |number| Some(field(number)? / clock_ticks_per_second() as f64);
+    let sum = |one: Option<f64>, other: Option<f64>| Some(one? + other?);
+    let boot_time = number_after(&fs::read_to_string("/proc/stat").unwrap_or_default(), "btime");
+    let files_max = getrlimit(Resource::Nofile).current.map(|max| max as f64);
+    let resident = field(24).map(|pages| pages * page_size() as f64);
+    for (name, help, value) in [
+        (
+            "cpu_seconds_total",
+            "User and system time.",
+            sum(seconds(14), seconds(15)),
+        ),
+        (
+            "start_time_seconds",
+            "The start, since the Unix epoch.",
+            sum(boot_time, seconds(22)),
+        ),
+        ("open_fds", "Open file descriptors.", open_files()),
+        ("max_fds", "The limit on open file descriptors.", files_max),
+        ("virtual_memory_bytes", "Virtual memory.", field(23)),
+        ("resident_memory_bytes", "Resident memory.", resident),
+        ("threads", "Threads.", field(20)),
+    ] {
+        if let Some(value) = value {
+            push_metric(page.text_mut(), &format!("process_{name}"), help, value);
+        }
+    }
+    let traffic = fs::read_to_string("/proc/self/io").unwrap_or_default();
+    for (name, value) in traffic.lines().filter_map(|line| line.split_once(": ")) {
+        if let Ok(value) = value.parse() {
+            let name = format!("linux-disk-{}", name.replace('_', "-"));
+            page.value(("kafka.server", server_type, &name), value);
+        }
+    }
+}
+
+fn number_after(text: &str, name: &str) -> Option<f64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    rest.trim().parse().ok()
+}
+
+/// Since Linux 6.2 the size of the folder is the count, which saves listing it.
+fn open_files() -> Option<f64> {
+    const FOLDER: &str = "/proc/self/fd";
+    match fs::metadata(FOLDER).ok()?.len() {
+        0 => Some(fs::read_dir(FOLDER).ok()?.count() as f64),
+        count => Some(count as f64),
+    }
+}

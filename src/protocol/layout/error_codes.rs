@@ -1,0 +1,172 @@
+//! Finds the error codes in an encoded response, for the metrics. Pure, and it does not allocate.
+
+use super::{Field, Kind, within};
+use crate::protocol::ApiKey;
+
+/// A part of a response: its bytes, and its length. Records that stay in a file have a length but no bytes.
+type Part<'a> = (&'a [u8], usize);
+
+/// Calls `found` with each error code of a response, NONE too. `parts` begins with the size prefix.
+pub(crate) fn visit_error_codes<'a>(
+    key: ApiKey,
+    version: i16,
+    parts: impl Iterator<Item = Part<'a>>,
+    found: impl FnMut(i16),
+) {
+    let Some(layout) = super::response(key.code()) else {
+        return;
+    };
+    // Only ApiVersions is answered if its version is unknown, and then in version 0.
+    let version = if within(layout.versions, version) {
+        version
+    } else {
+        0
+    };
+    let mut walk = ErrorWalk {
+        parts,
+        current: (&[], 0),
+        version,
+        is_flexible: version >= layout.first_flexible_version,
+        found,
+    };
+    let header_bytes = 8 + usize::from(key.response_header_version(version) >= 1);
+    let _ = walk.skip(header_bytes).and_then(|()| walk.fields(layout.fields));
+}
+
+struct ErrorWalk<'a, Parts, Found> {
+    parts: Parts,
+    current: Part<'a>,
+    version: i16,
+    is_flexible: bool,
+    found: Found,
+}
+
+impl<'a, Parts: Iterator<Item = Part<'a>>, Found: FnMut(i16)> ErrorWalk<'a, Parts, Found> {
+    fn skip(&mut self, mut count: usize) -> Option<()> {
+        while count > self.current.1 {
+            count -= self.current.1;
+            self.current = self.parts.next()?;
+        }
+        let (bytes, length) = self.current;
+        self.current = (bytes.get(count..).unwrap_or_default(), length - count);
+        Some(())
+    }
+
+    fn byte(&mut self) -> Option<u8> {
+        while self.current.1 == 0 {
+            self.current = self.parts.next()?;
+        }
+        let (byte, rest) = self.current.0.split_first()?;
+        self.current = (rest, self.current.1 - 1);
+        Some(*byte)
+    }
+
+    fn short(&mut self) -> Option<i16> {
+        Some(i16::from_be_bytes([self.byte()?, self.byte()?]))
+    }
+
+    fn unsigned_varint(&mut self) -> Option<usize> {
+        let mut value = 0;
+        for shift in [0, 7, 14, 21, 28] {
+            let byte = self.byte()?;
+            value |= usize::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(value);
+            }
+        }
+        None
+    }
+
+    /// Null has the length 0.
+    fn length(&mut self, is_short: bool) -> Option<usize> {
+        let length = match (self.is_flexible, is_short) {
+            (true, _) => return Some(self.unsigned_varint()?.saturating_sub(1)),
+            (false, true) => self.short()?.into(),
+            (false, false) => i32::from_be_bytes([self.byte()?, self.byte()?, self.byte()?, self.byte()?]),
+        };
+        Some(usize::try_from(length).unwrap_or(0))
+    }
+
+    fn fields(&mut self, fields: &[Field]) -> Option<()> {
+        for field in fields {
+            match field.kind {
+                _ if field.tag.is_some() || !within(field.versions, self.version) => {}
+                Kind::Int16 if field.name.ends_with("ErrorCode") => {
+                    let code = self.short()?;
+                    (self.found)(code);
+                }
+                Kind::Struct(_) if within(field.nullable, self.version) && self.byte()? >= 0x80 => {}
+                kind => self.value(kind)?,
+            }
+        }
+        let tagged = if self.is_flexible {
+            self.unsigned_varint()?
+        } else {
+            0
+        };
+        for _ in 0..tagged {
+            let (_tag, length) = (self.unsigned_varint()?, self.unsigned_varint()?);
+            self.skip(length)?;
+        }
+        Some(())
+    }
+
+    fn value(&mut self, kind: Kind) -> Option<()> {
+        let length = match kind {
+            Kind::Bool | Kind::Int8 => 1,
+            Kind::Int16 => 2,
+            Kind::Int32 => 4,
+            Kind::Int64 | Kind::Float64 => 8,
+            Kind::Uuid => 16,
+            Kind::String => self.length(true)?,
+            Kind::Bytes | Kind::Records => self.length(false)?,
+            Kind::Array(Kind::Int32) => self.length(false)?.checked_mul(4)?,
+            Kind::Array(element) => return (0..self.length(false)?).try_for_each(|_| self.value(*element)),
+            Kind::Struct(fields) => return self.fields(fields),
+        };
+        self.skip(length)
+    }
+}
+
+#[cfg(test)]
+mod error_codes_test {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::protocol::Encodable;
+    use crate::protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
+
+    fn codes(key: ApiKey, version: i16, parts: &[Part<'_>]) -> Vec<i16> {
+        let mut codes = Vec::new();
+        visit_error_codes(key, version, parts.iter().copied(), |code| codes.push(code));
+        codes
+    }
+
+    #[test]
+    fn codes_are_found_behind_records_that_stay_in_a_file() {
+        let records = bytes::Bytes::from_static(b"records");
+        let partitions = vec![
+            PartitionData::default().with_records(Some(records)),
+            PartitionData::default().with_error_code(6),
+        ];
+        let topic = FetchableTopicResponse::default().with_partitions(partitions);
+        let response = FetchResponse::default().with_responses(vec![topic]);
+        for (version, header_bytes) in [(11, 8), (16, 9)] {
+            let mut frame = bytes::BytesMut::zeroed(header_bytes);
+            response.encode(&mut frame, version).unwrap();
+            let start = frame.windows(7).position(|seven| seven == b"records").unwrap();
+            let (before, after) = (&frame[..start], &frame[start + 7..]);
+            let parts = [(before, before.len()), (&[][..], 7), (after, after.len())];
+            assert_eq!(codes(ApiKey::Fetch, version, &parts), [0, 0, 6]);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_end_the_walk(key in 0_i16..95, version in 0_i16..20, bytes in any::<Vec<u8>>()) {
+            if let Some(key) = ApiKey::from_code(key) {
+                prop_assert!(codes(key, version, &[(&bytes, bytes.len())]).len() <= bytes.len() / 2);
+            }
+        }
+    }
+}

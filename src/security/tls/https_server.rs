@@ -1,0 +1,72 @@
+//! The TLS of a port that serves HTTP. It has the stores, the guards and the trust of a listener.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rustls::ServerConfig;
+
+use super::options::{ClientAuth, TlsOptions};
+use super::store::{FileStamps, StoreSettings};
+use crate::config::{ConfigError, KafkaConfig, ListenerSettings};
+
+pub(crate) struct HttpsServerTls {
+    options: TlsOptions,
+    stores: StoreSettings,
+    alias: Option<String>,
+    in_force: Mutex<(FileStamps, Arc<ServerConfig>)>,
+}
+
+impl HttpsServerTls {
+    /// `properties` has a listener's `ssl.` keys. With an `alias`, only that entry's key is shown.
+    pub(crate) fn new(
+        properties: &BTreeMap<String, String>,
+        alias: Option<String>,
+    ) -> Result<Self, ConfigError> {
+        let config = KafkaConfig::of_client(properties)?;
+        let settings = ListenerSettings::new(&config, "HTTPS");
+        let (options, stores) = (TlsOptions::new(&settings, false)?, StoreSettings::new(&settings)?);
+        let in_force = Mutex::new((stores.stamps(), load(&options, &stores, alias.as_deref())?));
+        Ok(Self {
+            options,
+            stores,
+            alias,
+            in_force,
+        })
+    }
+
+    /// Reads the stores again if their files have changed. Those that cannot be read replace nothing.
+    pub(crate) fn config(&self) -> Arc<ServerConfig> {
+        let (stamps, mut in_force) = (self.stores.stamps(), self.in_force.lock());
+        if std::mem::replace(&mut in_force.0, stamps) != stamps {
+            match load(&self.options, &self.stores, self.alias.as_deref()) {
+                Ok(config) => in_force.1 = config,
+                Err(error) => tracing::warn!("a port for HTTPS keeps its old stores: {error}"),
+            }
+        }
+        in_force.1.clone()
+    }
+}
+
+fn load(
+    options: &TlsOptions,
+    settings: &StoreSettings,
+    alias: Option<&str>,
+) -> Result<Arc<ServerConfig>, ConfigError> {
+    let mut stores = settings.load(options.client_auth != ClientAuth::None)?;
+    if let Some(alias) = alias {
+        let mut entries = stores.key_store_entries.iter();
+        let entry = entries.find(|(name, _)| name.eq_ignore_ascii_case(alias));
+        let wanted = entry.map(|(_, certificate)| &certificate[..]);
+        stores
+            .keys
+            .retain(|key| key.cert.first().map(|leaf| &leaf[..]) == wanted);
+    }
+    match stores.keys.is_empty() {
+        true => Err(ConfigError::rule(format!(
+            "the key store has no key with the alias {:?}",
+            alias.unwrap_or_default()
+        ))),
+        false => options.server_config(&stores),
+    }
+}

@@ -1,0 +1,204 @@
+//! Writes the text of the agent's page. It remembers what the rules have made of each attribute, because a
+//! broker with 10,000 partitions has over 100,000 of them, and a pattern takes microseconds.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt::Write;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use indexmap::IndexMap;
+
+use super::object_name::ObjectName;
+use super::options::AgentVersion;
+use super::rule_pattern::GaveUp;
+use super::rules::{Rules, Series, bean_text};
+use crate::metrics::text::{push_head, push_label, push_metric};
+use crate::metrics::{Attribute, AttributeValue, Beans};
+
+/// The rules run anew on each page for the attributes beyond these.
+const REMEMBERED_MAX: usize = 1_000_000;
+/// Since version 1.0 the agent drops these from the end of a name, and then gives a counter `_total`.
+const RESERVED_ENDS: [&str; 4] = ["_total", "_created", "_bucket", "_info"];
+
+/// What the series of one metric have in common.
+#[derive(PartialEq, Eq, Hash)]
+struct Family {
+    name: String,
+    metric_type: &'static str,
+    help: String,
+}
+
+/// A series, ready to be written.
+struct Line {
+    family: Arc<Family>,
+    labels: Box<str>,
+    value: Option<f64>,
+    factor: f64,
+}
+
+struct Remembered {
+    line: Option<Arc<Line>>,
+    /// If this is set, the line is right only as long as the attribute has this value.
+    only_for: Option<Box<AttributeValue>>,
+    has_given_up: bool,
+    last_page: u64,
+}
+
+type Sample<'a> = (Arc<Line>, f64, Attribute<'a>);
+
+pub(super) struct Exposition {
+    rules: Rules,
+    version: AgentVersion,
+    /// The key is a hash of the names, which would take more memory than all the rest. Its seed is secret.
+    remembered: HashMap<u64, Remembered>,
+    hasher: RandomState,
+    families: HashSet<Arc<Family>>,
+    pages: u64,
+}
+
+impl Exposition {
+    pub(super) fn new(rules: Rules, version: AgentVersion) -> Self {
+        Self {
+            rules,
+            version,
+            remembered: HashMap::new(),
+            hasher: RandomState::new(),
+            families: HashSet::new(),
+            pages: 0,
+        }
+    }
+
+    pub(super) fn write(&mut self, beans: &Beans, text: &mut String) {
+        self.pages += 1;
+        let (mut samples, mut has_given_up) = (Vec::new(), false);
+        for attribute in beans.attributes() {
+            if let Some(line) = self.line_of(attribute, &mut has_given_up)
+                && let Some(value) = line.value.or(attribute.value.number())
+            {
+                let value = value * line.factor;
+                samples.push((line, value, attribute));
+            }
+        }
+        let mut by_name = IndexMap::<&str, Vec<&Sample<'_>>>::new();
+        for run in samples.chunk_by(|one, next| Arc::ptr_eq(&one.0.family, &next.0.family)) {
+            by_name.entry(&run[0].0.family.name).or_default().extend(run);
+        }
+        by_name
+            .values()
+            .for_each(|samples| self.write_metric(samples, text));
+        self.remembered.retain(|_, known| known.last_page == self.pages);
+        self.families.retain(|family| Arc::strong_count(family) > 1);
+        let help = "The attributes for which the outcome of the rules is remembered.";
+        push_metric(
+            text,
+            "jmx_scrape_cached_beans",
+            help,
+            self.remembered.len() as f64,
+        );
+        let help = "1 if attributes are missing, because a pattern needed too many steps.";
+        push_metric(text, "jmx_scrape_error", help, u8::from(has_given_up).into());
+    }
+
+    fn line_of(&mut self, attribute: Attribute<'_>, has_given_up: &mut bool) -> Option<Arc<Line>> {
+        let key = self.hasher.hash_one((attribute.object_name, attribute.name));
+        if let Some(known) = self.remembered.get_mut(&key)
+            && known
+                .only_for
+                .as_deref()
+                .is_none_or(|value| value == attribute.value)
+        {
+            known.last_page = self.pages;
+            *has_given_up |= known.has_given_up;
+            return known.line.clone();
+        }
+        let verdict = self.rules.judge(attribute);
+        let gives_up = matches!(verdict, Err(GaveUp));
+        *has_given_up |= gives_up;
+        let verdict = verdict.unwrap_or_default();
+        let line = verdict.series.map(|series| Arc::new(self.prepare(series)));
+        if self.remembered.len() < REMEMBERED_MAX {
+            let known = Remembered {
+                line: line.clone(),
+                only_for: verdict
+                    .depends_on_value
+                    .then(|| Box::new(attribute.value.clone())),
+                has_given_up: gives_up,
+                last_page: self.pages,
+            };
+            self.remembered.insert(key, known);
+        }
+        line
+    }
+
+    fn prepare(&mut self, series: Series) -> Line {
+        let mut name = series.name.as_str();
+        while self.version == AgentVersion::SinceOne
+            && let Some(stem) = RESERVED_ENDS.iter().find_map(|end| name.strip_suffix(end))
+            && !stem.is_empty()
+        {
+            name = stem;
+        }
+        let family = Arc::new(Family {
+            name: name.to_owned(),
+            metric_type: series.metric_type,
+            help: series.help,
+        });
+        let family = self.families.get(&family).cloned().unwrap_or(family);
+        self.families.insert(family.clone());
+        let mut labels = String::new();
+        for (name, value) in &series.labels {
+            labels.extend((!labels.is_empty()).then_some(','));
+            push_label(&mut labels, name, value);
+        }
+        Line {
+            family,
+            labels: labels.into(),
+            value: series.value,
+            factor: series.factor,
+        }
+    }
+
+    /// Of samples with the same labels, an old agent keeps the first. A new one tells them apart by a label.
+    fn write_metric(&self, samples: &[&Sample<'_>], text: &mut String) {
+        let Some((first, ..)) = samples.first() else {
+            return;
+        };
+        let (family, is_new) = (&first.family, self.version == AgentVersion::SinceOne);
+        let is_mixed = samples
+            .iter()
+            .any(|(line, ..)| line.family.metric_type != family.metric_type);
+        let metric_type = if is_new && is_mixed {
+            "untyped"
+        } else {
+            family.metric_type
+        };
+        let end = if is_new && metric_type == "counter" {
+            "_total"
+        } else {
+            ""
+        };
+        let name = format!("{}{end}", family.name);
+        push_head(text, &name, metric_type, &family.help);
+        let mut seen = HashSet::with_capacity(samples.len());
+        let are_new = Vec::from_iter(samples.iter().map(|(line, ..)| seen.insert(&*line.labels)));
+        let tells_apart = is_new && seen.len() < samples.len();
+        for ((line, value, attribute), has_new_labels) in samples.iter().copied().zip(are_new) {
+            if !tells_apart && !has_new_labels {
+                continue;
+            }
+            text.push_str(&name);
+            if let Some(bean) = tells_apart
+                .then(|| ObjectName::parse(attribute.object_name))
+                .flatten()
+            {
+                text.push('{');
+                push_label(text, "_objectname", &(bean_text(&bean) + attribute.name));
+                text.extend([if line.labels.is_empty() { "" } else { "," }, &line.labels, "}"]);
+            } else if !line.labels.is_empty() {
+                text.extend(["{", &line.labels, "}"]);
+            }
+            // Writing to a String cannot fail.
+            let _ = writeln!(text, " {value}");
+        }
+    }
+}

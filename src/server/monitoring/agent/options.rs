@@ -1,0 +1,85 @@
+//! Finds the Prometheus JMX agent in the JVM's options, and warns of the monitoring that needs a JVM.
+
+use std::path::PathBuf;
+
+use crate::config::java::jvm_options;
+
+const PORT_VARIABLES: [&str; 2] = ["JMX_PORT", "KAFKA_JMX_PORT"];
+const PORT_PROPERTY: &str = "com.sun.management.jmxremote.port";
+const ADVICE: &str = "Set kavka.metrics.listener for a page that Prometheus can read";
+
+/// The agent changed its paths and the ends of names with version 1.0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AgentVersion {
+    BeforeOne,
+    SinceOne,
+}
+
+/// `-javaagent:jmx_prometheus_javaagent.jar=[host:]port:file`
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::server) struct AgentOption {
+    /// Empty for every interface.
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) file: PathBuf,
+    pub(super) version: AgentVersion,
+}
+
+/// Only the program may call this. A node within another program must not take that program's ports.
+pub(in crate::server) fn agents_of_process() -> Vec<AgentOption> {
+    let is_set = |variable: &&str| std::env::var_os(variable).is_some_and(|port| !port.is_empty());
+    let by_property =
+        jvm_options::variable_of(PORT_PROPERTY).map(|name| format!("-D{PORT_PROPERTY} in {name}"));
+    let by_variables = PORT_VARIABLES.into_iter().filter(is_set).map(str::to_owned);
+    for source in by_variables.chain(by_property) {
+        tracing::warn!("{source} opens no port, because JMX needs a JVM. {ADVICE}.");
+    }
+    let mut agents = Vec::new();
+    for (variable, option) in jvm_options::java_agents() {
+        match AgentOption::parse(option) {
+            Ok(agent) => agents.push(agent),
+            // The arguments of an agent may hold a password.
+            Err(reason) => {
+                let jar = option.split('=').next().unwrap_or_default();
+                tracing::warn!("-javaagent:{jar} in {variable} has no effect: {reason}. {ADVICE}.");
+            }
+        }
+    }
+    agents
+}
+
+impl AgentOption {
+    /// `option` is what follows `-javaagent:`. The jar itself is not needed.
+    pub(super) fn parse(option: &str) -> Result<Self, &'static str> {
+        const MALFORMED: &str = "its arguments are not [host:]port:file";
+        let (jar, arguments) = option.split_once('=').unwrap_or((option, ""));
+        let jar = jar.rsplit('/').next().unwrap_or_default().to_lowercase();
+        // Images often rename the jar, as to jmx-exporter.jar.
+        if !(jar.contains("prometheus") || jar.contains("jmx") && jar.contains("exporter")) {
+            return Err("kavka runs no Java, and stands in only for the Prometheus JMX agent");
+        }
+        let split = |text: &'_ str| {
+            let (port, file) = text.split_once(':')?;
+            let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
+            (!file.is_empty()).then(|| (port, PathBuf::from(file)))
+        };
+        let host_end = match arguments.starts_with('[') {
+            true => arguments.find("]:").map(|bracket| bracket + 1),
+            false => arguments.find(':'),
+        };
+        let with_host = host_end.and_then(|end| Some((&arguments[..end], split(&arguments[end + 1..])?)));
+        let (host, (port, file)) = with_host
+            .or_else(|| Some(("", split(arguments)?)))
+            .ok_or(MALFORMED)?;
+        let number = jar.trim_start_matches(|letter: char| !letter.is_ascii_digit());
+        Ok(Self {
+            host: host.to_owned(),
+            port,
+            file,
+            version: match number.starts_with("0.") {
+                true => AgentVersion::BeforeOne,
+                false => AgentVersion::SinceOne,
+            },
+        })
+    }
+}

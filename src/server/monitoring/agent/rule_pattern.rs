@@ -1,0 +1,132 @@
+//! The pattern of a rule, and the texts into which its groups are inserted. Pure.
+//!
+//! A pattern is looked for in `domain<key=value, ...><>attribute: value`.
+
+use std::ops::Range;
+
+use regex::bytes::Regex;
+
+use crate::config::java::java_pattern;
+
+/// A pattern with look-around gives up after this many steps back.
+const BACKTRACKING_MAX: usize = 200_000;
+
+/// The place of each group in the text. Group 0 is all of it.
+pub(super) type Groups = Vec<Option<Range<usize>>>;
+
+/// The pattern needed too many steps for a text.
+#[derive(Debug)]
+pub(super) struct GaveUp;
+
+pub(super) struct RulePattern {
+    /// It ignores look-around, so it may match more than `exact`. But it sorts out most texts quickly.
+    quick: Regex,
+    exact: Option<fancy_regex::Regex>,
+    /// If the pattern goes on after a colon, this finds the attributes whose value it may look at.
+    before_value: Option<Regex>,
+}
+
+impl RulePattern {
+    /// Returns `None` if the pattern is invalid, or has a part that kavka lacks, such as a back reference.
+    pub(super) fn new(pattern: &str) -> Option<Self> {
+        let (quick, exact) = java_pattern::compile_with_look_around(&format!("^.*(?:{pattern}).*$"))?;
+        let build = |exact: String| {
+            let mut builder = fancy_regex::RegexBuilder::new(&exact);
+            builder.backtrack_limit(BACKTRACKING_MAX).build().ok()
+        };
+        let exact = match exact {
+            Some(exact) => Some(build(exact)?),
+            None => None,
+        };
+        let is_colon = |(at, _): &(usize, &str)| !pattern[..*at].ends_with("(?");
+        let colons = Vec::from_iter(pattern.match_indices(':').filter(is_colon).map(|(at, _)| at));
+        let before_value = match colons[..] {
+            [] => None,
+            [at] if pattern[at + 1..].trim().is_empty() => None,
+            [at] => java_pattern::compile(&pattern[..at]).or_else(|| java_pattern::compile("")),
+            _ => java_pattern::compile(""),
+        };
+        Some(Self {
+            quick,
+            exact,
+            before_value,
+        })
+    }
+
+    /// True if it may depend on the value in `text` whether the pattern matches.
+    pub(super) fn may_test_value(&self, text: &str) -> bool {
+        self.before_value
+            .as_ref()
+            .is_some_and(|before| before.is_match(text.as_bytes()))
+    }
+
+    pub(super) fn groups_in(&self, text: &str) -> Result<Option<Groups>, GaveUp> {
+        if !self.quick.is_match(text.as_bytes()) {
+            return Ok(None);
+        }
+        let Some(exact) = &self.exact else {
+            let found = self.quick.captures(text.as_bytes());
+            return Ok(found.map(|found| found.iter().map(|group| Some(group?.range())).collect()));
+        };
+        let found = exact.captures(text).map_err(|_| GaveUp)?;
+        Ok(found.map(|found| found.iter().map(|group| Some(group?.range())).collect()))
+    }
+
+    /// Reads `$1`, `${name}` and `\$` as Java does. It returns `None` if the pattern lacks such a group.
+    pub(super) fn template(&self, text: &str) -> Option<Template> {
+        let (mut pieces, mut letters) = (Vec::new(), text.chars().peekable());
+        let is_group = |number: &usize| *number < self.quick.captures_len();
+        let digit = |letter: &char| letter.to_digit(10).map(|digit| digit as usize);
+        while let Some(letter) = letters.next() {
+            pieces.push(match letter {
+                '\\' => Piece::Letter(letters.next()?),
+                '$' if letters.next_if_eq(&'{').is_some() => {
+                    let name: String = letters.by_ref().take_while(|letter| *letter != '}').collect();
+                    Piece::Group(
+                        self.quick
+                            .capture_names()
+                            .position(|known| known == Some(&name))?,
+                    )
+                }
+                '$' => {
+                    let mut number = digit(&letters.next()?).filter(is_group)?;
+                    // The longest number that names a group counts.
+                    while let Some(longer) = letters.peek().and_then(digit).map(|next| number * 10 + next)
+                        && is_group(&longer)
+                    {
+                        number = longer;
+                        letters.next();
+                    }
+                    Piece::Group(number)
+                }
+                _ => Piece::Letter(letter),
+            });
+        }
+        Some(Template(pieces))
+    }
+}
+
+enum Piece {
+    Letter(char),
+    Group(usize),
+}
+
+pub(super) struct Template(Vec<Piece>);
+
+impl Template {
+    /// Also raises `read_to` to the end of the last part of `text` that was inserted.
+    pub(super) fn fill(&self, text: &str, groups: &Groups, read_to: &mut usize) -> String {
+        let mut filled = String::new();
+        for piece in &self.0 {
+            match piece {
+                Piece::Letter(letter) => filled.push(*letter),
+                Piece::Group(number) => {
+                    let place = groups.get(*number).cloned().flatten().unwrap_or_default();
+                    *read_to = place.end.max(*read_to);
+                    filled.push_str(text.get(place).unwrap_or_default());
+                }
+            }
+        }
+        filled
+    }
+}

@@ -1,0 +1,284 @@
+//! Decides, as the agent does, which series an attribute of an MBean becomes. Pure.
+//!
+//! The lists of names come first. Then the first rule whose pattern matches counts.
+
+use std::collections::BTreeMap;
+
+use super::AgentError;
+use super::file::Setting;
+use super::object_name::{NamePattern, ObjectName};
+use super::rule_pattern::{GaveUp, Groups, RulePattern, Template};
+use crate::metrics::Attribute;
+
+/// What a rule has made of an attribute.
+#[derive(Debug)]
+pub(super) struct Series {
+    pub name: String,
+    pub metric_type: &'static str,
+    pub help: String,
+    pub labels: BTreeMap<String, String>,
+    /// It replaces the attribute's value.
+    pub value: Option<f64>,
+    pub factor: f64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    pub series: Option<Series>,
+    /// True if another value of the attribute could lead to another verdict.
+    pub depends_on_value: bool,
+}
+
+struct Rule {
+    pattern: RulePattern,
+    /// Without a name, the series gets the default format.
+    name: Option<Template>,
+    help: Option<Template>,
+    value: Option<Template>,
+    labels: Vec<(Template, Template)>,
+    factor: f64,
+    metric_type: &'static str,
+    wants_snake_case: bool,
+    /// Such a rule sees `<cache>` in the place of the value.
+    is_cached: bool,
+}
+
+type AttributeList = Vec<(NamePattern, Vec<String>)>;
+
+pub(super) struct Rules {
+    included: Option<Vec<NamePattern>>,
+    excluded: Vec<NamePattern>,
+    included_attributes: AttributeList,
+    excluded_attributes: AttributeList,
+    rules: Vec<Rule>,
+    lowers_names: bool,
+    lowers_labels: bool,
+    infers_counters: bool,
+    /// They name what the file asks for in vain.
+    pub warnings: Vec<String>,
+}
+
+impl Rules {
+    pub(super) fn read(root: &Setting<'_>) -> Result<Self, AgentError> {
+        let names = |key, old_key| {
+            let setting = root.get(if root.get(key).is_named() { key } else { old_key });
+            let pattern = |item: &Setting<'_>| name_pattern(item, item.text()?.unwrap_or_default());
+            setting
+                .list()?
+                .map(|items| items.iter().map(pattern).collect())
+                .transpose()
+        };
+        let (mut rules, mut warnings) = (Vec::new(), Vec::new());
+        for key in ["metricCustomizers", "openTelemetry"] {
+            warnings.extend(root.get(key).is_named().then(|| format!("{key} has no effect")));
+        }
+        // Without rules, one empty rule gives each attribute the default format.
+        let empty = Setting::root(&yaml_rust2::Yaml::Null);
+        for setting in root.get("rules").list()?.unwrap_or_else(|| vec![empty]) {
+            match Rule::read(&setting) {
+                Ok(rule) => rules.push(rule),
+                Err(error) => warnings.push(format!("{error}, so that rule is left out")),
+            }
+        }
+        Ok(Self {
+            included: names("includeObjectNames", "whitelistObjectNames")?,
+            excluded: names("excludeObjectNames", "blacklistObjectNames")?.unwrap_or_default(),
+            included_attributes: attribute_list(&root.get("includeObjectNameAttributes"))?,
+            excluded_attributes: attribute_list(&root.get("excludeObjectNameAttributes"))?,
+            rules,
+            lowers_names: root.get("lowercaseOutputName").flag()?,
+            lowers_labels: root.get("lowercaseOutputLabelNames").flag()?,
+            infers_counters: root.get("inferCounterTypeFromName").flag()?,
+            warnings,
+        })
+    }
+
+    fn admits(&self, bean: &ObjectName<'_>, attribute: &str) -> bool {
+        let names = |patterns: &Vec<NamePattern>| patterns.iter().any(|pattern| pattern.matches(bean));
+        let lists = |list: &AttributeList| {
+            let mut entries = list.iter().filter(|(pattern, _)| pattern.matches(bean));
+            entries.any(|(_, names)| names.iter().any(|name| name == attribute))
+        };
+        self.included.as_ref().is_none_or(names)
+            && !names(&self.excluded)
+            && (self.included_attributes.is_empty() || lists(&self.included_attributes))
+            && !lists(&self.excluded_attributes)
+    }
+
+    pub(super) fn judge(&self, attribute: Attribute<'_>) -> Result<Verdict, GaveUp> {
+        let mut verdict = Verdict::default();
+        let bean = ObjectName::parse(attribute.object_name);
+        let Some(bean) = bean.filter(|bean| self.admits(bean, attribute.name)) else {
+            return Ok(verdict);
+        };
+        let (prefix, value) = (bean_text(&bean), attribute.value.to_string());
+        let (snake_name, mut text) = (snake_case(attribute.name), String::new());
+        for rule in &self.rules {
+            let name = if rule.wants_snake_case {
+                &snake_name
+            } else {
+                attribute.name
+            };
+            let value = if rule.is_cached { "<cache>" } else { &value };
+            text.clear();
+            text.extend([&prefix, name, ": ", value]);
+            verdict.depends_on_value |= !rule.is_cached && rule.pattern.may_test_value(&text);
+            if let Some(groups) = rule.pattern.groups_in(&text)? {
+                let mut read_to = 0;
+                verdict.series = self.series(rule, (&bean, name), (&text, &groups), &mut read_to);
+                verdict.depends_on_value |= !rule.is_cached && read_to > text.len() - value.len();
+                break;
+            }
+        }
+        Ok(verdict)
+    }
+
+    fn series(
+        &self,
+        rule: &Rule,
+        (bean, attribute): (&ObjectName<'_>, &str),
+        (text, groups): (&str, &Groups),
+        read_to: &mut usize,
+    ) -> Option<Series> {
+        let mut fill = |template: &Template| template.fill(text, groups, read_to);
+        let value = rule.value.as_ref().map(|value| fill(value).trim().parse());
+        let value = value.transpose().ok()?;
+        let (name, labels): (String, Vec<_>) = match (&rule.name, bean.keys.split_first()) {
+            (Some(name), _) => {
+                let name = fill(name);
+                (
+                    name,
+                    rule.labels
+                        .iter()
+                        .map(|(name, value)| (fill(name), fill(value)))
+                        .collect(),
+                )
+            }
+            (None, keys) => {
+                let ((_, first), others) = keys?;
+                let labels = others
+                    .iter()
+                    .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+                (format!("{}_{first}_{attribute}", bean.domain), labels.collect())
+            }
+        };
+        let name = Some(safe_name(&name, self.lowers_names)).filter(|name| !name.is_empty())?;
+        let labels = labels
+            .into_iter()
+            .filter(|(name, value)| !name.is_empty() && !value.is_empty());
+        let safe_label = |name: &str| safe_name(&name.replace(':', "_"), self.lowers_labels);
+        let default_help = || {
+            let [name, kind] = ["name", "type"].map(|key| bean.get(key).unwrap_or("null"));
+            format!("{}:name={name},type={kind},attribute={attribute}", bean.domain)
+        };
+        let is_counter = self.infers_counters && name.ends_with("_total");
+        Some(Series {
+            name,
+            metric_type: if is_counter { "counter" } else { rule.metric_type },
+            help: rule.help.as_ref().map_or_else(default_help, fill),
+            labels: labels.map(|(name, value)| (safe_label(&name), value)).collect(),
+            value,
+            factor: rule.factor,
+        })
+    }
+}
+
+impl Rule {
+    fn read(rule: &Setting<'_>) -> Result<Self, AgentError> {
+        rule.entries()?;
+        let setting = rule.get("pattern");
+        let pattern = RulePattern::new(&setting.scalar()?.unwrap_or_default());
+        let pattern = pattern.ok_or_else(|| setting.error("is invalid, or has a part that kavka lacks"))?;
+        let template = |setting: &Setting<'_>, text: &str| {
+            let template = pattern.template(text);
+            template.ok_or_else(|| setting.error("refers to a group that the pattern lacks"))
+        };
+        let optional = |key| {
+            let setting = rule.get(key);
+            setting
+                .scalar()?
+                .map(|text| template(&setting, &text))
+                .transpose()
+        };
+        let mut labels = Vec::new();
+        for (name, setting) in rule.get("labels").entries()? {
+            let value = setting.scalar()?.unwrap_or_default();
+            labels.push((template(&setting, &name)?, template(&setting, &value)?));
+        }
+        let factor = rule
+            .get("valueFactor")
+            .scalar()?
+            .map_or(Ok(1.0), |text| text.trim().parse());
+        let has_value = rule.get("value").scalar()?.is_some_and(|value| !value.is_empty());
+        Ok(Self {
+            name: optional("name")?,
+            help: optional("help")?,
+            value: optional("value")?.filter(|_| has_value),
+            labels,
+            factor: factor.map_err(|_| rule.get("valueFactor").error("must be a number"))?,
+            metric_type: match rule.get("type").text()? {
+                Some("COUNTER") => "counter",
+                Some("GAUGE") => "gauge",
+                _ => "untyped",
+            },
+            wants_snake_case: rule.get("attrNameSnakeCase").flag()?,
+            is_cached: rule.get("cache").flag()?,
+            pattern,
+        })
+    }
+}
+
+fn name_pattern(setting: &Setting<'_>, text: &str) -> Result<NamePattern, AgentError> {
+    NamePattern::parse(text)
+        .ok_or_else(|| setting.error("is not the name of an MBean, nor a pattern for one"))
+}
+
+fn attribute_list(setting: &Setting<'_>) -> Result<AttributeList, AgentError> {
+    let mut list = Vec::new();
+    for (name, setting) in setting.entries()? {
+        let items = setting.list()?.unwrap_or_default();
+        let attributes = items.iter().map(|item| Ok(item.required_text()?.to_owned()));
+        list.push((
+            name_pattern(&setting, &name)?,
+            attributes.collect::<Result<_, AgentError>>()?,
+        ));
+    }
+    Ok(list)
+}
+
+/// Returns what a pattern sees before the name of the attribute.
+pub(super) fn bean_text(bean: &ObjectName<'_>) -> String {
+    let keys = Vec::from_iter(bean.keys.iter().map(|(key, value)| format!("{key}={value}")));
+    format!("{}<{}><>", bean.domain, keys.join(", "))
+}
+
+fn snake_case(name: &str) -> String {
+    let (mut snake, mut may_split) = (String::new(), false);
+    for letter in name.chars() {
+        snake.extend((may_split && letter.is_uppercase()).then_some('_'));
+        snake.extend(letter.to_lowercase());
+        may_split = !letter.is_uppercase() && letter != '_';
+    }
+    snake
+}
+
+/// Each run of characters that Prometheus does not allow, and of underscores, becomes one underscore.
+fn safe_name(name: &str, lowers: bool) -> String {
+    let mut safe = String::with_capacity(name.len());
+    safe.extend(
+        name.starts_with(|first: char| first.is_ascii_digit())
+            .then_some('_'),
+    );
+    for letter in name.chars() {
+        if letter.is_ascii_alphanumeric() || letter == ':' {
+            safe.push(if lowers {
+                letter.to_ascii_lowercase()
+            } else {
+                letter
+            });
+        } else if !safe.ends_with('_') {
+            safe.push('_');
+        }
+    }
+    safe
+}

@@ -1,0 +1,150 @@
+//! The lag of the groups that this broker coordinates. Kafka has no MBean for it.
+//!
+//! The lag of a partition is its high watermark less the group's committed offset. Other leaders are asked
+//! for their high watermarks while the page is made, so a group's lag is whole on its coordinator's page.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout_at};
+
+use crate::api::Broker;
+use crate::coordinator::group::OffsetKey;
+use crate::log::TopicPartition;
+use crate::metrics::Page;
+
+const OFFSETS_MAX: usize = 100_000;
+/// The most pairs of a group and a topic on one page.
+const SERIES_MAX: usize = 10_000;
+const GROUP_ID_BYTES_MAX: usize = 255;
+/// The requests of clients share the queue to a leader, so only this many partitions are in it at a time.
+const PARTITIONS_AT_ONCE: usize = 256;
+/// A leader that hangs must not hold up the page.
+const LEADERS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The high watermarks by topic and partition.
+type Ends<'a> = HashMap<(&'a str, i32), i64>;
+
+/// It blocks, and the requests to other leaders run on `runtime`.
+pub(super) fn collect_metrics(broker: &Broker, runtime: &Handle, page: &mut Page) {
+    let (commits, unread) = broker.group_coordinator.committed_offsets(OFFSETS_MAX);
+    let ends = runtime.block_on(high_watermarks(broker, &commits));
+    let (lags, omitted) = lags(&commits, &ends);
+    let rows = lags
+        .into_iter()
+        .map(|((group, topic), lags)| ([("group", group), ("topic", topic)], lags));
+    let rows = Vec::from_iter(rows);
+    let mbean = |name| ("kavka.group", "Lag", name);
+    for (column, name) in ["Records", "Largest"].into_iter().enumerate() {
+        page.gauge(
+            mbean(name),
+            rows.iter().map(|(keys, lags)| (&keys[..], lags[column])),
+        );
+    }
+    page.value(mbean("OmittedOffsets"), (unread + omitted) as f64);
+}
+
+/// Returns the sum and the largest lag by group and topic, and the number of offsets that are in neither.
+fn lags<'a>(
+    commits: &'a [(OffsetKey, i64)],
+    ends: &Ends<'a>,
+) -> (BTreeMap<(&'a str, &'a str), [f64; 2]>, usize) {
+    let (mut lags, mut omitted) = (BTreeMap::new(), 0);
+    // A negative offset says that the group has no position.
+    for (key, committed) in commits.iter().filter(|(_, committed)| *committed >= 0) {
+        let series = (key.group.as_str(), key.topic.as_str());
+        let has_room = lags.len() < SERIES_MAX || lags.contains_key(&series);
+        match ends.get(&(series.1, key.partition)) {
+            Some(end) if has_room && key.group.len() <= GROUP_ID_BYTES_MAX => {
+                let lag = end.saturating_sub(*committed).max(0) as f64;
+                let [sum, largest] = lags.entry(series).or_insert([0.0; 2]);
+                (*sum, *largest) = (*sum + lag, lag.max(*largest));
+            }
+            _ => omitted += 1,
+        }
+    }
+    (lags, omitted)
+}
+
+async fn high_watermarks<'a>(broker: &Broker, commits: &'a [(OffsetKey, i64)]) -> Ends<'a> {
+    let mut wanted = Vec::from_iter(commits.iter().map(|(key, _)| (key.topic.as_str(), key.partition)));
+    wanted.sort_unstable();
+    wanted.dedup();
+    let (image, mut ends) = (broker.metadata.image(), Ends::new());
+    let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
+    for (topic, index) in wanted {
+        let name = TopicPartition::new(topic, index);
+        let led_here = broker
+            .replica_manager
+            .get_partition(&name)
+            .ok()
+            .filter(|it| it.is_leader());
+        if let Some(partition) = led_here {
+            ends.insert((topic, index), partition.log().high_watermark());
+        } else if let Some(known) = image
+            .topics
+            .by_name(topic)
+            .and_then(|it| it.partitions.get(&index))
+            && known.leader != broker.node_id
+        {
+            by_leader.entry(known.leader).or_default().push((topic, index));
+        }
+    }
+    let deadline = Instant::now() + LEADERS_TIMEOUT;
+    let asked = by_leader
+        .values()
+        .map(|partitions| ask_leader(broker, partitions, deadline));
+    ends.extend(join_all(asked).await.into_iter().flatten());
+    ends
+}
+
+async fn ask_leader<'a>(broker: &Broker, partitions: &[(&'a str, i32)], deadline: Instant) -> Ends<'a> {
+    let mut ends = Ends::new();
+    for chunk in partitions.chunks(PARTITIONS_AT_ONCE) {
+        let names = chunk
+            .iter()
+            .map(|(topic, index)| TopicPartition::new(*topic, *index));
+        let asked = join_all(names.map(|name| broker.latest_offsets.of(name)));
+        let Ok(answers) = timeout_at(deadline, asked).await else {
+            break;
+        };
+        ends.extend(
+            chunk
+                .iter()
+                .zip(answers)
+                .filter_map(|(key, end)| Some((*key, end.ok()?))),
+        );
+    }
+    ends
+}
+
+#[cfg(test)]
+mod group_lag_test {
+    use super::*;
+    use crate::protocol::StrBytes;
+
+    fn commit(group: &str, partition: i32, offset: i64) -> (OffsetKey, i64) {
+        let (group, topic) = (
+            StrBytes::from_string(group.to_owned()),
+            StrBytes::from_static_str("t"),
+        );
+        (OffsetKey::new(&group, &topic, partition), offset)
+    }
+
+    #[test]
+    fn lags_are_added_up_and_what_is_left_out_is_counted() {
+        let ends = Ends::from([(("t", 0), 10), (("t", 1), 10), (("t", 2), 10), (("t", 3), 10)]);
+        let mut commits = Vec::from_iter(
+            (0..)
+                .zip([7, 5, 99, -1, 0])
+                .map(|(index, at)| commit("g", index, at)),
+        );
+        commits.push(commit(&"x".repeat(256), 0, 0));
+        assert_eq!(lags(&commits, &ends), ([(("g", "t"), [8.0, 5.0])].into(), 2));
+        let many = Vec::from_iter((0..SERIES_MAX + 3).map(|group| commit(&group.to_string(), 0, 0)));
+        let (series, omitted) = lags(&many, &ends);
+        assert_eq!((series.len(), omitted), (SERIES_MAX, 3));
+    }
+}
