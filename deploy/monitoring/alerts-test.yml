@@ -1,0 +1,210 @@
+# promtool test rules alerts-test.yml
+#
+# In each test all is well for 20 minutes, and then the trouble begins.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - series: 'up{job="kavka", instance="a"}'
+        values: 1x19 0x40
+      - series: 'kafka_server_raft_metrics_current_epoch{job="kavka", instance="a"}'
+        values: 3x19
+      - series: 'up{job="other", instance="b"}'
+        values: 0x60
+    alert_rule_test:
+      - {alertname: KavkaNodeDown, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaNodeDown
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: critical}
+            exp_annotations:
+              summary: a does not answer Prometheus.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kavka", instance="a"}'
+        values: 1x19 0x40
+      - series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kavka", instance="b"}'
+        values: 0x19 0x40
+    alert_rule_test:
+      - {alertname: KavkaNoSingleActiveController, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaNoSingleActiveController
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, severity: critical}
+            exp_annotations:
+              summary: kavka has no single active controller, so no leader can be elected.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_controller_kafkacontroller_offlinepartitionscount{job="kavka", instance="a"}'
+        values: 0x19 2x40
+    alert_rule_test:
+      - {alertname: KavkaOfflinePartitions, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaOfflinePartitions
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, severity: critical}
+            exp_annotations:
+              summary: Partitions of kavka have no leader.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_controller_partitions_awaitinglogs{job="kavka", instance="a"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaPartitionsAwaitLogs, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaPartitionsAwaitLogs
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, severity: critical}
+            exp_annotations:
+              summary: Partitions of kavka wait for a replica that may have their last records.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_server_replicamanager_underminisrpartitioncount{job="kavka", instance="a"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaUnderMinIsr, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaUnderMinIsr
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: critical}
+            exp_annotations:
+              summary: Partitions that a leads refuse produces with acks=all.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_log_logmanager_offlinelogdirectorycount{job="kavka", instance="a"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaOfflineLogDirectory, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaOfflineLogDirectory
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: critical}
+            exp_annotations:
+              summary: A log directory of a has failed.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_log_knownbad_ranges{job="kavka", instance="a", logDirectory="d"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaDamagedRecords, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaDamagedRecords
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: critical}
+            exp_annotations:
+              summary: Records on a disk of a are damaged.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_server_replicamanager_underreplicatedpartitions{job="kavka", instance="a"}'
+        values: 0x19 4x40
+    alert_rule_test:
+      - {alertname: KavkaUnderReplicated, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaUnderReplicated
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: warning}
+            exp_annotations:
+              summary: A follower of a is down or behind.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_controller_controllerstats_uncleanleaderelections_total{job="kavka", instance="a"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaUncleanElection, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaUncleanElection
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: warning}
+            exp_annotations:
+              summary: kavka has elected a leader from outside the ISR, which may lack records.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_server_raft_metrics_current_epoch{job="kavka", instance="a"}'
+        values: 3x19 4+1x40
+    alert_rule_test:
+      - {alertname: KavkaFrequentElections, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaFrequentElections
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, severity: warning}
+            exp_annotations:
+              summary: The quorum of kavka keeps holding elections.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_log_logcleanermanager_uncleanable_partitions_count{job="kavka", instance="a", logDirectory="d"}'
+        values: 0x19 1x40
+    alert_rule_test:
+      - {alertname: KavkaCompactionFails, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaCompactionFails
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: warning}
+            exp_annotations:
+              summary: a cannot compact a partition, which keeps growing.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_share_deadletters_dropped_total{job="kavka", instance="a"}'
+        values: 0x19 5x40
+    alert_rule_test:
+      - {alertname: KavkaDeadLettersDropped, eval_time: 19m, exp_alerts: []}
+      - alertname: KavkaDeadLettersDropped
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: warning}
+            exp_annotations:
+              summary: A share group has given up dead letters on a.
+
+  - interval: 1m
+    input_series:
+      - series: 'process_open_fds{job="kavka", instance="a"}'
+        values: 500x19 950x40
+      - series: 'process_max_fds{job="kavka", instance="a"}'
+        values: 1000x19 1000x40
+      - series: 'kafka_server_raft_metrics_current_epoch{job="kavka", instance="a"}'
+        values: 3x19 3x40
+    alert_rule_test:
+      - {alertname: KavkaFewFileDescriptors, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaFewFileDescriptors
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: warning}
+            exp_annotations:
+              summary: a uses over 90 % of its file descriptors.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_network_socketserver_networkprocessoravgidlepercent{job="kavka", instance="a"}'
+        values: 0.9x19 0.1x40
+    alert_rule_test:
+      - {alertname: KavkaThreadsBusy, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaThreadsBusy
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: warning}
+            exp_annotations:
+              summary: The threads of a that serve requests are hardly ever idle.
+
+  - interval: 1m
+    input_series:
+      - series: 'kavka_group_lag_records{job="kavka", instance="a", group="g", topic="t"}'
+        values: 5000x19 6000+1000x40
+    alert_rule_test:
+      - {alertname: KavkaGroupFallsBehind, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaGroupFallsBehind
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, group: g, topic: t, severity: warning}
+            exp_annotations:
+              summary: The lag of g on t keeps growing.
