@@ -11,10 +11,11 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+from pages import agent_option, ask
+
 import servers
 from certificates import STORE_PASSWORD, Authority
 from cluster import Cluster, Node
-from pages import agent_option, ask
 from results import check, expect
 
 PASSWORD = "open:sesame"

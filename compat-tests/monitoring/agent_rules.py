@@ -12,10 +12,11 @@ import sys
 import tempfile
 from pathlib import Path
 
+from pages import agent_option, ask, produce_and_fetch
+
 import jvm
 import servers
 from cluster import KAVKA, Cluster, Kind, Node, wait_for
-from pages import agent_option, ask, produce_and_fetch
 from results import check, expect
 
 HERE = Path(__file__).resolve().parent

@@ -5,6 +5,7 @@ import os
 import agent_access
 import agent_rules
 import real_prometheus
+
 import results
 from cluster import APACHE, KAVKA
 

@@ -11,9 +11,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from pages import agent_option, ask, produce_and_fetch
+
 import servers
 from cluster import KAVKA, Cluster, uniform_cluster, wait_for
-from pages import agent_option, ask, produce_and_fetch
 from results import check, expect
 
 DEPLOY = Path(servers.ROOT) / "deploy" / "monitoring"
