@@ -1,0 +1,78 @@
+#!/bin/bash
+# before-stop.sh SECONDS: keeps the node serving until the cluster can do without it, for at most this long.
+#
+# Kubernetes rolls all StatefulSets at once, and does not ask the disruption budget. `kavka restart-check`
+# reserves nothing, so two pods could pass it together. They therefore take turns by Lamport's bakery algorithm.
+# A pod serves its ticket on port 9099 until its container ends, and by then the next check misses the node.
+# shellcheck source-path=SCRIPTDIR source=common.sh
+source /mnt/chart/common.sh
+
+# Kubernetes drops the output of a hook, so it goes to the node's log.
+exec >/proc/1/fd/1 2>&1
+
+deadline=$1
+queue=/run/kavka/queue
+
+# Prints `TICKET ID` for each other pod that has a ticket.
+other_tickets() {
+  local id host
+  while read -r id host _; do
+    if [ "$id" != "$NODE_ID" ]; then
+      timeout 3 wget -q -Y off -O - "http://$host.:9099/ticket" 2>/dev/null &
+    fi
+  done </mnt/chart/nodes | { grep -E '^[0-9]{1,9} [0-9]+$' || true; }
+}
+
+show_ticket() {
+  echo "$1 $NODE_ID" >"$queue.new"
+  mv "$queue.new" "$queue/ticket"
+}
+
+wait_for_turn() {
+  local highest first
+  # The ticket 0 makes the others wait while this pod chooses its number.
+  show_ticket 0
+  highest=$(other_tickets | sort -n | tail -n 1)
+  highest=${highest:-0}
+  show_ticket $((${highest% *} + 1))
+  while true; do
+    first=$({ cat "$queue/ticket" && other_tickets; } | sort -k1,1n -k2,2n | sed -n 1p)
+    if [ "${first#* }" = "$NODE_ID" ]; then return; fi
+    stop_if_waiting_is_useless
+    sleep 1
+  done
+}
+
+# Sets `verdict` to the reason. A partition without a spare replica pauses whenever its node stops.
+can_stop() {
+  verdict=$(kavka restart-check --node "$NODE_ID" --accept-no-spare 2>&1)
+}
+
+stop_if_waiting_is_useless() {
+  if ((SECONDS >= deadline)); then
+    echo "Node $NODE_ID stops although it may be needed, because restarts.maxWaitSeconds has passed."
+    exit 0
+  fi
+  if release_is_absent; then exit 0; fi
+}
+
+# A node that has opened no port is of no use to the others.
+if ! nc -z -w 5 localhost 9092 && ! nc -z -w 5 localhost 9093; then exit 0; fi
+
+mkdir -p "$queue"
+busybox httpd -p 9099 -h "$queue" </dev/null >/dev/null 2>&1
+
+told=
+while true; do
+  stop_if_waiting_is_useless
+  if can_stop; then
+    wait_for_turn
+    if can_stop; then break; fi
+    # The pod that this one waits for may itself have to restart first.
+    rm "$queue/ticket"
+  fi
+  if [ "$verdict" != "$told" ]; then echo "Waiting to stop. $verdict"; fi
+  told=$verdict
+  sleep 1
+done
+echo "$verdict"

@@ -1,0 +1,58 @@
+# shellcheck shell=bash
+# What the scripts of nodes and of jobs share. Passwords pass only through the shell's builtins and pipes.
+set -euo pipefail
+
+# Prints a file with its last line breaks, as a value of a properties file.
+escaped() {
+  local text
+  IFS= read -r -d '' text <"$1" || true
+  if [ -z "$text" ]; then
+    echo "The password in $1 is empty." >&2
+    return 1
+  fi
+  text=${text//\\/\\\\}
+  text=${text//$'\n'/\\n}
+  printf %s "${text//$'\r'/\\r}"
+}
+
+# The nodes log in with a digest of their Secret, which has no character that `--add-scram` cannot take.
+nodes_password() {
+  escaped /mnt/nodes-password/password | sha256sum | cut -d ' ' -f 1
+}
+
+nodes_login() {
+  local password
+  password=$(nodes_password) || return
+  echo "org.apache.kafka.common.security.scram.ScramLoginModule required" \
+    "username=\"$NODES_USER\" password=\"$password\";"
+}
+
+# A key store is one file, but a Secret has two. Both are read from one version of the Secret.
+join_key_store() {
+  local store=/run/kavka/$1.pem
+  (cd -P "/mnt/$1/..data" && cat tls.key && echo && cat tls.crt) >"$store.new" || return
+  cmp -s "$store.new" "$store" || mv "$store.new" "$store"
+}
+
+# Makes the tools ask this host, with the nodes' credentials.
+write_profile() {
+  local login
+  {
+    echo "bootstrap.servers=$1:9092"
+    echo "security.protocol=$SECURITY_PROTOCOL"
+    if [[ $SECURITY_PROTOCOL == *SSL ]]; then
+      join_key_store tls
+      printf '%s\n' ssl.{key,trust}store.type=PEM ssl.keystore.location=/run/kavka/tls.pem \
+        ssl.truststore.location=/mnt/tls/ca.crt
+    fi
+    if [[ $SECURITY_PROTOCOL == SASL* ]]; then
+      login=$(nodes_login)
+      printf '%s\n' sasl.mechanism=SCRAM-SHA-512 "sasl.jaas.config=$login"
+    fi
+  } >/run/kavka/default.properties
+}
+
+# True if the name server says that the release has no pods. One that does not answer says nothing.
+release_is_absent() {
+  [[ $(LC_ALL=C nc -z -w 1 "$NODES_DOMAIN." 9092 2>&1) == *'Name or service not known'* ]]
+}

@@ -1,0 +1,145 @@
+{{/* What the pods of nodes and of jobs have in common. */}}
+
+{{- define "kavka.podSpec" -}}
+automountServiceAccountToken: false
+# A Service named kafka would otherwise set variables that look like settings.
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "kavka.container" -}}
+image: {{ quote .Values.image }}
+imagePullPolicy: {{ .Values.imagePullPolicy }}
+securityContext: {{ toJson .Values.securityContext }}
+{{- end }}
+
+{{/* The variables that scripts/common.sh reads. The tools find their profile below XDG_CONFIG_HOME. */}}
+{{- define "kavka.env" -}}
+- {name: CLUSTER_ID, value: {{ include "kavka.clusterId" . | quote }}}
+- {name: NODES_DOMAIN, value: {{ include "kavka.domain" . | quote }}}
+- {name: BOOTSTRAP_HOST, value: {{ include "kavka.bootstrapHost" . | quote }}}
+- {name: SECURITY_PROTOCOL, value: {{ include "kavka.protocol" . }}}
+- {name: XDG_CONFIG_HOME, value: /run}
+- {name: XDG_STATE_HOME, value: /tmp}
+{{- if .Values.scram.enabled }}
+- {name: NODES_USER, value: {{ quote .Values.scram.nodes.user }}}
+{{- end }}
+{{- end }}
+
+{{/* No mount has a subPath, because such a file would never be renewed. */}}
+{{- define "kavka.mounts" -}}
+- {name: run, mountPath: /run/kavka}
+- {name: tmp, mountPath: /tmp}
+{{- if .Values.tls.enabled }}
+- {name: tls, mountPath: /mnt/tls, readOnly: true}
+{{- end }}
+{{- if .Values.scram.enabled }}
+- {name: nodes-password, mountPath: /mnt/nodes-password, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{- define "kavka.volumes" -}}
+# Keys and passwords are copied here, so it must not be on a disk.
+- {name: run, emptyDir: {medium: Memory}}
+- {name: tmp, emptyDir: {}}
+{{- if .Values.tls.enabled }}
+- name: tls
+  secret:
+    secretName: {{ quote .Values.tls.secretName }}
+    items: [{key: tls.key, path: tls.key}, {key: tls.crt, path: tls.crt}, {key: ca.crt, path: ca.crt}]
+{{- end }}
+{{- if .Values.scram.enabled }}
+- name: nodes-password
+  secret:
+    secretName: {{ quote .Values.scram.nodes.secretName }}
+    items: [{key: {{ .Values.scram.nodes.secretKey | default "password" | quote }}, path: password}]
+{{- end }}
+{{- end }}
+
+{{/* A line of `ID HOST ROLES` for each node. */}}
+{{- define "kavka.nodeList" -}}
+{{- range include "kavka.nodes" . | fromJsonArray -}}
+{{ .id }} {{ .host }}{{ if .isBroker }} broker{{ end }}{{ if .isController }} controller{{ end }}
+{{ end }}
+{{- end }}
+
+{{/*
+A hook that runs a script. Takes a map of root, name, hooks, script, arguments, and users whose passwords it reads.
+The script is part of the job, because the release's ConfigMap is still the old one before an upgrade.
+*/}}
+{{- define "kavka.job" -}}
+{{- $root := .root -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "kavka.name" $root }}-{{ .name }}
+  namespace: {{ quote $root.Release.Namespace }}
+  labels: {{- include "kavka.labels" $root | nindent 4 }}
+  annotations:
+    helm.sh/hook: {{ .hooks }}
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  ttlSecondsAfterFinished: 86400
+  template:
+    metadata:
+      labels:
+        {{- include "kavka.labels" $root | nindent 8 }}
+        app.kubernetes.io/component: {{ .name }}
+        {{- with $root.Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      {{- include "kavka.podSpec" $root | nindent 6 }}
+      restartPolicy: Never
+      # The script is process 1, which ignores SIGTERM.
+      terminationGracePeriodSeconds: 1
+      nodeSelector: {{ toJson $root.Values.nodeSelector }}
+      tolerations: {{ toJson $root.Values.tolerations }}
+      {{- with $root.Values.affinity.nodeAffinity }}
+      affinity: {nodeAffinity: {{ toJson . }}}
+      {{- end }}
+      containers:
+        - name: {{ .name }}
+          {{- include "kavka.container" $root | nindent 10 }}
+          {{- /* Kubernetes replaces $(NAME) in a command, and turns $$ into $. */}}
+          command:
+            - bash
+            - -c
+            - |
+              {{- $script := print ($root.Files.Get "scripts/common.sh") ($root.Files.Get .script) }}
+              {{- regexReplaceAll "(?m)^source .*$" $script "" | replace "$" "$$" | nindent 14 }}
+            - {{ .name }}
+            {{- range .arguments }}
+            - {{ replace "$" "$$" . | toJson }}
+            {{- end }}
+          env: {{- include "kavka.env" $root | nindent 12 }}
+          resources:
+            requests: {cpu: 50m, memory: 64Mi}
+            limits: {memory: 512Mi}
+          volumeMounts:
+            {{- include "kavka.mounts" $root | nindent 12 }}
+            {{- if .users }}
+            - {name: users, mountPath: /mnt/users, readOnly: true}
+            {{- end }}
+      volumes:
+        {{- include "kavka.volumes" $root | nindent 8 }}
+        {{- with .users }}
+        - name: users
+          projected:
+            sources:
+              {{- range $name, $user := . }}
+              - secret:
+                  name: {{ quote $user.secretName }}
+                  items: [{key: {{ $user.secretKey | default "password" | quote }}, path: {{ quote $name }}}]
+              {{- end }}
+        {{- end }}
+{{- end }}

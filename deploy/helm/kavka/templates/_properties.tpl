@@ -1,0 +1,89 @@
+{{/* The files of properties. scripts/start.sh adds what differs between pods, and the passwords. */}}
+
+{{/* Takes a map. Helm reads numbers as floats, and only JSON writes large ones without an exponent. */}}
+{{- define "kavka.properties" -}}
+{{- range $key, $value := . }}
+{{- $text := kindIs "string" $value | ternary (toString $value) (toJson $value) }}
+{{ $key }}={{ $text | replace "\\" "\\\\" | replace "\n" "\\n" | replace "\r" "\\r" }}
+{{- end }}
+{{- end }}
+
+{{/* The defaults that `config` may override, as JSON. */}}
+{{- define "kavka.defaults" -}}
+{{- $replicas := min 3 (include "kavka.brokers" . | fromJsonArray | len) }}
+{{- $inSync := eq $replicas 3 | ternary 2 1 }}
+{{- dict
+  "default.replication.factor" $replicas
+  "offsets.topic.replication.factor" $replicas
+  "transaction.state.log.replication.factor" $replicas
+  "share.coordinator.state.topic.replication.factor" $replicas
+  "min.insync.replicas" $inSync
+  "transaction.state.log.min.isr" $inSync
+  "share.coordinator.state.topic.min.isr" $inSync
+  "initial.broker.registration.timeout.ms" 2147483647
+  | toJson }}
+{{- end }}
+
+{{/* Takes the root and a set. */}}
+{{- define "kavka.serverProperties" -}}
+{{- $root := first . }}
+{{- $set := last . }}
+{{- $values := $root.Values }}
+{{- $roles := list }}
+{{- $listeners := list }}
+{{- $quorum := list }}
+{{- range include "kavka.nodes" $root | fromJsonArray }}
+  {{- if .isController }}{{ $quorum = append $quorum (printf "%s:9093" .host) }}{{ end }}
+{{- end }}
+{{- $protocol := include "kavka.protocol" $root }}
+{{- $own := dict
+  "log.dirs" "/var/lib/kafka/data"
+  "controller.listener.names" "CONTROLLER"
+  "controller.quorum.bootstrap.servers" (join "," $quorum)
+  "listener.security.protocol.map" (printf "INTERNAL:%s,EXTERNAL:%s,CONTROLLER:%s" $protocol $protocol $protocol) }}
+{{- if $set.isBroker }}
+  {{- $roles = append $roles "broker" }}
+  {{- $listeners = append $listeners "INTERNAL://:9092" }}
+  {{- $_ := set $own "inter.broker.listener.name" "INTERNAL" }}
+  {{- with $set.rack }}{{ $_ := set $own "broker.rack" . }}{{ end }}
+  {{- if $values.external.enabled }}
+    {{- $listeners = append $listeners "EXTERNAL://:9094" }}
+    {{- if $values.external.tlsSecretName }}
+      {{- $_ := set $own "listener.name.external.ssl.keystore.location" "/run/kavka/external-tls.pem" }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- if $set.isController }}
+  {{- $roles = append $roles "controller" }}
+  {{- $listeners = append $listeners "CONTROLLER://:9093" }}
+  {{- $_ := set $own "controller.quorum.auto.join.enable" true }}
+  {{- $_ := set $own "kavka.quorum.auto.found.enable" true }}
+{{- end }}
+{{- $_ := set $own "process.roles" (join "," $roles) }}
+{{- $_ := set $own "listeners" (join "," $listeners) }}
+{{- if $values.metrics.enabled }}{{ $_ := set $own "kavka.metrics.listener" ":9404" }}{{ end }}
+{{- include "kavka.properties" (mergeOverwrite (include "kavka.defaults" $root | fromJson) $values.config $own) }}
+{{- include "kavka.securityProperties" $root }}
+{{- end }}
+
+{{- define "kavka.securityProperties" -}}
+{{- if .Values.tls.enabled }}
+ssl.keystore.type=PEM
+ssl.keystore.location=/run/kavka/tls.pem
+ssl.truststore.type=PEM
+ssl.truststore.location=/mnt/tls/ca.crt
+{{- if not .Values.scram.enabled }}
+ssl.client.auth=required
+{{- end }}
+{{- end }}
+{{- if .Values.scram.enabled }}
+sasl.enabled.mechanisms=SCRAM-SHA-512
+sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512
+sasl.mechanism.controller.protocol=SCRAM-SHA-512
+{{- end }}
+{{- if or .Values.tls.enabled .Values.scram.enabled }}
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+{{- $nodes := .Values.scram.enabled | ternary .Values.scram.nodes.user .Values.tls.nodeSubject }}
+{{- include "kavka.properties" (dict "super.users" (prepend .Values.acls.superUsers (print "User:" $nodes) | join ";")) }}
+{{- end }}
+{{- end }}

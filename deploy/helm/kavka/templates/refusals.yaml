@@ -1,0 +1,127 @@
+{{- /* Refuses values that are unsafe or cannot work. It renders nothing. */}}
+{{- $values := .Values }}
+{{- $brokers := include "kavka.brokers" . | fromJsonArray }}
+{{- $isSecured := or $values.tls.enabled $values.scram.enabled }}
+
+{{- if not $values.image }}
+  {{- fail "Set image. Build it with `docker build -f docker/Dockerfile -t REGISTRY/kavka:TAG .`, and push it." }}
+{{- end }}
+
+{{- /* Names and ids */}}
+{{- if not (regexMatch "^[a-z][a-z0-9-]*$" .Release.Name) }}
+  {{- fail "The release's name must begin with a letter and have no dot, because Services are named after it." }}
+{{- end }}
+{{- if hasKey $values.brokerSets "controllers" }}
+  {{- fail "A broker set cannot be named controllers, because that is the name of the first set." }}
+{{- end }}
+{{- $owners := dict }}
+{{- range include "kavka.nodes" . | fromJsonArray }}
+  {{- if hasKey $owners .id }}
+    {{- fail (printf "The sets %s and %s both have the node id %s. Change a firstId." (get $owners .id) .key .id) }}
+  {{- end }}
+  {{- $_ := set $owners .id .key }}
+  {{- if gt (len .pod) 50 }}
+    {{- fail (printf "The pod name %s has over 50 characters, which leaves no room for suffixes. Shorten the name of the release or the set." .pod) }}
+  {{- end }}
+{{- end }}
+
+{{- /* The quorum and the replicas */}}
+{{- if eq (mod $values.controllers.replicas 2) 0 }}
+  {{- fail "controllers.replicas must be odd. An even number survives no more failures than one controller less." }}
+{{- end }}
+{{- if and (eq (int $values.controllers.replicas) 1) $values.brokerSets }}
+  {{- fail "Broker sets need at least 3 controllers. A single one that lost its volume would found a second quorum beside the brokers' data." }}
+{{- end }}
+{{- if not $brokers }}
+  {{- fail "The cluster has no broker. Add one to brokerSets, or turn controllers.dedicated off." }}
+{{- end }}
+{{- $settings := mergeOverwrite (include "kavka.defaults" . | fromJson) $values.config }}
+{{- range $factor, $inSync := dict
+  "default.replication.factor" "min.insync.replicas"
+  "offsets.topic.replication.factor" "min.insync.replicas"
+  "transaction.state.log.replication.factor" "transaction.state.log.min.isr"
+  "share.coordinator.state.topic.replication.factor" "share.coordinator.state.topic.min.isr" }}
+  {{- if gt (int (get $settings $factor)) (len $brokers) }}
+    {{- fail (printf "config: %s is above the number of brokers, which is %d." $factor (len $brokers)) }}
+  {{- end }}
+  {{- if gt (int (get $settings $inSync)) (int (get $settings $factor)) }}
+    {{- fail (printf "config: %s is above %s, so that many replicas can never be in sync." $inSync $factor) }}
+  {{- end }}
+{{- end }}
+
+{{- /* Settings that would undo those of the chart */}}
+{{- $ownKeys := list
+  "(node|broker)\\.id" "process\\.roles" "broker\\.rack" "(metadata\\.)?log\\.dirs?" "(advertised\\.)?listeners"
+  "listener\\.security\\.protocol\\.map" "controller\\.listener\\.names" "inter\\.broker\\.listener\\.name"
+  "security\\.inter\\.broker\\.protocol" "controller\\.quorum\\.(voters|bootstrap\\.servers|auto\\.join\\.enable)"
+  "kavka\\.(quorum\\.auto\\.found\\.enable|auto\\.format\\.enable|metrics\\.listener)"
+  "authorizer\\.class\\.name" "super\\.users" "ssl\\.(client\\.auth|keystore\\..*|truststore\\..*)"
+  "sasl\\.(enabled\\.mechanisms|mechanism\\..*|jaas\\.config)" }}
+{{- range $key, $value := $values.config }}
+  {{- if regexMatch (printf "^(listener\\.name\\..*\\.)?(%s)$" (join "|" $ownKeys)) $key }}
+    {{- fail (printf "config: the chart sets %s itself, from its other values." $key) }}
+  {{- end }}
+  {{- if and (kindIs "float64" $value) (gt (float64 $value) 9007199254740991.0) }}
+    {{- fail (printf "config: put the value of %s in quotes, because Helm rounds so large a number." $key) }}
+  {{- end }}
+{{- end }}
+{{- range $values.env }}
+  {{- if and (regexMatch "^(KAFKA_|CLUSTER_ID$)" .name) (not (regexMatch "^KAFKA_(OPTS$|LOG4J_)" .name)) }}
+    {{- fail (printf "env: %s would override the chart's settings. Use config or clusterId." .name) }}
+  {{- end }}
+{{- end }}
+{{- range $key, $_ := $values.podLabels }}
+  {{- if regexMatch "^(app\\.kubernetes\\.io/(name|instance|component)|kavka/.*)$" $key }}
+    {{- fail (printf "podLabels: the chart selects its pods by %s." $key) }}
+  {{- end }}
+{{- end }}
+
+{{- /* Security */}}
+{{- if ne $values.tls.enabled (not (empty $values.tls.secretName)) }}
+  {{- fail "tls.enabled and tls.secretName must be set together." }}
+{{- end }}
+{{- if and $values.tls.enabled (not $values.scram.enabled) (not $values.tls.nodeSubject) }}
+  {{- fail "Set tls.nodeSubject to the subject of the nodes' certificate, such as CN=kavka. Without SCRAM, only that tells a node from a client." }}
+{{- end }}
+{{- if ne $values.scram.enabled (not (empty $values.scram.nodes.secretName)) }}
+  {{- fail "scram.enabled and scram.nodes.secretName must be set together." }}
+{{- end }}
+{{- if and $values.scram.users (not $values.scram.enabled) }}
+  {{- fail "scram.users needs scram.enabled. Without it, nobody is asked for a password." }}
+{{- end }}
+{{- if hasKey $values.scram.users $values.scram.nodes.user }}
+  {{- fail "scram.users must not name scram.nodes.user, because a new password would lock the nodes out." }}
+{{- end }}
+{{- if and (or $values.acls.superUsers $values.acls.add) (not $isSecured) }}
+  {{- fail "acls needs tls.enabled or scram.enabled. Without them, everybody may do everything." }}
+{{- end }}
+
+{{- /* Access from outside */}}
+{{- with $values.external }}
+  {{- if and .tlsSecretName (not $values.tls.enabled) }}
+    {{- fail "external.tlsSecretName needs tls.enabled." }}
+  {{- end }}
+  {{- if .enabled }}
+    {{- if not (or $isSecured .allowUnauthenticated) }}
+      {{- fail "external would let everybody in. Turn on tls or scram, or set external.allowUnauthenticated." }}
+    {{- end }}
+    {{- if not .host }}
+      {{- fail "Set external.host to the name under which clients reach a broker, such as kafka-{id}.example.com." }}
+    {{- end }}
+    {{- if and (eq .type "LoadBalancer") (gt (len $brokers) 1) (not (contains "{id}" .host)) }}
+      {{- fail "external.host must contain {id}, because each broker has a LoadBalancer of its own." }}
+    {{- end }}
+    {{- if and (eq .type "NodePort") .loadBalancerSourceRanges }}
+      {{- fail "external.loadBalancerSourceRanges would not protect a NodePort." }}
+    {{- end }}
+    {{- range $brokers }}
+      {{- if gt (include "kavka.externalPort" (list $ .id) | int) 65535 }}
+        {{- fail (printf "external.firstNodePort plus the id %s is above 65535." .id) }}
+      {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
+{{- if and $values.metrics.podMonitor.enabled (not $values.metrics.enabled) }}
+  {{- fail "metrics.podMonitor needs metrics.enabled." }}
+{{- end }}

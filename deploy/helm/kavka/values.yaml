@@ -1,0 +1,142 @@
+# docs/kubernetes.md is the manual of this chart.
+
+# Required. An image of the default target of docker/Dockerfile, such as REGISTRY/kavka:TAG.
+image: ""
+imagePullPolicy: IfNotPresent
+# The names of Secrets for the registry.
+imagePullSecrets: []
+
+# By default the id is derived from the namespace and the release, so that a reinstall opens the old volumes.
+clusterId: ""
+clusterDomain: cluster.local
+
+# The controllers have the ids from 0 on. They may override the same keys as a broker set.
+controllers:
+  # 1, 3, 5 or 7.
+  replicas: 3
+  # If true, they are not brokers too, and broker sets must hold the partitions.
+  dedicated: false
+
+# Further brokers, usually one set for each rack. A set may override storage, resources, nodeSelector,
+# tolerations and affinity. Its name and its firstId cannot change while it holds replicas.
+brokerSets: {}
+#  a:
+#    firstId: 100
+#    replicas: 2
+#    rack: zone-a
+#    nodeSelector: {topology.kubernetes.io/zone: zone-a}
+
+# Each node gets one volume, which outlives the release. Kubernetes allows no change of these keys later.
+storage:
+  size: 10Gi
+  # Empty for the default class.
+  className: ""
+
+# Further settings of Kafka, for all nodes. With three brokers or more, topics have three replicas and
+# min.insync.replicas is 2.
+config: {}
+#  num.partitions: 6
+#  log.retention.hours: 72
+
+# TLS on all listeners. Without SCRAM, every client needs a certificate of the authority in ca.crt.
+tls:
+  enabled: false
+  # A Secret with tls.key, tls.crt and ca.crt, as cert-manager writes it. Renewals need no restart.
+  secretName: ""
+  # Required without SCRAM. The subject of that certificate, such as CN=kavka, which becomes a super user.
+  nodeSubject: ""
+
+# SCRAM-SHA-512 on all listeners. Each password is the key `password` of an existing Secret, unless
+# secretKey names another.
+scram:
+  enabled: false
+  # The super user as which the nodes and the chart's jobs log in.
+  nodes:
+    user: kavka-nodes
+    secretName: ""
+  # Each install and upgrade sets the passwords of these users. It deletes no user.
+  users: {}
+  #  orders-app:
+  #    secretName: orders-app
+
+# With TLS or SCRAM, a client may do only what is allowed here or with `kavka acls`.
+acls:
+  # Principals that may do everything, such as User:admin.
+  superUsers: []
+  # Each install and upgrade runs `kavka acls --add` with each of these lists of flags. It removes no ACL.
+  add: []
+  #  - [--allow-principal, "User:orders-app", --producer, --consumer, --topic, orders, --group, orders-app]
+
+# A Service for each broker, for clients outside of Kubernetes.
+external:
+  enabled: false
+  # NodePort or LoadBalancer.
+  type: LoadBalancer
+  # The name or address under which clients reach a broker. {id} stands for the broker's id.
+  host: ""
+  # The port of each LoadBalancer.
+  port: 9094
+  # A broker's NodePort is this number plus its id.
+  firstNodePort: 30000
+  # For each Service. {id} is replaced in the values.
+  annotations: {}
+  loadBalancerSourceRanges: []
+  # A Secret with tls.key and tls.crt, if outside clients are to see another certificate than tls.secretName.
+  tlsSecretName: ""
+  # Without TLS or SCRAM, everybody who reaches these ports may do everything. This accepts that.
+  allowUnauthenticated: false
+
+# The page of metrics on port 9404. It asks for no login.
+metrics:
+  enabled: false
+  # For the Prometheus operator.
+  podMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+
+restarts:
+  # A pod that is told to stop goes on serving until the others can do without it, for at most this long.
+  maxWaitSeconds: 1800
+  # The pause after a pod has become ready, in which caches of DNS learn its new address.
+  minReadySeconds: 30
+
+upgradeCheck:
+  # An upgrade is refused if some node could not stop within waitSeconds. Turn this off for an upgrade that
+  # repairs the cluster. The refusal to remove a voter or a broker with replicas stays.
+  restart: true
+  waitSeconds: 60
+
+resources:
+  requests:
+    cpu: 100m
+    memory: 256Mi
+
+# `preferred` or `required`: no two pods on one host. An affinity with its own podAntiAffinity replaces this.
+spreadOverHosts: preferred
+affinity: {}
+nodeSelector: {}
+tolerations: []
+# A constraint without a labelSelector applies to the pods of each set.
+topologySpreadConstraints: []
+priorityClassName: ""
+
+podAnnotations: {}
+podLabels: {}
+# Further variables in the form of a container's env, such as KAVKA_LOG.
+env: []
+
+# These meet the `restricted` Pod Security Standard.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
