@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import images
-from certificates import Authority
 from sandbox import CNI_PLUGINS, NODE_ADDRESS
 from tools import attempt, run, wait_until
+
+from certificates import Authority
 
 SERVER = f"https://{NODE_ADDRESS}:6443"
 POD_NETWORK = "10.201.0.0/16"
@@ -47,7 +48,9 @@ class ControlPlane:
     def start(self) -> None:
         self._start_api_server()
         self._start_runtime()
-        wait_until("the API server is ready", lambda: attempt("kubectl", "get", "--raw=/readyz").stdout == "ok")
+        wait_until(
+            "the API server is ready", lambda: attempt("kubectl", "get", "--raw=/readyz").stdout == "ok"
+        )
         flags = [f"--kubeconfig={self._kubeconfig}", "--leader-elect=false", "--secure-port=0"]
         volume_plugins = f"--flex-volume-plugin-dir={self.directory}/plugins"
         self._spawn("kube-controller-manager", *flags, volume_plugins, "--pvclaimbinder-sync-period=2s")
@@ -157,5 +160,7 @@ class ControlPlane:
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
             }
             metadata = {"name": f"volume-{number}"}
-            volumes.append({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec})
+            volumes.append(
+                {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec}
+            )
         self.apply(*volumes)

@@ -3,8 +3,9 @@
 import shutil
 from pathlib import Path
 
-import servers
 from tools import attempt, run
+
+import servers
 
 ARCHIVE = "images.tar"
 

@@ -22,7 +22,9 @@ class Ledger:
         self._sent = 0
 
     def _producer(self) -> Any:
-        return Producer(self.client | {"acks": "all", "enable.idempotence": True, "message.timeout.ms": 30_000})
+        return Producer(
+            self.client | {"acks": "all", "enable.idempotence": True, "message.timeout.ms": 30_000}
+        )
 
     def _send(self, producer: Any) -> None:
         def note(error: Any, record: Any) -> None:

@@ -39,8 +39,8 @@ class NameServer:
                 addresses[name] = [service["spec"]["clusterIP"]]
         headless = "labelSelector=service.kubernetes.io/headless"
         for part in self._kubernetes.get(f"/apis/discovery.k8s.io/v1/endpointslices?{headless}")["items"]:
-            metadata = part["metadata"]
-            name = f"{metadata['labels']['kubernetes.io/service-name']}.{metadata['namespace']}.svc.cluster.local"
+            service = part["metadata"]["labels"]["kubernetes.io/service-name"]
+            name = f"{service}.{part['metadata']['namespace']}.svc.cluster.local"
             for endpoint in part["endpoints"] or []:
                 if endpoint["conditions"]["ready"]:
                     addresses.setdefault(name, []).extend(endpoint["addresses"])

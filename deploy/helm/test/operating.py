@@ -3,9 +3,10 @@
 from collections.abc import Iterator
 
 from control_plane import ControlPlane
-from load import PARTITIONS, Ledger
 from release import Release
 from tools import attempt
+
+from load import PARTITIONS, Ledger
 
 CONTROLLERS = ["kavka-0", "kavka-1", "kavka-2"]
 
@@ -91,7 +92,9 @@ def broker_sets(kubernetes: ControlPlane) -> Iterator[str]:
     release.kubectl("delete", "pod", "kavka-a-100")
     eviction = '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "kavka-0"}}'
     path = f"/api/v1/namespaces/{release.namespace}/pods/kavka-0/eviction"
-    assert "disruption budget" in attempt("kubectl", "create", "--raw", path, "-f", "-", stdin=eviction).stderr
+    assert (
+        "disruption budget" in attempt("kubectl", "create", "--raw", path, "-f", "-", stdin=eviction).stderr
+    )
     release.kubectl("uncordon", "node")
     release.kubectl("scale", "statefulset/kavka-a", "--replicas=0")
     release.expect_refusal("could not restart now", upgradeCheck={"waitSeconds": 0})

@@ -65,7 +65,10 @@ class Release:
         def is_ready() -> bool:
             sets, pods = self._sets(), self.pods().values()
             return (
-                all(each["status"].get("observedGeneration") == each["metadata"]["generation"] for each in sets)
+                all(
+                    each["status"].get("observedGeneration") == each["metadata"]["generation"]
+                    for each in sets
+                )
                 and all(each["status"].get("updatedReplicas", 0) == each["spec"]["replicas"] for each in sets)
                 and len(pods) == sum(each["spec"]["replicas"] for each in sets)
                 and all(map(_is_ready, pods))

@@ -21,7 +21,14 @@ OPTIONS: list[tuple[Values, list[str]]] = [
     ({"controllers": {"replicas": 1}}, ["default.replication.factor=1", "min.insync.replicas=1"]),
     (
         {"brokerSets": {"a": SET | {"rack": "r", "storage": {"size": "1Ti"}, "nodeSelector": {"zone": "r"}}}},
-        ["start: 100", "101 kavka-a-101.", "broker.rack=r", 'storage: "1Ti"', '{"zone":"r"}', "roles=broker\n"],
+        [
+            "start: 100",
+            "101 kavka-a-101.",
+            "broker.rack=r",
+            'storage: "1Ti"',
+            '{"zone":"r"}',
+            "roles=broker\n",
+        ],
     ),
     (
         {"controllers": {"dedicated": True}, "brokerSets": {"a": SET}},
@@ -41,7 +48,10 @@ OPTIONS: list[tuple[Values, list[str]]] = [
         ["CONTROLLER:SASL_SSL", "super.users=User:kavka-nodes;User:ada", '- "$$(a)"'],
     ),
     (
-        {"external": OUTSIDE | {"annotations": {"name": "n{id}"}, "loadBalancerSourceRanges": ["10.0.0.0/8"]}},
+        {
+            "external": OUTSIDE
+            | {"annotations": {"name": "n{id}"}, "loadBalancerSourceRanges": ["10.0.0.0/8"]}
+        },
         ["type: LoadBalancer", '"name": "n2"', '["10.0.0.0/8"]', "EXTERNAL://:9094"],
     ),
     ({"external": OUTSIDE | {"type": "NodePort"}, "brokerSets": {"a": SET}}, ["nodePort: 30101"]),
@@ -63,7 +73,14 @@ OPTIONS: list[tuple[Values, list[str]]] = [
             "priorityClassName": "high",
             "resources": {"limits": {"memory": "1Gi"}},
         },
-        ["requiredDuring", "nodeAffinity", '"kafka"', '"controllers"}},"topologyKey":"zone"', '"high"', "1Gi"],
+        [
+            "requiredDuring",
+            "nodeAffinity",
+            '"kafka"',
+            '"controllers"}},"topologyKey":"zone"',
+            '"high"',
+            "1Gi",
+        ],
     ),
     (
         {

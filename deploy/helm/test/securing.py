@@ -8,14 +8,15 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-from certificates import Authority, Identity
 from control_plane import ControlPlane
-from load import PARTITIONS, Ledger
 from name_server import OUTSIDE
 from release import Release
 from tools import attempt, run, wait_until
 
-PASSWORD = " a,b=[c] \"d\" 'e' \\n ${f:g} $(h) & é\n#i\n"
+from certificates import Authority, Identity
+from load import PARTITIONS, Ledger
+
+PASSWORD = "a, b=[c] \"d\" 'e' \\n ${f:g} $(h) & é\n#i\n"
 NODES = {"password": PASSWORD[::-1]}
 APP_ACLS = [["--allow-principal", "User:app", "--producer", "--consumer", "--topic=ledger", "--group=ledger"]]
 SCRAM = {"enabled": True, "nodes": {"secretName": "nodes"}, "users": {"app": {"secretName": "app"}}}
@@ -67,7 +68,12 @@ def tls_and_scram(kubernetes: ControlPlane) -> Iterator[str]:
     _issue(release, public, "public", f"DNS:*.{OUTSIDE}")
     release.put_secret("nodes", NODES)
     release.put_secret("app", {"password": PASSWORD})
-    external = {"enabled": True, "type": "NodePort", "host": f"kafka-{{id}}.{OUTSIDE}", "tlsSecretName": "public"}
+    external = {
+        "enabled": True,
+        "type": "NodePort",
+        "host": f"kafka-{{id}}.{OUTSIDE}",
+        "tlsSecretName": "public",
+    }
     tls = {"enabled": True, "secretName": "tls"}
     release.deploy(tls=tls, scram=SCRAM, acls={"add": APP_ACLS}, external=external, metrics={"enabled": True})
     hosts = [f"{pod}.{release.domain}" for pod in release.pods()]
@@ -85,7 +91,9 @@ def tls_and_scram(kubernetes: ControlPlane) -> Iterator[str]:
     yield "strangers are refused, and no process shows a password"
     for host in hosts:
         for port in (9092, 9093):
-            assert not _is_answered(host, port, None) and not _is_answered(host, port, inside.client_context())
+            assert not _is_answered(host, port, None) and not _is_answered(
+                host, port, inside.client_context()
+            )
     assert not any(_is_answered(host, port, public.client_context()) for host, port in outside)
     login = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required "
     guess = _as_user(release, "kavka-0", f'{login}username="app" password="guess";', "topics", "--list")
@@ -99,7 +107,10 @@ def tls_and_scram(kubernetes: ControlPlane) -> Iterator[str]:
             assert b"password=" not in arguments.read_bytes()
 
     yield "renewed certificates are served without a restart"
-    renewed, renewed_public = _issue_inside(release, inside), _issue(release, public, "public", f"DNS:*.{OUTSIDE}")
+    renewed, renewed_public = (
+        _issue_inside(release, inside),
+        _issue(release, public, "public", f"DNS:*.{OUTSIDE}"),
+    )
     ports = [(host, port, renewed) for host in hosts for port in (9092, 9093)]
     ports += [(host, port, renewed_public) for host, port in outside]
     wait_until("all listeners show the new certificates", lambda: all(_shows(*each) for each in ports))

@@ -16,7 +16,7 @@ if release_is_absent; then
 fi
 
 write_profile "$BOOTSTRAP_HOST"
-if ! { cluster_id=$(kavka cluster cluster-id) &&
+if ! { present_id=$(kavka cluster cluster-id) &&
   endpoints=$(kavka cluster list-endpoints --include-fenced-brokers) &&
   topics=$(kavka topics --describe) &&
   quorum=$(kavka metadata-quorum describe --replication); }; then
@@ -25,8 +25,8 @@ if ! { cluster_id=$(kavka cluster cluster-id) &&
   exit 1
 fi
 
-if [ "${cluster_id##* }" != "$CLUSTER_ID" ]; then
-  refusals+=("the cluster has the id ${cluster_id##* }, which cannot change to $CLUSTER_ID.")
+if [ "${present_id##* }" != "$CLUSTER_ID" ]; then
+  refusals+=("the cluster has the id ${present_id##* }, which cannot change to $CLUSTER_ID.")
 fi
 
 # Prints the host of the node with this id and role, if it is to remain.
