@@ -52,7 +52,7 @@ FROM scratch AS base
 COPY --from=bare-layer /layer /
 EXPOSE 9092
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=2s --timeout=10s --start-period=10s --retries=8 CMD ["kavka", "health"]
+HEALTHCHECK --interval=2s --timeout=10s --start-period=10s --retries=8 CMD ["kavka", "health", "--local"]
 
 FROM base AS bare
 USER 1000:1000

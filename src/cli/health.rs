@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{CliError, command_config, docker, flag_value};
+use super::{CliError, command_config, docker, flag_value, running_nodes};
 use crate::api::cluster::health::HealthQuestion;
 use crate::client::{Address, ClientError, Connector, api_versions_request};
 use crate::cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Route};
@@ -18,7 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let (mut nodes, mut client_settings) = (Vec::new(), None);
     let mut question = HealthQuestion::default();
-    let mut parser = lexopt::Parser::from_args(arguments);
+    let mut is_local = false;
+    let mut parser = lexopt::Parser::from_args(arguments.clone());
     while let Some(argument) = parser.next()? {
         let role = match argument {
             lexopt::Arg::Long("bootstrap-server") => ProcessRole::Broker,
@@ -29,6 +30,10 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
             }
             lexopt::Arg::Long("ready") => {
                 question.must_be_ready = true;
+                continue;
+            }
+            lexopt::Arg::Long("local") => {
+                is_local = true;
                 continue;
             }
             other => refuse!("kavka health: {}", other.unexpected()),
@@ -43,7 +48,14 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     let connector = Connector::new("kavka-health", TIMEOUT);
     let mut connector = command_config::apply(client_settings.as_deref(), connector)?;
     if nodes.is_empty() {
-        nodes.push(match docker::described_node(super::environment())? {
+        let config = match is_local {
+            true => local_node(&arguments)?,
+            false => docker::described_node(&super::environment().collect())?.map(|node| node.config),
+        };
+        nodes.push(match config {
+            None if is_local && question.must_be_ready => refuse!("no node runs here"),
+            // Containers for tools have the image's check too, and `docker compose up --wait` waits for it.
+            None if is_local => return super::print("No node runs here, and no variable describes one.\n"),
             None => (ProcessRole::Broker, Address::new("localhost", 9092)),
             Some(config) => {
                 let (role, listener_name, address) = own_listener(&config)?;
@@ -55,6 +67,32 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
             }
         });
     }
+    check_any(nodes, &connector, question)
+}
+
+/// The node among this user's processes, or else the one that the variables say will start.
+fn local_node(arguments: &[OsString]) -> Result<Option<KafkaConfig>, CliError> {
+    let own: docker::Settings = super::environment().collect();
+    let Some(mut node) = running_nodes::find()?.into_iter().next() else {
+        let described = docker::described_node(&own)?.filter(|node| !node.is_default);
+        return Ok(described.map(|node| node.config));
+    };
+    // A start script may have exported variables, and the node's credentials may depend on them.
+    node.environment
+        .retain(|name, value| !name.is_empty() && own.get(name) != Some(&*value));
+    if !node.environment.is_empty() {
+        return Err(docker::restart_with(&node.environment, "health", arguments));
+    }
+    std::env::set_current_dir(format!("/proc/{}/cwd", node.pid))?;
+    Ok(Some(KafkaConfig::from_properties(node.properties?)?))
+}
+
+/// Passes if one of the nodes does.
+fn check_any(
+    nodes: Vec<(ProcessRole, Address)>,
+    connector: &Connector,
+    question: HealthQuestion,
+) -> Result<(), CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

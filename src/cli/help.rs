@@ -123,6 +123,8 @@ Exits with 0 if one of these brokers is registered and unfenced, or one of these
 Without an address it checks all roles of the node that the KAFKA_* variables describe, or else localhost:9092.
   --ready                the node must also follow the quorum and be in sync for all its partitions that have
                          a leader; this paces a rolling restart
+  --local                asks the node that runs among this user's processes, however it was started; this is
+                         the image's health check, so it passes if no node runs and no variable describes one
   --command-config FILE  the TLS and SASL settings of a client; without it, the node of the variables is asked
                          with its own credentials
 
@@ -138,7 +140,10 @@ a node. -daemon, -name and -loggc are those of `kavka server-start`.
 
 kavka docker-run [NAME=VALUE]... [FLAG]...
 Runs a node configured like the apache/kafka image: by KAFKA_* variables and /mnt/shared/config/server.properties.
-A new node is formatted with CLUSTER_ID. The flags are those of `kavka format`, without -c and --override.";
+A new node is formatted with CLUSTER_ID. It also reads Bitnami's KAFKA_CFG_*, and takes the flags of `kavka format`.
+  --config FILE         takes the keys from this file, and not from the variables
+  --override KEY=VALUE  overrides the variables and the file
+  --write-config FILE   writes the node's properties to this file, and runs nothing";
 
 fn summaries() -> impl Iterator<Item = (&'static str, &'static str)> {
     tools::summaries().chain(OTHER_COMMANDS)

@@ -6,9 +6,10 @@ use super::log_output::LogOutput;
 use crate::telemetry::{self, LogLevels};
 
 /// The first of these variables that is set gives the log levels.
-const LEVEL_VARIABLES: [&str; 3] = ["KAVKA_LOG", "RUST_LOG", "KAFKA_LOG4J_ROOT_LOGLEVEL"];
+const LEVEL_VARIABLES: [&str; 3] = ["KAVKA_LOG", "RUST_LOG", ROOT_LEVEL_VARIABLE];
+pub(super) const ROOT_LEVEL_VARIABLE: &str = "KAFKA_LOG4J_ROOT_LOGLEVEL";
 /// The official image takes the levels of single loggers from this variable.
-const LOGGERS_VARIABLE: &str = "KAFKA_LOG4J_LOGGERS";
+pub(super) const LOGGERS_VARIABLE: &str = "KAFKA_LOG4J_LOGGERS";
 
 pub(super) fn init() {
     let mut values = LEVEL_VARIABLES.iter().flat_map(std::env::var);

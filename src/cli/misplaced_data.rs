@@ -3,13 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use super::CliError;
-use super::docker::DATA_DIR;
+use super::docker::{DATA_DIR, OFFICIAL_IMAGE_DIRS};
 use crate::config::KafkaConfig;
 use crate::io::disk::Disk;
 use crate::log::meta_properties::META_PROPERTIES_NAME;
-
-/// The official image keeps its data in the first if some variables are set, and in the second if none is.
-const OFFICIAL_IMAGE_DIRS: [&str; 2] = ["/tmp/kafka-logs", "/tmp/kraft-combined-logs"];
 
 /// Fails if a node is about to format this image's default folder while the official image's has data. Any
 /// other log directory was named by the operator, and the official image has used it too.

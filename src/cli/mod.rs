@@ -27,6 +27,7 @@ mod logging;
 mod misplaced_data;
 mod node_config;
 mod record_json;
+mod running_nodes;
 mod scram;
 mod start;
 mod storage;

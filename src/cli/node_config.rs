@@ -23,6 +23,11 @@ pub(super) fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Resul
     if file.is_some() {
         return Ok(KafkaConfig::load(file, overrides)?);
     }
+    Ok(KafkaConfig::from_properties(without_file(overrides))?)
+}
+
+/// The properties of a node that is started without a file.
+pub(super) fn without_file(overrides: &[(String, String)]) -> BTreeMap<String, String> {
     let mut node: BTreeMap<String, String> = overrides.iter().cloned().collect();
     let mut defaults = development_properties();
     set_default_log_dir(&mut node, &defaults.remove("log.dirs").unwrap_or_default());
@@ -50,7 +55,7 @@ pub(super) fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Resul
         }
     }
     defaults.extend(node);
-    Ok(KafkaConfig::from_properties(defaults)?)
+    defaults
 }
 
 /// Sets `log.dirs` to `default` unless `log.dirs` or `log.dir` names a directory.

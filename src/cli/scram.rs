@@ -44,6 +44,18 @@ pub(super) fn parse(
     )))
 }
 
+/// Makes a user whose name and password may hold any character.
+pub(super) fn with_password(
+    mechanism: ScramMechanism,
+    name: &str,
+    password: &str,
+    random: impl FnMut() -> u128,
+) -> Result<UserScramCredentialRecord, CliError> {
+    let components =
+        [("name", name), ("password", password)].map(|(key, text)| (key.to_owned(), text.to_owned()));
+    record(mechanism, &mut components.into(), random)
+}
+
 fn components(text: &str) -> Result<BTreeMap<String, String>, CliError> {
     text.split(',')
         .map(|component| {

@@ -20,13 +20,15 @@ use super::{CliError, flag_value, node_config, scram};
 /// The flags of all storage commands. Each command accepts only its own.
 #[derive(Debug, Default)]
 pub(super) struct StorageArguments {
-    config: Option<PathBuf>,
-    overrides: Vec<(String, String)>,
+    pub config: Option<PathBuf>,
+    pub overrides: Vec<(String, String)>,
     release_version: Option<String>,
     features: Vec<(String, i16)>,
     pub format: FormatOptions,
     /// The `NAME=VALUE` arguments of `docker-run`.
     pub variables: Vec<OsString>,
+    /// The file that `docker-run` writes instead of running the node.
+    pub written_config: Option<PathBuf>,
 }
 
 pub(super) fn run(command: &str, arguments: Vec<OsString>, out: &mut dyn Write) -> Result<(), CliError> {
@@ -47,7 +49,7 @@ pub(super) fn parse_arguments(command: &str, arguments: Vec<OsString>) -> Result
     let options = &mut parsed.format;
     let parser = &mut lexopt::Parser::from_args(arguments);
     let is_format = matches!(command, "format" | "docker-run");
-    let takes_config = matches!(command, "format" | "info");
+    let takes_config = is_format || command == "info";
     while let Some(argument) = parser.next()? {
         match argument {
             Long("config") | Short('c') if takes_config => parsed.config = Some(parser.value()?.into()),
@@ -58,6 +60,9 @@ pub(super) fn parse_arguments(command: &str, arguments: Vec<OsString>) -> Result
             }
             Long("feature") | Short('f') if is_format || command == "feature-dependencies" => {
                 parsed.features.push(parse_feature(&flag_value(parser)?)?);
+            }
+            Long("write-config") if command == "docker-run" => {
+                parsed.written_config = Some(parser.value()?.into())
             }
             Value(variable) if command == "docker-run" => parsed.variables.push(variable),
             other if !is_format => refuse!("kavka {command}: {}", other.unexpected()),

@@ -327,6 +327,7 @@ impl KafkaConfig {
     }
 
     fn from_file_properties(properties: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        support::refuse_zookeeper(properties)?;
         for (name, text) in properties {
             if let Some(key) = ConfigDefinition::broker().get(name) {
                 value::parse(key, text)?;

@@ -47,6 +47,15 @@ impl Provider {
                 });
                 Ok(Self::Environment(pattern.transpose()?))
             }
+            _ if class.starts_with("io.strimzi.kafka.Kubernetes") => Err(ConfigError::invalid(
+                &key("class"),
+                class,
+                format!(
+                    "kavka cannot load Strimzi's Java class, which asks Kubernetes. Mount the Secret or ConfigMap as a \
+                     volume, name {PACKAGE}DirectoryConfigProvider here, and write ${{{name}:FOLDER:KEY}} for \
+                     ${{{name}:NAMESPACE/NAME:KEY}}"
+                ),
+            )),
             _ => Err(ConfigError::invalid(
                 &key("class"),
                 class,

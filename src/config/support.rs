@@ -440,6 +440,20 @@ pub(crate) fn is_sasl_key(name: &str) -> bool {
     name.starts_with("sasl.") || name == "connections.max.reauth.ms"
 }
 
+/// A node with roles ignores the keys for ZooKeeper, as in Apache Kafka.
+pub(super) fn refuse_zookeeper(properties: &BTreeMap<String, String>) -> Result<(), ConfigError> {
+    let is_set = |key: &str| properties.get(key).is_some_and(|text| !text.trim().is_empty());
+    if is_set("zookeeper.connect") && !is_set("process.roles") {
+        return Err(ConfigError::rule(
+            "This configuration is for ZooKeeper: it has zookeeper.connect and no process.roles. kavka uses KRaft, \
+             as Apache Kafka 4 does. For a new cluster, set process.roles, node.id, controller.quorum.voters, \
+             controller.listener.names and a controller listener. Migrate a cluster that has data to KRaft with \
+             Apache Kafka 3.9 first.",
+        ));
+    }
+    Ok(())
+}
+
 pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError> {
     authorizer_config::check(config)?;
     refuse_unsupported_in(config.file_properties(), config.file_properties())

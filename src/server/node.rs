@@ -153,6 +153,11 @@ impl Node {
             milliseconds = self.began.elapsed().as_millis() as u64,
             "kavka started"
         );
+        // Testcontainers and many scripts wait for these lines of Apache Kafka, and then connect at once.
+        if self.broker.config.is_broker() {
+            tracing::info!("The broker has been unfenced. Transitioning from RECOVERY to RUNNING.");
+        }
+        tracing::info!("Kafka Server started");
         Ok(())
     }
 

@@ -196,3 +196,25 @@ fn arguments_count_for_variables_that_are_no_keys() {
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&output.stdout).contains("Unknown log level `loud`"));
 }
+
+#[test]
+fn settings_that_need_java_get_a_message_that_says_what_to_do() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("server.properties");
+    let strimzi =
+        "config.providers=s\nconfig.providers.s.class=io.strimzi.kafka.KubernetesSecretConfigProvider";
+    for (text, advice) in [
+        (
+            "broker.id=-1\nzookeeper.connect=localhost:2181",
+            "to KRaft with Apache Kafka 3.9",
+        ),
+        (strimzi, "write ${s:FOLDER:KEY}"),
+    ] {
+        std::fs::write(&file, text).unwrap();
+        for command in [&[][..], &["docker-run", "--config"]] {
+            let output = kavka_command(&[]).args(command).arg(&file).output().unwrap();
+            let message = String::from_utf8_lossy(&output.stderr);
+            assert!(!output.status.success() && message.contains(advice), "{message}");
+        }
+    }
+}

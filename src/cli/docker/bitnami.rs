@@ -1,0 +1,252 @@
+//! The rules of the image bitnami/kafka.
+//!
+//! A mounted file is the whole configuration. Without one, KAFKA_CFG_X_Y sets the key `x.y`, on top of Kafka's
+//! stock file and of what the variables for logins and certificates yield.
+
+use std::path::{Path, PathBuf};
+
+use super::description::{Container, Description, Source};
+use super::{Settings, WRITTEN_MARK, bitnami_logins, bitnami_tls, official};
+use crate::cli::CliError;
+use crate::config::kafka_config::development_properties;
+use crate::config::value::split_list;
+use crate::config::{SecurityProtocol, support};
+
+pub(super) const PREFIX: &str = "KAFKA_CFG_";
+const CONFIG_DIR: &str = "/opt/bitnami/kafka/config";
+const MOUNTED_DIR: &str = "/bitnami/kafka/config";
+
+/// These come after `KAFKA_`. With `_FILE` at its end, each names a file that holds its value.
+const FROM_FILES: &str = "CERTIFICATE_PASSWORD CFG_SASL_ENABLED_MECHANISMS CLIENT_LISTENER_NAME CLIENT_PASSWORDS \
+    CLIENT_USERS CLUSTER_ID CONTROLLER_PASSWORD CONTROLLER_USER INITIAL_CONTROLLERS INTER_BROKER_PASSWORD \
+    INTER_BROKER_USER KRAFT_CLUSTER_ID MOUNTED_CONF_DIR OPTS SKIP_KRAFT_STORAGE_INIT TLS_CLIENT_AUTH \
+    TLS_TRUSTSTORE_FILE TLS_TYPE";
+/// These also work without `CFG_`, and then they win.
+const ALSO_WITHOUT_CFG: &str = "ADVERTISED_LISTENERS AUTO_CREATE_TOPICS_ENABLE BROKER_ID CONTROLLER_QUORUM_VOTERS \
+    DEFAULT_REPLICATION_FACTOR DELETE_TOPIC_ENABLE INTER_BROKER_LISTENER_NAME LISTENERS \
+    LISTENER_SECURITY_PROTOCOL_MAP LOG_DIRS LOG_FLUSH_INTERVAL_MESSAGES LOG_FLUSH_INTERVAL_MS LOG_RETENTION_BYTES \
+    LOG_RETENTION_HOURS LOG_SEGMENT_BYTES MESSAGE_MAX_BYTES NODE_ID NUM_IO_THREADS NUM_NETWORK_THREADS \
+    NUM_PARTITIONS NUM_RECOVERY_THREADS_PER_DATA_DIR OFFSETS_TOPIC_REPLICATION_FACTOR PROCESS_ROLES \
+    SOCKET_RECEIVE_BUFFER_BYTES SOCKET_REQUEST_MAX_BYTES SOCKET_SEND_BUFFER_BYTES \
+    SSL_ENDPOINT_IDENTIFICATION_ALGORITHM TRANSACTION_STATE_LOG_MIN_ISR TRANSACTION_STATE_LOG_REPLICATION_FACTOR \
+    ZOOKEEPER_CONNECT";
+/// Older names, each with the variable whose place it takes.
+const OLD_NAMES: [(&str, &str); 6] = [
+    ("KAFKA_BROKER_PASSWORD", "KAFKA_CLIENT_PASSWORDS"),
+    ("KAFKA_BROKER_USER", "KAFKA_CLIENT_USERS"),
+    ("KAFKA_CLIENT_LISTENER", "KAFKA_CLIENT_LISTENER_NAME"),
+    ("KAFKA_LOGS_DIRS", "KAFKA_CFG_LOG_DIRS"),
+    ("KAFKA_MAX_MESSAGE_BYTES", "KAFKA_CFG_MESSAGE_MAX_BYTES"),
+    ("KAFKA_SEGMENT_BYTES", "KAFKA_CFG_LOG_SEGMENT_BYTES"),
+];
+
+pub(super) fn describe(
+    given: &Container,
+    file: Option<&Path>,
+    node: &mut Description,
+) -> Result<(), CliError> {
+    node.source = Source::Bitnami;
+    let container = &Container {
+        variables: &resolved_variables(given)?,
+        files: given.files,
+    };
+    let owned = |name: &str| container.variable(name).map(str::to_owned);
+    node.cluster_id = owned("KAFKA_CLUSTER_ID").or_else(|| owned("KAFKA_KRAFT_CLUSTER_ID"));
+    node.initial_controllers = owned("KAFKA_INITIAL_CONTROLLERS");
+    export_options(container, node);
+    container.export_log_levels(&config_dirs(container), node);
+
+    // The image's set-up copies a mounted file into the second folder, where the user's scripts may edit it.
+    let [mounted, own] = config_dirs(container).map(|folder| folder.join("server.properties"));
+    let found = [own.as_path(), &mounted]
+        .into_iter()
+        .find(|path| container.files.exists(path));
+    let is_from_variables = match file.or(found) {
+        Some(file) => {
+            node.properties = container.files.properties(file)?;
+            container.files.text(file)?.starts_with(WRITTEN_MARK)
+        }
+        None => {
+            read_variables(container, node)?;
+            true
+        }
+    };
+    if is_from_variables || container.is_on("KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS") {
+        node.scram_users = bitnami_logins::scram_users(container, &node.properties)?;
+    }
+    if container.is_on("KAFKA_SKIP_KRAFT_STORAGE_INIT") {
+        node.properties
+            .insert("kavka.auto.format.enable".to_owned(), "false".to_owned());
+    }
+    Ok(())
+}
+
+/// The variables under their present names, with the values that files hold.
+fn resolved_variables(container: &Container) -> Result<Settings, CliError> {
+    let mut variables = container.variables.clone();
+    for name in FROM_FILES.split(' ') {
+        if let Some(path) = variables
+            .remove(&format!("KAFKA_{name}_FILE"))
+            .filter(|path| !path.is_empty())
+        {
+            // Bitnami's image goes on without the file, and so with a password that everybody knows.
+            let text = container.files.text(Path::new(&path))?;
+            variables.insert(
+                format!("KAFKA_{name}"),
+                text.trim_end_matches(['\r', '\n']).to_owned(),
+            );
+        }
+    }
+    let old = OLD_NAMES.map(|(old, new)| (old.to_owned(), new.to_owned()));
+    let short = ALSO_WITHOUT_CFG
+        .split(' ')
+        .map(|name| (format!("KAFKA_{name}"), format!("{PREFIX}{name}")));
+    for (alias, name) in old.into_iter().chain(short) {
+        if let Some(value) = variables.remove(&alias) {
+            variables.insert(name, value);
+        }
+    }
+    Ok(variables)
+}
+
+fn export_options(container: &Container, node: &mut Description) {
+    if let Some(options) = container.variable("KAFKA_OPTS") {
+        node.exports.insert("KAFKA_OPTS".to_owned(), options.to_owned());
+    }
+    if let Some(path) = config_file(container, bitnami_logins::JAAS_FILE) {
+        // This variable comes after KAFKA_OPTS, so the file wins as it does in Bitnami's image.
+        let given = container.variable("EXTRA_ARGS").unwrap_or_default();
+        let option = format!("-Djava.security.auth.login.config={}", path.display());
+        if !given.ends_with(&option) {
+            node.exports
+                .insert("EXTRA_ARGS".to_owned(), format!("{given} {option}"));
+        }
+    }
+}
+
+fn read_variables(container: &Container, node: &mut Description) -> Result<(), CliError> {
+    // Kafka's stock file differs from the defaults only in these, and in keys that Bitnami's image removes.
+    node.properties = development_properties();
+    node.properties
+        .retain(|key, _| key.ends_with("replication.factor") || key.ends_with("min.isr"));
+    for (name, text) in container.variables {
+        match (key_of_variable(name), official::key_of_variable(name)) {
+            (Some(key), _) => container.set(node, name, &key, text)?,
+            (None, Some(key)) if key.starts_with("kavka.") => container.set(node, name, &key, text)?,
+            (None, Some(key)) if support::base_key(&key).is_some() => node.warnings.push(format!(
+                "{name} is ignored, as in the image bitnami/kafka. Begin its name with {PREFIX} to set {key}."
+            )),
+            _ => {}
+        }
+    }
+    let mut client = Settings::new();
+    let mut derived = bitnami_tls::properties(container, &node.properties, &mut client)?;
+    derived.extend(bitnami_logins::properties(container, node, &mut client)?);
+    for (key, value) in derived {
+        node.properties.entry(key).or_insert(value);
+    }
+    // These are no keys of a node.
+    for key in ["max.request.size", "max.partition.fetch.bytes"] {
+        client.extend(node.properties.remove_entry(key));
+    }
+    node.client_properties = Some(client);
+    let voters = node.properties.get("controller.quorum.voters");
+    if node.initial_controllers.is_some() && voters.is_some_and(|voters| !voters.is_empty()) {
+        let warning =
+            "KAFKA_INITIAL_CONTROLLERS is ignored, because controller.quorum.voters names the voters.";
+        node.warnings.push(warning.to_owned());
+    }
+    if node.cluster_id.is_none() {
+        let warning =
+            "KAFKA_CLUSTER_ID is not set, so a new node gets a random id. A cluster's nodes need the same.";
+        node.warnings.push(warning.to_owned());
+    }
+    Ok(())
+}
+
+fn key_of_variable(name: &str) -> Option<String> {
+    let key = name.strip_prefix(PREFIX)?.to_ascii_lowercase().replace('_', ".");
+    Some(
+        key.replace("sasl.ssl", "sasl_ssl")
+            .replace("sasl.plaintext", "sasl_plaintext"),
+    )
+}
+
+/// Kafka's own message would name the key, and leave the user to guess the variable.
+pub(super) fn check_complete(node: &Settings) -> Result<(), CliError> {
+    if !node.contains_key("process.roles") && !node.contains_key("zookeeper.connect") {
+        refuse!(
+            "Set {PREFIX}PROCESS_ROLES, {PREFIX}NODE_ID, {PREFIX}LISTENERS and the keys of the quorum, as for the \
+             image bitnami/kafka, or mount a file with them at {MOUNTED_DIR}/server.properties."
+        );
+    }
+    Ok(())
+}
+
+/// The mounted folder, and the image's own.
+fn config_dirs<'a>(container: &'a Container) -> [&'a Path; 2] {
+    [
+        container
+            .variable("KAFKA_MOUNTED_CONF_DIR")
+            .unwrap_or(MOUNTED_DIR),
+        CONFIG_DIR,
+    ]
+    .map(Path::new)
+}
+
+pub(super) fn config_file(container: &Container, name: &str) -> Option<PathBuf> {
+    let paths = config_dirs(container).map(|folder| folder.join(name));
+    paths.into_iter().find(|path| container.files.exists(path))
+}
+
+/// The entries of the node's map of protocols, with the listeners' names in upper case.
+pub(super) fn mapped_listeners(node: &Settings) -> Vec<(String, SecurityProtocol)> {
+    let entry = |entry: &String| {
+        let entry = entry.to_uppercase();
+        let (name, protocol) = entry.split_once(':')?;
+        Some((
+            name.trim().to_owned(),
+            SecurityProtocol::from_name(protocol.trim())?,
+        ))
+    };
+    list(node, "listener.security.protocol.map")
+        .iter()
+        .filter_map(entry)
+        .collect()
+}
+
+/// The protocols that the node speaks: those of its listeners, and the one to the controllers.
+pub(super) fn protocols_in_use(node: &Settings) -> Vec<SecurityProtocol> {
+    let mapped = mapped_listeners(node);
+    let protocol = |listener: &String| {
+        let name = listener.split(':').next()?.to_uppercase();
+        let entry = mapped.iter().find(|(mapped, _)| *mapped == name);
+        entry
+            .map(|(_, protocol)| *protocol)
+            .or_else(|| SecurityProtocol::from_name(&name))
+    };
+    let listeners = [list(node, "listeners"), list(node, "controller.listener.names")].concat();
+    listeners.iter().filter_map(protocol).collect()
+}
+
+pub(super) fn list(node: &Settings, key: &str) -> Vec<String> {
+    node.get(key).map(|text| split_list(text)).unwrap_or_default()
+}
+
+/// The files that users give to the console producer and consumer.
+pub(super) fn client_files(client: &Settings) -> [(&'static str, Settings); 2] {
+    let mut producer = client.clone();
+    producer.insert("bootstrap.servers".to_owned(), "localhost:9092".to_owned());
+    let mut consumer = producer.clone();
+    consumer.insert("group.id".to_owned(), "test-consumer-group".to_owned());
+    consumer.remove("max.request.size");
+    producer.remove("max.partition.fetch.bytes");
+    [
+        ("producer.properties", producer),
+        ("consumer.properties", consumer),
+    ]
+}
+
+#[cfg(test)]
+#[path = "bitnami_test.rs"]
+mod bitnami_test;

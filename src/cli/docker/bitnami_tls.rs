@@ -1,0 +1,82 @@
+//! The keys for TLS that the image bitnami/kafka makes from its folder `certs` and from KAFKA_TLS_*.
+
+use std::path::PathBuf;
+
+use super::description::Container;
+use super::{Settings, bitnami};
+use crate::cli::CliError;
+
+/// Returns the node's keys, and adds those of a client to `client`.
+pub(super) fn properties(
+    container: &Container,
+    node: &Settings,
+    client: &mut Settings,
+) -> Result<Settings, CliError> {
+    if !bitnami::protocols_in_use(node)
+        .iter()
+        .any(|protocol| protocol.uses_tls())
+    {
+        return Ok(Settings::new());
+    }
+    let mut keys = stores(container, node)?;
+    client.extend(keys.clone());
+    // Unlike Kafka, this image asks clients for a certificate unless it is told not to.
+    let client_auth = container.variable("KAFKA_TLS_CLIENT_AUTH").unwrap_or("required");
+    keys.insert("ssl.client.auth".to_owned(), client_auth.to_owned());
+    for (listener, _) in bitnami::mapped_listeners(node) {
+        if let Some(client_auth) = container.variable(&format!("KAFKA_TLS_{listener}_CLIENT_AUTH")) {
+            let key = format!("listener.name.{}.ssl.client.auth", listener.to_lowercase());
+            keys.insert(key, client_auth.to_owned());
+        }
+    }
+    Ok(keys)
+}
+
+fn stores(container: &Container, node: &Settings) -> Result<Settings, CliError> {
+    let kind = container.variable("KAFKA_TLS_TYPE").unwrap_or("JKS");
+    // Each store has its keys, each of them with its file.
+    let parts: &[(&str, &str, &str)] = match kind {
+        "JKS" => &[
+            ("keystore", "location", "keystore.jks"),
+            ("truststore", "location", "truststore.jks"),
+        ],
+        "PEM" => &[
+            ("keystore", "key", "keystore.key"),
+            ("keystore", "certificate.chain", "keystore.pem"),
+            ("truststore", "certificates", "truststore.pem"),
+        ],
+        _ => refuse!("KAFKA_TLS_TYPE must be JKS or PEM."),
+    };
+    let password = container.variable("KAFKA_CERTIFICATE_PASSWORD");
+    let mut keys = Settings::new();
+    keys.extend(password.map(|password| ("ssl.key.password".to_owned(), password.to_owned())));
+    for (store, key, file) in parts {
+        let (key, location) = (format!("ssl.{store}.{key}"), format!("ssl.{store}.location"));
+        keys.insert(format!("ssl.{store}.type"), kind.to_owned());
+        if let Some(password) = password.filter(|_| kind == "JKS") {
+            keys.insert(format!("ssl.{store}.password"), password.to_owned());
+        }
+        if node.contains_key(&key) || node.contains_key(&location) {
+            continue;
+        }
+        let named = container
+            .variable("KAFKA_TLS_TRUSTSTORE_FILE")
+            .filter(|_| *store == "truststore");
+        let name = format!("certs/kafka.{file}");
+        // Without a trust store, the node would trust every public authority.
+        let Some(path) = named
+            .map(PathBuf::from)
+            .or_else(|| bitnami::config_file(container, &name))
+        else {
+            refuse!(
+                "A listener uses TLS with KAFKA_TLS_TYPE={kind}, so mount /opt/bitnami/kafka/config/{name}."
+            );
+        };
+        let value = match kind {
+            "PEM" => container.files.text(&path)?,
+            _ => path.display().to_string(),
+        };
+        keys.insert(key, value);
+    }
+    Ok(keys)
+}

@@ -1,0 +1,125 @@
+//! What a container's variables and files say about its node, and by which image's rules they are read.
+
+use std::path::Path;
+
+use super::bitnami_logins::ScramUser;
+use super::files::Files;
+use super::{Settings, bitnami, escapes, log_levels, official};
+use crate::cli::CliError;
+
+/// The target `bitnami` of the Dockerfile sets this to its name.
+const IMAGE_VARIABLE: &str = "KAVKA_STANDS_IN_FOR";
+/// With `true`, backslashes and white space in variables stay as they are.
+const LITERAL_VARIABLE: &str = "KAVKA_LITERAL_VARIABLES";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) enum Source {
+    /// Nothing sets a key of Apache Kafka, so the node is a whole cluster.
+    SingleNode,
+    #[default]
+    Official,
+    Bitnami,
+}
+
+#[derive(Default)]
+pub(super) struct Description {
+    pub(super) source: Source,
+    pub(super) properties: Settings,
+    /// For a new node. Without one, it gets a random id.
+    pub(super) cluster_id: Option<String>,
+    pub(super) initial_controllers: Option<String>,
+    pub(super) scram_users: Vec<ScramUser>,
+    /// Variables that the node must have in its environment.
+    pub(super) exports: Settings,
+    /// What Bitnami's image writes into `producer.properties` and `consumer.properties`.
+    pub(super) client_properties: Option<Settings>,
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) struct Container<'a> {
+    pub(super) variables: &'a Settings,
+    pub(super) files: &'a dyn Files,
+}
+
+impl Container<'_> {
+    /// With `file`, the variables set no keys.
+    pub(super) fn describe(&self, file: Option<&Path>) -> Result<Description, CliError> {
+        let mut node = Description::default();
+        if !self.is_bitnami_image() {
+            official::describe(self, file, &mut node)?;
+        }
+        // Files for the official images often carry stray variables for Bitnami's, which have no effect.
+        let is_meant_for_bitnami = file.is_none()
+            && !node.properties.contains_key("process.roles")
+            && self
+                .variables
+                .keys()
+                .any(|name| name.starts_with(bitnami::PREFIX));
+        if self.is_bitnami_image() || is_meant_for_bitnami {
+            node = Description::default();
+            bitnami::describe(self, file, &mut node)?;
+        }
+        Ok(node)
+    }
+
+    pub(super) fn is_bitnami_image(&self) -> bool {
+        self.variable(IMAGE_VARIABLE) == Some("bitnami")
+    }
+
+    /// The images' scripts take an empty variable for one that is not set.
+    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+        let value = self.variables.get(name)?;
+        (!value.is_empty()).then_some(value.as_str())
+    }
+
+    pub(super) fn is_on(&self, name: &str) -> bool {
+        let value = self.variable(name).unwrap_or_default();
+        let value = value.trim().trim_matches(['"', '\'']).to_ascii_lowercase();
+        matches!(value.as_str(), "true" | "yes" | "1")
+    }
+
+    /// Sets `key` to `text`, which comes from the variable `name`, as a line of a properties file would.
+    pub(super) fn set(
+        &self,
+        node: &mut Description,
+        name: &str,
+        key: &str,
+        text: &str,
+    ) -> Result<(), CliError> {
+        if self.is_on(LITERAL_VARIABLE) {
+            node.properties.insert(key.to_owned(), text.to_owned());
+            return Ok(());
+        }
+        let advice = format!(
+            "Write two backslashes for one, or set {LITERAL_VARIABLE}=true to take values as they are."
+        );
+        let Some(read) = escapes::read(key, text) else {
+            refuse!("{name} has a \\u without four hexadecimal digits. {advice}");
+        };
+        if read.get(key).map(String::as_str) != Some(text) {
+            node.warnings.push(format!(
+                "The value of {name} changes, because it is read as a line of a properties file, as in the images \
+                 of Apache Kafka. {advice}"
+            ));
+        }
+        node.properties.extend(read);
+        Ok(())
+    }
+
+    /// Takes the log levels from log4j's file in the first of `folders` that has one.
+    pub(super) fn export_log_levels(&self, folders: &[&Path], node: &mut Description) {
+        let mut paths = folders
+            .iter()
+            .flat_map(|folder| log_levels::FILES.map(|name| folder.join(name)));
+        let Some(path) = paths.find(|path| self.files.exists(path)) else {
+            return;
+        };
+        let text = self.files.text(&path).ok();
+        match text.and_then(|text| log_levels::parse(&path, &text)) {
+            Some(levels) => node.exports.extend(levels.variables_over(self.variables)),
+            None => node
+                .warnings
+                .push(format!("The log levels in {} cannot be read.", path.display())),
+        }
+    }
+}

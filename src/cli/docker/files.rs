@@ -1,0 +1,77 @@
+//! The container's files, as far as they decide a node's settings. The other files of this folder get them
+//! handed in.
+
+use std::io;
+use std::path::Path;
+
+use rustix::fs::Access;
+
+use super::Settings;
+use crate::cli::CliError;
+use crate::config::properties;
+
+pub(super) trait Files {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+
+    /// Fails if a folder on the way cannot be entered.
+    fn try_exists(&self, path: &Path) -> io::Result<bool>;
+
+    fn is_writable(&self, path: &Path) -> bool;
+
+    fn exists(&self, path: &Path) -> bool {
+        self.try_exists(path).unwrap_or(false)
+    }
+
+    fn text(&self, path: &Path) -> Result<String, CliError> {
+        let bytes = self.read(path).map_err(|error| CliError::in_file(path, error))?;
+        let text = String::from_utf8_lossy(&bytes);
+        Ok(text.trim_start_matches('\u{feff}').to_owned())
+    }
+
+    fn properties(&self, path: &Path) -> Result<Settings, CliError> {
+        let bytes = self.read(path).map_err(|error| CliError::in_file(path, error))?;
+        Ok(properties::parse_file(path, bytes)?)
+    }
+}
+
+pub(super) struct SystemFiles;
+
+impl Files for SystemFiles {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        std::fs::read(path)
+    }
+
+    fn try_exists(&self, path: &Path) -> io::Result<bool> {
+        match path.try_exists() {
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(false),
+            result => result,
+        }
+    }
+
+    fn is_writable(&self, path: &Path) -> bool {
+        rustix::fs::access(path, Access::WRITE_OK).is_ok()
+    }
+}
+
+/// Paths with their texts. A folder whose text is `locked` can be neither entered nor written.
+#[cfg(test)]
+impl Files for Settings {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let text = self.get(&*path.to_string_lossy());
+        Ok(text.ok_or(io::ErrorKind::NotFound)?.clone().into_bytes())
+    }
+
+    fn try_exists(&self, path: &Path) -> io::Result<bool> {
+        match path
+            .parent()
+            .and_then(|folder| self.get(&*folder.to_string_lossy()))
+        {
+            Some(text) if text == "locked" => Err(io::ErrorKind::PermissionDenied.into()),
+            _ => Ok(self.read(path).is_ok()),
+        }
+    }
+
+    fn is_writable(&self, path: &Path) -> bool {
+        self.read(path).is_err()
+    }
+}

@@ -1,0 +1,331 @@
+//! `kavka docker-run` configures a node as the scripts of the usual images of Apache Kafka do.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `description.rs` | chooses whose rules hold, and holds what they yield |
+//! | `official.rs` | the rules of apache/kafka and confluentinc/cp-kafka |
+//! | `bitnami.rs`, `bitnami_logins.rs`, `bitnami_tls.rs` | the rules of bitnami/kafka |
+//! | `escapes.rs`, `log_levels.rs` | backslashes in variables, and log4j's files |
+//! | `data_folder.rs` | finds the data when no setting names its folder |
+//! | `files.rs` | the only door through which these read files |
+//!
+//! No translation may leave a listener more open than the other image would.
+
+mod bitnami;
+mod bitnami_logins;
+mod bitnami_tls;
+mod data_folder;
+mod description;
+mod escapes;
+mod files;
+mod log_levels;
+mod official;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+use crate::config::KafkaConfig;
+
+use super::first_start::{Launch, bootstraps_from_itself, is_loopback};
+use super::formatter::{DynamicVoter, FormatOptions, InitialControllers};
+use super::storage::StorageArguments;
+use super::{CliError, logging, node_config, scram, start, storage};
+pub(super) use data_folder::{DATA_DIR, OFFICIAL_IMAGE_DIRS};
+use description::{Container, Description, Source};
+use files::SystemFiles;
+
+/// Variables or properties.
+pub(super) type Settings = BTreeMap<String, String>;
+
+/// The first line of a file that `--write-config` has written.
+const WRITTEN_MARK: &str = "# kavka docker-run has written this file from the container's variables.";
+
+pub(super) fn run(
+    environment: impl Iterator<Item = (String, String)>,
+    mut words: Vec<OsString>,
+) -> Result<(), CliError> {
+    let environment: Settings = environment.collect();
+    let arguments = storage::parse_arguments("docker-run", words.clone())?;
+    let assigned = assignments(&arguments)?;
+    let mut variables = environment.clone();
+    variables.extend(assigned.clone());
+    let container = Container {
+        variables: &variables,
+        files: &SystemFiles,
+    };
+    let mut node = describe(&container, &arguments)?;
+
+    let is_exported = |name: &str| official::key_of_variable(name).is_none() && name != "CLUSTER_ID";
+    let mut exports: Settings = assigned
+        .into_iter()
+        .filter(|(name, _)| is_exported(name))
+        .collect();
+    exports.append(&mut node.exports);
+    if exports
+        .iter()
+        .any(|(name, value)| environment.get(name) != Some(value))
+    {
+        words.retain(|word| {
+            let text = word.to_string_lossy();
+            !arguments.variables.contains(word) || !is_exported(text.split('=').next().unwrap_or_default())
+        });
+        return Err(restart_with(&exports, "docker-run", &words));
+    }
+
+    logging::init();
+    choose_data_folder(&container, &mut node)?;
+    for warning in &node.warnings {
+        tracing::warn!("{warning}");
+    }
+    if node.source == Source::Bitnami {
+        bitnami::check_complete(&node.properties)?;
+    }
+    let config = KafkaConfig::from_properties(node.properties.clone())?;
+    match &arguments.written_config {
+        Some(path) => write_config(path, &node),
+        None => {
+            let options = format_options(arguments.format, &node, &config)?;
+            start::run_node(config, Launch::Image(options))
+        }
+    }
+}
+
+/// Arguments of the form `NAME=VALUE` count as variables, as in the official image.
+fn assignments(arguments: &StorageArguments) -> Result<Settings, CliError> {
+    let assignment = |word: &OsString| match word.to_string_lossy().split_once('=') {
+        Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
+        None => refuse!("kavka docker-run: {}: expected NAME=VALUE", word.display()),
+    };
+    arguments.variables.iter().map(assignment).collect()
+}
+
+fn describe(container: &Container, arguments: &StorageArguments) -> Result<Description, CliError> {
+    let mut node = container.describe(arguments.config.as_deref())?;
+    node.properties.extend(arguments.overrides.iter().cloned());
+    Ok(node)
+}
+
+fn choose_data_folder(container: &Container, node: &mut Description) -> Result<(), CliError> {
+    // Bitnami's stock file sets `log.dirs`, which leaves `log.dir` without effect.
+    if node.properties.contains_key("log.dir") && node.source != Source::Bitnami {
+        node_config::set_default_log_dir(&mut node.properties, DATA_DIR);
+        return Ok(());
+    }
+    data_folder::choose(container, node)
+}
+
+/// Variables such as KAFKA_OPTS are read from the environment, which a program cannot safely change for
+/// itself. So this replaces the process, and returns only if that fails.
+pub(super) fn restart_with(variables: &Settings, command: &str, arguments: &[OsString]) -> CliError {
+    let error = match std::env::current_exe() {
+        Ok(program) => Command::new(program)
+            .arg0(std::env::args_os().next().unwrap_or_default())
+            .arg(command)
+            .args(arguments)
+            .envs(variables)
+            .exec(),
+        Err(error) => error,
+    };
+    let names: Vec<&str> = variables.keys().map(String::as_str).collect();
+    CliError::new(format!(
+        "kavka {command}: set {} in the environment, because the program cannot restart itself: {error}",
+        names.join(", ")
+    ))
+}
+
+/// Writes the node's file. Bitnami's files for clients go beside it, unless the user has mounted some.
+fn write_config(path: &Path, node: &Description) -> Result<(), CliError> {
+    let write = |path: &Path, settings: &Settings| {
+        let text = format!("{WRITTEN_MARK}\n{}", escapes::file_of(settings));
+        // It may hold passwords.
+        let file = std::fs::File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o640)
+            .open(path);
+        file.and_then(|mut file| file.write_all(text.as_bytes()))
+            .map_err(|error| CliError::in_file(path, error))
+    };
+    for (name, settings) in node.client_properties.iter().flat_map(bitnami::client_files) {
+        if !path.with_file_name(name).exists() {
+            write(&path.with_file_name(name), &settings)?;
+        }
+    }
+    write(path, &node.properties)
+}
+
+/// Flags go before variables.
+fn format_options(
+    mut options: FormatOptions,
+    node: &Description,
+    config: &KafkaConfig,
+) -> Result<FormatOptions, CliError> {
+    if options.cluster_id.is_empty() {
+        options.cluster_id = node.cluster_id.clone().unwrap_or_else(storage::random_uuid);
+    }
+    if options.initial_controllers == InitialControllers::NotGiven {
+        let is_dynamic_voter = config.is_controller() && config.controller_quorum_voters.is_empty();
+        options.initial_controllers = match &node.initial_controllers {
+            Some(list) if is_dynamic_voter => InitialControllers::Voters(DynamicVoter::parse_list(list)?),
+            _ => initial_controllers(config),
+        };
+    }
+    for user in &node.scram_users {
+        let record = scram::with_password(user.mechanism, &user.name, &user.password, super::random)?;
+        options.scram_users.push(record);
+    }
+    Ok(options)
+}
+
+/// Decides whether a new controller of a dynamic quorum founds the cluster or waits to be added to it.
+fn initial_controllers(config: &KafkaConfig) -> InitialControllers {
+    if !config.controller_quorum_voters.is_empty() || !config.is_controller() {
+        return InitialControllers::NotGiven;
+    }
+    let servers = config.controller_quorum_bootstrap_servers.as_slice();
+    let ([(host, port)], [own, ..]) = (servers, config.advertised_controller_listeners.as_slice()) else {
+        return InitialControllers::None;
+    };
+    // A single node often bootstraps from the name of its service, and advertises no address to other voters.
+    let looks_single = config.is_broker()
+        && !config.controller_quorum_auto_join_enable
+        && own.port == *port
+        && (own.host.is_empty() || is_loopback(&own.host) || is_loopback(host));
+    match looks_single || bootstraps_from_itself(config) {
+        true => InitialControllers::Standalone,
+        false => InitialControllers::None,
+    }
+}
+
+/// The properties of the node that `docker-run` starts in `folder` with these variables and arguments.
+pub(super) fn described_properties(
+    mut variables: Settings,
+    words: Vec<OsString>,
+    folder: &Path,
+) -> Result<Settings, CliError> {
+    let mut arguments = storage::parse_arguments("docker-run", words)?;
+    arguments.config = arguments.config.map(|file| folder.join(file));
+    variables.extend(assignments(&arguments)?);
+    let container = Container {
+        variables: &variables,
+        files: &SystemFiles,
+    };
+    Ok(describe(&container, &arguments)?.properties)
+}
+
+/// A node that variables or a mounted file describe.
+pub(super) struct DescribedNode {
+    pub(super) config: KafkaConfig,
+    /// True if they say nothing, so that this is the image's single node.
+    pub(super) is_default: bool,
+}
+
+/// They describe none unless they name a listener, because a variable such as KAFKA_HOME may be set anywhere.
+pub(super) fn described_node(variables: &Settings) -> Result<Option<DescribedNode>, CliError> {
+    let node = Container {
+        variables,
+        files: &SystemFiles,
+    }
+    .describe(None)?;
+    if !node.properties.contains_key("listeners") {
+        return Ok(None);
+    }
+    Ok(Some(DescribedNode {
+        config: KafkaConfig::from_properties(node.properties)?,
+        is_default: node.source == Source::SingleNode,
+    }))
+}
+
+#[cfg(test)]
+fn settings(pairs: &[(&str, &str)]) -> Settings {
+    pairs
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect()
+}
+
+#[cfg(test)]
+fn described(variables: &[(&str, &str)], files: &[(&str, &str)]) -> Result<Description, CliError> {
+    Container {
+        variables: &settings(variables),
+        files: &settings(files),
+    }
+    .describe(None)
+}
+
+#[cfg(test)]
+mod docker_test {
+    use super::*;
+
+    #[test]
+    fn log_dir_of_a_variable_is_used() {
+        let mut node = described(&[("KAFKA_LOG_DIR", "/x")], &[]).unwrap();
+        let nothing = Settings::new();
+        choose_data_folder(
+            &Container {
+                variables: &nothing,
+                files: &nothing,
+            },
+            &mut node,
+        )
+        .unwrap();
+        assert_eq!(node.properties, settings(&[("log.dir", "/x")]));
+    }
+
+    #[test]
+    fn controller_that_bootstraps_from_another_node_founds_no_cluster() {
+        for (own, servers, auto_join, expected) in [
+            ("a", "a:9093", "true", InitialControllers::Standalone),
+            ("", "service:9093", "false", InitialControllers::Standalone),
+            ("a", "localhost:9093", "false", InitialControllers::Standalone),
+            ("", "a:9093", "true", InitialControllers::None),
+            ("b", "a:9093", "false", InitialControllers::None),
+            ("a", "a:9093,b:9093", "false", InitialControllers::None),
+        ] {
+            let config = KafkaConfig::development_with(&[
+                ("listeners", &format!("PLAINTEXT://:9092,CONTROLLER://{own}:9093")),
+                ("controller.quorum.bootstrap.servers", servers),
+                ("controller.quorum.auto.join.enable", auto_join),
+            ]);
+            assert_eq!(initial_controllers(&config.unwrap()), expected, "{own} {servers}");
+        }
+    }
+
+    #[test]
+    fn health_check_asks_where_the_variables_say() {
+        let described =
+            |pairs: &[(&str, &str)]| described_node(&settings(pairs)).unwrap().map(|node| node.config);
+        let address = |pairs: &[(&str, &str)]| {
+            let (role, _, address) = crate::cli::health::own_listener(&described(pairs).unwrap()).unwrap();
+            format!("{role:?} {address}").to_lowercase()
+        };
+        assert_eq!(address(&[("PATH", "/bin")]), "broker localhost:9092");
+        assert!(described(&[("KAFKA_HOME", "/opt/kafka")]).is_none());
+        let node = [
+            ("KAFKA_NODE_ID", "1"),
+            ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+            ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@kavka:9093"),
+        ];
+        let with = |more: &[(&'static str, &'static str)]| address(&[&node[..], more].concat());
+        assert_eq!(
+            with(&[
+                ("KAFKA_PROCESS_ROLES", "broker,controller"),
+                ("KAFKA_LISTENERS", "CONTROLLER://:9093,PLAINTEXT://kavka:19092"),
+            ]),
+            "broker kavka:19092"
+        );
+        assert_eq!(
+            with(&[
+                ("KAFKA_PROCESS_ROLES", "controller"),
+                ("KAFKA_LISTENERS", "CONTROLLER://0.0.0.0:9093"),
+            ]),
+            "controller localhost:9093"
+        );
+    }
+}

@@ -1,0 +1,173 @@
+//! The rules of the images apache/kafka and confluentinc/cp-kafka, which agree.
+//!
+//! The variable KAFKA_X_Y sets the key `x.y`; `__` stands for `_`, and `___` for `-`. Variables override the
+//! mounted file. With neither, the node has both roles. A new node is formatted with CLUSTER_ID.
+
+use std::path::Path;
+
+use super::Settings;
+use super::description::{Container, Description, Source};
+use crate::cli::CliError;
+use crate::config::kafka_config::development_properties;
+
+/// The official image uses this id when CLUSTER_ID is not set.
+const DEFAULT_CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
+const MOUNTED_DIR: &str = "/mnt/shared/config";
+/// The official image has its single node in this file, and users mount their own over it.
+const DEFAULT_PROPERTIES: &str = "/etc/kafka/docker/server.properties";
+const SECRETS_DIR: &str = "/etc/kafka/secrets";
+
+/// These variables are meant for the official image's scripts or its JVM.
+const NOT_KEYS: &[&str] = &[
+    "KAFKA_VERSION",
+    "KAFKA_DEBUG",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "KAFKA_LOG4J_LOGGERS",
+    "KAFKA_LOG4J_ROOT_LOGLEVEL",
+    "KAFKA_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_TOOLS_LOG4J_LOGLEVEL",
+    "KAFKA_JMX_HOSTNAME",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_JMX_PORT",
+];
+
+pub(super) fn describe(
+    container: &Container,
+    file: Option<&Path>,
+    node: &mut Description,
+) -> Result<(), CliError> {
+    node.cluster_id = Some(
+        container
+            .variable("CLUSTER_ID")
+            .unwrap_or(DEFAULT_CLUSTER_ID)
+            .to_owned(),
+    );
+    container.export_log_levels(&[Path::new(MOUNTED_DIR)], node);
+    if let Some(file) = file {
+        node.properties = container.files.properties(file)?;
+        return Ok(());
+    }
+    let mounted = Path::new(MOUNTED_DIR).join("server.properties");
+    if container.files.exists(&mounted) {
+        node.properties = container.files.properties(&mounted)?;
+    }
+    for (name, text) in container.variables {
+        match key_of_variable(name) {
+            // The image cp-kafka sets it to nothing, and the official one takes that for not set.
+            Some(key) if key == "advertised.listeners" && text.is_empty() => {}
+            Some(key) => container.set(node, name, &key, text)?,
+            None => {}
+        }
+    }
+    // Like the official image, kavka drops the defaults as soon as one of Kafka's keys is set.
+    if node.properties.keys().all(|key| key.starts_with("kavka.")) {
+        let own = std::mem::take(&mut node.properties);
+        match container.files.exists(Path::new(DEFAULT_PROPERTIES)) {
+            true => node.properties = container.files.properties(Path::new(DEFAULT_PROPERTIES))?,
+            false => (node.properties, node.source) = (single_node(), Source::SingleNode),
+        }
+        node.properties.extend(own);
+    }
+    listen_where_advertised(&mut node.properties);
+    leave_out_confluents_keys(node);
+    resolve_secret_files(container, node)
+}
+
+/// KAFKA_SSL_*_FILENAME names a store, and KAFKA_SSL_*_CREDENTIALS a file with a password.
+fn resolve_secret_files(container: &Container, node: &mut Description) -> Result<(), CliError> {
+    let secrets = Path::new(SECRETS_DIR);
+    let mut take = |key: String| node.properties.remove(&key).filter(|name| !name.is_empty());
+    let stores = ["keystore", "truststore"].map(|store| (store, take(format!("ssl.{store}.filename"))));
+    let passwords =
+        ["key", "keystore", "truststore"].map(|part| (part, take(format!("ssl.{part}.credentials"))));
+    for (store, name) in stores {
+        let Some(name) = name else { continue };
+        let location = secrets.join(name).display().to_string();
+        node.properties.insert(format!("ssl.{store}.location"), location);
+    }
+    for (part, name) in passwords {
+        let Some(name) = name else { continue };
+        let text = container.files.text(&secrets.join(name))?;
+        let variable = format!("the file of KAFKA_SSL_{}_CREDENTIALS", part.to_uppercase());
+        container.set(node, &variable, &format!("ssl.{part}.password"), text.trim())?;
+    }
+    Ok(())
+}
+
+/// Compose files for Confluent's images carry many of these, so they get one warning together.
+fn leave_out_confluents_keys(node: &mut Description) {
+    let mut left_out = Vec::new();
+    node.properties.retain(|key, _| {
+        let is_confluents = key.starts_with("confluent.");
+        left_out.extend(is_confluents.then(|| key.clone()));
+        !is_confluents
+    });
+    if !left_out.is_empty() {
+        node.warnings.push(format!(
+            "These keys of Confluent Platform are ignored, as Apache Kafka ignores them: {}.",
+            left_out.join(", ")
+        ));
+    }
+}
+
+/// As in the official image, a broker without `listeners` binds its advertised ports on every interface.
+fn listen_where_advertised(node: &mut Settings) {
+    let is_controller_only = node
+        .get("process.roles")
+        .is_some_and(|roles| roles.trim() == "controller");
+    if is_controller_only
+        || node
+            .get("listeners")
+            .is_some_and(|listeners| !listeners.is_empty())
+    {
+        return;
+    }
+    let Some(advertised) = node
+        .get("advertised.listeners")
+        .filter(|advertised| !advertised.is_empty())
+    else {
+        return;
+    };
+    let listeners: Vec<String> = advertised
+        .split(',')
+        .map(
+            |endpoint| match (endpoint.split_once("://"), endpoint.rsplit_once(':')) {
+                (Some((name, _)), Some((_, port))) => format!("{name}://0.0.0.0:{port}"),
+                _ => endpoint.to_owned(),
+            },
+        )
+        .collect();
+    node.insert("listeners".to_owned(), listeners.join(","));
+}
+
+/// The development defaults, changed so that clients can connect through a published port.
+fn single_node() -> Settings {
+    let mut node = development_properties();
+    node.remove("log.dirs");
+    for (key, value) in [
+        ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
+        (
+            "advertised.listeners",
+            "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093",
+        ),
+    ] {
+        node.insert(key.to_owned(), value.to_owned());
+    }
+    node
+}
+
+/// The configuration key that a variable stands for, if any.
+pub(super) fn key_of_variable(name: &str) -> Option<String> {
+    let key = name.strip_prefix("KAFKA_")?.to_ascii_lowercase();
+    let key = key.replace('_', ".").replace("...", "-").replace("..", "_");
+    // Kubernetes sets these in every pod beside a Service named `kafka`.
+    let is_service_link = matches!(key.split('.').next(), Some("port" | "service"));
+    (!key.is_empty() && !is_service_link && !NOT_KEYS.contains(&name)).then_some(key)
+}
+
+#[cfg(test)]
+#[path = "official_test.rs"]
+mod official_test;
