@@ -64,7 +64,7 @@ pub(super) fn describe(
     let is_from_variables = match file.or(found) {
         Some(file) => {
             node.properties = container.files.properties(file)?;
-            container.files.text(file)?.starts_with(WRITTEN_MARK)
+            !container.files.exists(&mounted) && container.files.text(file)?.starts_with(WRITTEN_MARK)
         }
         None => {
             read_variables(container, node)?;

@@ -151,7 +151,7 @@ fn mounted_file_is_the_whole_configuration_and_makes_no_users() {
         assert_eq!(mounted.properties.len(), 2);
         assert!(mounted.scram_users.is_empty());
         let written = node("PLAINTEXT", &[], &[(&path, &format!("{WRITTEN_MARK}\n{text}"))]).unwrap();
-        assert_eq!(written.scram_users.len(), 1);
+        assert_eq!(written.scram_users.len(), usize::from(folder == CONFIG_DIR));
     }
 }
 
