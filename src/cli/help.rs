@@ -236,6 +236,7 @@ mod help_test {
             ("bootstrap-controller", true),
             ("bootstrap-server", true),
             ("command-config", true),
+            ("local", false),
             ("ready", false),
         ];
         assert_eq!(flags_of("health"), expected);

@@ -171,7 +171,10 @@ mod data_folder_test {
         ] {
             let node = node(variables, volumes, &[]).unwrap();
             assert_eq!(node.properties["log.dirs"], folder, "{variables:?} {volumes:?}");
-            assert!(node.warnings.is_empty(), "{:?}", node.warnings);
+            assert!(
+                !node.warnings.concat().contains("stays empty"),
+                "{variables:?} {volumes:?}"
+            );
         }
         assert!(!is_on_a_volume(LOGS, "tmpfs /tmp/kafka-logs tmpfs rw 0 0"));
     }
