@@ -1,7 +1,7 @@
 //! The rules of the image bitnami/kafka.
 //!
-//! A mounted file is the whole configuration. Without one, KAFKA_CFG_X_Y sets the key `x.y`, on top of Kafka's
-//! stock file and of what the variables for logins and certificates yield.
+//! A mounted file is the whole configuration. Without one, KAFKA_CFG_X_Y sets the key `x.y`, on top of
+//! Kafka's stock file and of what the variables for logins and certificates yield.
 
 use std::path::{Path, PathBuf};
 

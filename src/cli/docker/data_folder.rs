@@ -23,7 +23,7 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
     }
     let files = container.files;
     let [with_variables, without] = OFFICIAL_IMAGE_DIRS;
-    // Among new volumes the first wins. DATA_DIR comes last, because it is a volume even if nobody mounts one.
+    // Among new volumes the first wins. DATA_DIR is last, because it is a volume even if nobody mounts one.
     let folders = match node.source {
         Source::SingleNode => [without, with_variables, BITNAMI_DIR, DATA_DIR],
         Source::Official => [with_variables, without, BITNAMI_DIR, DATA_DIR],
