@@ -1,8 +1,10 @@
 """A release of the chart in a namespace of its own, and what an operator does with it."""
 
 import base64
+import contextlib
 import json
 import subprocess
+from collections.abc import Iterator
 from typing import Any
 
 from control_plane import ControlPlane
@@ -91,6 +93,18 @@ class Release:
         self.kubectl("delete", "pod", "--now", *killed)
         self.wait_until_ready()
         assert self.kubectl("get", "pvc", claim, "-o=jsonpath={.spec.volumeName}") != volume
+
+    def is_live(self, pod: str) -> bool:
+        probe = self.pods()[pod]["spec"]["containers"][0]["livenessProbe"]["exec"]["command"]
+        return attempt("kubectl", "-n", self.namespace, "exec", pod, "--", *probe).returncode == 0
+
+    @contextlib.contextmanager
+    def frozen(self, pod: str) -> Iterator[None]:
+        container = self.pods()[pod]["status"]["containerStatuses"][0]["containerID"].split("//")[1]
+        send = ["ctr", "--namespace=k8s.io", "task", "kill", "--signal"]
+        run(*send, "SIGSTOP", container)
+        yield
+        run(*send, "SIGCONT", container)
 
     def voters(self, pod: str = "kavka-0") -> dict[int, str]:
         """The directory id of each voter, as this pod's own controller knows them."""

@@ -154,6 +154,10 @@ def tls_alone(kubernetes: ControlPlane) -> Iterator[str]:
     ledger = Ledger("ledger", client)
     ledger.write()
     ledger.verify()
+    yield "the liveness probe notices a process that hangs"
+    assert release.is_live("kavka-0") and release.is_live("kavka-a-100")
+    with release.frozen("kavka-a-100"):
+        assert not release.is_live("kavka-a-100")
     yield "uninstall"
     release.uninstall()
 
@@ -170,8 +174,12 @@ def scram_alone(kubernetes: ControlPlane) -> Iterator[str]:
     ledger = Ledger("ledger", client | APP_LOGIN)
     ledger.write()
     yield "grow it to three controllers"
-    release.deploy(controllers={"replicas": 3})
+    release.deploy(controllers={"replicas": 3}, acls={"superUsers": ["User:app", "User:kavka-nodes"]})
     assert sorted(release.voters()) == [0, 1, 2]
+    yield "switch the nodes to another user, and delete the first"
+    release.deploy(scram={"enabled": True, "nodes": {"user": "app", "secretName": "app"}})
+    release.kavka("configs", "--alter", "--user", "kavka-nodes", "--delete-config", "SCRAM-SHA-512")
+    ledger.write()
     ledger.verify()
     yield "uninstall"
     release.uninstall()

@@ -2,29 +2,29 @@
 # What the scripts of nodes and of jobs share. Passwords pass only through the shell's builtins and pipes.
 set -euo pipefail
 
-# Prints a file with its last line breaks, as a value of a properties file.
+# Prints the text with the escapes that both a properties file and a quoted JAAS value understand.
 escaped() {
-  local text
-  IFS= read -r -d '' text <"$1" || true
-  if [ -z "$text" ]; then
-    echo "The password in $1 is empty." >&2
-    return 1
-  fi
-  text=${text//\\/\\\\}
+  local text=${1//\\/\\\\}
+  text=${text//\"/\\\"}
   text=${text//$'\n'/\\n}
   printf %s "${text//$'\r'/\\r}"
 }
 
-# The nodes log in with a digest of their Secret, which has no character that `--add-scram` cannot take.
-nodes_password() {
-  escaped /mnt/nodes-password/password | sha256sum | cut -d ' ' -f 1
+# Prints all of the file, with its last line breaks. `read` succeeds only if it meets a zero byte.
+escaped_password() {
+  local text
+  if IFS= read -r -d '' text <"$1" || [ -z "$text" ]; then
+    echo "The password in $1 is empty or has a zero byte." >&2
+    return 1
+  fi
+  escaped "$text"
 }
 
+# Prints the nodes' JAAS line as a value of a properties file.
 nodes_login() {
-  local password
-  password=$(nodes_password) || return
-  echo "org.apache.kafka.common.security.scram.ScramLoginModule required" \
-    "username=\"$NODES_USER\" password=\"$password\";"
+  local password module=org.apache.kafka.common.security.scram.ScramLoginModule
+  password=$(escaped_password /mnt/nodes-password/password) || return
+  escaped "$module required username=\"$NODES_USER\" password=\"$password\";"
 }
 
 # A key store is one file, but a Secret has two. Both are read from one version of the Secret.

@@ -11,7 +11,7 @@ until kavka metadata-quorum describe --status >/dev/null; do sleep 2; done
 echo default.api.timeout.ms=120000 >>/run/kavka/default.properties
 
 for file in /mnt/users/*; do
-  password=$(escaped "$file")
+  password=$(escaped_password "$file")
   printf 'SCRAM-SHA-512=password=%s\n' "$password" >/run/kavka/credential.properties
   kavka configs --alter --user "${file##*/}" --add-config-file /run/kavka/credential.properties
 done

@@ -42,17 +42,5 @@ done
 # A container that was killed while it waited to stop has left its ticket.
 rm -rf /run/kavka/queue
 
-# A new controller must be formatted with the nodes' user. Only an argument can name it, which all users of the
-# host can read. So that process ends as soon as it has formatted the volume.
-formatted=/var/lib/kafka/data/meta.properties
-if [[ $SECURITY_PROTOCOL == SASL* && $roles == *controller* && ! -e $formatted ]]; then
-  trap 'exit 143' TERM
-  kavka docker-run --add-scram "SCRAM-SHA-512=[name=$NODES_USER,password=$(nodes_password)]" &
-  formatter=$!
-  while [ ! -e $formatted ] && kill -0 $formatter 2>/dev/null; do sleep 0.1; done
-  kill $formatter 2>/dev/null || true
-  wait $formatter || true
-  [ -e $formatted ] || exit 1
-fi
-
+# A new controller is formatted with the SCRAM user of its own login, so no argument has a password.
 exec kavka docker-run

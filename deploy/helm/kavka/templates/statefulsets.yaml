@@ -99,9 +99,9 @@ spec:
             timeoutSeconds: 5
           livenessProbe:
             # The kernel accepts connections for a process that hangs, but only the process closes them.
-            exec: {command: [timeout, "10", nc, -N, localhost, {{ ternary "9093" "9092" $set.isController | quote }}]}
+            exec: {command: [timeout, "5", nc, -N, localhost, {{ ternary "9093" "9092" $set.isController | quote }}]}
             periodSeconds: 20
-            timeoutSeconds: 15
+            timeoutSeconds: 10
             failureThreshold: 6
             # A process that hangs would use up the pod's whole grace period.
             terminationGracePeriodSeconds: 60
