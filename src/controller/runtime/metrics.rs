@@ -45,6 +45,21 @@ pub(in crate::controller) struct ControllerCounters {
 }
 
 impl ControllerCounters {
+    fn collect_elections(&self, page: &mut Page) {
+        for (name, value) in [
+            ("UncleanLeaderElectionsPerSec", self.unclean_elections),
+            (
+                "ElectionFromEligibleLeaderReplicasPerSec",
+                self.elections_from_elr,
+            ),
+        ] {
+            page.counter(
+                ("kafka.controller", "ControllerStats", name),
+                [(&[][..], value as f64)],
+            );
+        }
+    }
+
     /// Counts the leaders that `records` elect from outside the ISR. `state` is that before them.
     pub fn count_elections(&mut self, state: &ControllerState, records: &[VersionedRecord]) {
         let image = state.image();
@@ -143,17 +158,6 @@ impl ControllerService {
             ("kavka.controller", "Partitions", "AwaitingLogs"),
             [(&[][..], waiting.count() as f64)],
         );
-        for (name, value) in [
-            ("UncleanLeaderElectionsPerSec", counters.unclean_elections),
-            (
-                "ElectionFromEligibleLeaderReplicasPerSec",
-                counters.elections_from_elr,
-            ),
-        ] {
-            page.counter(
-                ("kafka.controller", "ControllerStats", name),
-                [(&[][..], value as f64)],
-            );
-        }
+        counters.collect_elections(page);
     }
 }

@@ -127,7 +127,7 @@ fn read_hash(basic: &Setting<'_>) -> Result<SaltedHash, AgentError> {
         .chars()
         .filter(|letter| *letter != ':');
     let digits: Option<Vec<u32>> = digits.map(|digit| digit.to_digit(16)).collect();
-    let digits = digits.filter(|digits| !digits.is_empty() && digits.len() % 2 == 0);
+    let digits = digits.filter(|digits| !digits.is_empty() && digits.len().is_multiple_of(2));
     let digits = digits.ok_or_else(|| setting.error("must be hexadecimal"))?;
     Ok(SaltedHash {
         salt: basic.get("salt").required_text()?.to_owned(),
