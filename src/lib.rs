@@ -4,6 +4,7 @@
 //!
 //! | module | use |
 //! | --- | --- |
+//! | [`embedded`] | starts a node or a cluster inside a test |
 //! | [`cli`] | runs a command of `kavka` |
 //! | [`server`], [`config`] | run a node from its configuration |
 //! | [`protocol`], [`client`] | encode Kafka's messages, and send them to a node |
@@ -12,6 +13,8 @@
 //! The other modules are the inside of a node. They are public by accident, but they keep their paths.
 //!
 //! `ARCHITECTURE.md` is the map of all modules.
+
+pub mod embedded;
 
 pub mod cli;
 mod cluster_client;

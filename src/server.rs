@@ -19,10 +19,10 @@ mod node;
 mod peer_names;
 mod quota_publisher;
 mod registration;
-mod sasl;
+pub(crate) mod sasl;
 pub(crate) mod security;
 mod services;
-mod signals;
+pub(crate) mod signals;
 mod storage;
 mod tiered_topics;
 
@@ -40,6 +40,7 @@ use crate::io::disk::{Disk, SystemDisk};
 use crate::io::lookout;
 use crate::log::LogError;
 use crate::log::meta_properties::MetaPropertiesError;
+use crate::metadata::MetadataCache;
 use crate::network::NetworkError;
 use crate::network::descriptors::{self, DescriptorBudget};
 use crate::raft::RaftError;
@@ -76,6 +77,8 @@ impl ServerError {
     }
 }
 
+/// Kafka's broker waits as long for its controlled shutdown.
+const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(300);
 const CONTROL_THREADS: usize = 3;
 /// With a second thread, one bulky request does not delay all others. Each thread adds to the peak
 /// of memory.
@@ -125,6 +128,37 @@ impl NodeEnvironment {
 
 /// Runs a formatted node until a signal stops it or it fails.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    let _trimming = heap::start_trimming();
+    run_on_own_threads(config, async |mut environment| {
+        environment.jmx_agents = monitoring::agents_of_process();
+        // This comes first, because a signal during the start must not be lost.
+        let mut signals =
+            signals::StopSignals::listen().map_err(ServerError::system("listen for signals"))?;
+        let stop = async {
+            signals.received().await;
+            CONTROLLED_SHUTDOWN_MAX
+        };
+        Node::build(environment)?.run_until(drop, stop).await
+    })
+}
+
+/// Runs a formatted node in a process that is not its own, so it leaves the signals and the heap alone.
+/// `started` gets the node's metadata once it serves. `stop` gives the time for the controlled shutdown.
+pub(crate) fn run_embedded(
+    config: KafkaConfig,
+    started: impl FnOnce(MetadataCache),
+    stop: impl Future<Output = Duration>,
+) -> Result<(), ServerError> {
+    run_on_own_threads(config, async |environment| {
+        Node::build(environment)?.run_until(started, stop).await
+    })
+}
+
+fn run_on_own_threads(
+    config: KafkaConfig,
+    run_node: impl AsyncFnOnce(NodeEnvironment) -> Result<(), ServerError>,
+) -> Result<(), ServerError> {
     let descriptors = DescriptorBudget::of(descriptors::raise_soft_limit());
     let control = runtime("control", CONTROL_THREADS)?;
     let data = runtime("data", data_threads())?;
@@ -135,15 +169,8 @@ pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let runtimes = [&control, &data, &bulk].map(|runtime| runtime.handle().clone());
     let disk = Arc::new(SystemDisk::new());
-    let mut environment = NodeEnvironment::new(Arc::new(config), descriptors, disk, clock, runtimes)?;
-    environment.jmx_agents = monitoring::agents_of_process();
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    let _trimming = heap::start_trimming();
-    let outcome = control.block_on(async {
-        // This comes first, because a signal during the start must not be lost.
-        let mut stop = signals::StopSignals::listen().map_err(ServerError::system("listen for signals"))?;
-        Node::build(environment)?.run_until(stop.received()).await
-    });
+    let environment = NodeEnvironment::new(Arc::new(config), descriptors, disk, clock, runtimes)?;
+    let outcome = control.block_on(run_node(environment));
     bulk.shutdown_background();
     data.shutdown_timeout(Duration::from_secs(5));
     control.shutdown_timeout(Duration::from_secs(5));
@@ -165,7 +192,11 @@ pub(crate) async fn run_simulated(
     );
     let node = Node::build(NodeEnvironment::new(config, descriptors, disk, clock, runtimes)?)?;
     built(node.services());
-    node.run_until(stop).await
+    let stop = async {
+        stop.await;
+        CONTROLLED_SHUTDOWN_MAX
+    };
+    node.run_until(drop, stop).await
 }
 
 fn millis(setting: impl Into<i64>) -> Duration {

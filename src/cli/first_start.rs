@@ -13,7 +13,7 @@ use crate::io::disk::Disk;
 use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, MetaPropertiesEnsemble};
 
 use super::formatter::{self, FormatOptions, InitialControllers};
-use super::{CliError, misplaced_data, storage};
+use super::{CliError, founding, misplaced_data, storage};
 
 /// How the node was started.
 pub(super) enum Launch {
@@ -70,6 +70,9 @@ pub(super) fn prepare_log_dirs(
     if let Some(cluster_id) = ensemble.cluster_id() {
         options.cluster_id = cluster_id.to_owned();
         options.ignore_formatted = true;
+    }
+    if is_new && config.is_controller() && ensemble.unformatted.contains(&config.metadata_log_dir) {
+        founding::complete(config, &mut options)?;
     }
     let (now_ms, mut output) = (SystemClock::new().now_ms(), Vec::new());
     formatter::format(disk, config, &options, now_ms, super::random, &mut output)?;

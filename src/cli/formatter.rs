@@ -11,7 +11,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::config::KafkaConfig;
-use crate::io::disk::Disk;
+use crate::io::clock::{Clock, SystemClock};
+use crate::io::disk::{Disk, SystemDisk};
 use crate::log::meta_properties::{
     self, CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME, MetaProperties, MetaPropertiesEnsemble,
 };
@@ -180,6 +181,25 @@ pub(super) fn format(
         meta_properties::write(&**disk, dir, &properties)?;
     }
     Ok(())
+}
+
+/// Formats a node of a static quorum as `kavka format` does without further flags.
+pub(crate) fn format_with_defaults(config: &KafkaConfig, cluster_id: &str) -> Result<(), String> {
+    let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
+    let options = FormatOptions {
+        cluster_id: cluster_id.to_owned(),
+        ..FormatOptions::default()
+    };
+    let now_ms = SystemClock::new().now_ms();
+    format(
+        &disk,
+        config,
+        &options,
+        now_ms,
+        super::random,
+        &mut std::io::sink(),
+    )
+    .map_err(|error| error.0)
 }
 
 fn write_checkpoint(

@@ -19,6 +19,7 @@ mod dump_log_decoders;
 mod dump_log_indexes;
 mod first_start;
 mod formatter;
+mod founding;
 mod health;
 mod help;
 mod invocation;
@@ -39,7 +40,9 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
+pub(crate) use formatter::format_with_defaults;
 use invocation::{Invocation, Process};
+pub(crate) use storage::random_uuid;
 
 /// The line that tells the user why a command failed. Every error converts into it.
 #[derive(Debug)]

@@ -103,7 +103,7 @@ fn load_config(arguments: &StorageArguments) -> Result<KafkaConfig, CliError> {
     node_config::load(arguments.config.as_deref(), &arguments.overrides)
 }
 
-pub(super) fn random_uuid() -> String {
+pub(crate) fn random_uuid() -> String {
     meta_properties::directory_id_text(meta_properties::generate_directory_id(super::random))
 }
 

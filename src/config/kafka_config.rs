@@ -414,6 +414,10 @@ impl KafkaConfig {
         self.process_roles.contains(&ProcessRole::Broker)
     }
 
+    pub(crate) fn auto_founds_quorum(&self) -> bool {
+        self.get("kavka.quorum.auto.found.enable").unwrap_or(false)
+    }
+
     pub fn is_controller(&self) -> bool {
         self.process_roles.contains(&ProcessRole::Controller)
     }

@@ -210,6 +210,7 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.log.scrub.io.max.bytes.per.second",
     "kavka.metadata.log.reserve.bytes",
     "kavka.metrics.listener",
+    "kavka.quorum.auto.found.enable",
     "kavka.stored.sasl.settings.enable",
     "kavka.unserved.features.allowed",
     "kavka.unserved.metric.reporters.allowed",

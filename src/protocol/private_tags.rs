@@ -5,3 +5,5 @@
 pub(crate) const LOG_REPORTS_TAG: i32 = 27_489;
 /// In ApiVersions: the question of `kavka health`, and its answer.
 pub(crate) const HEALTH_TAG: i32 = 27_480;
+/// In ApiVersions: whether a controller has ever been part of a quorum.
+pub(crate) const FOUNDING_TAG: i32 = 27_481;

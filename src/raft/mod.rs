@@ -5,6 +5,7 @@
 //! machine/          the state machine, without I/O, clock or threads
 //! network/          requests to other nodes
 //! files/            the metadata log, snapshots and the quorum's state on disk
+//! founding          whether a controller with a new disk founds a quorum
 //! listener          what the controller and the metadata loader are told
 //! config, types     settings, and the values that all parts share
 //! ```
@@ -17,6 +18,7 @@
 mod config;
 mod error;
 mod files;
+pub(crate) mod founding;
 mod listener;
 mod machine;
 mod network;

@@ -103,9 +103,17 @@ impl ControlPlane {
             .is_err()
         {
             // A broker that is still copying a long metadata log or a large snapshot has found the quorum.
-            if std::mem::replace(&mut copied, progress()) == copied {
-                return Err(ServerError::Fatal(cluster_checks::no_quorum(config)));
+            if std::mem::replace(&mut copied, progress()) != copied {
+                continue;
             }
+            let reason = cluster_checks::no_quorum(config);
+            if !config.auto_founds_quorum() {
+                return Err(ServerError::Fatal(reason));
+            }
+            tracing::warn!(
+                "{reason}. The node goes on waiting, because the first of these founds a quorum only while all \
+                 others run. It must advertise its controller listener exactly as it is spelled there"
+            );
         }
         Ok(())
     }

@@ -29,12 +29,10 @@ use crate::client::LocalController;
 use crate::config::authorizer_config;
 use crate::metadata::lifecycle::heartbeat_channel::HeartbeatChannel;
 use crate::metadata::lifecycle::incarnation;
-use crate::metadata::{BrokerLifecycleManager, MetadataPublisher};
+use crate::metadata::{BrokerLifecycleManager, MetadataCache, MetadataPublisher};
 use crate::network::{NetworkConfig, SocketServer};
 use crate::replica::ClusterLinks;
 
-/// Kafka's broker waits as long for its controlled shutdown.
-const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(300);
 /// At shutdown, connections get this long to finish their current request.
 const CONNECTIONS_GRACE: Duration = Duration::from_secs(5);
 
@@ -102,13 +100,17 @@ impl Node {
     }
 
     /// Starts the node, and runs it until `stop` is ready or a part of it fails.
-    pub(super) async fn run_until(mut self, stop: impl Future<Output = ()>) -> Result<(), ServerError> {
-        let fatal = self.environment.fatal.clone();
+    pub(super) async fn run_until(
+        mut self,
+        started: impl FnOnce(MetadataCache),
+        stop: impl Future<Output = Duration>,
+    ) -> Result<(), ServerError> {
+        let (fatal, metadata) = (self.environment.fatal.clone(), self.broker.metadata.clone());
         // After a successful start the first branch is disabled, and the other two keep waiting.
         let error = tokio::select! {
-            Err(error) = self.start() => error,
+            Err(error) = async { self.start().await.map(|()| started(metadata)) } => error,
             reason = fatal.reason() => ServerError::Fatal(reason),
-            () = stop => return self.stop().await,
+            handover_timeout = stop => return self.stop(handover_timeout).await,
         };
         // Raft, the controller or the start may report what a failed directory has done to them, before the
         // directory itself reports.
@@ -344,13 +346,14 @@ impl Node {
     }
 
     /// Shuts down cleanly, so that the next start has nothing to recover.
-    pub(super) async fn stop(self) -> Result<(), ServerError> {
+    pub(super) async fn stop(self, handover_timeout: Duration) -> Result<(), ServerError> {
         tracing::info!("shutting down");
         let began = Instant::now();
         self.storage.logs.stop_loading();
         if let Some(lifecycle) = &self.lifecycle {
-            let handover = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, lifecycle.controlled_shutdown());
-            if self.broker.config.controlled_shutdown_enable && handover.await.is_err() {
+            let handover = tokio::time::timeout(handover_timeout, lifecycle.controlled_shutdown());
+            let hands_over = self.broker.config.controlled_shutdown_enable && !handover_timeout.is_zero();
+            if hands_over && handover.await.is_err() {
                 tracing::warn!("the controlled shutdown timed out, so the broker stops without it");
             }
             lifecycle.shutdown().await;

@@ -10,7 +10,9 @@ use crate::io::clock::Clock;
 use crate::metadata::credentials::ClusterCredentials;
 use crate::network::login::ListenerLogin;
 use crate::security::sasl::scram::{CredentialStore, ScramMechanism};
-use crate::security::sasl::{INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism};
+use crate::security::sasl::{
+    INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism, scram_login_of_node,
+};
 
 const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 const STORED_SETTINGS: &str = "kavka.stored.sasl.settings.enable";
@@ -205,6 +207,17 @@ pub(super) fn client_to_controllers(config: &KafkaConfig) -> Result<Option<SaslC
         &config.get::<String>(CONTROLLER_MECHANISM)?,
     )
     .map(Some)
+}
+
+/// The mechanism, the name and the password with which this node logs in to controllers, if it uses SCRAM.
+pub(crate) fn scram_login_to_controllers(
+    config: &KafkaConfig,
+) -> Result<Option<(ScramMechanism, String, String)>, ConfigError> {
+    let Some(settings) = sasl_settings(config, config.controller_listener_name()) else {
+        return Ok(None);
+    };
+    let mechanism: String = config.get(CONTROLLER_MECHANISM)?;
+    scram_login_of_node(&settings, CONTROLLER_MECHANISM, &mechanism)
 }
 
 /// Returns `None` if the listener does not use SASL.

@@ -6,10 +6,10 @@ use std::task::Poll;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-pub(super) struct StopSignals(Vec<Signal>);
+pub(crate) struct StopSignals(Vec<Signal>);
 
 impl StopSignals {
-    pub(super) fn listen() -> io::Result<Self> {
+    pub(crate) fn listen() -> io::Result<Self> {
         // Scripts send these to get a JVM's thread dump or to rotate logs. Tokio's handler outlives the
         // listener, so from now on they have no effect.
         for harmless in [
@@ -26,7 +26,7 @@ impl StopSignals {
         Ok(Self(signals))
     }
 
-    pub(super) async fn received(&mut self) {
+    pub(crate) async fn received(&mut self) {
         poll_fn(|context| {
             match self
                 .0

@@ -154,6 +154,7 @@ fn nodes_start_blocking_work_through_one_door() {
         "src/cli/",
         "src/client/names.rs",
         "src/client/sasl.rs",
+        "src/embedded/",
         "src/io/",
         "src/metrics/",
         "src/network/",

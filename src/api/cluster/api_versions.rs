@@ -28,6 +28,7 @@ pub async fn handle(
     {
         return Err(ErrorCode::RebootstrapRequired.into());
     }
+    super::founding::answer(context, &request, &mut response);
     super::health::answer(context, &request, &mut response);
     Ok(Reply::Value(response))
 }

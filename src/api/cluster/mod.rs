@@ -1,6 +1,6 @@
 //! The requests about the cluster as a whole, and those that nodes send to the active controller.
 //!
-//! `envelope` runs a forwarded request. `health` adds the answer for `kavka health` to ApiVersions.
+//! `envelope` runs a forwarded request. `founding` and `health` add kavka's own answers to ApiVersions.
 
 pub mod alter_partition;
 pub mod api_versions;
@@ -10,6 +10,7 @@ pub mod broker_registration;
 pub mod controller_registration;
 pub mod describe_cluster;
 pub mod envelope;
+pub(crate) mod founding;
 pub(crate) mod health;
 pub mod unregister_broker;
 pub mod unregister_controller;

@@ -24,6 +24,7 @@ use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::files::control::ControlRecord;
 use crate::raft::files::metadata_log::MetadataLog;
 use crate::raft::files::snapshot::{RECORDS_PER_BATCH, SnapshotWriter};
+use crate::raft::founding::QuorumPast;
 use crate::raft::machine::node::LogView;
 use crate::raft::machine::rpc::{CurrentLeader, RaftRequest, RaftResponse, RequestId, SendResult};
 use crate::raft::machine::voters::{QuorumHistory, VoterSet};
@@ -36,6 +37,8 @@ use crate::raft::{
 /// What the handles and the driver share.
 pub(in crate::raft) struct RaftShared {
     pub(in crate::raft) node_id: i32,
+    /// The status does not show the stored epoch before the first turn.
+    pub(super) past_at_start: QuorumPast,
     pub(in crate::raft) log: Arc<MetadataLog>,
     pub(in crate::raft) clock: Arc<dyn Clock>,
     pub(in crate::raft) commands: SyncSender<RaftCommand>,
@@ -213,6 +216,14 @@ impl RaftClient {
 
     pub(crate) fn quorum_contact(&self) -> QuorumContact {
         self.shared.status.lock().contact
+    }
+
+    /// Records and voters come only from a leader, so the epoch rises before them.
+    pub(crate) fn past(&self) -> QuorumPast {
+        match self.leader_and_epoch().epoch {
+            0 => self.shared.past_at_start,
+            _ => QuorumPast::Member,
+        }
     }
 
     /// The leader as the responses to raft's requests name it.

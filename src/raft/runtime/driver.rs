@@ -28,6 +28,7 @@ use crate::raft::files::committed_offset_file::CommittedOffsetFile;
 use crate::raft::files::metadata_log::{MetadataLog, Retention};
 use crate::raft::files::quorum_state_file::QuorumStateFile;
 use crate::raft::files::snapshot::PartialSnapshot;
+use crate::raft::founding::QuorumPast;
 use crate::raft::machine::node::{Input, LogView, Now, Output, RaftNode, ResponseToken};
 use crate::raft::machine::roles::ElectionState;
 use crate::raft::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult};
@@ -93,9 +94,15 @@ impl RaftDriver {
         let stored = quorum_state.read()?.unwrap_or_default();
         let next_retention_ms = clock.monotonic_ms() + config.retention_check_interval_ms;
         let node = RaftNode::new(config, quorum);
+        let is_blank =
+            stored.epoch == 0 && log.end_offset().offset == 0 && node.quorum.last_voters().is_empty();
         let (sender, commands) = sync_channel(COMMANDS_MAX);
         let shared = Arc::new(RaftShared {
             node_id: node.local.id,
+            past_at_start: match is_blank {
+                true => QuorumPast::Blank(node.local),
+                false => QuorumPast::Member,
+            },
             log,
             clock,
             commands: sender,

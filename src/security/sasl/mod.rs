@@ -14,8 +14,8 @@ pub mod scram;
 mod settings;
 mod token_secret;
 
-pub(crate) use settings::validate_request;
 pub use settings::{
     EnabledMechanism, INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism, validate_change,
 };
+pub(crate) use settings::{scram_login_of_node, validate_request};
 pub use token_secret::TokenSecret;

@@ -207,6 +207,20 @@ impl SaslClient {
     }
 }
 
+/// The mechanism, the name and the password with which a node logs in, if that mechanism is SCRAM.
+pub(crate) fn scram_login_of_node(
+    settings: &ListenerSettings<'_>,
+    key: &str,
+    name: &str,
+) -> Result<Option<(ScramMechanism, String, String)>, ConfigError> {
+    let MechanismKind::Scram(mechanism) = MechanismKind::parse(key, name)? else {
+        return Ok(None);
+    };
+    let login = PasswordLogin::of(&modules_of_node(&settings.for_mechanism(name), key, name)?);
+    let is_user = !login.is_token && login.check_complete().is_ok();
+    Ok(is_user.then_some((mechanism, login.username, login.password)))
+}
+
 impl fmt::Debug for SaslClient {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.mechanism_name)

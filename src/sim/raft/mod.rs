@@ -4,6 +4,7 @@
 //! `KAVKA_SEEDS` chooses the seeds, and `KAVKA_SIMULATION_TRACE=1` prints every event.
 
 mod faults;
+mod founding_test;
 mod invariants;
 mod quorum;
 mod random_test;

@@ -20,6 +20,15 @@ pub struct RaftInvariants {
 }
 
 impl RaftInvariants {
+    pub fn has_seen_a_commit(&self) -> bool {
+        self.committed.end().is_some()
+    }
+
+    /// For a node that has lost its disk.
+    pub fn forget_log(&mut self, id: i32) {
+        self.completeness.forget(id);
+    }
+
     /// `states` are those that the node's listener has reached in the turn.
     pub fn check_turn(
         &mut self,

@@ -1,0 +1,151 @@
+//! With `kavka.quorum.auto.found.enable`, the first controller asks the others before it formats a new disk.
+//!
+//! `raft/founding.rs` has the rule. The node opens no port meanwhile.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::formatter::{DynamicVoter, FormatOptions, InitialControllers};
+use super::{CliError, scram};
+use crate::api::cluster::founding::{add_question, blank_controller_in};
+use crate::client::{Address, Connector, api_versions_request};
+use crate::cluster_client::{ClientSettings, Cluster, ClusterResult, Route};
+use crate::config::KafkaConfig;
+use crate::log::meta_properties;
+use crate::protocol::messages::ApiVersionsResponse;
+use crate::raft::ReplicaKey;
+use crate::raft::founding::{Founding, QuorumPast};
+use crate::server::sasl::scram_login_to_controllers;
+use crate::server::security::own_connector;
+use crate::server::signals::StopSignals;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(200);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Completes the options of a new controller for `kavka.quorum.auto.found.enable`.
+pub(super) fn complete(config: &KafkaConfig, options: &mut FormatOptions) -> Result<(), CliError> {
+    if !config.auto_founds_quorum() {
+        return Ok(());
+    }
+    // Nobody can make this user before there is a quorum, and `--add-scram` would show its password to `ps`.
+    if let Some((mechanism, name, password)) = scram_login_to_controllers(config)? {
+        let own = scram::with_password(mechanism, &name, &password, super::random)?;
+        let users = &mut options.scram_users;
+        if !users
+            .iter()
+            .any(|user| user.name == own.name && user.mechanism == own.mechanism)
+        {
+            users.push(own);
+        }
+    }
+    if options.initial_controllers == InitialControllers::None && is_first_controller(config) {
+        options.initial_controllers = initial_controllers(config, &options.cluster_id)?;
+    }
+    Ok(())
+}
+
+fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<InitialControllers, CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let others = runtime.block_on(async {
+        // Process 1 of a container would ignore these signals.
+        let mut stop = StopSignals::listen()?;
+        tokio::select! {
+            others = ask_until_decided(config, cluster_id) => others,
+            () = stop.received() => refuse!("The node was stopped while it waited for the other controllers."),
+        }
+    })?;
+    let Some(others) = others else {
+        tracing::info!("another controller has been part of a quorum, so this one joins that quorum");
+        return Ok(InitialControllers::None);
+    };
+    let own = ReplicaKey::new(
+        config.node_id,
+        meta_properties::generate_directory_id(&mut super::random),
+    );
+    let voters = voters(config, [own].into_iter().chain(others))?;
+    tracing::info!("no other controller has been part of a quorum, so this one founds it");
+    Ok(InitialControllers::Voters(voters))
+}
+
+/// The names must be spelled alike, because a look-up could make two nodes take themselves for the first.
+fn is_first_controller(config: &KafkaConfig) -> bool {
+    let first = config.controller_quorum_bootstrap_servers.first();
+    first
+        .zip(config.advertised_controller_listeners.first())
+        .is_some_and(|((host, port), own)| own.host.eq_ignore_ascii_case(host) && own.port == *port)
+}
+
+/// Returns the other voters of a new quorum, or `None` if there is a quorum to join.
+async fn ask_until_decided(
+    config: &KafkaConfig,
+    cluster_id: &str,
+) -> Result<Option<Vec<ReplicaKey>>, CliError> {
+    let others = config.controller_quorum_bootstrap_servers.iter().skip(1);
+    let others: Vec<Address> = others.map(|(host, port)| Address::new(host, *port)).collect();
+    let connector = Connector::new(config.node_id.to_string(), TIMEOUT);
+    let connector = own_connector(config, config.controller_listener_name(), connector)?;
+    tracing::info!("this disk is new; the first controller asks the others whether there is a quorum");
+    let mut next_warning = tokio::time::Instant::now() + WARNING_INTERVAL;
+    loop {
+        let responses = join_all(others.iter().map(|address| ask(address, &connector))).await;
+        let mut answers = Vec::new();
+        for (address, response) in others.iter().zip(&responses) {
+            answers.push(match response.as_ref().map(blank_controller_in) {
+                Err(_) => None,
+                Ok(None) => Some(QuorumPast::Member),
+                Ok(Some((key, id))) if id == cluster_id => Some(QuorumPast::Blank(key)),
+                Ok(Some((_, id))) => {
+                    refuse!("The controller at {address} has the cluster id {id:?}, but this one has {cluster_id}.")
+                }
+            });
+        }
+        match Founding::decide(&answers) {
+            Founding::Join => return Ok(None),
+            Founding::Found(voters) => return Ok(Some(voters)),
+            Founding::Wait => tokio::time::sleep(PAUSE).await,
+        }
+        if tokio::time::Instant::now() >= next_warning {
+            next_warning += WARNING_INTERVAL;
+            for error in responses.iter().filter_map(|response| response.as_ref().err()) {
+                tracing::warn!("no quorum is founded until every controller has answered: {error}");
+            }
+        }
+    }
+}
+
+async fn ask(address: &Address, connector: &Connector) -> ClusterResult<ApiVersionsResponse> {
+    let mut settings = ClientSettings::without_bootstrap(connector.clone(), TIMEOUT);
+    settings.uses_controllers = true;
+    let node = Cluster::new(settings).only_at(address.clone());
+    node.call(Route::Any, |_| add_question(api_versions_request()), Ok)
+        .await
+}
+
+/// `keys` are in the order of the bootstrap servers.
+fn voters(
+    config: &KafkaConfig,
+    keys: impl Iterator<Item = ReplicaKey>,
+) -> Result<Vec<DynamicVoter>, CliError> {
+    let (mut voters, mut ids) = (Vec::new(), BTreeSet::new());
+    for (key, (host, port)) in keys.zip(&config.controller_quorum_bootstrap_servers) {
+        let Some(directory_id) = key.directory_id.filter(|_| key.id >= 0 && ids.insert(key.id)) else {
+            refuse!(
+                "Each entry of controller.quorum.bootstrap.servers must lead to a controller of its own, but \
+                 {host}:{port} leads to node {} again.",
+                key.id
+            );
+        };
+        voters.push(DynamicVoter {
+            id: key.id,
+            host: host.clone(),
+            port: *port,
+            directory_id,
+        });
+    }
+    Ok(voters)
+}

@@ -1,0 +1,221 @@
+//! A real Kafka cluster inside a test's own process, on free ports and in temporary folders.
+//!
+//! ```
+//! use kavka::embedded::Cluster;
+//!
+//! let cluster = Cluster::start()?;
+//! // Hand this to any Kafka client, as in `ClientConfig::new().set("bootstrap.servers", servers)`.
+//! let servers = cluster.bootstrap_servers();
+//! # assert!(std::net::TcpStream::connect(servers).is_ok());
+//!
+//! let mut three = Cluster::builder().nodes(3).set("num.partitions", "6").start()?;
+//! three.stop_node(1)?;
+//! three.start_node(1)?;
+//! # Ok::<(), kavka::embedded::Error>(())
+//! ```
+//!
+//! Dropping a cluster stops its nodes and removes their folders. Any number can run side by side. The nodes
+//! have threads of their own, so all calls work both inside and outside of an async runtime. They block until
+//! they are done.
+//!
+//! The nodes log through `tracing`, so a test sees their lines if it installs a subscriber. They handle no
+//! signals. They raise the process's soft limit of open files to the hard one.
+
+mod node;
+mod settings;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+
+use crate::config::ConfigError;
+use crate::server::ServerError;
+use node::{EmbeddedNode, NodePorts};
+
+/// Each node is a voter, and has a dozen threads.
+const NODES_MAX: usize = 9;
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// A broker cannot hand its partitions over while the quorum has no majority.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Why a cluster or one of its nodes did not start or stop.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    #[error("a cluster has 1 to {NODES_MAX} nodes, not {0}")]
+    NodeCount(usize),
+    #[error("{0} cannot be set, because the cluster chooses its ids, ports and folders itself")]
+    ReservedKey(String),
+    #[error("the cluster has no node {0}; the ids begin at 1")]
+    NoSuchNode(i32),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("cannot get a port, a folder or a thread: {0}")]
+    System(#[from] std::io::Error),
+    #[error("cannot format node {id}: {reason}")]
+    Format { id: i32, reason: String },
+    #[error("node {id} has failed: {source}")]
+    Node { id: i32, source: Box<ServerError> },
+    #[error("node {0} did not start within {START_TIMEOUT:?}")]
+    Timeout(i32),
+}
+
+/// Chooses the size and the settings of a [`Cluster`].
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Builder {
+    nodes: usize,
+    settings: BTreeMap<String, String>,
+}
+
+impl Builder {
+    /// The number of nodes, from 1 (the default) to 9. Each is both a broker and a controller.
+    pub fn nodes(mut self, count: usize) -> Self {
+        self.nodes = count;
+        self
+    }
+
+    /// Sets a key of `server.properties` on every node.
+    ///
+    /// Four defaults differ from Kafka's. Topics have as many replicas as there are nodes, up to three.
+    /// Internal topics have one partition for each node, and need a majority of their replicas in sync. A new
+    /// group does not wait for more members.
+    ///
+    /// Clients use the listener `CLIENT`, and the nodes `INTERNAL` and `CONTROLLER`. So TLS or SASL can be
+    /// set up for `CLIENT` alone.
+    pub fn set(mut self, key: impl Into<String>, value: impl ToString) -> Self {
+        self.settings.insert(key.into(), value.to_string());
+        self
+    }
+
+    /// Returns when every node serves clients and knows all others.
+    pub fn start(self) -> Result<Cluster, Error> {
+        if !(1..=NODES_MAX).contains(&self.nodes) {
+            return Err(Error::NodeCount(self.nodes));
+        }
+        let folder = tempfile::Builder::new().prefix("kavka-").tempdir()?;
+        let ports = (0..self.nodes).map(|_| NodePorts::reserve());
+        let ports = ports.collect::<Result<Vec<_>, _>>()?;
+        let controllers: Vec<SocketAddr> = ports.iter().map(|ports| ports.controller).collect();
+        let mut cluster = Cluster {
+            nodes: Vec::new(),
+            cluster_id: crate::cli::random_uuid(),
+            folder,
+        };
+        for (id, ports) in (1..).zip(ports) {
+            let config = settings::of_node(id, &ports, &controllers, &cluster.dir_of(id), &self.settings)?;
+            crate::cli::format_with_defaults(&config, &cluster.cluster_id)
+                .map_err(|reason| Error::Format { id, reason })?;
+            cluster.nodes.push(EmbeddedNode::new(config, ports));
+        }
+        cluster.nodes.iter_mut().try_for_each(EmbeddedNode::launch)?;
+        cluster.wait_until_serving()?;
+        Ok(cluster)
+    }
+}
+
+/// One or more running nodes, with the ids 1, 2 and so on.
+#[derive(Debug)]
+#[must_use = "a cluster stops when it is dropped"]
+pub struct Cluster {
+    nodes: Vec<EmbeddedNode>,
+    cluster_id: String,
+    folder: TempDir,
+}
+
+impl Cluster {
+    /// Starts a single node with the default settings.
+    pub fn start() -> Result<Self, Error> {
+        Self::builder().start()
+    }
+
+    pub fn builder() -> Builder {
+        Builder {
+            nodes: 1,
+            settings: BTreeMap::new(),
+        }
+    }
+
+    /// The value for a client's `bootstrap.servers`, such as `127.0.0.1:40123`.
+    pub fn bootstrap_servers(&self) -> String {
+        let addresses: Vec<String> = self.nodes.iter().map(|node| node.address().to_string()).collect();
+        addresses.join(",")
+    }
+
+    /// Where clients reach the node. That stays the same when it is stopped and started.
+    pub fn address(&self, id: i32) -> Result<SocketAddr, Error> {
+        Ok(self.nodes[self.index_of(id)?].address())
+    }
+
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// Shuts the node down cleanly, and keeps its data. A node that is stopped already stays so.
+    ///
+    /// If the node had ended by itself, this returns the reason.
+    pub fn stop_node(&mut self, id: i32) -> Result<(), Error> {
+        let index = self.index_of(id)?;
+        self.nodes[index].ask_to_stop(HANDOVER_TIMEOUT);
+        self.nodes[index].wait_for_end()
+    }
+
+    /// Starts a stopped node on its data, and returns when it serves clients.
+    ///
+    /// A node cannot serve without a majority of the nodes. So this returns at once while fewer run, and the
+    /// call that completes the majority waits for all of them.
+    pub fn start_node(&mut self, id: i32) -> Result<(), Error> {
+        let index = self.index_of(id)?;
+        self.nodes[index].launch()?;
+        self.wait_until_serving()
+    }
+
+    fn index_of(&self, id: i32) -> Result<usize, Error> {
+        let index = self.nodes.iter().position(|node| node.id() == id);
+        index.ok_or(Error::NoSuchNode(id))
+    }
+
+    fn dir_of(&self, id: i32) -> PathBuf {
+        self.folder.path().join(id.to_string())
+    }
+
+    fn wait_until_serving(&mut self) -> Result<(), Error> {
+        let running = self.nodes.iter().filter(|node| node.is_launched());
+        let running: Vec<i32> = running.map(EmbeddedNode::id).collect();
+        if running.len() <= self.nodes.len() / 2 {
+            return Ok(());
+        }
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            // All are looked at each time, because the failure of one may be why another does not start.
+            let mut awaited = None;
+            for node in self.nodes.iter_mut().filter(|node| node.is_launched()) {
+                if !node.serves_with(&running)? {
+                    awaited = Some(node.id());
+                }
+            }
+            match awaited {
+                None => return Ok(()),
+                Some(id) if Instant::now() > deadline => return Err(Error::Timeout(id)),
+                Some(_) => std::thread::sleep(Duration::from_millis(1)),
+            }
+        }
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // No node is left that could take partitions over.
+        self.nodes
+            .iter_mut()
+            .for_each(|node| node.ask_to_stop(Duration::ZERO));
+        for node in &mut self.nodes {
+            if let Err(error) = node.wait_for_end() {
+                tracing::error!("{error}");
+            }
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! One node of an embedded cluster: its ports, and the thread that runs it.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+use tokio::sync::oneshot;
+
+use super::Error;
+use crate::config::KafkaConfig;
+use crate::metadata::MetadataCache;
+use crate::server::{self, ServerError};
+
+/// The node's addresses, which no other program gets while this lives.
+#[derive(Debug)]
+pub(super) struct NodePorts {
+    pub(super) client: SocketAddr,
+    pub(super) internal: SocketAddr,
+    pub(super) controller: SocketAddr,
+    /// Linux picks no port that a socket is bound to. These sockets do not listen, so the node can bind their
+    /// ports too, and connections are refused while it is stopped.
+    _reservations: Vec<Socket>,
+}
+
+impl NodePorts {
+    pub(super) fn reserve() -> io::Result<Self> {
+        let mut reservations = Vec::new();
+        let mut reserve = || {
+            let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+            socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
+            // Set before the bind, this could give a port that another cluster has reserved.
+            socket.set_reuse_address(true)?;
+            let address = socket.local_addr()?.as_socket();
+            reservations.push(socket);
+            address.ok_or_else(|| io::Error::from(io::ErrorKind::AddrNotAvailable))
+        };
+        Ok(Self {
+            client: reserve()?,
+            internal: reserve()?,
+            controller: reserve()?,
+            _reservations: reservations,
+        })
+    }
+}
+
+pub(super) struct EmbeddedNode {
+    config: KafkaConfig,
+    ports: NodePorts,
+    run: Option<NodeRun>,
+}
+
+/// The time from a start to the next stop.
+struct NodeRun {
+    thread: JoinHandle<Result<(), ServerError>>,
+    /// It carries the time that the broker has to hand its partitions over.
+    stop: Option<oneshot::Sender<Duration>>,
+    /// It is set once the node serves clients.
+    metadata: Arc<OnceLock<MetadataCache>>,
+}
+
+impl EmbeddedNode {
+    pub(super) fn new(config: KafkaConfig, ports: NodePorts) -> Self {
+        Self {
+            config,
+            ports,
+            run: None,
+        }
+    }
+
+    pub(super) fn id(&self) -> i32 {
+        self.config.node_id
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        self.ports.client
+    }
+
+    pub(super) fn is_launched(&self) -> bool {
+        self.run.is_some()
+    }
+
+    pub(super) fn launch(&mut self) -> Result<(), Error> {
+        if self.is_launched() {
+            return Ok(());
+        }
+        let (stop, stopped) = oneshot::channel();
+        let metadata = Arc::new(OnceLock::new());
+        let (config, shared) = (self.config.clone(), Arc::clone(&metadata));
+        let run = move || {
+            let started = move |cache| drop(shared.set(cache));
+            server::run_embedded(config, started, async { stopped.await.unwrap_or_default() })
+        };
+        let thread = std::thread::Builder::new().name(format!("kavka-node-{}", self.id()));
+        self.run = Some(NodeRun {
+            thread: thread.spawn(run)?,
+            stop: Some(stop),
+            metadata,
+        });
+        Ok(())
+    }
+
+    /// True if the node serves clients and lists these brokers to them. It fails if the node has ended.
+    pub(super) fn serves_with(&mut self, brokers: &[i32]) -> Result<bool, Error> {
+        if self.run.as_ref().is_some_and(|run| run.thread.is_finished()) {
+            self.wait_for_end()?;
+        }
+        let metadata = self.run.as_ref().and_then(|run| run.metadata.get());
+        Ok(metadata.is_some_and(|cache| brokers.iter().all(|id| cache.load().cluster.is_active(*id))))
+    }
+
+    pub(super) fn ask_to_stop(&mut self, handover_timeout: Duration) {
+        if let Some(stop) = self.run.as_mut().and_then(|run| run.stop.take()) {
+            // A node that has ended no longer listens.
+            let _ = stop.send(handover_timeout);
+        }
+    }
+
+    pub(super) fn wait_for_end(&mut self) -> Result<(), Error> {
+        let Some(run) = self.run.take() else { return Ok(()) };
+        let panicked = |_| Err(ServerError::Fatal("its thread has panicked".to_owned()));
+        run.thread
+            .join()
+            .unwrap_or_else(panicked)
+            .map_err(|source| Error::Node {
+                id: self.id(),
+                source: Box::new(source),
+            })
+    }
+}
+
+impl std::fmt::Debug for EmbeddedNode {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "node {} at {}", self.id(), self.address())
+    }
+}

@@ -1,0 +1,38 @@
+//! Decides whether a controller without a disk founds a quorum or joins one. Pure.
+//!
+//! Only the first controller ever founds, and it names all controllers as voters. So no leader is elected
+//! without the vote of another controller, which keeps that epoch on its disk. If all others are still blank,
+//! there has been no leader, and founding cannot make a second quorum.
+
+use super::ReplicaKey;
+
+/// What a controller says about itself to the first controller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QuorumPast {
+    /// It has no record, knows no voters and has heard of no election.
+    Blank(ReplicaKey),
+    Member,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Founding {
+    /// A controller that has not answered may hold the last copy of the metadata.
+    Wait,
+    Join,
+    /// The other voters, in the order of their answers.
+    Found(Vec<ReplicaKey>),
+}
+
+impl Founding {
+    /// `answers` has an entry for each other controller.
+    pub(crate) fn decide(answers: &[Option<QuorumPast>]) -> Self {
+        if answers.contains(&Some(QuorumPast::Member)) {
+            return Self::Join;
+        }
+        let keys = answers.iter().map(|answer| match answer {
+            Some(QuorumPast::Blank(key)) => Some(*key),
+            _ => None,
+        });
+        keys.collect::<Option<_>>().map_or(Self::Wait, Self::Found)
+    }
+}
