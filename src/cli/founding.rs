@@ -3,13 +3,13 @@
 //! `raft/founding.rs` has the rule. The node opens no port meanwhile.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 
 use super::formatter::{DynamicVoter, FormatOptions, InitialControllers};
 use super::{CliError, scram};
-use crate::api::cluster::founding::{add_question, blank_controller_in};
+use crate::api::cluster::founding::{add_question, answer_in};
 use crate::client::{Address, Connector, api_versions_request};
 use crate::cluster_client::{ClientSettings, Cluster, ClusterResult, Route};
 use crate::config::KafkaConfig;
@@ -23,6 +23,8 @@ use crate::server::signals::StopSignals;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(200);
+/// Brokers that remember an earlier quorum get this long to reach the new controllers.
+const BLANK_TIME_MIN: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Completes the options of a new controller for `kavka.quorum.auto.found.enable`.
@@ -41,7 +43,7 @@ pub(super) fn complete(config: &KafkaConfig, options: &mut FormatOptions) -> Res
             users.push(own);
         }
     }
-    if options.initial_controllers == InitialControllers::None && is_first_controller(config) {
+    if options.initial_controllers == InitialControllers::None && is_first_controller(config)? {
         options.initial_controllers = initial_controllers(config, &options.cluster_id)?;
     }
     Ok(())
@@ -54,10 +56,12 @@ fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<Initial
     let others = runtime.block_on(async {
         // Process 1 of a container would ignore these signals.
         let mut stop = StopSignals::listen()?;
-        tokio::select! {
+        let others = tokio::select! {
             others = ask_until_decided(config, cluster_id) => others,
             () = stop.received() => refuse!("The node was stopped while it waited for the other controllers."),
-        }
+        };
+        stop.keep_for_the_node();
+        others
     })?;
     let Some(others) = others else {
         tracing::info!("another controller has been part of a quorum, so this one joins that quorum");
@@ -72,12 +76,19 @@ fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<Initial
     Ok(InitialControllers::Voters(voters))
 }
 
-/// The names must be spelled alike, because a look-up could make two nodes take themselves for the first.
-fn is_first_controller(config: &KafkaConfig) -> bool {
-    let first = config.controller_quorum_bootstrap_servers.first();
-    first
-        .zip(config.advertised_controller_listeners.first())
-        .is_some_and(|((host, port), own)| own.host.eq_ignore_ascii_case(host) && own.port == *port)
+/// The names must be spelled alike, because a look-up could make two nodes take themselves for the first. A
+/// mistake is refused before the disk is formatted, after which the first controller would not ask again.
+fn is_first_controller(config: &KafkaConfig) -> Result<bool, CliError> {
+    let own = config.advertised_controller_listeners.first();
+    let (own_host, own_port) = own.map_or(("", 0), |own| (own.host.as_str(), own.port));
+    let mut servers = config.controller_quorum_bootstrap_servers.iter();
+    match servers.position(|(host, port)| host.eq_ignore_ascii_case(own_host) && *port == own_port) {
+        Some(position) => Ok(position == 0),
+        None => refuse!(
+            "With kavka.quorum.auto.found.enable, controller.quorum.bootstrap.servers must name each controller \
+             as it advertises its controller listener, but it lacks {own_host}:{own_port}."
+        ),
+    }
 }
 
 /// Returns the other voters of a new quorum, or `None` if there is a quorum to join.
@@ -90,15 +101,15 @@ async fn ask_until_decided(
     let connector = Connector::new(config.node_id.to_string(), TIMEOUT);
     let connector = own_connector(config, config.controller_listener_name(), connector)?;
     tracing::info!("this disk is new; the first controller asks the others whether there is a quorum");
-    let mut next_warning = tokio::time::Instant::now() + WARNING_INTERVAL;
+    let (mut last_silence, mut next_warning) = (Instant::now(), Instant::now() + WARNING_INTERVAL);
     loop {
         let responses = join_all(others.iter().map(|address| ask(address, &connector))).await;
         let mut answers = Vec::new();
         for (address, response) in others.iter().zip(&responses) {
-            answers.push(match response.as_ref().map(blank_controller_in) {
+            answers.push(match response.as_ref().map(answer_in) {
                 Err(_) => None,
                 Ok(None) => Some(QuorumPast::Member),
-                Ok(Some((key, id))) if id == cluster_id => Some(QuorumPast::Blank(key)),
+                Ok(Some((past, id))) if id == cluster_id => Some(past),
                 Ok(Some((_, id))) => {
                     refuse!("The controller at {address} has the cluster id {id:?}, but this one has {cluster_id}.")
                 }
@@ -106,10 +117,12 @@ async fn ask_until_decided(
         }
         match Founding::decide(&answers) {
             Founding::Join => return Ok(None),
-            Founding::Found(voters) => return Ok(Some(voters)),
-            Founding::Wait => tokio::time::sleep(PAUSE).await,
+            Founding::Found(voters) if last_silence.elapsed() >= BLANK_TIME_MIN => return Ok(Some(voters)),
+            Founding::Found(_) => {}
+            Founding::Wait => last_silence = Instant::now(),
         }
-        if tokio::time::Instant::now() >= next_warning {
+        tokio::time::sleep(PAUSE).await;
+        if Instant::now() >= next_warning {
             next_warning += WARNING_INTERVAL;
             for error in responses.iter().filter_map(|response| response.as_ref().err()) {
                 tracing::warn!("no quorum is founded until every controller has answered: {error}");

@@ -5,6 +5,7 @@
 //! there has been no leader, and founding cannot make a second quorum.
 
 use super::ReplicaKey;
+use super::rpc::RaftRequest;
 
 /// What a controller says about itself to the first controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,4 +36,10 @@ impl Founding {
         });
         keys.collect::<Option<_>>().map_or(Self::Wait, Self::Found)
     }
+}
+
+/// If all controllers have lost their disks, only the fetches of the brokers show that there was a quorum.
+pub(super) fn reveals_a_quorum(request: &RaftRequest, cluster_id: &str) -> bool {
+    request.cluster_id() == Some(cluster_id)
+        && matches!(request, RaftRequest::Fetch(fetch) if fetch.current_leader_epoch > 0)
 }

@@ -112,7 +112,7 @@ impl ControlPlane {
             }
             tracing::warn!(
                 "{reason}. The node goes on waiting, because the first of these founds a quorum only while all \
-                 others run. It must advertise its controller listener exactly as it is spelled there"
+                 others run"
             );
         }
         Ok(())

@@ -4,12 +4,18 @@ use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
 
+use parking_lot::Mutex;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+static KEPT: Mutex<Option<StopSignals>> = Mutex::new(None);
 
 pub(crate) struct StopSignals(Vec<Signal>);
 
 impl StopSignals {
     pub(crate) fn listen() -> io::Result<Self> {
+        if let Some(kept) = KEPT.lock().take() {
+            return Ok(kept);
+        }
         // Scripts send these to get a JVM's thread dump or to rotate logs. Tokio's handler outlives the
         // listener, so from now on they have no effect.
         for harmless in [
@@ -24,6 +30,12 @@ impl StopSignals {
             signals.push(signal(SignalKind::hangup())?);
         }
         Ok(Self(signals))
+    }
+
+    /// Tokio's handlers stay installed, so a signal between two listeners would be lost. The next
+    /// [`Self::listen`] continues this one.
+    pub(crate) fn keep_for_the_node(self) {
+        *KEPT.lock() = Some(self);
     }
 
     pub(crate) async fn received(&mut self) {

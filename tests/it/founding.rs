@@ -166,7 +166,7 @@ fn others_outwait_their_timeout_and_a_waiting_first_controller_can_be_stopped() 
 }
 
 #[test]
-fn another_cluster_id_or_one_node_under_two_names_founds_nothing() {
+fn another_cluster_id_or_a_wrong_list_founds_nothing() {
     let mut pods = Pods::new();
     pods.start(1);
     pods.start_with(0, &["CLUSTER_ID=5L6g3nShT-eMCtK--X86sw".to_owned()]);
@@ -179,6 +179,13 @@ fn another_cluster_id_or_one_node_under_two_names_founds_nothing() {
         &[format!("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS={servers}")],
     );
     pods.wait_for_line(0, "leads to node 1 again");
+    pods.kill(0);
+    let misspelled = format!(
+        "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS={}",
+        servers.replacen("127.0.0.1", "localhost", 1)
+    );
+    pods.start_with(0, &[misspelled]);
+    pods.wait_for_line(0, "but it lacks 127.0.0.1:");
     assert!(!pods.is_formatted(0));
 }
 

@@ -1,8 +1,8 @@
 //! Tells the first controller whether this one has ever been part of a quorum (`raft/founding.rs`).
 //!
 //! No request of Kafka reveals the directory id of a controller that has no leader. So the question and the
-//! answer are a tagged field of ApiVersions. A blank controller answers with its node id (4 bytes), its
-//! directory id (16) and its cluster id. Every other node leaves the field out, as Apache Kafka does.
+//! answer are a tagged field of ApiVersions. The answer has the node id (4 bytes), the directory id (16) and
+//! the cluster id. The directory id is zero unless the controller is blank.
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -18,15 +18,18 @@ pub(crate) fn add_question(mut request: ApiVersionsRequest) -> ApiVersionsReques
     request
 }
 
-/// Returns the key and the cluster id of the controller, if it is blank.
-pub(crate) fn blank_controller_in(response: &ApiVersionsResponse) -> Option<(ReplicaKey, String)> {
+/// Returns the controller's past and its cluster id. Apache Kafka and earlier releases do not answer.
+pub(crate) fn answer_in(response: &ApiVersionsResponse) -> Option<(QuorumPast, String)> {
     let (id, rest) = response
         .unknown_tagged_fields
         .get(&FOUNDING_TAG)?
         .split_first_chunk()?;
     let (directory_id, cluster_id) = rest.split_first_chunk()?;
     let key = ReplicaKey::new(i32::from_be_bytes(*id), Uuid::from_bytes(*directory_id));
-    Some((key, String::from_utf8_lossy(cluster_id).into_owned()))
+    let past = key
+        .directory_id
+        .map_or(QuorumPast::Member, |_| QuorumPast::Blank(key));
+    Some((past, String::from_utf8_lossy(cluster_id).into_owned()))
 }
 
 pub(in crate::api) fn answer(
@@ -34,18 +37,22 @@ pub(in crate::api) fn answer(
     request: &ApiVersionsRequest,
     response: &mut ApiVersionsResponse,
 ) {
-    if request.unknown_tagged_fields.contains_key(&FOUNDING_TAG)
-        && context.scope() == ListenerScope::Controller
-        && let QuorumPast::Blank(key) = context.broker.raft.past()
-        && let Some(directory_id) = key.directory_id
+    if !request.unknown_tagged_fields.contains_key(&FOUNDING_TAG)
+        || context.scope() != ListenerScope::Controller
     {
-        let parts: [&[u8]; 3] = [
-            &key.id.to_be_bytes(),
-            directory_id.as_bytes(),
-            context.broker.cluster_id.as_bytes(),
-        ];
-        response
-            .unknown_tagged_fields
-            .insert(FOUNDING_TAG, parts.concat().into());
+        return;
     }
+    let broker = &context.broker;
+    let directory_id = match broker.raft.past() {
+        QuorumPast::Blank(key) => key.directory_id_or_nil(),
+        QuorumPast::Member => Uuid::nil(),
+    };
+    let parts: [&[u8]; 3] = [
+        &broker.node_id.to_be_bytes(),
+        directory_id.as_bytes(),
+        broker.cluster_id.as_bytes(),
+    ];
+    response
+        .unknown_tagged_fields
+        .insert(FOUNDING_TAG, parts.concat().into());
 }

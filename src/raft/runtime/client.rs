@@ -37,8 +37,8 @@ use crate::raft::{
 /// What the handles and the driver share.
 pub(in crate::raft) struct RaftShared {
     pub(in crate::raft) node_id: i32,
-    /// The status does not show the stored epoch before the first turn.
-    pub(super) past_at_start: QuorumPast,
+    /// What the status does not show: the stored epoch before the first turn, and the fetches of other nodes.
+    pub(super) past: Mutex<QuorumPast>,
     pub(in crate::raft) log: Arc<MetadataLog>,
     pub(in crate::raft) clock: Arc<dyn Clock>,
     pub(in crate::raft) commands: SyncSender<RaftCommand>,
@@ -221,7 +221,7 @@ impl RaftClient {
     /// Records and voters come only from a leader, so the epoch rises before them.
     pub(crate) fn past(&self) -> QuorumPast {
         match self.leader_and_epoch().epoch {
-            0 => self.shared.past_at_start,
+            0 => *self.shared.past.lock(),
             _ => QuorumPast::Member,
         }
     }

@@ -28,7 +28,7 @@ use crate::raft::files::committed_offset_file::CommittedOffsetFile;
 use crate::raft::files::metadata_log::{MetadataLog, Retention};
 use crate::raft::files::quorum_state_file::QuorumStateFile;
 use crate::raft::files::snapshot::PartialSnapshot;
-use crate::raft::founding::QuorumPast;
+use crate::raft::founding::{QuorumPast, reveals_a_quorum};
 use crate::raft::machine::node::{Input, LogView, Now, Output, RaftNode, ResponseToken};
 use crate::raft::machine::roles::ElectionState;
 use crate::raft::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult};
@@ -99,10 +99,10 @@ impl RaftDriver {
         let (sender, commands) = sync_channel(COMMANDS_MAX);
         let shared = Arc::new(RaftShared {
             node_id: node.local.id,
-            past_at_start: match is_blank {
+            past: Mutex::new(match is_blank {
                 true => QuorumPast::Blank(node.local),
                 false => QuorumPast::Member,
-            },
+            }),
             log,
             clock,
             commands: sender,
@@ -239,6 +239,9 @@ impl RaftDriver {
             RaftCommand::Register(listener) => self.delivery.register(listener),
             RaftCommand::Resign { epoch } => self.step(Input::Resign { epoch })?,
             RaftCommand::Request(request, sender) => {
+                if reveals_a_quorum(&request, &self.node.config.cluster_id) {
+                    *self.shared.past.lock() = QuorumPast::Member;
+                }
                 self.next_token += 1;
                 let token = ResponseToken(self.next_token);
                 self.unanswered.insert(token, (request.clone(), sender));

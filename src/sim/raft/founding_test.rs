@@ -194,3 +194,15 @@ fn first_controller_that_does_not_wait_for_all_answers_is_caught() {
         failure_of(|| drop(run(seed, impatient))).is_some_and(|message| !message.contains("no progress"))
     }));
 }
+
+#[test]
+fn broker_that_remembers_the_quorum_keeps_new_controllers_from_founding_another() {
+    let mut run = Run::start(0, Founding::decide);
+    run.finish();
+    (1..=run.controllers).for_each(|id| run.lose_disk(id));
+    (2..=run.controllers).for_each(|id| run.start_node(id));
+    run.quorum.run_for(2000);
+    (2..=run.controllers).for_each(|id| run.ask(id));
+    run.quorum.run_for(5000);
+    assert!(run.answers.is_none() && run.quorum.leader().is_none());
+}
