@@ -71,8 +71,9 @@ pub(super) fn describe(
             true
         }
     };
-    if is_from_variables || container.is_on("KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS") {
-        node.scram_users = bitnami_logins::scram_users(container, &node.properties)?;
+    let is_asked_for = container.is_on("KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS");
+    if is_asked_for || (is_from_variables && bitnami_logins::uses_sasl(&node.properties)) {
+        bitnami_logins::add_scram_users(container, node)?;
     }
     if container.is_on("KAFKA_SKIP_KRAFT_STORAGE_INIT") {
         node.properties
@@ -150,6 +151,11 @@ fn read_variables(container: &Container, node: &mut Description) -> Result<(), C
         client.extend(node.properties.remove_entry(key));
     }
     node.client_properties = Some(client);
+    let has_quorum = |key: &str| node.properties.contains_key(&format!("controller.quorum.{key}"));
+    if !has_quorum("voters") && !has_quorum("bootstrap.servers") {
+        let servers = "controller.quorum.bootstrap.servers".to_owned();
+        node.properties.insert(servers, "localhost:9093".to_owned());
+    }
     let voters = node.properties.get("controller.quorum.voters");
     if node.initial_controllers.is_some() && voters.is_some_and(|voters| !voters.is_empty()) {
         let warning =

@@ -64,7 +64,7 @@ impl<'a> Logins<'a> {
     }
 }
 
-fn uses_sasl(node: &Settings) -> bool {
+pub(super) fn uses_sasl(node: &Settings) -> bool {
     bitnami::protocols_in_use(node)
         .iter()
         .any(|protocol| protocol.uses_sasl())
@@ -124,11 +124,17 @@ pub(super) fn properties(
         }
     }
     if is_guessable {
-        let warning = "A user has the default password of the image bitnami/kafka, which everybody knows. Set \
-                       KAFKA_CLIENT_PASSWORDS, KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD.";
-        node.warnings.push(warning.to_owned());
+        warn_of_default_password(node);
     }
     Ok(keys)
+}
+
+fn warn_of_default_password(node: &mut Description) {
+    let warning = "A user has the default password of the image bitnami/kafka, which everybody knows. Set \
+                   KAFKA_CLIENT_PASSWORDS, KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD.";
+    if !node.warnings.iter().any(|known| known == warning) {
+        node.warnings.push(warning.to_owned());
+    }
 }
 
 fn add_client_login(
@@ -168,13 +174,24 @@ fn jaas_entry(mechanism: &str, own: Option<Login>, users: &[Login]) -> Option<St
     Some(entry + ";")
 }
 
-/// The users that a new cluster gets.
-pub(super) fn scram_users(container: &Container, node: &Settings) -> Result<Vec<ScramUser>, CliError> {
-    let enabled = bitnami::list(node, MECHANISMS);
-    if !uses_sasl(node)
-        || !enabled
-            .iter()
-            .any(|name| ScramMechanism::from_name(name).is_some())
+/// Adds the users that a new cluster gets.
+pub(super) fn add_scram_users(container: &Container, node: &mut Description) -> Result<(), CliError> {
+    node.scram_users = scram_users(container, &node.properties)?;
+    if node
+        .scram_users
+        .iter()
+        .any(|user| user.password == DEFAULT_PASSWORD)
+    {
+        warn_of_default_password(node);
+    }
+    Ok(())
+}
+
+fn scram_users(container: &Container, node: &Settings) -> Result<Vec<ScramUser>, CliError> {
+    let enabled = split_list(node.get(MECHANISMS).map_or(DEFAULT_MECHANISMS, String::as_str));
+    if !enabled
+        .iter()
+        .any(|name| ScramMechanism::from_name(name).is_some())
     {
         return Ok(Vec::new());
     }

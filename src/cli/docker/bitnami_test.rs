@@ -128,10 +128,27 @@ fn own_entries_win_and_default_passwords_get_a_warning() {
     let jaas = [("/bitnami/kafka/config/kafka_jaas.conf", "")];
     let with_file = node("SASL_PLAINTEXT", &own[..1], &jaas).unwrap();
     assert!(!with_file.properties.keys().any(|key| key.contains("jaas")));
+    assert!(with_file.warnings[0].contains("default password"));
     let options = &with_file.exports["EXTRA_ARGS"];
     assert!(options.ends_with(jaas[0].0));
     let restarted = node("SASL_PLAINTEXT", &[own[0], ("EXTRA_ARGS", options)], &jaas).unwrap();
     assert!(restarted.exports.is_empty());
+}
+
+#[test]
+fn controller_without_sasl_makes_the_users_if_it_is_asked_to() {
+    let node = node("PLAINTEXT", &[("KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS", "true")], &[]).unwrap();
+    assert_eq!(node.scram_users.len(), 2);
+    assert!(node.warnings[0].contains("default password"));
+}
+
+#[test]
+fn node_without_keys_of_the_quorum_looks_for_it_on_its_own_host() {
+    let node = described(&[("KAFKA_CFG_NODE_ID", "0")], &[]).unwrap();
+    assert_eq!(
+        node.properties["controller.quorum.bootstrap.servers"],
+        "localhost:9093"
+    );
 }
 
 #[test]

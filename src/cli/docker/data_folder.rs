@@ -9,6 +9,7 @@ use super::description::{Container, Description, Source};
 use super::files::Files;
 use crate::cli::CliError;
 use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME};
+use crate::raft::QUORUM_STATE_FILE_NAME;
 
 /// The default of this image and of cp-kafka. Both declare a volume here.
 pub(in crate::cli) const DATA_DIR: &str = "/var/lib/kafka/data";
@@ -29,10 +30,13 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
         Source::Official => [with_variables, without, BITNAMI_DIR, DATA_DIR],
         Source::Bitnami => [BITNAMI_DIR, with_variables, without, DATA_DIR],
     };
-    let mounts = files.text(Path::new("/proc/self/mounts")).unwrap_or_default();
-    let mut volumes = folders
-        .into_iter()
-        .filter(|folder| is_on_a_volume(folder, &mounts));
+    let mounts = files.text(Path::new("/proc/self/mountinfo")).unwrap_or_default();
+    let mut volumes = Vec::from_iter(
+        folders
+            .into_iter()
+            .filter_map(|folder| Some((volume_of(folder, &mounts)?, folder))),
+    );
+    volumes.sort_by_key(|(volume, _)| *volume);
     let own = if container.is_bitnami_image() {
         BITNAMI_DIR
     } else {
@@ -40,22 +44,25 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
     };
     let folder = match folder_with_data(files, folders)? {
         Some(folder) => folder,
-        None => volumes
-            .clone()
-            .find(|folder| *folder == own || can_create_in(files, folder))
-            .unwrap_or(own),
+        None => {
+            // Bitnami's image fails on a volume that it cannot write, and so does the node then.
+            let is_due =
+                |folder: &str| folder == own || (folder == BITNAMI_DIR && node.source == Source::Bitnami);
+            let mut usable = volumes.iter().map(|(_, folder)| *folder);
+            usable
+                .find(|folder| is_due(folder) || can_create_in(files, folder))
+                .unwrap_or(own)
+        }
     };
-    if let Some(unused) = volumes
-        .find(|volume| *volume != DATA_DIR)
-        .filter(|volume| *volume != folder)
-    {
+    let mut mounted = volumes.iter().filter(|(_, path)| *path != DATA_DIR);
+    if let Some((_, unused)) = mounted.next().filter(|(_, path)| *path != folder) {
         node.warnings.push(format!(
-            "The data is in {folder}, so the volume of {unused} stays empty. A new node uses that volume if its \
+            "The data is in {folder}, so the volume of {unused} is not used. A new node uses that volume if its \
              user may write to it."
         ));
     }
     node.properties.insert("log.dirs".to_owned(), folder.to_owned());
-    if node.source == Source::SingleNode && has_static_quorum(files, folder) {
+    if node.source == Source::SingleNode && has_static_quorum(files, folder)? {
         node.properties.remove("controller.quorum.bootstrap.servers");
         node.properties.insert(
             "controller.quorum.voters".to_owned(),
@@ -74,6 +81,11 @@ fn folder_with_data(files: &dyn Files, folders: [&'static str; 4]) -> Result<Opt
             Err(error) => closed = Some((folder, error)),
         }
     }
+    // A user who moved a volume to DATA_DIR may have kept the old mount, or the folder that was copied.
+    let identity = |folder: &str| files.text(&Path::new(folder).join(META_PROPERTIES_NAME)).ok();
+    if let Some(own) = identity(DATA_DIR) {
+        with_data.retain(|folder| *folder == DATA_DIR || identity(folder).as_ref() != Some(&own));
+    }
     match (with_data.as_slice(), closed) {
         ([], None) => Ok(None),
         ([folder], _) => Ok(Some(*folder)),
@@ -89,14 +101,31 @@ fn folder_with_data(files: &dyn Files, folders: [&'static str; 4]) -> Result<Opt
     }
 }
 
-/// `mounts` has a line of device, path and type for each mount. One at /tmp is scratch space, as is a tmpfs.
-fn is_on_a_volume(folder: &str, mounts: &str) -> bool {
-    mounts.lines().any(|line| {
-        let mut fields = line.split(' ').skip(1);
-        let (path, kind) = (fields.next().unwrap_or_default(), fields.next());
+/// A new node prefers the first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Volume {
+    Lasting,
+    /// An anonymous volume or an emptyDir, which goes with its container or pod.
+    Passing,
+}
+
+/// `mounts` is in the format of `/proc/self/mountinfo`. A tmpfs, or a mount at /tmp, is no volume.
+fn volume_of(folder: &str, mounts: &str) -> Option<Volume> {
+    mounts.lines().rev().find_map(|line| {
+        let mut fields = line.split(' ').skip(3);
+        let (source, path) = (fields.next()?, fields.next()?);
+        let kind = fields.skip_while(|field| *field != "-").nth(1)?;
         let covers =
             path == folder || (folder == BITNAMI_DIR && matches!(path, "/bitnami" | "/bitnami/kafka"));
-        covers && kind != Some("tmpfs")
+        let is_random = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_passing = source
+            .split('/')
+            .any(|name| is_random(name) || name == "kubernetes.io~empty-dir");
+        (covers && kind != "tmpfs").then_some(if is_passing {
+            Volume::Passing
+        } else {
+            Volume::Lasting
+        })
     })
 }
 
@@ -113,13 +142,20 @@ fn can_create_in(files: &dyn Files, folder: &str) -> bool {
 
 /// The official image's single node has a static quorum, whose voter is not on the disk. This image's has a
 /// dynamic one, which writes version 1 of this file.
-fn has_static_quorum(files: &dyn Files, folder: &str) -> bool {
+fn has_static_quorum(files: &dyn Files, folder: &str) -> Result<bool, CliError> {
     let path = Path::new(folder)
         .join(CLUSTER_METADATA_DIR_NAME)
-        .join("quorum-state");
-    files
-        .text(&path)
-        .is_ok_and(|text| text.contains("\"data_version\":0"))
+        .join(QUORUM_STATE_FILE_NAME);
+    let text = files.text(&path).unwrap_or_default();
+    let state: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+    let is_static = state["data_version"] == 0;
+    if is_static && state["currentVoters"] != serde_json::json!([{"voterId": 1}]) {
+        refuse!(
+            "{folder} belongs to a quorum with other voters than node 1 alone, so it cannot run as the image's \
+             single node. Give the node its variables."
+        );
+    }
+    Ok(is_static)
 }
 
 #[cfg(test)]
@@ -139,10 +175,11 @@ mod data_folder_test {
     ) -> Result<Description, CliError> {
         let mounts: Vec<_> = volumes
             .iter()
-            .map(|path| format!("/dev/a {path} ext4 rw 0 0"))
+            .map(|volume| volume.split_once(':').unwrap_or(("/named", volume)))
+            .map(|(source, path)| format!("2 1 8:1 {source} {path} rw shared:1 - ext4 /dev/a rw"))
             .collect();
         let mut files = settings(files);
-        files.insert("/proc/self/mounts".to_owned(), mounts.join("\n"));
+        files.insert("/proc/self/mountinfo".to_owned(), mounts.join("\n"));
         let container = Container {
             variables: &settings(variables),
             files: &files,
@@ -172,11 +209,30 @@ mod data_folder_test {
             let node = node(variables, volumes, &[]).unwrap();
             assert_eq!(node.properties["log.dirs"], folder, "{variables:?} {volumes:?}");
             assert!(
-                !node.warnings.concat().contains("stays empty"),
+                !node.warnings.concat().contains("is not used"),
                 "{variables:?} {volumes:?}"
             );
         }
-        assert!(!is_on_a_volume(LOGS, "tmpfs /tmp/kafka-logs tmpfs rw 0 0"));
+        assert_eq!(
+            volume_of(LOGS, "2 1 0:1 / /tmp/kafka-logs rw - tmpfs tmpfs rw"),
+            None
+        );
+    }
+
+    #[test]
+    fn lasting_volume_wins_over_one_that_goes_with_the_container() {
+        let anonymous = format!("/volumes/{}/_data", "ab".repeat(32));
+        for source in [&*anonymous, "/pods/a/volumes/kubernetes.io~empty-dir/scratch"] {
+            let node = node(&[KEY], &[DATA_DIR, &format!("{source}:{LOGS}")], &[]).unwrap();
+            assert_eq!(node.properties["log.dirs"], DATA_DIR);
+        }
+    }
+
+    #[test]
+    fn bitnamis_volume_is_not_passed_over_for_lack_of_permission() {
+        let files = [("/bitnami", "read-only")];
+        let node = node(&[("KAFKA_CFG_NODE_ID", "1")], &[DATA_DIR, "/bitnami"], &files).unwrap();
+        assert_eq!(node.properties["log.dirs"], BITNAMI_DIR);
     }
 
     #[test]
@@ -196,17 +252,23 @@ mod data_folder_test {
     fn doubt_stops_the_start() {
         let refusal = |files: &[(&str, &str)]| node(&[KEY], &[], files).err().unwrap().0;
         let both = refusal(&[
-            ("/tmp/kafka-logs/meta.properties", ""),
-            ("/var/lib/kafka/data/meta.properties", ""),
+            ("/tmp/kafka-logs/meta.properties", "one"),
+            ("/var/lib/kafka/data/meta.properties", "another"),
         ]);
         assert!(both.contains(LOGS) && both.contains(DATA_DIR), "{both}");
         assert!(refusal(&[(LOGS, "locked")]).contains(LOGS));
+        let same = [
+            "/tmp/kafka-logs/meta.properties",
+            "/var/lib/kafka/data/meta.properties",
+        ];
+        let node = node(&[KEY], &[], &same.map(|path| (path, "one"))).unwrap();
+        assert_eq!(node.properties["log.dirs"], DATA_DIR);
     }
 
     #[test]
     fn single_node_keeps_the_kind_of_its_quorum() {
         for version in [0, 1] {
-            let state = format!("{{\"leaderId\":1,\"data_version\":{version}}}");
+            let state = format!(r#"{{"currentVoters":[{{"voterId":1}}],"data_version":{version}}}"#);
             let files = [("/var/lib/kafka/data/__cluster_metadata-0/quorum-state", &*state)];
             let node = node(&[], &[], &files).unwrap();
             assert_eq!(
@@ -214,5 +276,8 @@ mod data_folder_test {
                 version == 0
             );
         }
+        let of_two = r#"{"currentVoters":[{"voterId":1},{"voterId":2}],"data_version":0}"#;
+        let files = [("/var/lib/kafka/data/__cluster_metadata-0/quorum-state", of_two)];
+        assert!(node(&[], &[], &files).err().unwrap().0.contains("other voters"));
     }
 }

@@ -112,7 +112,8 @@ fn describe(container: &Container, arguments: &StorageArguments) -> Result<Descr
 
 fn choose_data_folder(container: &Container, node: &mut Description) -> Result<(), CliError> {
     // Bitnami's stock file sets `log.dirs`, which leaves `log.dir` without effect.
-    if node.properties.contains_key("log.dir") && node.source != Source::Bitnami {
+    let is_on_stock_file = node.client_properties.is_some();
+    if node.properties.contains_key("log.dir") && !is_on_stock_file {
         node_config::set_default_log_dir(&mut node.properties, DATA_DIR);
         return Ok(());
     }
@@ -173,7 +174,11 @@ fn format_options(
         let is_dynamic_voter = config.is_controller() && config.controller_quorum_voters.is_empty();
         options.initial_controllers = match &node.initial_controllers {
             Some(list) if is_dynamic_voter => InitialControllers::Voters(DynamicVoter::parse_list(list)?),
-            _ => initial_controllers(config),
+            // Under Bitnami's rules, a node that is given a cluster id and another host joins that host.
+            _ => initial_controllers(
+                config,
+                node.source != Source::Bitnami || node.cluster_id.is_none(),
+            ),
         };
     }
     for user in &node.scram_users {
@@ -184,7 +189,7 @@ fn format_options(
 }
 
 /// Decides whether a new controller of a dynamic quorum founds the cluster or waits to be added to it.
-fn initial_controllers(config: &KafkaConfig) -> InitialControllers {
+fn initial_controllers(config: &KafkaConfig, may_guess: bool) -> InitialControllers {
     if !config.controller_quorum_voters.is_empty() || !config.is_controller() {
         return InitialControllers::NotGiven;
     }
@@ -196,7 +201,7 @@ fn initial_controllers(config: &KafkaConfig) -> InitialControllers {
     let looks_single = config.is_broker()
         && !config.controller_quorum_auto_join_enable
         && own.port == *port
-        && (own.host.is_empty() || is_loopback(&own.host) || is_loopback(host));
+        && (is_loopback(host) || (may_guess && (own.host.is_empty() || is_loopback(&own.host))));
     match looks_single || bootstraps_from_itself(config) {
         true => InitialControllers::Standalone,
         false => InitialControllers::None,
@@ -279,6 +284,22 @@ mod docker_test {
     }
 
     #[test]
+    fn log_dir_of_a_file_mounted_for_bitnami_is_used() {
+        let file = [("/bitnami/kafka/config/server.properties", "log.dir=/x")];
+        let mut node = described(&[("KAVKA_STANDS_IN_FOR", "bitnami")], &file).unwrap();
+        let nothing = Settings::new();
+        choose_data_folder(
+            &Container {
+                variables: &nothing,
+                files: &nothing,
+            },
+            &mut node,
+        )
+        .unwrap();
+        assert_eq!(node.properties, settings(&[("log.dir", "/x")]));
+    }
+
+    #[test]
     fn controller_that_bootstraps_from_another_node_founds_no_cluster() {
         for (own, servers, auto_join, expected) in [
             ("a", "a:9093", "true", InitialControllers::Standalone),
@@ -293,7 +314,11 @@ mod docker_test {
                 ("controller.quorum.bootstrap.servers", servers),
                 ("controller.quorum.auto.join.enable", auto_join),
             ]);
-            assert_eq!(initial_controllers(&config.unwrap()), expected, "{own} {servers}");
+            let config = config.unwrap();
+            assert_eq!(initial_controllers(&config, true), expected, "{own} {servers}");
+            if servers == "service:9093" {
+                assert_eq!(initial_controllers(&config, false), InitialControllers::None);
+            }
         }
     }
 
