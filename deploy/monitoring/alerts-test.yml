@@ -38,6 +38,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: 'kafka_server_raft_metrics_current_epoch{job="kavka", instance="broker"}'
+        values: 1x20
+    alert_rule_test:
+      - alertname: KavkaNoSingleActiveController
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: kavka, severity: critical}
+            exp_annotations:
+              summary: kavka has no single active controller, so no leader can be elected.
+
+  - interval: 1m
+    input_series:
       - series: 'kafka_controller_kafkacontroller_offlinepartitionscount{job="kavka", instance="a"}'
         values: 0x19 2x40
     alert_rule_test:

@@ -10,7 +10,10 @@ groups:
           summary: "{{ $labels.instance }} does not answer Prometheus."
 
       - alert: KavkaNoSingleActiveController
-        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
+        # If no controller answers, only the brokers show that there is a cluster.
+        expr: >-
+          (sum by (job) (kafka_controller_kafkacontroller_activecontrollercount)
+          or 0 * count by (job) (kafka_server_raft_metrics_current_epoch)) != 1
         for: 2m
         labels: {severity: critical}
         annotations:

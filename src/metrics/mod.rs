@@ -25,7 +25,7 @@ pub use histogram::Histogram;
 pub use page::Page;
 pub(crate) use rates::RecentRate;
 pub use server::{MetricsServer, bind};
-pub(crate) use server::{PAGES_MAX, QuietThreads};
+pub(crate) use server::{PAGES_MAX, QuietThreads, lower_priority};
 
 type Collector = Box<dyn Fn(&mut Page) + Send + Sync>;
 

@@ -1,7 +1,7 @@
 //! Serves kavka's own page at `/metrics`, and makes the responses of all pages.
 //!
-//! Each page is made on a thread of its own with a low priority, and only a few at a time. So neither a
-//! large page nor a stalled disk holds up the node.
+//! Each page is made on a thread of its own, and only a few at a time. So neither a large page nor a stalled
+//! disk holds up the node.
 
 use std::io::{self, Write};
 use std::net::TcpListener;
@@ -54,7 +54,13 @@ impl MetricsServer {
     }
 }
 
-/// Runs a bounded number of jobs, each on a new thread of low priority.
+/// Lets the calling thread give way to those that serve requests. If that is refused, its job is still due.
+pub(crate) fn lower_priority() {
+    // On Linux this concerns only the calling thread.
+    let _ = rustix::process::nice(NICENESS);
+}
+
+/// Runs a bounded number of jobs, each on a new thread, so that it may call [`lower_priority`].
 #[derive(Clone)]
 pub(crate) struct QuietThreads(Arc<Semaphore>);
 
@@ -69,8 +75,6 @@ impl QuietThreads {
         let (sender, outcome) = oneshot::channel();
         // The thread holds the permit, because it goes on even if the caller is dropped.
         let work = move || {
-            // On Linux this concerns only the calling thread. If it is refused, the job is still due.
-            let _ = rustix::process::nice(NICENESS);
             let _ = sender.send(job());
             drop(permit);
         };

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use super::offsets::OffsetKey;
 use super::service::GroupCoordinatorService;
 use super::shard::GroupShard;
@@ -132,14 +134,32 @@ impl GroupCoordinatorService {
         (counts, offsets)
     }
 
+    /// Returns each shard that answers, with its number of offsets. All are asked at once, so that one that
+    /// hangs does not use up the time of the others.
+    async fn responsive_shards(&self) -> Vec<(i32, usize)> {
+        let asked = self
+            .runtime
+            .partition_ids()
+            .into_iter()
+            .map(|partition| async move {
+                let read = self.runtime.read(partition, |shard, _| shard.offsets.count());
+                Some((
+                    partition,
+                    tokio::time::timeout(SHARDS_TIMEOUT, read).await.ok()?.ok()?,
+                ))
+            });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
     /// Returns at most `limit` committed offsets, and the number of further ones that are known to exist. It
     /// blocks like [`Self::collect_metrics`].
     pub(crate) fn committed_offsets(&self, limit: usize) -> (Vec<(OffsetKey, i64)>, usize) {
         self.executor.block_on(async {
             let (mut all, mut unread) = (Vec::new(), 0);
+            let responsive = self.responsive_shards().await;
             let deadline = tokio::time::Instant::now() + SHARDS_TIMEOUT;
-            for partition in self.runtime.partition_ids() {
-                let (before, mut last, mut total) = (all.len(), None, 0);
+            for (partition, mut total) in responsive {
+                let (before, mut last) = (all.len(), None);
                 loop {
                     let (after, wanted) = (last.take(), OFFSETS_AT_ONCE.min(limit - all.len()));
                     let read = self.runtime.read(partition, move |shard, _| {

@@ -1,7 +1,7 @@
 //! Opens the ports that serve metrics.
 //!
 //! ```text
-//! collectors    asks each part of the node for its metrics
+//! collectors    asks each part of the node for its metrics (with `request_threads`)
 //!   group_lag   compares committed offsets with the ends of their partitions
 //! agent/        stands in for the Prometheus JMX agent that the JVM's options name
 //! ```
@@ -11,6 +11,7 @@
 mod agent;
 mod collectors;
 mod group_lag;
+mod request_threads;
 
 use std::net::TcpListener;
 use std::sync::Arc;

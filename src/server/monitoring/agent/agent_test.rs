@@ -77,7 +77,15 @@ fn option_names_a_host_a_port_a_file_and_a_version() {
         );
     }
     for arguments in [
-        "", "=", "=a.yml", "=7071", "=7071:", "=0:a", "=70000:a", "=[::1:80",
+        "",
+        "=",
+        "=a.yml",
+        "=7071",
+        "=7071:",
+        "=0:a",
+        "=70000:a",
+        "=[::1:80",
+        "=:7071:a.yml",
     ] {
         assert!(
             AgentOption::parse(&format!("prometheus.jar{arguments}")).is_err(),

@@ -63,6 +63,10 @@ impl AgentOption {
             let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
             (!file.is_empty()).then(|| (port, PathBuf::from(file)))
         };
+        // A variable that was meant to give the host may be unset, which must not open every interface.
+        if arguments.starts_with(':') {
+            return Err(MALFORMED);
+        }
         let host_end = match arguments.starts_with('[') {
             true => arguments.find("]:").map(|bracket| bracket + 1),
             false => arguments.find(':'),

@@ -151,7 +151,15 @@ impl AgentRoutes {
         };
         match login.check_quickly(&credentials) {
             Some(is_right) => is_right,
-            None => self.login_threads.run(move || login.check(&credentials)).await == Some(true),
+            None => {
+                self.login_threads
+                    .run(move || {
+                        metrics::lower_priority();
+                        login.check(&credentials)
+                    })
+                    .await
+                    == Some(true)
+            }
         }
     }
 }
