@@ -16,6 +16,8 @@ controllers:
   replicas: 3
   # If true, they are not brokers too, and broker sets must hold the partitions.
   dedicated: false
+  # Turn this off after the install. Then no new quorum is founded even if all controllers lose their volumes.
+  mayFound: true
 
 # Further brokers, usually one set for each rack. A set may override storage, resources, nodeSelector,
 # tolerations and affinity. Its name and its firstId cannot change while it holds replicas.
@@ -81,6 +83,8 @@ external:
   # For each Service. {id} is replaced in the values.
   annotations: {}
   loadBalancerSourceRanges: []
+  # A LoadBalancer also gets a node port, which those ranges do not cover. Turn it off if yours needs none.
+  allocateLoadBalancerNodePorts: true
   # A Secret with tls.key and tls.crt, if outside clients are to see another certificate than tls.secretName.
   tlsSecretName: ""
   # Without TLS or SCRAM, everybody who reaches these ports may do everything. This accepts that.
@@ -97,9 +101,9 @@ metrics:
 
 restarts:
   # A pod that is told to stop goes on serving until the others can do without it, for at most this long.
-  maxWaitSeconds: 1800
-  # The pause after a pod has become ready, in which caches of DNS learn its new address.
-  minReadySeconds: 30
+  maxWaitSeconds: 86400
+  # They must be able to for this long in a row, so that caches of DNS learn the previous pod's new address.
+  settleSeconds: 30
 
 upgradeCheck:
   # An upgrade is refused if some node could not stop within waitSeconds. Turn this off for an upgrade that

@@ -61,7 +61,9 @@ def three_nodes(kubernetes: ControlPlane) -> Iterator[str]:
     release.deploy()
     assert release.voters() == voters
     ledger.verify()
-    yield "refuse to remove voters"
+    yield "refuse to remove voters, a bad setting, and another domain"
+    release.expect_refusal("no node would start", config={"num.partitions": "many"})
+    release.expect_refusal("cannot be asked", clusterDomain="other.test")
     release.expect_refusal("controller 2 would be removed, but is a voter", controllers={"replicas": 1})
     yield "uninstall"
     release.uninstall()

@@ -14,7 +14,7 @@ from tools import CHART, attempt, run, wait_until
 class Release:
     def __init__(self, kubernetes: ControlPlane, namespace: str) -> None:
         self.kubernetes, self.namespace = kubernetes, namespace
-        self.values: dict[str, Any] = {"image": kubernetes.image, "restarts": {"minReadySeconds": 0}}
+        self.values: dict[str, Any] = {"image": kubernetes.image, "restarts": {"settleSeconds": 1}}
         self.bootstrap_host = f"kavka.{namespace}.svc.cluster.local"
         self.domain = f"kavka-nodes.{namespace}.svc.cluster.local"
         metadata = {"name": namespace, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}
@@ -96,7 +96,12 @@ class Release:
 
     def is_live(self, pod: str) -> bool:
         probe = self.pods()[pod]["spec"]["containers"][0]["livenessProbe"]["exec"]["command"]
-        return attempt("kubectl", "-n", self.namespace, "exec", pod, "--", *probe).returncode == 0
+        in_pod = ["kubectl", "-n", self.namespace, "exec", pod, "--"]
+        return attempt("timeout", 5, *in_pod, *probe).returncode == 0
+
+    def zombies(self, pod: str) -> int:
+        """The node is process 1, and collects no orphans."""
+        return self.kubectl("exec", pod, "--", "ps", "-o", "stat").count("Z")
 
     @contextlib.contextmanager
     def frozen(self, pod: str) -> Iterator[None]:

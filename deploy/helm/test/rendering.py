@@ -38,6 +38,8 @@ OPTIONS: list[tuple[Values, list[str]]] = [
         {"config": {"log.retention.bytes": 10**12, "a": False, "b": "x\\y\nz", "min.insync.replicas": 3}},
         ["log.retention.bytes=1000000000000\n", "a=false", "b=x\\\\y\\nz", "min.insync.replicas=3"],
     ),
+    ({"controllers": {"mayFound": False}}, ["auto.found.enable=false"]),
+    ({"external": OUTSIDE | {"allocateLoadBalancerNodePorts": False}}, ["NodePorts: false"]),
     (TLS, ["CONTROLLER:SSL", "ssl.client.auth=required", "super.users=User:CN=kavka\n"]),
     (
         {"scram": SCRAM | {"users": {"app": {"secretName": "app", "secretKey": "word"}}}},
@@ -61,8 +63,8 @@ OPTIONS: list[tuple[Values, list[str]]] = [
         ["kavka.metrics.listener=:9404", "kind: PodMonitor", "team: a"],
     ),
     (
-        {"restarts": {"maxWaitSeconds": 1, "minReadySeconds": 2}, "upgradeCheck": {"waitSeconds": 3}},
-        ["terminationGracePeriodSeconds: 421", "minReadySeconds: 2", '- "3"'],
+        {"restarts": {"maxWaitSeconds": 1, "settleSeconds": 2}, "upgradeCheck": {"waitSeconds": 3}},
+        ["terminationGracePeriodSeconds: 421", '- "2"', '- "3"'],
     ),
     (
         {
@@ -100,6 +102,7 @@ REFUSALS: list[tuple[Values, str]] = [
     ({"controllers": {"replicas": 2}}, "must be odd"),
     ({"controllers": {"replicas": 1}, "brokerSets": {"a": SET}}, "second quorum"),
     ({"controllers": {"dedicated": True}}, "has no broker"),
+    ({"controllers": {"replicas": 1, "mayFound": False}}, "no quorum to join"),
     ({"brokerSets": {"a": SET | {"firstId": 2}}}, "controllers and a both have the node id 2"),
     ({"brokerSets": {"a": SET, "b": SET | {"firstId": 101}}}, "a and b both have the node id 101"),
     ({"brokerSets": {"controllers": SET}}, "cannot be named controllers"),

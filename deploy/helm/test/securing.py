@@ -116,9 +116,11 @@ def tls_and_scram(kubernetes: ControlPlane) -> Iterator[str]:
     wait_until("all listeners show the new certificates", lambda: all(_shows(*each) for each in ports))
     ledger.write()
 
-    yield "upgrade under load from outside"
+    yield "refuse a Secret that is missing"
+    release.expect_refusal("external-tls is missing", external=external | {"tlsSecretName": "absent"})
+    yield "upgrade under load from outside, and forbid a founding"
     with ledger.under_load():
-        release.deploy(config={"num.partitions": 2})
+        release.deploy(controllers={"mayFound": False})
     yield "wipe the volume of kavka-0"
     before = release.voters()
     release.wipe("kavka-0", ["kavka-0"])
@@ -154,8 +156,13 @@ def tls_alone(kubernetes: ControlPlane) -> Iterator[str]:
     ledger = Ledger("ledger", client)
     ledger.write()
     ledger.verify()
+    yield "refuse another subject for the nodes"
+    release.expect_refusal(
+        "Put both into acls.superUsers", tls=release.values["tls"] | {"nodeSubject": "CN=x"}
+    )
     yield "the liveness probe notices a process that hangs"
     assert release.is_live("kavka-0") and release.is_live("kavka-a-100")
+    assert release.zombies("kavka-0") == 0
     with release.frozen("kavka-a-100"):
         assert not release.is_live("kavka-a-100")
     yield "uninstall"
@@ -173,7 +180,10 @@ def scram_alone(kubernetes: ControlPlane) -> Iterator[str]:
     client = {"security.protocol": "SASL_PLAINTEXT", "bootstrap.servers": f"{release.bootstrap_host}:9092"}
     ledger = Ledger("ledger", client | APP_LOGIN)
     ledger.write()
-    yield "grow it to three controllers"
+    yield "grow it to three controllers, once its stored min ISR is raised"
+    release.expect_refusal("has stored min.insync.replicas=1", controllers={"replicas": 3})
+    release.kavka("configs", "--alter", "--broker-defaults", "--add-config", "min.insync.replicas=2")
+    ledger.write()
     release.deploy(controllers={"replicas": 3}, acls={"superUsers": ["User:app", "User:kavka-nodes"]})
     assert sorted(release.voters()) == [0, 1, 2]
     yield "switch the nodes to another user, and delete the first"

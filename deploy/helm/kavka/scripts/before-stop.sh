@@ -1,5 +1,6 @@
 #!/bin/bash
-# before-stop.sh SECONDS: keeps the node serving until the cluster can do without it, for at most this long.
+# before-stop.sh MAX_WAIT SETTLE: keeps the node serving until the cluster could do without it for SETTLE
+# seconds in a row, but for at most MAX_WAIT seconds.
 #
 # Kubernetes rolls all StatefulSets at once, and does not ask the disruption budget. `kavka restart-check`
 # reserves nothing, so two pods could pass it together. They therefore take turns by Lamport's bakery algorithm.
@@ -11,6 +12,7 @@ source /mnt/chart/common.sh
 exec >/proc/1/fd/1 2>&1
 
 deadline=$1
+settle=$2
 queue=/run/kavka/queue
 
 # Prints `TICKET ID` for each other pod that has a ticket.
@@ -18,9 +20,10 @@ other_tickets() {
   local id host
   while read -r id host _; do
     if [ "$id" != "$NODE_ID" ]; then
-      timeout 3 wget -q -Y off -O - "http://$host.:9099/ticket" 2>/dev/null &
+      nc -w 3 "$host." 9099 <<<$'GET /ticket HTTP/1.0\r\n\r' 2>/dev/null | grep -E '^[0-9]{1,9} [0-9]+$' &
     fi
-  done </mnt/chart/nodes | { grep -E '^[0-9]{1,9} [0-9]+$' || true; }
+  done </mnt/chart/nodes
+  wait
 }
 
 show_ticket() {
@@ -48,6 +51,17 @@ can_stop() {
   verdict=$(kavka restart-check --node "$NODE_ID" --accept-no-spare 2>&1)
 }
 
+# Caches of DNS need time to learn the address of the pod that has restarted before this one.
+can_stop_steadily() {
+  local settled=$((SECONDS + settle))
+  while can_stop; do
+    if ((SECONDS >= settled)); then return; fi
+    stop_if_waiting_is_useless
+    sleep 1
+  done
+  return 1
+}
+
 stop_if_waiting_is_useless() {
   if ((SECONDS >= deadline)); then
     echo "Node $NODE_ID stops although it may be needed, because restarts.maxWaitSeconds has passed."
@@ -67,7 +81,7 @@ while true; do
   stop_if_waiting_is_useless
   if can_stop; then
     wait_for_turn
-    if can_stop; then break; fi
+    if can_stop_steadily; then break; fi
     # The pod that this one waits for may itself have to restart first.
     rm "$queue/ticket"
   fi

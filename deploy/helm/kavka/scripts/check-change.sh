@@ -1,13 +1,19 @@
 #!/bin/bash
-# check-change.sh NODES [SECONDS]: refuses a change of the release that would harm the running cluster.
+# check-change.sh NODES SECONDS MIN_ISR PROPERTIES...: refuses a change that would harm the running cluster.
 #
-# NODES has a line of `ID HOST ROLES` for each node that is to remain. With SECONDS, each node must also be
-# able to stop within that time.
+# NODES has a line of `ID HOST ROLES` for each node that is to remain. Unless SECONDS is empty, each node must be
+# able to stop within that time. MIN_ISR is empty, or a test such as `-ge 2` for the cluster's stored value.
+# PROPERTIES are the new ones of each set. /mnt/chart has those that the nodes run with.
 # shellcheck source-path=SCRIPTDIR source=common.sh
 source /mnt/chart/common.sh
 
 remaining=$1
+patience=$2
+min_isr_test=$3
+shift 3
 refusals=()
+# shellcheck disable=SC2016
+repair='Then run `kubectl delete pod --now` on each broken pod, because Kubernetes would begin with a healthy one.'
 
 # Argo CD also runs this hook before the first install.
 if release_is_absent; then
@@ -15,18 +21,50 @@ if release_is_absent; then
   exit 0
 fi
 
+# Each set would lose a pod to properties or a Secret with which no node starts.
+for properties in "$@"; do
+  printf '%s\n' "$properties" node.id=0 "log.dirs=$(mktemp -d)" >/tmp/new.properties
+  flags=()
+  if grep -q '^process\.roles=.*controller' /tmp/new.properties; then flags=(--no-initial-controllers); fi
+  if ! kavka format -c /tmp/new.properties -t "$CLUSTER_ID" "${flags[@]}" >/dev/null; then
+    echo "Refused: no node would start with the new config."
+    exit 1
+  fi
+done
+for secret in /mnt/{tls,external-tls}; do
+  if [[ -d $secret && ! (-s $secret/tls.key && -s $secret/tls.crt) ]]; then
+    echo "Refused: the Secret for $secret is missing, or lacks tls.key or tls.crt."
+    exit 1
+  fi
+done
+
 write_profile "$BOOTSTRAP_HOST"
 if ! { present_id=$(kavka cluster cluster-id) &&
   endpoints=$(kavka cluster list-endpoints --include-fenced-brokers) &&
+  defaults=$(kavka configs --describe --broker-defaults) &&
   topics=$(kavka topics --describe) &&
   quorum=$(kavka metadata-quorum describe --replication); }; then
-  echo "Refused: the cluster cannot be asked with the new values. TLS and SCRAM cannot be switched on or off" \
-    "later, and the nodes' Secret must stay the same. If the cluster is down, --no-hooks skips all checks."
+  echo "Refused: the cluster cannot be asked with the new values. TLS, SCRAM, the nodes' Secret and" \
+    "clusterDomain cannot change. If the cluster is down, skip all checks with --no-hooks. $repair"
   exit 1
 fi
 
 if [ "${present_id##* }" != "$CLUSTER_ID" ]; then
   refusals+=("the cluster has the id ${present_id##* }, which cannot change to $CLUSTER_ID.")
+fi
+
+# The nodes' own principal is the first super user. During a roll, old and new nodes must accept each other.
+old_users=$(sed -n 's/^super\.users=//p' /mnt/chart/controllers.properties)
+new_users=$(sed -n 's/^super\.users=//p' <<<"$1")
+if [[ ";$new_users;" != *";${old_users%%;*};"* || ";$old_users;" != *";${new_users%%;*};"* ]]; then
+  refusals+=("the nodes would change from ${old_users%%;*} to ${new_users%%;*}. Put both into acls.superUsers first.")
+fi
+
+# The value that a cluster has stored since its founding overrules the properties.
+min_isr=$(sed -n 's/^ *min\.insync\.replicas=\([0-9]*\) .*/\1/p' <<<"$defaults")
+if [[ -n $min_isr && -n $min_isr_test ]] && ! test "$min_isr" "${min_isr_test% *}" "${min_isr_test#* }"; then
+  cure="kavka configs --alter --broker-defaults --add-config min.insync.replicas=${min_isr_test#* }"
+  refusals+=("the cluster has stored min.insync.replicas=$min_isr, which overrules the chart. Run \`$cure\` first.")
 fi
 
 # Prints the host of the node with this id and role, if it is to remain.
@@ -56,11 +94,11 @@ if ((${#refusals[@]} > 0)); then
   exit 1
 fi
 
-if [ -z "${2:-}" ]; then exit 0; fi
-deadline=$((SECONDS + $2))
+if [ -z "$patience" ]; then exit 0; fi
+deadline=$((SECONDS + patience))
 for id in $(printf '%s\n' "$holders" "$voters" | sort -u); do
   if ! kavka restart-check --node "$id" --accept-no-spare --wait $((deadline > SECONDS ? deadline - SECONDS : 0)); then
-    echo "Refused: node $id could not restart now. If this upgrade is the cure, set upgradeCheck.restart=false."
+    echo "Refused: node $id could not restart now. If this upgrade is the cure, set upgradeCheck.restart=false. $repair"
     exit 1
   fi
 done

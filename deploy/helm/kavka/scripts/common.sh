@@ -52,7 +52,12 @@ write_profile() {
   } >/run/kavka/default.properties
 }
 
-# True if the name server says that the release has no pods. One that does not answer says nothing.
+# A name server that does not answer says nothing.
+is_unknown() {
+  [[ $(LC_ALL=C nc -z -w 1 "$1" 9092 2>&1) == *'Name or service not known'* ]]
+}
+
+# True if the release has no pods. The relative name finds them even if clusterDomain is wrong.
 release_is_absent() {
-  [[ $(LC_ALL=C nc -z -w 1 "$NODES_DOMAIN." 9092 2>&1) == *'Name or service not known'* ]]
+  is_unknown "$NODES_DOMAIN." && is_unknown "$(cut -d . -f 1-3 <<<"$NODES_DOMAIN")"
 }

@@ -33,12 +33,19 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- if .Values.scram.enabled }}
 - {name: NODES_USER, value: {{ quote .Values.scram.nodes.user }}}
 {{- end }}
+{{- with .Values.env }}
+{{ toYaml . }}
+{{- end }}
 {{- end }}
 
 {{/* No mount has a subPath, because such a file would never be renewed. */}}
 {{- define "kavka.mounts" -}}
 - {name: run, mountPath: /run/kavka}
 - {name: tmp, mountPath: /tmp}
+- {name: chart, mountPath: /mnt/chart, readOnly: true}
+{{- if and .Values.external.enabled .Values.external.tlsSecretName }}
+- {name: external-tls, mountPath: /mnt/external-tls, readOnly: true}
+{{- end }}
 {{- if .Values.tls.enabled }}
 - {name: tls, mountPath: /mnt/tls, readOnly: true}
 {{- end }}
@@ -47,7 +54,10 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- end }}
 {{- end }}
 
+{{/* Takes the root, and whether the pod starts without its Secrets. */}}
 {{- define "kavka.volumes" -}}
+{{- $optional := last . }}
+{{- with first . -}}
 # Keys and passwords are copied here, so it must not be on a disk.
 - {name: run, emptyDir: {medium: Memory}}
 - {name: tmp, emptyDir: {}}
@@ -55,13 +65,24 @@ securityContext: {{ toJson .Values.securityContext }}
 - name: tls
   secret:
     secretName: {{ quote .Values.tls.secretName }}
+    optional: {{ $optional }}
     items: [{key: tls.key, path: tls.key}, {key: tls.crt, path: tls.crt}, {key: ca.crt, path: ca.crt}]
 {{- end }}
 {{- if .Values.scram.enabled }}
 - name: nodes-password
   secret:
     secretName: {{ quote .Values.scram.nodes.secretName }}
+    optional: {{ $optional }}
     items: [{key: {{ .Values.scram.nodes.secretKey | default "password" | quote }}, path: password}]
+{{- end }}
+{{- if and .Values.external.enabled .Values.external.tlsSecretName }}
+- name: external-tls
+  secret:
+    secretName: {{ quote .Values.external.tlsSecretName }}
+    optional: {{ $optional }}
+    items: [{key: tls.key, path: tls.key}, {key: tls.crt, path: tls.crt}]
+{{- end }}
+- {name: chart, configMap: {name: {{ include "kavka.name" . }}, optional: {{ $optional }}}}
 {{- end }}
 {{- end }}
 
@@ -74,6 +95,7 @@ securityContext: {{ toJson .Values.securityContext }}
 
 {{/*
 A hook that runs a script. Takes a map of root, name, hooks, script, arguments, and users whose passwords it reads.
+With isCheck it starts without its Secrets, because Argo CD runs it before a first install has made them.
 The script is part of the job, because the release's ConfigMap is still the old one before an upgrade.
 */}}
 {{- define "kavka.job" -}}
@@ -90,6 +112,7 @@ metadata:
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
+  activeDeadlineSeconds: {{ add $root.Values.upgradeCheck.waitSeconds 1800 }}
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
@@ -131,7 +154,7 @@ spec:
             - {name: users, mountPath: /mnt/users, readOnly: true}
             {{- end }}
       volumes:
-        {{- include "kavka.volumes" $root | nindent 8 }}
+        {{- include "kavka.volumes" (list $root (not (empty .isCheck))) | nindent 8 }}
         {{- with .users }}
         - name: users
           projected:

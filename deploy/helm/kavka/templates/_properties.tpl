@@ -57,7 +57,7 @@
   {{- $roles = append $roles "controller" }}
   {{- $listeners = append $listeners "CONTROLLER://:9093" }}
   {{- $_ := set $own "controller.quorum.auto.join.enable" true }}
-  {{- $_ := set $own "kavka.quorum.auto.found.enable" true }}
+  {{- $_ := set $own "kavka.quorum.auto.found.enable" $set.mayFound }}
 {{- end }}
 {{- $_ := set $own "process.roles" (join "," $roles) }}
 {{- $_ := set $own "listeners" (join "," $listeners) }}

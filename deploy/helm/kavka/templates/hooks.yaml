@@ -1,14 +1,20 @@
 {{- $nodes := include "kavka.nodeList" . }}
-{{- $arguments := list $nodes }}
-{{- if .Values.upgradeCheck.restart }}
-  {{- $arguments = append $arguments (int .Values.upgradeCheck.waitSeconds | toString) }}
+{{- $properties := list }}
+{{- range include "kavka.sets" . | fromJsonArray }}
+  {{- $properties = append $properties (include "kavka.serverProperties" (list $ .)) }}
 {{- end }}
-{{- $check := dict "root" . "script" "scripts/check-change.sh" }}
+{{- $patience := .Values.upgradeCheck.restart | ternary (int .Values.upgradeCheck.waitSeconds | toString) "" }}
+{{- /* A stored value may be stricter than the chart's default. */}}
+{{- $minIsr := printf "-ge %d" (get (include "kavka.defaults" . | fromJson) "min.insync.replicas" | int) }}
+{{- with get .Values.config "min.insync.replicas" }}{{ $minIsr = printf "-eq %d" (int .) }}{{ end }}
+{{- $arguments := concat (list $nodes $patience $minIsr) $properties }}
+{{- $check := dict "root" . "script" "scripts/check-change.sh" "isCheck" true }}
 ---
 {{ include "kavka.job" (merge (dict "name" "check" "hooks" "pre-upgrade" "arguments" $arguments) $check) }}
 ---
 {{- /* A rollback is often the cure for a pod that is down, so it is not asked whether the others can stop. */}}
-{{ include "kavka.job" (merge (dict "name" "check-back" "hooks" "pre-rollback" "arguments" (list $nodes)) $check) }}
+{{- $arguments = concat (list $nodes "" "") $properties }}
+{{ include "kavka.job" (merge (dict "name" "check-back" "hooks" "pre-rollback" "arguments" $arguments) $check) }}
 
 {{- if or .Values.scram.users .Values.acls.add }}
 {{- $flags := list }}

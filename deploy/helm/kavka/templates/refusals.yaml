@@ -32,6 +32,9 @@
 {{- if and (eq (int $values.controllers.replicas) 1) $values.brokerSets }}
   {{- fail "Broker sets need at least 3 controllers. A single one that lost its volume would found a second quorum beside the brokers' data." }}
 {{- end }}
+{{- if and (eq (int $values.controllers.replicas) 1) (not $values.controllers.mayFound) }}
+  {{- fail "controllers.mayFound=false needs at least 3 controllers, because a single one has no quorum to join." }}
+{{- end }}
 {{- if not $brokers }}
   {{- fail "The cluster has no broker. Add one to brokerSets, or turn controllers.dedicated off." }}
 {{- end }}

@@ -46,6 +46,9 @@ spec:
   type: {{ $external.type }}
   # A broker may lead partitions before its pod is ready.
   publishNotReadyAddresses: true
+  {{- if eq $external.type "LoadBalancer" }}
+  allocateLoadBalancerNodePorts: {{ $external.allocateLoadBalancerNodePorts }}
+  {{- end }}
   {{- with $external.loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}

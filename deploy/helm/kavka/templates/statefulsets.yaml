@@ -19,7 +19,6 @@ spec:
   {{- end }}
   # No pod becomes ready before a majority of the controllers runs.
   podManagementPolicy: Parallel
-  minReadySeconds: {{ int $values.restarts.minReadySeconds }}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels: {{- toYaml $setLabels | nindent 6 }}
@@ -71,7 +70,6 @@ spec:
             - {name: EXTERNAL_PORT, value: {{ int $values.external.port | quote }}}
             {{- end }}
             {{- end }}
-            {{- with $values.env }}{{ toYaml . | nindent 12 }}{{ end }}
           ports:
             {{- if $set.isBroker }}
             - {name: internal, containerPort: 9092}
@@ -99,7 +97,7 @@ spec:
             timeoutSeconds: 5
           livenessProbe:
             # The kernel accepts connections for a process that hangs, but only the process closes them.
-            exec: {command: [timeout, "5", nc, -N, localhost, {{ ternary "9093" "9092" $set.isController | quote }}]}
+            exec: {command: [nc, -N, localhost, {{ ternary "9093" "9092" $set.isController | quote }}]}
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
@@ -107,26 +105,20 @@ spec:
             terminationGracePeriodSeconds: 60
           lifecycle:
             preStop:
-              exec: {command: [bash, /mnt/chart/before-stop.sh, {{ int $values.restarts.maxWaitSeconds | quote }}]}
+              exec:
+                command:
+                  - bash
+                  - /mnt/chart/before-stop.sh
+                  - {{ int $values.restarts.maxWaitSeconds | quote }}
+                  - {{ int $values.restarts.settleSeconds | quote }}
           resources: {{ toJson $set.resources }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/kafka/data}
-            - {name: chart, mountPath: /mnt/chart, readOnly: true}
             - {name: properties, mountPath: /mnt/shared/config}
             {{- include "kavka.mounts" $ | nindent 12 }}
-            {{- if and $isExternal $values.external.tlsSecretName }}
-            - {name: external-tls, mountPath: /mnt/external-tls, readOnly: true}
-            {{- end }}
       volumes:
-        - {name: chart, configMap: {name: {{ include "kavka.name" $ }}}}
         - {name: properties, emptyDir: {medium: Memory}}
-        {{- include "kavka.volumes" $ | nindent 8 }}
-        {{- if and $isExternal $values.external.tlsSecretName }}
-        - name: external-tls
-          secret:
-            secretName: {{ quote $values.external.tlsSecretName }}
-            items: [{key: tls.key, path: tls.key}, {key: tls.crt, path: tls.crt}]
-        {{- end }}
+        {{- include "kavka.volumes" (list $ false) | nindent 8 }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
