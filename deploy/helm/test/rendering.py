@@ -89,7 +89,7 @@ OPTIONS: list[tuple[Values, list[str]]] = [
             "podLabels": {"team": "a"},
             "podAnnotations": {"note": "b"},
             "env": [{"name": "KAVKA_LOG", "value": "warn"}],
-            "imagePullSecrets": ["registry"],
+            "imagePullSecrets": ["registry", {"name": "mirror"}],
         },
         ["team: a", "note: b", "name: KAVKA_LOG", 'name: "registry"'],
     ),
@@ -97,6 +97,8 @@ OPTIONS: list[tuple[Values, list[str]]] = [
 
 REFUSALS: list[tuple[Values, str]] = [
     ({"image": ""}, "Set image"),
+    ({"image": {"repository": "kavka", "tag": "1"}}, "image is one text"),
+    ({"config": {"num": {"partitions": 6}}}, "config.num\\.partitions=6"),
     ({"replicas": 3}, "'replicas' not allowed"),
     ({"clusterId": "my-cluster"}, "clusterId"),
     ({"controllers": {"replicas": 2}}, "must be odd"),

@@ -6,6 +6,9 @@
 {{- if not $values.image }}
   {{- fail "Set image. Build it with `docker build -f docker/Dockerfile -t REGISTRY/kavka:TAG .`, and push it." }}
 {{- end }}
+{{- if kindIs "map" $values.image }}
+  {{- fail "image is one text, as in --set image=REGISTRY/kavka:TAG." }}
+{{- end }}
 
 {{- /* Names and ids */}}
 {{- if not (regexMatch "^[a-z][a-z0-9-]*$" .Release.Name) }}
@@ -61,6 +64,9 @@
   "authorizer\\.class\\.name" "super\\.users" "ssl\\.(client\\.auth|keystore\\..*|truststore\\..*)"
   "sasl\\.(enabled\\.mechanisms|mechanism\\..*|jaas\\.config)" }}
 {{- range $key, $value := $values.config }}
+  {{- if kindIs "map" $value }}
+    {{- fail "config: write each key whole. With --set, escape its dots, as in --set 'config.num\\.partitions=6'." }}
+  {{- end }}
   {{- if regexMatch (printf "^(listener\\.name\\..*\\.)?(%s)$" (join "|" $ownKeys)) $key }}
     {{- fail (printf "config: the chart sets %s itself, from its other values." $key) }}
   {{- end }}
