@@ -8,6 +8,7 @@ use std::path::Path;
 use super::description::{Container, Description, Source};
 use super::files::Files;
 use crate::cli::CliError;
+use crate::config::value::split_list;
 use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME};
 use crate::raft::QUORUM_STATE_FILE_NAME;
 
@@ -16,6 +17,7 @@ pub(in crate::cli) const DATA_DIR: &str = "/var/lib/kafka/data";
 /// The official image keeps its data in the first if some variables are set, and in the second if none is.
 pub(in crate::cli) const OFFICIAL_IMAGE_DIRS: [&str; 2] = ["/tmp/kafka-logs", "/tmp/kraft-combined-logs"];
 const BITNAMI_DIR: &str = "/bitnami/kafka/data";
+const MOUNTS: &str = "/proc/self/mountinfo";
 
 /// Sets `log.dirs` unless it is set.
 pub(super) fn choose(container: &Container, node: &mut Description) -> Result<(), CliError> {
@@ -30,7 +32,7 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
         Source::Official => [with_variables, without, BITNAMI_DIR, DATA_DIR],
         Source::Bitnami => [BITNAMI_DIR, with_variables, without, DATA_DIR],
     };
-    let mounts = files.text(Path::new("/proc/self/mountinfo")).unwrap_or_default();
+    let mounts = files.text(Path::new(MOUNTS)).unwrap_or_default();
     let mut volumes = Vec::from_iter(
         folders
             .into_iter()
@@ -70,6 +72,29 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
         );
     }
     Ok(())
+}
+
+/// Warns of a data folder that lies beside the volume, or that the container's user cannot write.
+pub(super) fn warn_of_mistakes(files: &dyn Files, node: &mut Description) {
+    let named = node.properties.get("log.dirs").or(node.properties.get("log.dir"));
+    let folders = named.map(|text| split_list(text)).unwrap_or_default();
+    let mounts = files.text(Path::new(MOUNTS)).unwrap_or_default();
+    let mut mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
+    let is_mounted =
+        mount_points.any(|at| at != "/" && folders.iter().any(|folder| Path::new(folder).starts_with(at)));
+    let mut usual = [DATA_DIR, BITNAMI_DIR].into_iter().chain(OFFICIAL_IMAGE_DIRS);
+    if !is_mounted && let Some(unused) = usual.find(|at| volume_of(at, &mounts) == Some(Volume::Lasting)) {
+        node.warnings.push(format!(
+            "The data in {} is on no volume, and is lost with the container. The volume of {unused} is not used.",
+            folders.join(", ")
+        ));
+    }
+    for folder in folders.iter().filter(|folder| !can_create_in(files, folder)) {
+        node.warnings.push(format!(
+            "The container's user may not write to {folder}. Give the volume to that user with chown; the image's \
+             own is 1000, or 1001 in the target bitnami."
+        ));
+    }
 }
 
 fn folder_with_data(files: &dyn Files, folders: [&'static str; 4]) -> Result<Option<&'static str>, CliError> {
@@ -179,7 +204,7 @@ mod data_folder_test {
             .map(|(source, path)| format!("2 1 8:1 {source} {path} rw shared:1 - ext4 /dev/a rw"))
             .collect();
         let mut files = settings(files);
-        files.insert("/proc/self/mountinfo".to_owned(), mounts.join("\n"));
+        files.insert(MOUNTS.to_owned(), mounts.join("\n"));
         let container = Container {
             variables: &settings(variables),
             files: &files,
@@ -233,6 +258,19 @@ mod data_folder_test {
         let files = [("/bitnami", "read-only")];
         let node = node(&[("KAFKA_CFG_NODE_ID", "1")], &[DATA_DIR, "/bitnami"], &files).unwrap();
         assert_eq!(node.properties["log.dirs"], BITNAMI_DIR);
+    }
+
+    #[test]
+    fn folder_beside_the_volume_or_without_permission_gets_a_warning() {
+        let mounts = "2 1 8:1 /named /var/lib/kafka/data rw - ext4 /dev/a rw";
+        let warnings = |folder: &str, files: &[(&str, &str)]| {
+            let mut node = node(&[("KAFKA_LOG_DIRS", folder)], &[], &[]).unwrap();
+            warn_of_mistakes(&settings(&[&[(MOUNTS, mounts)], files].concat()), &mut node);
+            node.warnings.concat()
+        };
+        assert!(warnings(COMBINED, &[]).contains("is lost with the container"));
+        assert_eq!(warnings("/var/lib/kafka/data/a", &[]), "");
+        assert!(warnings(DATA_DIR, &[(DATA_DIR, "read-only")]).contains("chown"));
     }
 
     #[test]

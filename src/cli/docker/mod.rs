@@ -115,9 +115,11 @@ fn choose_data_folder(container: &Container, node: &mut Description) -> Result<(
     let is_on_stock_file = node.client_properties.is_some();
     if node.properties.contains_key("log.dir") && !is_on_stock_file {
         node_config::set_default_log_dir(&mut node.properties, DATA_DIR);
-        return Ok(());
+    } else {
+        data_folder::choose(container, node)?;
     }
-    data_folder::choose(container, node)
+    data_folder::warn_of_mistakes(container.files, node);
+    Ok(())
 }
 
 /// Variables such as KAFKA_OPTS are read from the environment, which a program cannot safely change for

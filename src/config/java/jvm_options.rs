@@ -320,6 +320,11 @@ fn insert_files(
 pub(crate) fn read_file(path: &Path) -> std::io::Result<String> {
     // A pipe would be empty for a process that has restarted itself, as it does for Kerberos.
     let metadata = std::fs::metadata(path)?;
+    if metadata.is_dir() {
+        return Err(std::io::Error::other(
+            "it is a folder and not a regular file; Docker mounts a folder where the host lacks the file",
+        ));
+    }
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(std::io::Error::other(
             "it is not a regular file of at most 16 MiB",

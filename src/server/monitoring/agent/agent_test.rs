@@ -96,6 +96,17 @@ fn option_names_a_host_a_port_a_file_and_a_version() {
 }
 
 #[test]
+fn misspelled_key_gets_a_warning() {
+    let warnings = rules("{lowercaseOutputname: true, hostPort: a, httpServer: {}}")
+        .unwrap()
+        .warnings;
+    assert_eq!(
+        warnings,
+        ["lowercaseOutputname has no effect; the setting is lowercaseOutputName"]
+    );
+}
+
+#[test]
 fn guard_that_is_not_understood_is_an_error_that_quotes_no_password() {
     for server in [
         "{firewall: on}",

@@ -43,6 +43,18 @@ struct Rule {
     is_cached: bool,
 }
 
+/// The agent ignores all other keys, so only a near miss gets a warning.
+const KEYS: [&str; 8] = [
+    "blacklistObjectNames",
+    "excludeObjectNames",
+    "httpServer",
+    "includeObjectNames",
+    "lowercaseOutputLabelNames",
+    "lowercaseOutputName",
+    "rules",
+    "whitelistObjectNames",
+];
+
 type AttributeList = Vec<(NamePattern, Vec<String>)>;
 
 pub(super) struct Rules {
@@ -71,6 +83,15 @@ impl Rules {
         let (mut rules, mut warnings) = (Vec::new(), Vec::new());
         for key in ["metricCustomizers", "openTelemetry"] {
             warnings.extend(root.get(key).is_named().then(|| format!("{key} has no effect")));
+        }
+        for (key, _) in root.entries().unwrap_or_default() {
+            let is_near = |known: &&str| strsim::levenshtein(known, &key) <= 2;
+            let meant = KEYS
+                .iter()
+                .copied()
+                .find(is_near)
+                .filter(|_| !KEYS.contains(&&*key));
+            warnings.extend(meant.map(|meant| format!("{key} has no effect; the setting is {meant}")));
         }
         // Without rules, one empty rule gives each attribute the default format.
         let empty = Setting::root(&yaml_rust2::Yaml::Null);
