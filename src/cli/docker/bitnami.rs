@@ -152,7 +152,9 @@ fn read_variables(container: &Container, node: &mut Description) -> Result<(), C
     }
     node.client_properties = Some(client);
     let has_quorum = |key: &str| node.properties.contains_key(&format!("controller.quorum.{key}"));
-    if !has_quorum("voters") && !has_quorum("bootstrap.servers") {
+    // A cluster id suggests several nodes, each of which would found a quorum if that key is misspelled.
+    let may_be_alone = node.cluster_id.is_none() || node.initial_controllers.is_some();
+    if may_be_alone && !has_quorum("voters") && !has_quorum("bootstrap.servers") {
         let servers = "controller.quorum.bootstrap.servers".to_owned();
         node.properties.insert(servers, "localhost:9093".to_owned());
     }

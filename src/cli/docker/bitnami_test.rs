@@ -149,6 +149,12 @@ fn node_without_keys_of_the_quorum_looks_for_it_on_its_own_host() {
         node.properties["controller.quorum.bootstrap.servers"],
         "localhost:9093"
     );
+    let member = described(&[("KAFKA_CFG_NODE_ID", "0"), ("KAFKA_CLUSTER_ID", "id")], &[]).unwrap();
+    assert!(
+        !member
+            .properties
+            .contains_key("controller.quorum.bootstrap.servers")
+    );
 }
 
 #[test]

@@ -106,10 +106,8 @@ fn folder_with_data(files: &dyn Files, folders: [&'static str; 4]) -> Result<Opt
             Err(error) => closed = Some((folder, error)),
         }
     }
-    // A user who moved a volume to DATA_DIR may have kept the old mount, or the folder that was copied.
-    let identity = |folder: &str| files.text(&Path::new(folder).join(META_PROPERTIES_NAME)).ok();
-    if let Some(own) = identity(DATA_DIR) {
-        with_data.retain(|folder| *folder == DATA_DIR || identity(folder).as_ref() != Some(&own));
+    if with_data.contains(&DATA_DIR) {
+        with_data.retain(|folder| *folder == DATA_DIR || !has_moved_to_data_dir(files, folder));
     }
     match (with_data.as_slice(), closed) {
         ([], None) => Ok(None),
@@ -124,6 +122,28 @@ fn folder_with_data(files: &dyn Files, folders: [&'static str; 4]) -> Result<Opt
             with_data.join(" and ")
         ),
     }
+}
+
+/// True if `folder` is the volume of DATA_DIR again, or was copied there and has not been used since.
+fn has_moved_to_data_dir(files: &dyn Files, folder: &str) -> bool {
+    let mounts = files.text(Path::new(MOUNTS)).unwrap_or_default();
+    let device_and_source = |folder: &str| {
+        let mut lines = mounts.lines().rev().map(|line| Vec::from_iter(line.split(' ')));
+        lines
+            .find(|fields| fields.get(4) == Some(&folder))
+            .map(|fields| (fields[2], fields[3]))
+    };
+    let identity = |folder: &str| files.text(&Path::new(folder).join(META_PROPERTIES_NAME)).ok();
+    let epoch = |folder: &str| quorum_state(files, folder)["leaderEpoch"].as_i64();
+    let is_same_volume = device_and_source(folder).is_some_and(|it| Some(it) == device_and_source(DATA_DIR));
+    is_same_volume || (identity(folder) == identity(DATA_DIR) && epoch(folder) < epoch(DATA_DIR))
+}
+
+fn quorum_state(files: &dyn Files, folder: &str) -> serde_json::Value {
+    let path = Path::new(folder)
+        .join(CLUSTER_METADATA_DIR_NAME)
+        .join(QUORUM_STATE_FILE_NAME);
+    serde_json::from_str(&files.text(&path).unwrap_or_default()).unwrap_or_default()
 }
 
 /// A new node prefers the first.
@@ -168,11 +188,7 @@ fn can_create_in(files: &dyn Files, folder: &str) -> bool {
 /// The official image's single node has a static quorum, whose voter is not on the disk. This image's has a
 /// dynamic one, which writes version 1 of this file.
 fn has_static_quorum(files: &dyn Files, folder: &str) -> Result<bool, CliError> {
-    let path = Path::new(folder)
-        .join(CLUSTER_METADATA_DIR_NAME)
-        .join(QUORUM_STATE_FILE_NAME);
-    let text = files.text(&path).unwrap_or_default();
-    let state: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+    let state = quorum_state(files, folder);
     let is_static = state["data_version"] == 0;
     if is_static && state["currentVoters"] != serde_json::json!([{"voterId": 1}]) {
         refuse!(
@@ -295,12 +311,29 @@ mod data_folder_test {
         ]);
         assert!(both.contains(LOGS) && both.contains(DATA_DIR), "{both}");
         assert!(refusal(&[(LOGS, "locked")]).contains(LOGS));
-        let same = [
-            "/tmp/kafka-logs/meta.properties",
-            "/var/lib/kafka/data/meta.properties",
-        ];
-        let node = node(&[KEY], &[], &same.map(|path| (path, "one"))).unwrap();
-        assert_eq!(node.properties["log.dirs"], DATA_DIR);
+    }
+
+    #[test]
+    fn folder_that_has_moved_to_the_data_dir_is_passed_over() {
+        let chosen = |volumes: &[&str], old_epoch: i32| {
+            let old = format!("{{\"leaderEpoch\":{old_epoch}}}");
+            let files = [
+                ("/tmp/kafka-logs/meta.properties", "one"),
+                ("/tmp/kafka-logs/__cluster_metadata-0/quorum-state", &*old),
+                ("/var/lib/kafka/data/meta.properties", "one"),
+                (
+                    "/var/lib/kafka/data/__cluster_metadata-0/quorum-state",
+                    r#"{"leaderEpoch":2}"#,
+                ),
+            ];
+            node(&[KEY], volumes, &files)
+                .ok()
+                .map(|node| node.properties["log.dirs"].clone())
+        };
+        let two_volumes = [DATA_DIR, "/other:/tmp/kafka-logs"];
+        assert_eq!(chosen(&[DATA_DIR, LOGS], 2).unwrap(), DATA_DIR);
+        assert_eq!(chosen(&two_volumes, 1).unwrap(), DATA_DIR);
+        assert_eq!(chosen(&two_volumes, 2), None);
     }
 
     #[test]

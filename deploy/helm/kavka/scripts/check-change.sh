@@ -15,8 +15,8 @@ refusals=()
 # shellcheck disable=SC2016
 repair='Then run `kubectl delete pod --now` on each broken pod, because Kubernetes would begin with a healthy one.'
 
-# Argo CD also runs this hook before the first install.
-if release_is_absent; then
+# Argo CD also runs this hook before the first install. The relative name finds the pods even if clusterDomain is wrong.
+if release_is_absent && ! getent ahosts "$(cut -d . -f 1-3 <<<"$NODES_DOMAIN")" >/dev/null; then
   echo "The release has no pods, so there is nothing to check."
   exit 0
 fi
@@ -57,7 +57,7 @@ fi
 old_users=$(sed -n 's/^super\.users=//p' /mnt/chart/controllers.properties)
 new_users=$(sed -n 's/^super\.users=//p' <<<"$1")
 if [[ ";$new_users;" != *";${old_users%%;*};"* || ";$old_users;" != *";${new_users%%;*};"* ]]; then
-  refusals+=("the nodes would change from ${old_users%%;*} to ${new_users%%;*}. Put both into acls.superUsers first.")
+  refusals+=("the nodes would change from ${old_users%%;*} to ${new_users%%;*}. Put both into acls.superUsers, and let that roll end.")
 fi
 
 # The value that a cluster has stored since its founding overrules the properties.

@@ -52,12 +52,7 @@ write_profile() {
   } >/run/kavka/default.properties
 }
 
-# A name server that does not answer says nothing.
-is_unknown() {
-  [[ $(LC_ALL=C nc -z -w 1 "$1" 9092 2>&1) == *'Name or service not known'* ]]
-}
-
-# True if the release has no pods. The relative name finds them even if clusterDomain is wrong.
+# True if the release has no pods. A name server that does not answer says nothing.
 release_is_absent() {
-  is_unknown "$NODES_DOMAIN." && is_unknown "$(cut -d . -f 1-3 <<<"$NODES_DOMAIN")"
+  [[ $(LC_ALL=C nc -z -w 1 "$NODES_DOMAIN." 9092 2>&1) == *'Name or service not known'* ]]
 }

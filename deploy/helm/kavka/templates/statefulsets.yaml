@@ -57,11 +57,11 @@ spec:
           {{- include "kavka.container" $ | nindent 10 }}
           command: [bash, /mnt/chart/start.sh, {{ quote $set.key }}]
           env:
-            {{- include "kavka.env" $ | nindent 12 }}
             - name: NODE_ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- include "kavka.env" $ | nindent 12 }}
             {{- if $isExternal }}
             - {name: EXTERNAL_HOST, value: {{ quote $values.external.host }}}
             {{- if eq $values.external.type "NodePort" }}

@@ -96,7 +96,8 @@ fn option_names_a_host_a_port_a_file_and_a_version() {
 }
 
 #[test]
-fn misspelled_key_gets_a_warning() {
+fn misspelled_key_gets_a_warning_or_keeps_the_port_closed() {
+    assert!(rules("httpserver: {}").is_err());
     let warnings = rules("{lowercaseOutputname: true, hostPort: a, httpServer: {}}")
         .unwrap()
         .warnings;

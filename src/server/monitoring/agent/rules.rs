@@ -84,13 +84,16 @@ impl Rules {
         for key in ["metricCustomizers", "openTelemetry"] {
             warnings.extend(root.get(key).is_named().then(|| format!("{key} has no effect")));
         }
-        for (key, _) in root.entries().unwrap_or_default() {
+        for (key, setting) in root.entries().unwrap_or_default() {
             let is_near = |known: &&str| strsim::levenshtein(known, &key) <= 2;
             let meant = KEYS
                 .iter()
                 .copied()
                 .find(is_near)
                 .filter(|_| !KEYS.contains(&&*key));
+            if meant == Some("httpServer") {
+                return Err(setting.error("may ask for a login, but the setting is httpServer"));
+            }
             warnings.extend(meant.map(|meant| format!("{key} has no effect; the setting is {meant}")));
         }
         // Without rules, one empty rule gives each attribute the default format.
