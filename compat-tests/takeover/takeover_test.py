@@ -199,13 +199,13 @@ def given_up() -> None:
 def main() -> None:
     scenarios: dict[str, Callable[[], None]] = {
         "refused": refusals.hidden_authorizer,
-        "brokers": brokers,
         "killed before a swap": interrupted_swap.give_back,
     }
     if selection := os.environ.get("TAKEOVER", ""):
         scenarios |= {
             "refused on 3.9": refusals.features_of_3_9,
             "refused metadata.version": refusals.old_metadata_version,
+            "brokers": brokers,
             "six nodes": six_nodes,
             "from 3.9": from_3_9,
             "given up": given_up,
