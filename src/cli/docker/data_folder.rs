@@ -32,7 +32,7 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
         Source::Official => [with_variables, without, BITNAMI_DIR, DATA_DIR],
         Source::Bitnami => [BITNAMI_DIR, with_variables, without, DATA_DIR],
     };
-    let mounts = files.text(Path::new(MOUNTS)).unwrap_or_default();
+    let mounts = Mount::all(files);
     let mut volumes = Vec::from_iter(
         folders
             .into_iter()
@@ -44,7 +44,7 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
     } else {
         DATA_DIR
     };
-    let folder = match folder_with_data(files, folders)? {
+    let folder = match folder_with_data(files, &mounts, folders)? {
         Some(folder) => folder,
         None => {
             // Bitnami's image fails on a volume that it cannot write, and so does the node then.
@@ -78,10 +78,9 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
 pub(super) fn warn_of_mistakes(files: &dyn Files, node: &mut Description) {
     let named = node.properties.get("log.dirs").or(node.properties.get("log.dir"));
     let folders = named.map(|text| split_list(text)).unwrap_or_default();
-    let mounts = files.text(Path::new(MOUNTS)).unwrap_or_default();
-    let mut mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(4));
-    let is_mounted =
-        mount_points.any(|at| at != "/" && folders.iter().any(|folder| Path::new(folder).starts_with(at)));
+    let mounts = Mount::all(files);
+    let holds_data = |at: &str| at != "/" && folders.iter().any(|folder| Path::new(folder).starts_with(at));
+    let is_mounted = mounts.iter().any(|mount| holds_data(&mount.path));
     let mut usual = [DATA_DIR, BITNAMI_DIR].into_iter().chain(OFFICIAL_IMAGE_DIRS);
     if !is_mounted && let Some(unused) = usual.find(|at| volume_of(at, &mounts) == Some(Volume::Lasting)) {
         node.warnings.push(format!(
@@ -97,7 +96,11 @@ pub(super) fn warn_of_mistakes(files: &dyn Files, node: &mut Description) {
     }
 }
 
-fn folder_with_data(files: &dyn Files, folders: [&'static str; 4]) -> Result<Option<&'static str>, CliError> {
+fn folder_with_data(
+    files: &dyn Files,
+    mounts: &[Mount],
+    folders: [&'static str; 4],
+) -> Result<Option<&'static str>, CliError> {
     let (mut with_data, mut closed) = (Vec::new(), None);
     for folder in folders {
         match files.try_exists(&Path::new(folder).join(META_PROPERTIES_NAME)) {
@@ -107,7 +110,7 @@ fn folder_with_data(files: &dyn Files, folders: [&'static str; 4]) -> Result<Opt
         }
     }
     if with_data.contains(&DATA_DIR) {
-        with_data.retain(|folder| *folder == DATA_DIR || !has_moved_to_data_dir(files, folder));
+        with_data.retain(|folder| *folder == DATA_DIR || !has_moved_to_data_dir(files, mounts, folder));
     }
     match (with_data.as_slice(), closed) {
         ([], None) => Ok(None),
@@ -125,13 +128,10 @@ fn folder_with_data(files: &dyn Files, folders: [&'static str; 4]) -> Result<Opt
 }
 
 /// True if `folder` is the volume of DATA_DIR again, or was copied there and has not been used since.
-fn has_moved_to_data_dir(files: &dyn Files, folder: &str) -> bool {
-    let mounts = files.text(Path::new(MOUNTS)).unwrap_or_default();
+fn has_moved_to_data_dir(files: &dyn Files, mounts: &[Mount], folder: &str) -> bool {
     let device_and_source = |folder: &str| {
-        let mut lines = mounts.lines().rev().map(|line| Vec::from_iter(line.split(' ')));
-        lines
-            .find(|fields| fields.get(4) == Some(&folder))
-            .map(|fields| (fields[2], fields[3]))
+        let mount = mounts.iter().find(|mount| mount.path == folder)?;
+        Some((&mount.device, &mount.source))
     };
     let identity = |folder: &str| files.text(&Path::new(folder).join(META_PROPERTIES_NAME)).ok();
     let epoch = |folder: &str| quorum_state(files, folder)["leaderEpoch"].as_i64();
@@ -154,24 +154,48 @@ enum Volume {
     Passing,
 }
 
-/// `mounts` is in the format of `/proc/self/mountinfo`. A tmpfs, or a mount at /tmp, is no volume.
-fn volume_of(folder: &str, mounts: &str) -> Option<Volume> {
-    mounts.lines().rev().find_map(|line| {
-        let mut fields = line.split(' ').skip(3);
-        let (source, path) = (fields.next()?, fields.next()?);
-        let kind = fields.skip_while(|field| *field != "-").nth(1)?;
-        let covers =
-            path == folder || (folder == BITNAMI_DIR && matches!(path, "/bitnami" | "/bitnami/kafka"));
-        let is_random = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let is_passing = source
-            .split('/')
-            .any(|name| is_random(name) || name == "kubernetes.io~empty-dir");
-        (covers && kind != "tmpfs").then_some(if is_passing {
-            Volume::Passing
-        } else {
-            Volume::Lasting
+struct Mount {
+    device: String,
+    /// The folder of the device that is mounted.
+    source: String,
+    path: String,
+    file_system: String,
+}
+
+impl Mount {
+    /// The newest comes first, because it hides older ones at its path.
+    fn all(files: &dyn Files) -> Vec<Self> {
+        let text = files.text(Path::new(MOUNTS)).unwrap_or_default();
+        text.lines().rev().filter_map(Self::parse).collect()
+    }
+
+    fn parse(line: &str) -> Option<Self> {
+        let mut fields = line.split(' ').skip(2).map(str::to_owned);
+        Some(Self {
+            device: fields.next()?,
+            source: fields.next()?,
+            path: fields.next()?,
+            file_system: fields.skip_while(|field| field != "-").nth(1)?,
         })
-    })
+    }
+}
+
+/// A tmpfs, or a mount at /tmp, is no volume.
+fn volume_of(folder: &str, mounts: &[Mount]) -> Option<Volume> {
+    let covers = |path: &str| {
+        path == folder || (folder == BITNAMI_DIR && matches!(path, "/bitnami" | "/bitnami/kafka"))
+    };
+    let mount = mounts
+        .iter()
+        .find(|mount| covers(&mount.path) && mount.file_system != "tmpfs")?;
+    let is_random = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let mut names = mount.source.split('/');
+    Some(
+        match names.any(|name| is_random(name) || name == "kubernetes.io~empty-dir") {
+            true => Volume::Passing,
+            false => Volume::Lasting,
+        },
+    )
 }
 
 /// A volume at /bitnami may lack the folders below it.
@@ -255,7 +279,10 @@ mod data_folder_test {
             );
         }
         assert_eq!(
-            volume_of(LOGS, "2 1 0:1 / /tmp/kafka-logs rw - tmpfs tmpfs rw"),
+            volume_of(
+                LOGS,
+                &[Mount::parse("2 1 0:1 / /tmp/kafka-logs rw - tmpfs tmpfs rw").unwrap()]
+            ),
             None
         );
     }

@@ -270,35 +270,27 @@ fn described(variables: &[(&str, &str)], files: &[(&str, &str)]) -> Result<Descr
 mod docker_test {
     use super::*;
 
+    fn properties_with_data_folder(variables: &[(&str, &str)], files: &[(&str, &str)]) -> Settings {
+        let (mut node, nothing) = (described(variables, files).unwrap(), Settings::new());
+        let container = Container {
+            variables: &nothing,
+            files: &nothing,
+        };
+        choose_data_folder(&container, &mut node).unwrap();
+        node.properties
+    }
+
     #[test]
     fn log_dir_of_a_variable_is_used() {
-        let mut node = described(&[("KAFKA_LOG_DIR", "/x")], &[]).unwrap();
-        let nothing = Settings::new();
-        choose_data_folder(
-            &Container {
-                variables: &nothing,
-                files: &nothing,
-            },
-            &mut node,
-        )
-        .unwrap();
-        assert_eq!(node.properties, settings(&[("log.dir", "/x")]));
+        let properties = properties_with_data_folder(&[("KAFKA_LOG_DIR", "/x")], &[]);
+        assert_eq!(properties, settings(&[("log.dir", "/x")]));
     }
 
     #[test]
     fn log_dir_of_a_file_mounted_for_bitnami_is_used() {
         let file = [("/bitnami/kafka/config/server.properties", "log.dir=/x")];
-        let mut node = described(&[("KAVKA_STANDS_IN_FOR", "bitnami")], &file).unwrap();
-        let nothing = Settings::new();
-        choose_data_folder(
-            &Container {
-                variables: &nothing,
-                files: &nothing,
-            },
-            &mut node,
-        )
-        .unwrap();
-        assert_eq!(node.properties, settings(&[("log.dir", "/x")]));
+        let properties = properties_with_data_folder(&[("KAVKA_STANDS_IN_FOR", "bitnami")], &file);
+        assert_eq!(properties, settings(&[("log.dir", "/x")]));
     }
 
     #[test]
