@@ -123,13 +123,19 @@ impl OpenTransaction {
     }
 
     /// Nobody asked for a commit, so it is not committed, whatever the node says.
+    ///
+    /// An abort drops the records that wait for a retry, and librdkafka gives their sequence numbers to the
+    /// next ones, in the same epoch. A broker that has the first copy must take those for duplicates. So the
+    /// sends get time to finish, and a client with one that failed is replaced.
     pub fn abort(mut self, workload: &Workload, writer: &Writer) -> CallResult {
+        writer.flush();
         let called = writer.abort();
         self.settle(&writer.deliveries);
+        let can_go_on = called == CallResult::Ok && self.is_acknowledged();
         self.record(workload, Outcome::Fail);
-        match called {
-            CallResult::Ok => CallResult::MustAbort,
-            CallResult::MustAbort | CallResult::Broken => CallResult::Broken,
+        match can_go_on {
+            true => CallResult::MustAbort,
+            false => CallResult::Broken,
         }
     }
 
