@@ -38,6 +38,7 @@ pub mod io;
 pub mod log;
 pub mod protocol;
 pub mod record;
+mod remote;
 
 pub mod config;
 pub mod metrics;

@@ -16,7 +16,10 @@ mod listeners;
 mod log_tasks;
 mod monitoring;
 mod node;
+mod observation;
 mod peer_names;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod program_pages;
 mod quota_publisher;
 mod registration;
 pub(crate) mod sasl;
@@ -44,9 +47,11 @@ use crate::metadata::MetadataCache;
 use crate::network::NetworkError;
 use crate::network::descriptors::{self, DescriptorBudget};
 use crate::raft::RaftError;
+use crate::remote::store::Bucket;
 
 use fatal::Fatal;
 use node::Node;
+pub(crate) use observation::{ClientTotals, Observation, Observer};
 
 /// The reason why a node does not start or ends by itself.
 #[derive(Debug, thiserror::Error)]
@@ -100,6 +105,8 @@ struct NodeEnvironment {
     broker_incarnation: Uuid,
     /// The Prometheus JMX agents for which the node stands in.
     jmx_agents: Vec<monitoring::AgentOption>,
+    /// The simulation's remote storage, in place of the one that the settings name.
+    bucket: Option<Arc<dyn Bucket>>,
 }
 
 impl NodeEnvironment {
@@ -122,12 +129,18 @@ impl NodeEnvironment {
             fatal: Fatal::new(),
             broker_incarnation: Uuid::from_u128(fastrand::u128(..)),
             jmx_agents: Vec::new(),
+            bucket: None,
         })
     }
 }
 
 /// Runs a formatted node until a signal stops it or it fails.
 pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
+    run_observed(config, None)
+}
+
+/// Like [`run`]. With an `observer`, the node measures its requests.
+pub(crate) fn run_observed(config: KafkaConfig, observer: Option<Observer>) -> Result<(), ServerError> {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     let _trimming = heap::start_trimming();
     run_on_own_threads(config, async |mut environment| {
@@ -139,7 +152,14 @@ pub fn run(config: KafkaConfig) -> Result<(), ServerError> {
             signals.received().await;
             CONTROLLED_SHUTDOWN_MAX
         };
-        Node::build(environment)?.run_until(drop, stop).await
+        let node = Node::build(environment)?;
+        let observe = observer.map(|observer| (observer, node.observation()));
+        let started = |_| {
+            observe
+                .into_iter()
+                .for_each(|(observer, observation)| observer(observation))
+        };
+        node.run_until(started, stop).await
     })
 }
 
@@ -183,6 +203,7 @@ pub(crate) async fn run_simulated(
     config: Arc<KafkaConfig>,
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
+    bucket: Arc<dyn Bucket>,
     built: impl FnOnce(Arc<crate::api::Broker>),
     stop: impl Future<Output = ()>,
 ) -> Result<(), ServerError> {
@@ -190,7 +211,9 @@ pub(crate) async fn run_simulated(
         DescriptorBudget::of(Some(4096)),
         [(); 3].map(|()| Handle::current()),
     );
-    let node = Node::build(NodeEnvironment::new(config, descriptors, disk, clock, runtimes)?)?;
+    let mut environment = NodeEnvironment::new(config, descriptors, disk, clock, runtimes)?;
+    environment.bucket = Some(bucket);
+    let node = Node::build(environment)?;
     built(node.services());
     let stop = async {
         stop.await;

@@ -3,6 +3,7 @@ a group that is moved from one protocol to the other and back, subscriptions by 
 import collections
 import contextlib
 import itertools
+import os
 import subprocess
 import threading
 import time
@@ -13,14 +14,14 @@ from results import BOOTSTRAP, check, expect, finish, unique
 
 ALL = ["java 4.4.0", "java 3.9.1", "java 2.8.2", "librdkafka", "franz-go", "sarama", "kafkajs", "aiokafka"]
 TRIO = ["java 4.4.0", "librdkafka", "franz-go"]
-BOUNCES = 10
+BOUNCES = 10 if os.environ.get("KAVKA_LONG") == "1" else 4
 
 
 def create_topic(topic, partitions):
     # kcat has no admin part: the stock tool.
     done = subprocess.run(
         servers.java_command("org.apache.kafka.tools.TopicCommand", "--bootstrap-server", BOOTSTRAP, "--create", "--topic", topic,
-                             "--partitions", partitions, heap="128m", jvm_flags=["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]),
+                             "--partitions", partitions, heap="128m"),
         capture_output=True, text=True)
     if done.returncode != 0:
         raise AssertionError(done.stdout + done.stderr)

@@ -273,7 +273,7 @@ class Cluster:
                 arguments = self._format_arguments(node)
                 if version := node.kind.apache_version:
                     if node.jvm_flags is None:
-                        _make_class_archive(version)
+                        make_class_archive(version)
                     if version not in tools:
                         tools[version] = stack.enter_context(contextlib.closing(jvm.Tools(version)))
                     code, printed = tools[version].run("kafka.tools.StorageTool", *arguments)
@@ -512,7 +512,7 @@ def uniform_cluster(
     )
 
 
-def _make_class_archive(version: str) -> None:
+def make_class_archive(version: str) -> None:
     """Runs one node to save the classes that it loads, so that later JVMs need not parse and verify them."""
     archive = jvm.class_archive(version)
     with archive.with_suffix(".lock").open("w") as lock:

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import servers
-from servers import QUICK_START
 
 
 def libs(version: str = servers.APACHE_VERSION) -> Path:
@@ -21,13 +20,11 @@ def libs(version: str = servers.APACHE_VERSION) -> Path:
 
 def class_archive(version: str) -> Path:
     """Where the class-data sharing archive of a release is kept. A JVM starts without it if it is missing."""
-    return libs(version) / "classes.jsa"
+    return Path(servers.class_archive(libs(version)))
 
 
 def quick_flags(version: str = servers.APACHE_VERSION) -> list[str]:
-    archive = class_archive(version)
-    sharing = [f"-XX:SharedArchiveFile={archive}"] if archive.exists() else []
-    return ["-Xmx512m", *QUICK_START, *sharing]
+    return ["-Xmx512m", *servers.quick_flags(libs(version))]
 
 
 def command(
@@ -57,7 +54,7 @@ def _compile(source: Path) -> Path:
     classes = servers.CACHE / f"{source.stem}-{hashlib.sha256(source.read_bytes()).hexdigest()[:12]}"
     if not classes.exists():
         partial = tempfile.mkdtemp(dir=servers.CACHE)
-        javac = ["javac", *(f"-J{flag}" for flag in QUICK_START), "-proc:none", "-cp", f"{libs()}/*"]
+        javac = [*servers.QUICK_JAVAC, "-cp", f"{libs()}/*"]
         subprocess.run([*javac, "-d", partial, source], check=True)
         if not classes.exists():
             os.rename(partial, classes)
@@ -67,8 +64,13 @@ def _compile(source: Path) -> Path:
 class Tools:
     """Runs many of Apache Kafka's command-line tools in one JVM."""
 
-    def __init__(self, version: str = servers.APACHE_VERSION, log_level: str = "off") -> None:
-        driver = command(Path(__file__).with_name("Driver.java"), version=version, log_level=log_level)
+    def __init__(
+        self, version: str = servers.APACHE_VERSION, log_level: str = "off", with_log: bool = False
+    ) -> None:
+        """`with_log` makes what a tool logs a part of its errors, as it is in a JVM of its own."""
+        flags = [*quick_flags(version), f"-Dcompat.log.follow={str(with_log).lower()}"]
+        source = Path(__file__).with_name("Driver.java")
+        driver = command(source, version=version, flags=flags, log_level=log_level)
         self._process = subprocess.Popen(driver, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def run(self, main_class: str, *arguments: object) -> tuple[int, str]:

@@ -7,7 +7,11 @@ from pathlib import Path
 from servers import CACHE, ROOT
 
 COMPAT = ROOT / "compat-tests"
-PYTHON_PACKAGES = {"librdkafka": ["confluent-kafka==2.16.1"], "aiokafka": ["aiokafka==0.14.0", "cramjam"]}
+PYTHON_PACKAGES = {
+    "librdkafka": ["confluent-kafka==2.16.1"],
+    "aiokafka": ["aiokafka==0.14.0", "cramjam"],
+    "playwright": ["playwright==1.66.1"],
+}
 
 
 def python_with(client: str) -> Path:

@@ -19,6 +19,8 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 CACHE = pathlib.Path(os.environ.get("KAVKA_COMPAT_CACHE", ROOT / "compat-tests" / ".cache"))
 # These suit a JVM that lives for seconds. Benchmarks must not use them.
 QUICK_START = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xlog:disable")
+QUICK_JAVAC = ("javac", *(f"-J{flag}" for flag in QUICK_START), "-proc:none")
+QUICK_MAVEN = {"MAVEN_OPTS": " ".join([*QUICK_START, os.environ.get("MAVEN_OPTS", "")])}
 APACHE_VERSION = "4.4.0"
 CLUSTER_ID = "a2F2a2EtY29tcGF0LXRlc"
 
@@ -88,7 +90,7 @@ def maven_libs(name, folder, version=APACHE_VERSION):
                 subprocess.run(
                     ["mvn", "-q", "-B", "-Dstyle.color=never", "dependency:copy-dependencies",
                      f"-DoutputDirectory={libs}", f"-Dkafka.version={version}"],
-                    cwd=ROOT / "compat-tests" / folder, check=True, stdout=sys.stderr)
+                    cwd=ROOT / "compat-tests" / folder, env=os.environ | QUICK_MAVEN, check=True, stdout=sys.stderr)
                 stamp.touch()
     return libs
 
@@ -98,9 +100,21 @@ def apache_libs():
     return maven_libs(f"apache-{APACHE_VERSION}", "apache")
 
 
-def java_command(main_class, *arguments, heap="512m", libs=None, log_level="error", jvm_flags=QUICK_START):
+def class_archive(libs):
+    """Where the class-data sharing archive of a folder of jars is kept. It halves the processor time of a JVM's start."""
+    return pathlib.Path(libs) / "classes.jsa"
+
+
+def quick_flags(libs):
+    """The flags for a JVM whose class path begins with the jars of `libs`. It starts without an archive that is missing."""
+    archive = class_archive(libs)
+    return [*QUICK_START, *([f"-XX:SharedArchiveFile={archive}"] if archive.exists() else [])]
+
+
+def java_command(main_class, *arguments, heap="512m", libs=None, log_level="error", jvm_flags=None):
     """The command that runs a class of Apache Kafka."""
     libs = libs or apache_libs()
+    jvm_flags = quick_flags(libs) if jvm_flags is None else jvm_flags
     return ["java", f"-Xmx{heap}", "-Djava.awt.headless=true",
             f"-Dlog4j2.configurationFile={ROOT / 'compat-tests' / 'apache' / 'log4j2.xml'}",
             f"-Dcompat.log.level={log_level}", *jvm_flags,

@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 import time
 
+import jvm
 import servers
 from results import Absent, check, finish
 
@@ -63,9 +64,7 @@ class Node:
     def move(self, *moves):
         """(topic, partition, directory's name) each, by AlterReplicaLogDirs; what is answered."""
         words = [str(word) for topic, partition, name in moves for word in (topic, partition, self.directory / name)]
-        command = servers.java_command("Alter", self.server.bootstrap, *words, libs=os.environ["APACHE_LIBS"], heap="128m")
-        # From its source, without a build.
-        command[command.index("Alter")] = str(HERE / "Alter.java")
+        command = jvm.command(HERE / "Alter.java", self.server.bootstrap, *words)
         done = subprocess.run(command, capture_output=True, text=True, timeout=90, check=True)
         return done.stdout
 

@@ -5,6 +5,7 @@ import json
 import math
 import re
 import subprocess
+import tempfile
 import threading
 import urllib.parse
 from collections.abc import Iterator
@@ -155,10 +156,13 @@ def run() -> None:
     check("promtool", "test rules", lambda: promtool("test", "rules", "alerts-test.yml"))
     cluster, stop = uniform_cluster(KAVKA, 3), threading.Event()
     jobs = {"kavka": servers.free_ports(3), "agent": servers.free_ports(3)}
+    # Only a broker with a store has the metrics of tiered storage, which an alert names.
+    store = tempfile.TemporaryDirectory(prefix="kavka-store-")
     for node, own, agent in zip(cluster.brokers, *jobs.values(), strict=True):
+        node.properties["kavka.remote.storage.url"] = store.name
         node.properties["kavka.metrics.listener"] = f"127.0.0.1:{own}"
         node.environment["EXTRA_ARGS"] = agent_option(f"127.0.0.1:{agent}", RULES)
-    with cluster, started(cluster.directory, jobs) as prometheus:
+    with store, cluster, started(cluster.directory, jobs) as prometheus:
         prepare(cluster)
         load = threading.Thread(target=keep_busy, args=(cluster, stop))
         load.start()

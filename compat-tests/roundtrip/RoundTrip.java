@@ -90,6 +90,8 @@ public final class RoundTrip {
         properties.put("key.deserializer", ByteArrayDeserializer.class);
         properties.put("value.deserializer", ByteArrayDeserializer.class);
         properties.put("reconnect.backoff.max.ms", "100");
+        // A consumer that closes waits for the answer to its last fetch, and hundreds of them close.
+        properties.put("fetch.max.wait.ms", "20");
         for (int i = 0; i < pairs.length; i += 2) {
             properties.put(pairs[i], pairs[i + 1]);
         }

@@ -17,6 +17,7 @@ import subprocess
 import tempfile
 import time
 
+import jvm
 import servers
 from results import check, finish
 
@@ -37,14 +38,8 @@ class Client:
 
     def __init__(self, directory):
         self.log = open(directory / "client.log", "w")
-        classes = directory / "classes"
-        libs = f"{servers.apache_libs()}/*"
-        subprocess.run(["javac", "-nowarn", "-d", classes, "-cp", libs, HERE / "RoundTrip.java"], check=True, stdout=self.log, stderr=self.log)
         self.process = subprocess.Popen(
-            ["java", "-Xmx384m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
-             f"-Dlog4j2.configurationFile={servers.ROOT / 'compat-tests' / 'apache' / 'log4j2.xml'}", "-Dcompat.log.level=error",
-             "-cp", f"{classes}:{libs}", "RoundTrip"],
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, text=True)
+            jvm.command(HERE / "RoundTrip.java"), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, text=True)
 
     def __call__(self, *words):
         self.process.stdin.write("\t".join(map(str, words)) + "\n")

@@ -120,7 +120,9 @@ def miss_nothing(kind: cluster.Kind, protocols: list[str]) -> None:
                     group.wait_until_all_read()
             for group in groups:
                 group.stop(0)
-                group.wait_for(load.acknowledged)
+                # These records reach all partitions, so the rebalance is over and stored. Otherwise, the next
+                # coordinator would wait for the member that has left until its session ends.
+                group.wait_for(load.acknowledged + 20 * PARTITIONS)
                 assert max(group.printed().values()) == 1, f"a rebalance of {group.protocol} repeated records"
             for target in groups:
                 victim = target.coordinator()

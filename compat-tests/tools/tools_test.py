@@ -3,6 +3,8 @@
 expected/<feature>.txt is what Apache Kafka made them print, with ids, times and rates masked. COMPAT_RECORD=1 with --against apache writes it anew;
 a run against Apache Kafka without it checks that the files are still true.
 """
+import atexit
+import functools
 import json
 import os
 import pathlib
@@ -21,17 +23,27 @@ HERE = pathlib.Path(__file__).resolve().parent
 RECORD = os.environ.get("COMPAT_RECORD") == "1" and os.environ.get("COMPAT_AGAINST") == "apache"
 CLIENT = "kafka 4.4 tools"
 TOOLS = "org.apache.kafka.tools."
+# These leave no threads or shutdown hooks behind and read no input, so one JVM can run them all.
+ADMIN_TOOLS = {"ClientMetricsCommand", "ClusterTool", "ConfigCommand", "DeleteRecordsCommand", "FeatureCommand", "GetOffsetShell",
+               "LogDirsCommand", "TopicCommand", "TransactionsCommand", "consumer.group.ConsumerGroupCommand"}
+
+
+@functools.cache
+def shared_jvm():
+    tools = jvm.Tools(log_level="error", with_log=True)
+    atexit.register(tools.close)
+    return tools
 
 
 def tool(main_class, *arguments, data=None, code=0, timeout=90):
     """Runs a tool against the node; returns what it printed (errors after the output)."""
-    done = subprocess.run(
-        servers.java_command(TOOLS + main_class, *arguments, libs=os.environ["APACHE_LIBS"], heap="256m",
-                             jvm_flags=jvm.quick_flags()),
-        input=data, capture_output=True, text=True, timeout=timeout)
-    printed = done.stdout + done.stderr
-    if code is not None and done.returncode != code:
-        raise AssertionError(f"{main_class} {arguments} ended with {done.returncode}:\n{printed}")
+    if main_class in ADMIN_TOOLS:
+        ended_with, printed = shared_jvm().run(TOOLS + main_class, *arguments)
+    else:
+        done = subprocess.run(jvm.command(TOOLS + main_class, *arguments), input=data, capture_output=True, text=True, timeout=timeout)
+        ended_with, printed = done.returncode, done.stdout + done.stderr
+    if code is not None and ended_with != code:
+        raise AssertionError(f"{main_class} {arguments} ended with {ended_with}:\n{printed}")
     return printed
 
 
@@ -73,6 +85,8 @@ def masked(text, names):
     text = re.sub(r"TopicId: \S{22}", "TopicId: <uuid>", text)
     text = re.sub(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}", "<uuid>", text)
     text = re.sub(r"\[\d{4}-\d\d-\d\d[^\]]*\] ", "", text)
+    # One JVM numbers the clients of all tools that it runs.
+    text = re.sub(r"adminclient-\d+", "adminclient-1", text)
     text = re.sub(r"\tat .*\n", "", text)
     text = re.sub(r"\s+\(org\.apache\.[\w.$]+\)", "", text)
     # A hint that clients give where group.version is 1.

@@ -220,3 +220,24 @@ tests:
           - exp_labels: {job: kavka, group: g, topic: t, severity: warning}
             exp_annotations:
               summary: The lag of g on t keeps growing.
+
+  - interval: 1m
+    input_series:
+      - series: 'kafka_server_brokertopicmetrics_remotecopyerrors_total{job="kavka", instance="a"}'
+        values: 0x19 1+1x40
+      - series: 'kafka_server_brokertopicmetrics_remotefetcherrors_total{job="kavka", instance="b"}'
+        values: 0x19 1+1x40
+      # One failure that a retry has overcome is no cause for an alert.
+      - series: 'kafka_server_brokertopicmetrics_remotecopyerrors_total{job="kavka", instance="c"}'
+        values: 0x33 1x26
+    alert_rule_test:
+      - {alertname: KavkaRemoteStoreFails, eval_time: 20m, exp_alerts: []}
+      - alertname: KavkaRemoteStoreFails
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {job: kavka, instance: a, severity: warning}
+            exp_annotations:
+              summary: a keeps failing to copy to or read from the store of tiered storage.
+          - exp_labels: {job: kavka, instance: b, severity: warning}
+            exp_annotations:
+              summary: b keeps failing to copy to or read from the store of tiered storage.

@@ -79,6 +79,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot compact a partition, which keeps growing."
 
+      - alert: KavkaRemoteStoreFails
+        expr: >-
+          sum by (job, instance) (rate(kafka_server_brokertopicmetrics_remotecopyerrors_total{topic=""}[10m])) > 0
+          or sum by (job, instance) (rate(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic=""}[10m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps failing to copy to or read from the store of tiered storage."
+
       - alert: KavkaDeadLettersDropped
         expr: increase(kavka_share_deadletters_dropped_total[30m]) > 0
         labels: {severity: warning}

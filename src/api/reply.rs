@@ -157,17 +157,16 @@ impl ResponseHead {
     }
 
     /// Puts size prefix and header in front of an encoded body.
-    pub fn frame(&self, body: Vec<ResponsePart>) -> Result<ResponseFrame, EncodeError> {
+    pub fn frame(&self, mut body: Vec<ResponsePart>) -> Result<ResponseFrame, EncodeError> {
         let body_size: usize = body.iter().map(ResponsePart::len).sum();
-        let mut buffer = BytesMut::with_capacity(16);
-        buffer.put_i32(0);
+        let header_size = 4 + usize::from(self.header_version >= 1);
+        let size = i32::try_from(header_size + body_size).map_err(|error| self.failed(error))?;
+        // A buffer without spare room is frozen without a second allocation.
+        let mut buffer = BytesMut::with_capacity(Self::SIZE_PREFIX + header_size);
+        buffer.put_i32(size);
         self.put_header(&mut buffer);
-        let size = i32::try_from(body_size + buffer.len() - Self::SIZE_PREFIX)
-            .map_err(|error| self.failed(error))?;
-        buffer[..Self::SIZE_PREFIX].copy_from_slice(&size.to_be_bytes());
-        let mut parts = Vec::with_capacity(body.len() + 1);
-        parts.push(ResponsePart::Bytes(buffer.freeze()));
-        parts.extend(body.into_iter().filter(|part| !part.is_empty()));
-        Ok(ResponseFrame { parts })
+        body.retain(|part| !part.is_empty());
+        body.insert(0, ResponsePart::Bytes(buffer.freeze()));
+        Ok(ResponseFrame { parts: body })
     }
 }

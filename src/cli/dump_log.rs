@@ -102,9 +102,7 @@ fn parse_arguments(arguments: Vec<OsString>) -> Result<DumpOptions, CliError> {
             Long("max-message-size") => options.max_message_size = number(&mut parser)? as usize,
             Long("key-decoder-class") => key = Some(field_decoder(&mut parser)?),
             Long("value-decoder-class") => value = Some(field_decoder(&mut parser)?),
-            Long("remote-log-metadata-decoder") => {
-                refuse!("kavka dump-log: --remote-log-metadata-decoder needs tiered storage");
-            }
+            Long("remote-log-metadata-decoder") => options.decoder = RecordDecoder::RemoteLogMetadata,
             other => refuse!("kavka dump-log: {}", other.unexpected()),
         }
     }

@@ -1,5 +1,8 @@
 //! Decodes a record's key and value as the decoders of `kafka-dump-log.sh` do.
 
+#[path = "dump_log_remote.rs"]
+mod remote;
+
 use crate::record::Record;
 
 use super::record_json::{self, DecodeError, FieldReader, Json};
@@ -14,6 +17,7 @@ pub(super) enum RecordDecoder {
     TransactionLog,
     ClusterMetadata,
     ShareGroupState,
+    RemoteLogMetadata,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -65,6 +69,10 @@ impl RecordDecoder {
             RecordDecoder::ClusterMetadata => DecodedRecord {
                 key: None,
                 payload: Some(cluster_metadata(record)),
+            },
+            RecordDecoder::RemoteLogMetadata => DecodedRecord {
+                key: None,
+                payload: Some(remote::print(record)),
             },
             RecordDecoder::Offsets => coordinator(record, "group-coordinator", "offset topic"),
             RecordDecoder::TransactionLog => {

@@ -9,6 +9,7 @@ kavka: an Apache Kafka cluster without the JVM
 
 kavka [server.properties] [--override KEY=VALUE]...
     Runs a node. Without a file it has both roles, listens on localhost:9092 and keeps its data in ./kavka-data.
+    Its console is then at http://localhost:9280/.
 kavka COMMAND [FLAG]...
     A command that needs a cluster asks --bootstrap-server, or else a profile, or else localhost:9092.
 kavka help COMMAND
@@ -51,8 +52,8 @@ const SUBJECTS: [(&str, &str); 7] = [
     ),
     (
         "The cluster",
-        "status balance drain restart-check reassign-partitions leader-election log-dirs metadata-quorum cluster \
-         features broker-api-versions",
+        "console status balance drain restart-check reassign-partitions leader-election log-dirs metadata-quorum \
+         cluster features broker-api-versions",
     ),
     ("A node", "server-start server-stop docker-run health check"),
     (

@@ -9,6 +9,7 @@ use crate::io::disk::{Disk, SystemDisk};
 use crate::security::pattern_warnings;
 
 use super::first_start::{self, Launch};
+use super::tools::NodeConsole;
 use super::{CliError, help, logging, node_config};
 
 #[derive(Debug, PartialEq, Eq, Default)]
@@ -38,8 +39,10 @@ pub(super) fn run_node(config: KafkaConfig, launch: Launch) -> Result<(), CliErr
         tracing::warn!("{warning}");
     }
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
+    let console = NodeConsole::open(&config, matches!(launch, Launch::WithoutFile))?;
     first_start::prepare_log_dirs(&disk, &config, launch)?;
-    crate::server::run(config).map_err(CliError::new)
+    let observer = console.map(NodeConsole::start).transpose()?;
+    crate::server::run_observed(config, observer).map_err(CliError::new)
 }
 
 pub(super) fn parse_arguments(arguments: Vec<OsString>) -> Result<StartArguments, CliError> {

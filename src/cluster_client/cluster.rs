@@ -83,6 +83,11 @@ impl Cluster {
         &self.settings
     }
 
+    /// For a client that lives on after a burst of calls.
+    pub(crate) fn close_spare_connections(&self) {
+        self.nodes.lock().close_spare_connections();
+    }
+
     /// The same client, with other limits for all attempts of a call and for one of them.
     pub(crate) fn with_timeouts(&self, call_timeout: Duration, request_timeout: Duration) -> Self {
         let mut settings = ClientSettings::clone(&self.settings);

@@ -6,6 +6,7 @@ use super::{CoordinatorKind, Node};
 use crate::client::{Address, Peer};
 
 const IDLE_PEERS_OF_A_NODE_MAX: usize = 8;
+const SPARING_IDLE_PEERS_MAX: usize = 2;
 const COORDINATORS_MAX: usize = 100_000;
 
 #[derive(Debug, Default)]
@@ -88,6 +89,12 @@ impl Nodes {
         if idle.len() < IDLE_PEERS_OF_A_NODE_MAX {
             idle.push(peer);
         }
+    }
+
+    pub(super) fn close_spare_connections(&mut self) {
+        self.idle
+            .values_mut()
+            .for_each(|idle| idle.truncate(SPARING_IDLE_PEERS_MAX));
     }
 }
 

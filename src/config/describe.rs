@@ -113,10 +113,19 @@ pub fn topic_configs(
     config: &KafkaConfig,
     overrides: &BTreeMap<String, String>,
 ) -> Result<Vec<DescribedConfig>, ConfigError> {
+    some_topic_configs(config, overrides, |_| true)
+}
+
+/// Describes the wanted keys, and those that the topic sets, because one of these may be invalid.
+pub(crate) fn some_topic_configs(
+    config: &KafkaConfig,
+    overrides: &BTreeMap<String, String>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<DescribedConfig>, ConfigError> {
     ConfigDefinition::topic()
         .keys()
         .iter()
-        .filter(|key| !key.is_internal || overrides.contains_key(key.name))
+        .filter(|key| (!key.is_internal && is_wanted(key.name)) || overrides.contains_key(key.name))
         .map(|key| {
             let mut synonyms = match definition::topic_synonym(key.name) {
                 Some(synonym) => synonyms_of(config, synonym, false),

@@ -11,7 +11,9 @@ use super::java::java_order::sort_as_java_hash_map;
 use super::listener_changes::{LISTENERS, PROTOCOL_MAP};
 use super::listeners::LISTENER_LIMITS;
 use super::value::{self, ConfigValue};
-use super::{ConfigError, KafkaConfig, ListenerSettings, listener_changes, providers, support};
+use super::{
+    ConfigError, KafkaConfig, ListenerSettings, listener_changes, providers, support, tiering_checks,
+};
 
 /// Security configs that make sense for a listener only (`SslConfigs.RECONFIGURABLE_CONFIGS`).
 pub(super) const DYNAMIC_SECURITY_CONFIGS: &[&str] = &[
@@ -41,6 +43,10 @@ const THREAD_POOLS: &[&str] = &[
     "num.replica.fetchers",
     "num.recovery.threads.per.data.dir",
     "background.threads",
+    "remote.log.reader.threads",
+    "remote.log.manager.copier.thread.pool.size",
+    "remote.log.manager.expiration.thread.pool.size",
+    "remote.log.manager.follower.thread.pool.size",
 ];
 
 /// Finds the definition of a key that can be changed, with or without a listener's prefix.
@@ -182,6 +188,9 @@ fn check_reconfiguration(current: &KafkaConfig, changed: &KafkaConfig) -> Result
                 return invalid(format!("Invalid {key} 0"));
             }
         }
+    }
+    if let Err(error) = tiering_checks::check_change(current, changed) {
+        return invalid(error.to_string());
     }
     for key in THREAD_POOLS {
         let (before, after): (i32, i32) = (current.get(key)?, changed.get(key)?);

@@ -70,8 +70,16 @@ impl ConfigError {
 
 /// Cuts a text where it begins to set a password. A stray backslash or quote can put one into any value.
 pub fn hide_password(text: &str) -> String {
-    let ends =
-        ["password=", "jaas.config=", "secret=", ".key="].map(|mark| Some(text.find(mark)? + mark.len()));
+    let ends = [
+        "password=",
+        "jaas.config=",
+        "secret=",
+        ".key=",
+        ".token=",
+        "connection.string=",
+        "credentials.json=",
+    ]
+    .map(|mark| Some(text.find(mark)? + mark.len()));
     match ends.into_iter().flatten().min() {
         Some(end) => format!("{}[hidden]", &text[..end]),
         None => text.to_owned(),

@@ -2,7 +2,8 @@
 //!
 //! A file is read by `properties`, typed by `value` against the table in `definition`, and becomes a
 //! [`KafkaConfig`]. `support` says which keys kavka acts on. `dynamic_config` applies the changes that are
-//! stored in the metadata log, and `describe` reports the result.
+//! stored in the metadata log, and `describe` reports the result. `tiering`, `tiering_checks` and
+//! `store_settings` are about tiered storage.
 
 pub mod authorizer_config;
 pub mod client_metrics_config;
@@ -21,7 +22,10 @@ mod listener_settings;
 pub mod listeners;
 pub mod properties;
 pub mod providers;
+pub(crate) mod store_settings;
 pub mod support;
+pub(crate) mod tiering;
+mod tiering_checks;
 pub mod topic_config;
 pub mod value;
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::definition::{ConfigDefinition, ConfigKey, ConfigType, topic_synonym};
 use super::listeners::LISTENER_LIMITS;
+use super::tiering_checks::{self, ManagerKey};
 use super::{ConfigError, KafkaConfig, authorizer_config, group_config, properties, providers, value};
 
 /// Keys whose values change what kavka does.
@@ -200,10 +201,42 @@ pub const ACTED_ON: &[&str] = &[
     "replica.socket.timeout.ms",
     "replication.quota.window.num",
     "replication.quota.window.size.seconds",
+    // Tiered storage
+    "follower.fetch.last.tiered.offset.enable",
+    "kavka.remote.cache.bytes",
+    "kavka.remote.storage.url",
+    "log.local.retention.bytes",
+    "log.local.retention.ms",
+    "log.remote.copy.lag.bytes",
+    "log.remote.copy.lag.ms",
+    "remote.fetch.max.wait.ms",
+    "remote.list.offsets.request.timeout.ms",
+    "remote.log.manager.copier.thread.pool.size",
+    "remote.log.manager.copy.max.bytes.per.second",
+    "remote.log.manager.copy.quota.window.num",
+    "remote.log.manager.copy.quota.window.size.seconds",
+    "remote.log.manager.expiration.thread.pool.size",
+    "remote.log.manager.fetch.max.bytes.per.second",
+    "remote.log.manager.fetch.quota.window.num",
+    "remote.log.manager.fetch.quota.window.size.seconds",
+    "remote.log.manager.follower.thread.pool.size",
+    "remote.log.manager.task.interval.ms",
+    "remote.log.metadata.custom.metadata.max.bytes",
+    "remote.log.metadata.manager.class.name",
+    "remote.log.metadata.manager.impl.prefix",
+    "remote.log.storage.manager.class.name",
+    "remote.log.storage.manager.impl.prefix",
+    "remote.log.storage.system.enable",
     // Client metrics
     "telemetry.max.bytes",
     // kavka's own
     "kavka.auto.format.enable",
+    "kavka.console.allow.insecure",
+    "kavka.console.broker.listener.name",
+    "kavka.console.host.names",
+    "kavka.console.listener",
+    "kavka.console.proxy.url",
+    "kavka.console.read.only",
     "kavka.fast.failover.enable",
     "kavka.log.min.free.bytes",
     "kavka.log.scrub.interval.ms",
@@ -350,7 +383,6 @@ const JMX_REPORTER: &str = "org.apache.kafka.common.metrics.JmxReporter";
 const REPORTER_KEYS: [&str; 2] = ["metric.reporters", "kafka.metrics.reporters"];
 /// With this key in the file, the operator accepts that Java reporters do not run.
 const REPORTERS_ALLOWED: &str = "kavka.unserved.metric.reporters.allowed";
-const TIERED_STORAGE: &str = "remote.log.storage.system.enable";
 
 pub const REFUSED: &[RefusedKey] = &[
     // Security
@@ -385,12 +417,6 @@ pub const REFUSED: &[RefusedKey] = &[
         "client.quota.callback.class",
         &[],
         "the quotas of this Java class would not be enforced; set quotas with kafka-configs.sh instead",
-    ),
-    // Durability
-    refused(
-        TIERED_STORAGE,
-        &["false"],
-        "records in remote storage would not be served or kept",
     ),
     // Monitoring
     refused(
@@ -457,6 +483,7 @@ pub(super) fn refuse_zookeeper(properties: &BTreeMap<String, String>) -> Result<
 
 pub(super) fn refuse_unsupported(config: &KafkaConfig) -> Result<(), ConfigError> {
     authorizer_config::check(config)?;
+    tiering_checks::check_node(config)?;
     refuse_unsupported_in(config.file_properties(), config.file_properties())
 }
 
@@ -477,8 +504,6 @@ pub(crate) fn refuse_unsupported_in(
             key if REPORTER_KEYS.contains(&key) => {
                 "remove the key, or accept that with kavka.unserved.metric.reporters.allowed=true in the node's file"
             }
-            // A broker that serves a tiered topic without the key makes others delete remote segments.
-            TIERED_STORAGE => "run this node with Apache Kafka as long as any topic is tiered",
             _ => "remove the key, or run this node with Apache Kafka",
         };
         return Err(ConfigError::Unsupported {
@@ -537,18 +562,25 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
     let mut warnings = authorizer_config::warnings(config);
     warnings.extend(providers::warnings(config.file_properties()));
     let mut neglected = Vec::new();
+    let may_be_secret = |key: &str| is_password(key) || tiering_checks::manager_key(config, key).is_some();
     for (name, text) in config.file_properties() {
         if let Some(hint) = properties::syntax_hint(name, text).filter(|_| ACTED_ON.contains(&name.as_str()))
         {
             warnings.push(format!("In a properties file, {hint}."));
         }
+        let of_manager = tiering_checks::manager_key(config, name);
         match base_key(name) {
+            None if of_manager == Some(ManagerKey::ActedOn) => {}
+            None if of_manager == Some(ManagerKey::WithoutEffect) => neglected.push(name.as_str()),
+            None if of_manager.is_some() => {
+                warnings.push(format!("Unknown configuration {name} of tiered storage is ignored."))
+            }
             None if topic_synonym(name).is_some() => warnings.push(format!(
                 "Configuration {name} is ignored: it is a topic's key, and the node's is {}.",
                 topic_synonym(name).unwrap_or_default()
             )),
             None if authorizer_config::KEYS.contains(&name.as_str()) || name.starts_with(providers::KEY) => {}
-            None if text.is_empty() && config.file_properties().keys().any(|key| is_password(key)) => {
+            None if text.is_empty() && config.file_properties().keys().any(|key| may_be_secret(key)) => {
                 warnings.push("A line with an unknown key and no value is ignored. It may be a password that has slipped \
                      into the next line, so it is not shown.".to_owned())
             }

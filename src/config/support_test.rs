@@ -24,7 +24,6 @@ fn key_that_weakens_when_neglected_refuses_to_start() {
     for (key, text) in [
         ("authorizer.class.name", "com.example.Authorizer"),
         ("principal.builder.class", "a.B"),
-        ("remote.log.storage.system.enable", "true"),
         ("client.quota.callback.class", "a.B"),
         ("metric.reporters", "a.B"),
         (
@@ -38,15 +37,6 @@ fn key_that_weakens_when_neglected_refuses_to_start() {
             "{message}"
         );
     }
-}
-
-#[test]
-fn refusal_of_tiered_storage_does_not_advise_removing_the_key() {
-    let message = load(&[("remote.log.storage.system.enable", "true")]).unwrap_err();
-    assert!(
-        message.contains("with Apache Kafka") && !message.contains("remove"),
-        "{message}"
-    );
 }
 
 #[test]
@@ -64,7 +54,6 @@ fn harmless_values_of_refused_keys_start() {
         ("authorizer.class.name", ""),
         ("metric.reporters", ""),
         ("metric.reporters", "org.apache.kafka.common.metrics.JmxReporter"),
-        ("remote.log.storage.system.enable", "FALSE"),
     ] {
         assert!(load(&[(key, text)]).is_ok(), "{key}={text}");
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::definition::{self, ConfigDefinition, ConfigKey};
 use super::value::{self, ConfigValue, FromConfigValue};
-use super::{ConfigError, KafkaConfig};
+use super::{ConfigError, KafkaConfig, tiering_checks};
 
 /// Apache Kafka 3.9 accepts segments from this size on, and later releases only from 1 MiB on.
 const OLD_SEGMENT_BYTES_MIN: i32 = 14;
@@ -195,6 +195,15 @@ pub(super) fn in_topic_unit(key: &ConfigKey, synonym: &str, text: &str) -> Resul
     }
 }
 
+/// The value in force of a topic's config that [`LogConfig`] lacks.
+pub(super) fn topic_value<T: FromConfigValue>(
+    config: &KafkaConfig,
+    overrides: &BTreeMap<String, String>,
+    name: &str,
+) -> Option<T> {
+    T::from_config_value(&value_in_force(config, overrides, topic_key(name).ok()?).ok()?)
+}
+
 /// Checks all `overrides` that are to replace a topic's `existing` ones. The error's text is sent to the
 /// client with INVALID_CONFIG.
 pub fn validate_topic_config(
@@ -223,34 +232,7 @@ pub fn validate_topic_config(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
         )));
     }
-    check_remote_storage(existing, overrides)
-}
-
-/// Tiered storage is disabled on every node.
-fn check_remote_storage(
-    existing: &BTreeMap<String, String>,
-    overrides: &BTreeMap<String, String>,
-) -> Result<(), ConfigError> {
-    let is_true = |configs: &BTreeMap<String, String>, name: &str| {
-        configs
-            .get(name)
-            .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
-    };
-    const ENABLE: &str = "remote.storage.enable";
-    if is_true(overrides, ENABLE) {
-        return Err(ConfigError::rule(
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
-        ));
-    }
-    if is_true(existing, ENABLE) && !is_true(overrides, "remote.log.delete.on.disable") {
-        return Err(ConfigError::rule(
-            "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote data and \
-             turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to \
-             disable remote storage and delete all remote data, please set \
-             `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
-        ));
-    }
-    Ok(())
+    tiering_checks::check_topic(config, existing, overrides)
 }
 
 #[cfg(test)]

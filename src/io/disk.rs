@@ -71,6 +71,10 @@ pub trait DiskFile: Send + Sync + Debug {
     fn read_cached(&self, _buffer: &mut [u8], _position: u64) -> bool {
         false
     }
+    /// If the file lies in memory, some of its bytes from `position` on, which are sent without a copy.
+    fn memory_at(&self, _position: u64) -> Option<&[u8]> {
+        None
+    }
     /// Identifies the file's device. Files on one device stall together.
     fn device(&self) -> u64 {
         0
@@ -193,8 +197,8 @@ impl SystemDisk {
 #[derive(Debug)]
 struct SystemFile(File);
 
-/// One pwritev takes at most this many parts (IOV_MAX).
-const VECTORED_PARTS_MAX: usize = 1024;
+/// One pwritev gets at most this many parts, so that their list fits on the stack. An append has two.
+const VECTORED_PARTS_MAX: usize = 4;
 
 impl DiskFile for SystemFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
@@ -216,8 +220,9 @@ impl DiskFile for SystemFile {
 
     fn write_all_vectored_at(&self, parts: &[&[u8]], mut position: u64) -> io::Result<()> {
         for chunk in parts.chunks(VECTORED_PARTS_MAX) {
-            let mut slices: Vec<IoSlice<'_>> = chunk.iter().map(|part| IoSlice::new(part)).collect();
-            let mut rest: &mut [IoSlice<'_>] = &mut slices;
+            let mut slices: [IoSlice<'_>; VECTORED_PARTS_MAX] =
+                std::array::from_fn(|index| IoSlice::new(chunk.get(index).copied().unwrap_or_default()));
+            let mut rest = &mut slices[..chunk.len()];
             IoSlice::advance_slices(&mut rest, 0);
             while !rest.is_empty() {
                 match rustix::io::pwritev(&self.0, rest, position) {

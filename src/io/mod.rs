@@ -11,5 +11,6 @@ pub(crate) mod sim_network;
 pub(crate) mod sim_threads;
 #[cfg(test)]
 pub mod stalling_disk;
+pub(crate) mod striped;
 pub(crate) mod switches;
 pub(crate) mod threads;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::log_manager_test::{TestClock, batch, config_with};
+use crate::config::tiering::TierPolicy;
 use crate::io::clock::Clock;
 use crate::io::disk::{Disk, OpenMode};
 use crate::io::sim_disk::SimDisk;
@@ -26,12 +27,19 @@ pub(super) struct TestNode {
 
 impl TestNode {
     pub fn start(disk: Arc<SimDisk>, max_open_files: usize) -> Self {
+        Self::start_with(disk, max_open_files, None)
+    }
+
+    pub fn start_with(disk: Arc<SimDisk>, max_open_files: usize, tiers: Option<TierPolicy>) -> Self {
         let clock = TestClock::at(NOW);
         let config = LogManagerConfig {
             max_open_files,
             ..LogManagerConfig::new(vec!["/d".into()])
         };
         let manager = LogManager::open(config, disk.clone(), clock.clone()).unwrap();
+        if tiers.is_some() {
+            manager.set_tier_policies(Box::new(move |_| tiers));
+        }
         let config = config_with(&[("index.interval.bytes", "300")]);
         manager.load_logs(&|_| config.clone(), &|_| false).unwrap();
         let log = manager
@@ -300,6 +308,24 @@ fn hole_between_the_segments_of_a_log_that_was_compacted_is_reported_and_skipped
     assert_eq!(BatchHeader::parse(&next).unwrap().base_offset, 20);
     node.log.truncate_to(15).unwrap();
     assert_eq!(node.log.first_damaged_offset(), None);
+}
+
+#[test]
+fn truncation_into_a_reported_gap_ends_the_log_before_it() {
+    for offset in 5..10 {
+        let node = TestNode::with_three_segments();
+        let segment = node.disk.open(&file(0, "log"), OpenMode::ReadWrite).unwrap();
+        segment.set_len(segment.len().unwrap() / 2).unwrap();
+        let checkpoint = Path::new("/d/cleaner-offset-checkpoint");
+        node.disk.replace(checkpoint, b"0\n1\nt 0 7\n").unwrap();
+        let node = node.kill();
+        assert_eq!(node.log.first_damaged_offset(), Some(5));
+        node.log.truncate_to(offset).unwrap();
+        assert_eq!(
+            (node.log.log_end_offset(), node.log.first_damaged_offset()),
+            (5, None)
+        );
+    }
 }
 
 #[test]

@@ -46,6 +46,7 @@ pub(crate) use manager::strays::LogStanding;
 pub use manager::{LogDirFailureListener, LogManager, LogManagerConfig};
 pub use producer_state::verification::{TransactionCheck, VerificationGuard, VerificationRequest};
 pub(crate) use segment::batch_scanner::{BatchScanner, HEADER_READ_BYTES, ScanError};
+pub(crate) use segment::transaction_index::AbortedTxn;
 pub use types::{
     AbortedTransaction, AppendOrigin, FetchDataInfo, FetchIsolation, LogAppendInfo, LogOffsetMetadata,
     ProducerStateSummary, TimestampAndOffset, UNKNOWN_FILE_POSITION,
@@ -53,7 +54,10 @@ pub use types::{
 pub(crate) use unified_log::OffsetListener;
 pub use unified_log::UnifiedLog;
 pub(crate) use unified_log::append::ValidatedAppend;
+pub(crate) use unified_log::copy::{SegmentCopy, SegmentIndexes};
 pub use unified_log::scrub::ScrubStats;
+pub(crate) use unified_log::search::search_batch;
+pub(crate) use unified_log::tiered::{LocalBeginning, LocalSegment, LogOutline};
 
 /// A topic's name and a partition's index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -92,5 +96,7 @@ mod unified_log_test;
 mod lost_data_test;
 #[cfg(test)]
 mod many_segments_test;
+#[cfg(test)]
+mod tiers_test;
 #[cfg(test)]
 mod truncation_test;

@@ -59,6 +59,24 @@ struct WindowStarts {
     current_began: Option<Instant>,
 }
 
+/// All that a histogram had counted at one moment.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Distribution(Vec<u64>);
+
+impl Distribution {
+    /// A quantile of what was counted after `earlier`, in milliseconds, or `None` if that is nothing.
+    pub(crate) fn quantile_ms_since(&self, earlier: &Self, share: f64) -> Option<f64> {
+        let mut counts = self.0.clone();
+        for (count, before) in counts.iter_mut().zip(&earlier.0) {
+            *count = count.saturating_sub(*before);
+        }
+        counts
+            .iter()
+            .any(|count| *count > 0)
+            .then(|| quantile_ms(&counts, share))
+    }
+}
+
 impl Default for Histogram {
     fn default() -> Self {
         Self {
@@ -80,6 +98,15 @@ impl Histogram {
             .iter()
             .map(|count| count.load(Ordering::Relaxed))
             .sum()
+    }
+
+    pub(crate) fn distribution(&self) -> Distribution {
+        Distribution(
+            self.counts
+                .iter()
+                .map(|count| count.load(Ordering::Relaxed))
+                .collect(),
+        )
     }
 
     /// The quantiles of the previous and the current window in milliseconds, or 0 if both are empty.
@@ -110,11 +137,7 @@ impl Histogram {
     /// The counts of the previous and the current window.
     fn recent_counts(&self, now: Instant) -> Vec<u64> {
         let mut windows = self.windows.lock();
-        let mut counts: Vec<u64> = self
-            .counts
-            .iter()
-            .map(|count| count.load(Ordering::Relaxed))
-            .collect();
+        let mut counts = self.distribution().0;
         if windows.current_began.is_none_or(|began| now >= began + WINDOW) {
             windows.previous = std::mem::replace(&mut windows.current, counts.clone());
             windows.current_began = Some(now);
@@ -144,6 +167,19 @@ fn highest_ms(bucket: usize) -> f64 {
 #[cfg(test)]
 mod histogram_test {
     use super::*;
+
+    #[test]
+    fn quantile_of_an_interval_leaves_out_what_came_before() {
+        let histogram = Histogram::default();
+        histogram.record(Duration::from_secs(1));
+        let earlier = histogram.distribution();
+        assert_eq!(earlier.quantile_ms_since(&earlier, 0.99), None);
+        histogram.record(Duration::from_micros(3));
+        assert_eq!(
+            histogram.distribution().quantile_ms_since(&earlier, 0.99),
+            Some(0.003)
+        );
+    }
 
     #[test]
     fn quantiles_are_close_and_forget_old_windows() {

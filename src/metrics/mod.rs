@@ -21,6 +21,7 @@ pub(crate) mod text;
 use std::time::Instant;
 
 pub(crate) use beans::{Attribute, AttributeValue, Beans, MeterHistory};
+pub(crate) use histogram::Distribution;
 pub use histogram::Histogram;
 pub use page::Page;
 pub(crate) use rates::RecentRate;

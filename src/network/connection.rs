@@ -331,7 +331,10 @@ impl ServedConnection {
             if let (Some(metrics), Some(request)) = (&self.metrics, self.unanswered.get(count)) {
                 metrics.count_errors(request, frame);
             }
-            together.parts.append(&mut frame.parts);
+            match count {
+                0 => together = std::mem::take(frame),
+                _ => together.parts.append(&mut frame.parts),
+            }
             pending.pop_front();
             count += 1;
         }

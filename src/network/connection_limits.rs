@@ -28,6 +28,11 @@ impl ConnectionLimits {
         )
     }
 
+    /// True if the broker takes no connection at all from `address`. `None` stands for one that is not known.
+    pub(crate) fn may_shut_out(&self, address: Option<IpAddr>) -> bool {
+        self.broker_quota.may_shut_out(address)
+    }
+
     /// `None` stands for each address without a rate of its own.
     pub fn set_address_rates(&self, rates: &HashMap<Option<IpAddr>, f64>) {
         for role in &self.roles {

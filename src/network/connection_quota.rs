@@ -271,6 +271,13 @@ impl ConnectionQuota {
         Ok(())
     }
 
+    pub(super) fn may_shut_out(&self, address: Option<IpAddr>) -> bool {
+        let limits = &self.state.lock().limits;
+        let is_any_shut_out =
+            || limits.per_ip_max == 0 || limits.per_ip_overrides.values().any(|max| *max == 0);
+        address.map_or_else(is_any_shut_out, |address| limits.of(address) == 0)
+    }
+
     /// Waits for a free slot. If `address` has too many connections, the error is its limit.
     pub async fn admit(
         self: &Arc<Self>,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::connection_metrics::ConnectionMetrics;
 use crate::api::{ResponseFrame, ResponsePart};
-use crate::metrics::{Histogram, Page};
+use crate::metrics::{Distribution, Histogram, Page};
 use crate::protocol::{ApiKey, ErrorCode, layout};
 
 /// The slots below this one belong to the API key of the same number.
@@ -159,6 +159,14 @@ impl RequestMetrics {
             _ => add(&api.count_by_error, code.saturating_add(1), 1),
         });
         add(&api.count_by_error, 1, successes);
+    }
+
+    /// How long the requests of this API have taken from their arrival until their answer was written.
+    pub(crate) fn total_times(&self, key: ApiKey) -> Distribution {
+        let slot = usize::try_from(key.code())
+            .ok()
+            .and_then(|slot| self.slots.get(slot)?.get());
+        slot.map(|api| api.times[0].distribution()).unwrap_or_default()
     }
 
     pub fn collect_metrics(&self, page: &mut Page) {

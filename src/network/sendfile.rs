@@ -22,6 +22,7 @@ use crate::security::tls::RecordWriter;
 /// The most buffers in one sendmsg call.
 const PIECES_MAX: usize = 64;
 const COPY_BUFFER: usize = 64 * 1024;
+const MEMORY_PIECE: usize = 1024 * 1024;
 /// Up to this size, copying an answer and sending it by one call is cheaper than sendfile.
 const GATHERED_MAX: usize = 8 * 1024;
 /// The kernel is asked to encrypt once a connection sends a file range of this size. Other connections would
@@ -199,6 +200,16 @@ async fn send_all(socket: CountingSocket<'_>, bytes: &[u8], has_more: bool) -> i
 async fn send_slice(socket: CountingSocket<'_>, slice: &FileSlice, has_more: bool) -> io::Result<()> {
     let mut position = slice.position;
     let mut left = slice.length;
+    while let Some(bytes) = slice
+        .file
+        .memory_at(position)
+        .filter(|bytes| left > 0 && !bytes.is_empty())
+    {
+        let piece = &bytes[..bytes.len().min(left).min(MEMORY_PIECE)];
+        position += piece.len() as u64;
+        left -= piece.len();
+        send_all(socket, piece, has_more || left > 0).await?;
+    }
     let mut ready_to = position;
     while left > 0 {
         let Some(file) = slice.file.as_file() else { break };

@@ -13,8 +13,10 @@ pub mod internal_topics;
 pub mod java_text;
 pub mod layout;
 pub mod messages;
+pub(crate) mod murmur2;
 pub(crate) mod private_tags;
 pub mod records;
+pub(crate) mod special_timestamps;
 mod wire;
 
 pub use api_error::ApiError;

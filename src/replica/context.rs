@@ -1,7 +1,7 @@
 //! The settings and services that all partitions of a broker share.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -17,6 +17,7 @@ use crate::replica::isr::check_list::CheckList;
 use crate::replica::isr::replica_state::IsrProposal;
 use crate::replica::metrics::ReplicaCounters;
 use crate::replica::throttle::ReplicationThrottle;
+use crate::replica::tiering::Tiering;
 use crate::replica::{PartitionKey, ReplicaError, ReplicaManagerConfig};
 
 pub(crate) const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -97,6 +98,7 @@ pub(crate) struct ReplicationContext {
     pub follower_throttle: Mutex<ReplicationThrottle>,
     pub log_reports: Arc<LogReportBoard>,
     pub counters: ReplicaCounters,
+    pub(in crate::replica) tiering: OnceLock<Arc<Tiering>>,
 }
 
 impl ReplicationContext {
@@ -130,6 +132,7 @@ impl ReplicationContext {
             follower_throttle: throttle(),
             log_reports: Arc::default(),
             counters: ReplicaCounters::default(),
+            tiering: OnceLock::new(),
         }
     }
 

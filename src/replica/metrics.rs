@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use crate::io::striped::Striped;
 use crate::log::{LogAppendInfo, LogError, UnifiedLog};
 use crate::metrics::Page;
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
@@ -114,13 +115,19 @@ impl ClientTraffic {
     }
 }
 
+/// The counters to which every partition adds.
+#[derive(Debug, Default)]
+pub(crate) struct BrokerTraffic {
+    pub replication_bytes_in: Meter,
+    pub replication_bytes_out: Meter,
+    pub all_topics: ClientTraffic,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaCounters {
     pub isr_shrinks: Meter,
     pub isr_expands: Meter,
-    pub replication_bytes_in: Meter,
-    pub replication_bytes_out: Meter,
-    pub all_topics: ClientTraffic,
+    pub traffic: Striped<BrokerTraffic>,
     /// How often the pass of a fetch has looked at a partition, and how often it has read one.
     #[cfg(test)]
     pub fetch_visits: Meter,
@@ -142,25 +149,31 @@ impl ReplicaCounters {
         self.by_topic.lock().remove(topic);
     }
 
+    fn total(&self, meter: fn(&BrokerTraffic) -> &Meter) -> f64 {
+        self.traffic.iter().map(|traffic| meter(traffic).total()).sum()
+    }
+
     fn collect(&self, page: &mut Page) {
-        for (kind, name, meter) in [
-            ("ReplicaManager", "IsrShrinksPerSec", &self.isr_shrinks),
-            ("ReplicaManager", "IsrExpandsPerSec", &self.isr_expands),
+        for (kind, name, total) in [
+            ("ReplicaManager", "IsrShrinksPerSec", self.isr_shrinks.total()),
+            ("ReplicaManager", "IsrExpandsPerSec", self.isr_expands.total()),
             (
                 "BrokerTopicMetrics",
                 "ReplicationBytesInPerSec",
-                &self.replication_bytes_in,
+                self.total(|it| &it.replication_bytes_in),
             ),
             (
                 "BrokerTopicMetrics",
                 "ReplicationBytesOutPerSec",
-                &self.replication_bytes_out,
+                self.total(|it| &it.replication_bytes_out),
             ),
         ] {
-            page.counter((SERVER, kind, name), [(NO_LABELS, meter.total())]);
+            page.counter((SERVER, kind, name), [(NO_LABELS, total)]);
         }
         let by_topic = self.by_topic.lock().clone();
-        let mut rows = vec![(Vec::new(), self.all_topics.totals())];
+        let stripes = Vec::from_iter(self.traffic.iter().map(|it| it.all_topics.totals()));
+        let of_all_topics = std::array::from_fn(|column| stripes.iter().map(|it| it[column]).sum::<f64>());
+        let mut rows = vec![(Vec::new(), of_all_topics)];
         for (topic, traffic) in &by_topic {
             rows.extend(
                 traffic
@@ -230,10 +243,23 @@ fn gauges_of(partition: &Partition) -> [usize; 8] {
 }
 
 impl ReplicaManager {
+    /// The bytes that were produced, and those that were consumed.
+    pub(crate) fn client_traffic(&self) -> [f64; 2] {
+        let counters = &self.context.counters;
+        [
+            counters.total(|it| &it.all_topics.bytes_in),
+            counters.total(|it| &it.all_topics.bytes_out),
+        ]
+    }
+
     pub fn collect_metrics(&self, page: &mut Page) {
         self.collect_partition_metrics(page);
         self.collect_fetcher_metrics(page);
         self.context.counters.collect(page);
+        self.context
+            .tiering
+            .get()
+            .inspect(|tiering| tiering.collect_metrics(page));
         let (sessions, partitions, evictions) = self.fetch_sessions().counts();
         let cache = |name| (SERVER, "FetchSessionCache", name);
         page.value(cache("NumIncrementalFetchSessions"), sessions as f64);

@@ -13,6 +13,7 @@
 //! | replication | `replication` runs `fetcher/` and the checks of `isr/`; `throttle` limits it |
 //! | partitions without a leader | `leaderless/` |
 //! | stalled disks, and moves between log directories | `log_dirs/` |
+//! | tiered storage | `tiering/` |
 //! | producer ids from the controller | `producer_ids` |
 //! | this broker as a producer to any partition | `broker_producer` |
 
@@ -35,6 +36,7 @@ pub(crate) mod test_brokers;
 #[cfg(test)]
 pub(crate) mod test_support;
 mod throttle;
+pub(crate) mod tiering;
 pub(crate) mod waiting;
 
 // Programs know these modules by their paths without the folder.

@@ -64,6 +64,7 @@ impl ReplicaManager {
                 std::panic::resume_unwind(panic);
             },
             () = self.report_foreign_logs(&links) => {}
+            () = self.run_tiering(&links) => {}
         }
     }
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::{Buf, BufMut, BytesMut};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 
 use super::tls::{RecordWriter, TlsSession};
@@ -52,7 +52,7 @@ impl Socket {
 
     pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         match &self.session {
-            None => self.tcp.try_read(buffer),
+            None => self.read_noting_end(buffer.len(), || self.tcp.try_read(buffer)),
             Some(session) => session.try_read(&self.tcp, buffer),
         }
     }
@@ -60,9 +60,26 @@ impl Socket {
     /// Appends at most `limit` bytes to `buffer`, which must have spare room.
     pub fn try_read_buf(&self, buffer: &mut BytesMut, limit: usize) -> io::Result<usize> {
         match &self.session {
-            None => self.tcp.try_read_buf(&mut buffer.limit(limit)),
+            None => {
+                let room = limit.min(buffer.capacity() - buffer.len());
+                self.read_noting_end(room, || self.tcp.try_read_buf(&mut buffer.limit(limit)))
+            }
             Some(session) => session.try_read_buf(&self.tcp, buffer, limit),
         }
+    }
+
+    /// A read that leaves room has emptied the socket. Telling tokio so saves a call that finds nothing.
+    /// It keeps the socket readable if more bytes were reported since before the read.
+    fn read_noting_end(&self, room: usize, read: impl FnOnce() -> io::Result<usize>) -> io::Result<usize> {
+        let mut outcome = Err(io::ErrorKind::WouldBlock.into());
+        let _ = self.tcp.try_io(Interest::READABLE, || {
+            outcome = read();
+            match outcome {
+                Ok(count) if (1..room).contains(&count) => Err(io::ErrorKind::WouldBlock.into()),
+                _ => Ok(()),
+            }
+        });
+        outcome
     }
 
     /// Waits for bytes and appends them to `buffer`, which must have spare room. Cancel-safe.

@@ -68,7 +68,11 @@ pub(super) fn start_trimming() -> Sender<()> {
     let (running, stopped) = mpsc::channel();
     let work = move || {
         let (mut rule, mut pause) = (TrimRule::default(), CHECK_INTERVAL);
+        let mut is_first_check = true;
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+            if std::mem::take(&mut is_first_check) {
+                super::program_pages::release();
+            }
             let began = Instant::now();
             if HeapUsage::measure().is_some_and(|usage| rule.is_due(usage)) {
                 trim();

@@ -22,7 +22,8 @@ use super::peer_names::PeerNames;
 use super::quota_publisher::QuotaPublisher;
 use super::storage::{self, Storage};
 use super::{
-    NodeEnvironment, ServerError, claims, cluster_checks, millis, registration, services, tiered_topics,
+    NodeEnvironment, Observation, ServerError, claims, cluster_checks, millis, registration, services,
+    tiered_topics,
 };
 use crate::api::{Broker, InProcessController, Router};
 use crate::client::LocalController;
@@ -59,11 +60,16 @@ impl Node {
         environment.broker_incarnation = incarnation::signed(environment.broker_incarnation);
         let began = Instant::now();
         let config = &*environment.config;
+        // Its settings are checked before anything runs.
+        let store = tiered_topics::store(&environment)?;
         let storage = Storage::open(&environment)?;
         let listeners = NodeListeners::bind(config, &environment.security)?;
         let plane = ControlPlane::start(&environment, &storage, &listeners.advertised_controller)?;
         environment.security.sasl.load_credentials(config, &plane);
         let broker = services::build(&environment, &storage, &plane);
+        if let Some(store) = store {
+            services::enable_tiering(&environment, &plane, &broker, store);
+        }
         storage.handle_failures(&environment, &broker.replica_manager);
         let router = Arc::new(Router::new(broker.clone(), environment.bulk.clone()));
         let local_controller = plane.controller.clone().map(|service| {
@@ -97,6 +103,16 @@ impl Node {
     #[cfg(test)]
     pub(super) fn services(&self) -> Arc<Broker> {
         self.broker.clone()
+    }
+
+    /// Only connections that are accepted after this call are measured.
+    pub(super) fn observation(&self) -> Observation {
+        Observation {
+            broker: self.broker.clone(),
+            requests: self.sockets.request_metrics(),
+            limits: self.sockets.connection_limits(),
+            advertised: self.listeners.advertised_broker.clone(),
+        }
     }
 
     /// Starts the node, and runs it until `stop` is ready or a part of it fails.
@@ -188,7 +204,7 @@ impl Node {
         };
         plane.wait_for_first_image(config).await?;
         plane.check_features(config)?;
-        tiered_topics::check(config.node_id, &broker.metadata.load())?;
+        tiered_topics::check(config, &broker.metadata.load())?;
         let logs = &self.storage.logs;
         let claims_clean_shutdown = logs.previous_broker_epoch() >= 0;
         let lifecycle = self.register();
@@ -219,7 +235,7 @@ impl Node {
             self.quotas(),
             cordons,
             Arc::new(PeerNames(config.clone())),
-            tiered_topics::guard(config.node_id, &self.environment.fatal),
+            tiered_topics::guard(config, &self.environment.fatal),
             broker.replica_manager.clone(),
             broker.share_coordinator.clone(),
             broker.share_partitions.clone(),

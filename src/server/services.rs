@@ -20,7 +20,9 @@ use crate::coordinator::transaction::{
 use crate::metadata::MetadataCache;
 use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 use crate::quota::ClientQuotas;
+use crate::remote::store::SegmentStore;
 use crate::replica::broker_producer::BrokerProducer;
+use crate::replica::tiering::TieringParts;
 use crate::replica::{
     ControllerProducerIdAllocator, ProducerIdManager, ReplicaManager, ReplicaManagerConfig,
 };
@@ -47,7 +49,7 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
     replica_manager.set_session_timeout_ms(config.broker_session_timeout_ms);
     let coordinator_log = Arc::new(ReplicaLog::new(replica_manager.clone()));
     let (group_coordinator, share_coordinator) = build_group_coordinators(node, &coordinator_log, &cache);
-    let producer_ids = build_producer_ids(node, plane);
+    let producer_ids = ProducerIdManager::new(producer_id_allocator(node, plane), clock.clone());
     let markers = Arc::new(LocalMarkerWriter::new(
         replica_manager.clone(),
         group_coordinator.clone(),
@@ -143,13 +145,30 @@ fn build_group_coordinators(
     (groups, share_state)
 }
 
-fn build_producer_ids(node: &NodeEnvironment, plane: &ControlPlane) -> Arc<ProducerIdManager> {
-    let allocator = ControllerProducerIdAllocator {
+pub(super) fn enable_tiering(
+    node: &NodeEnvironment,
+    plane: &ControlPlane,
+    broker: &Broker,
+    store: SegmentStore,
+) {
+    let to_brokers = node.security.to_brokers.in_cluster(&broker.cluster_id);
+    broker.replica_manager.enable_tiering(TieringParts {
+        node_id: broker.node_id,
+        config: broker.current_config.clone(),
+        metadata: broker.metadata.clone(),
+        clock: node.clock.clone(),
+        store,
+        producer: BrokerProducer::new(&node.config, broker.metadata.clone(), to_brokers),
+        producer_ids: producer_id_allocator(node, plane),
+    });
+}
+
+fn producer_id_allocator(node: &NodeEnvironment, plane: &ControlPlane) -> Arc<ControllerProducerIdAllocator> {
+    Arc::new(ControllerProducerIdAllocator {
         controller: plane.channel.with_own_connection(),
         metadata: plane.loader.cache().clone(),
         node_id: node.config.node_id,
-    };
-    ProducerIdManager::new(Arc::new(allocator), node.clock.clone())
+    })
 }
 
 fn build_replica_manager(

@@ -1,32 +1,45 @@
-//! Keeps replicas of tiered topics off this broker, which has no tiered storage.
+//! Opens a broker's remote storage, or else keeps the replicas of tiered topics off it.
 //!
-//! As a leader it would take its first local segment for the start of the log. A follower of Apache Kafka
+//! Without tiered storage, a leader would take its first local segment for the start of the log. A follower
 //! adopts that start, and deletes the remote segments below it when it leads again.
 
 use std::sync::Arc;
 
-use super::ServerError;
 use super::fatal::Fatal;
+use super::{NodeEnvironment, ServerError};
+use crate::config::{KafkaConfig, tiering};
 use crate::metadata::{ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher};
+use crate::remote::store::SegmentStore;
 
 const TOPICS_NAMED_MAX: usize = 20;
 
+pub(super) fn store(node: &NodeEnvironment) -> Result<Option<SegmentStore>, ServerError> {
+    let is_needed = node.config.is_broker() && tiering::is_enabled(&node.config);
+    let open = || SegmentStore::new(&node.config, node.bucket.clone(), node.bulk.clone());
+    Ok(is_needed.then(open).transpose()?)
+}
+
 /// A start must call this before it loads the logs, which would store their local starts.
-pub(super) fn check(node_id: i32, image: &MetadataImage) -> Result<(), ServerError> {
+pub(super) fn check(config: &KafkaConfig, image: &MetadataImage) -> Result<(), ServerError> {
+    if tiering::is_enabled(config) {
+        return Ok(());
+    }
     let topics = image.topics.iter().map(|topic| &*topic.name);
-    refusal(node_id, image, topics).map_or(Ok(()), |reason| Err(ServerError::Unsupported(reason)))
+    refusal(config.node_id, image, topics).map_or(Ok(()), |reason| Err(ServerError::Unsupported(reason)))
 }
 
 /// Ends the node when it is given a tiered replica, or when one of its topics becomes tiered.
-pub(super) fn guard(node_id: i32, fatal: &Fatal) -> Arc<dyn MetadataPublisher> {
+pub(super) fn guard(config: &KafkaConfig, fatal: &Fatal) -> Arc<dyn MetadataPublisher> {
     Arc::new(TieredTopicGuard {
-        node_id,
+        node_id: config.node_id,
+        has_tiers: tiering::is_enabled(config),
         fatal: fatal.clone(),
     })
 }
 
 struct TieredTopicGuard {
     node_id: i32,
+    has_tiers: bool,
     fatal: Fatal,
 }
 
@@ -36,6 +49,9 @@ impl MetadataPublisher for TieredTopicGuard {
     }
 
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
+        if self.has_tiers {
+            return;
+        }
         let reconfigured = delta
             .changed_configs()
             .iter()
@@ -50,11 +66,7 @@ impl MetadataPublisher for TieredTopicGuard {
 
 /// Names those of `topics` that are tiered and have a replica on this broker.
 fn refusal<'a>(node_id: i32, image: &MetadataImage, topics: impl Iterator<Item = &'a str>) -> Option<String> {
-    let is_tiered = |name: &&str| {
-        let overrides = image.configs.topic_overrides(name);
-        let value = overrides.get("remote.storage.enable");
-        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-    };
+    let is_tiered = |name: &&str| tiering::is_tiered(&image.configs.topic_overrides(name));
     let is_here = |name: &&str| {
         image.topics.by_name(name).is_some_and(|topic| {
             let mut partitions = topic.partitions.values();
@@ -68,9 +80,10 @@ fn refusal<'a>(node_id: i32, image: &MetadataImage, topics: impl Iterator<Item =
     names.truncate(TOPICS_NAMED_MAX);
     (count > 0).then(|| {
         format!(
-            "This broker has replicas of {count} topic(s) with remote.storage.enable=true, such as {}. kavka \
-             has no tiered storage, and serving them would lose their remote records. Run this node with \
-             Apache Kafka and its tiered storage, or move these replicas to brokers that have it.",
+            "This broker has replicas of {count} topic(s) with remote.storage.enable=true, such as {}. Its \
+             tiered storage is off, and serving them would lose their remote records. Give it the cluster's \
+             kavka.remote.storage.url or the plug-in's settings (docs/tiered-storage.md), or move these replicas \
+             away.",
             names.join(", ")
         )
     })

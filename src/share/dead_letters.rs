@@ -270,7 +270,7 @@ impl LetterWriter {
 
 /// Reads the log once. Returns the copies, and for how many of the first offsets that was enough.
 fn read_copies(
-    source: &SharePartition,
+    source: &Arc<SharePartition>,
     offsets: &[i64],
     size_max: usize,
     allowance: &Allowance,

@@ -156,6 +156,8 @@ impl Turn {
                 Ok(true) => continue,
                 // The log start has risen meanwhile, and the next turn begins by looking at it.
                 Err(ErrorCode::OffsetOutOfRange) => break,
+                // The end of the download wakes the fetch.
+                Err(ErrorCode::ReplicaNotAvailable) => delivery.is_cut_short = false,
                 Err(code) if acquisition.ranges.is_empty() => return Err(code),
                 Ok(false) | Err(_) => delivery.is_cut_short = false,
             }

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Wake, Waker};
 
 use bytes::Bytes;
 
@@ -26,9 +28,16 @@ pub(super) fn error_code(error: &ReplicaError) -> ErrorCode {
     }
 }
 
+/// A download from remote storage has ended.
+impl Wake for SharePartition {
+    fn wake(self: Arc<Self>) {
+        self.state.lock().wake_longest_waiter();
+    }
+}
+
 impl SharePartition {
     pub(super) fn read_log(
-        &self,
+        self: &Arc<Self>,
         offset: i64,
         max_bytes: usize,
         isolation: FetchIsolation,
@@ -55,19 +64,28 @@ impl SharePartition {
             max_bytes,
             min_one_batch: true,
         };
-        let read = self.partition.fetch_records(&params, &request, limits, true);
+        let waker = Waker::from(self.clone());
+        let read = self
+            .partition
+            .fetch_records_waking(&params, &request, limits, true, Some(&waker));
         read.map_err(|error| error_code(&error))
     }
 
-    /// Returns `None` if the log has nothing to show from `offset` on.
+    /// Returns `None` if the log has nothing to show from `offset` on, and REPLICA_NOT_AVAILABLE while remote
+    /// storage has not delivered.
     pub(super) fn batches_from(
-        &self,
+        self: &Arc<Self>,
         offset: i64,
         isolation: FetchIsolation,
     ) -> Result<Option<Batches>, ErrorCode> {
         let mut data = self.read_log(offset, READ_BYTES, isolation)?.data;
         let Some(slice) = data.records.pop() else {
-            return Ok(None);
+            let is_remote = offset < self.partition.log().local_log_start_offset();
+            return if is_remote {
+                Err(ErrorCode::ReplicaNotAvailable)
+            } else {
+                Ok(None)
+            };
         };
         let mut aborted = data.aborted_transactions.unwrap_or_default();
         aborted.sort_unstable_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));

@@ -32,6 +32,7 @@ const MODULES: &[&str] = &[
     "kavka::network",
     "kavka::raft",
     "kavka::record",
+    "kavka::remote",
     "kavka::replica",
     "kavka::security",
     "kavka::server",

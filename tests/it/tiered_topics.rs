@@ -1,4 +1,4 @@
-//! A broker never holds a replica of a tiered topic. Only a controller of Apache Kafka makes such topics.
+//! A broker without tiered storage never holds a replica of a tiered topic.
 
 use bytes::BytesMut;
 use kavka::protocol::records::metadata::{ConfigRecord, MetadataRecord};

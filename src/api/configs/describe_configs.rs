@@ -97,7 +97,11 @@ fn describe(
             if image.topics.by_name(name).is_none() {
                 return Err(ErrorCode::UnknownTopicOrPartition.into());
             }
-            describe::topic_configs(config, &image.configs.topic_overrides(name)).map_err(invalid_config)
+            // A tool may ask for one key of each topic of the cluster.
+            let keys = resource.configuration_keys.as_deref().unwrap_or_default();
+            let is_wanted = |name: &str| keys.is_empty() || keys.iter().any(|key| key.as_str() == name);
+            describe::some_topic_configs(config, &image.configs.topic_overrides(name), is_wanted)
+                .map_err(invalid_config)
         }
         ConfigResourceType::Broker if name.is_empty() => Ok(describe::default_broker_configs(config)),
         ConfigResourceType::Broker => {

@@ -189,7 +189,7 @@ fn requested_partitions(
     image: &MetadataImage,
 ) -> Vec<(SessionPartition, FetchPartition)> {
     let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let mut all = IndexMap::with_capacity(count);
+    let mut all = Vec::with_capacity(count);
     for fetch_topic in &request.topics {
         let (topic_id, topic) = topic_of(&fetch_topic.topic, fetch_topic.topic_id, uses_topic_ids, image);
         for requested in &fetch_topic.partitions {
@@ -198,10 +198,14 @@ fn requested_partitions(
                 topic: topic.clone(),
                 partition: requested.partition,
             };
-            all.insert(partition, fetch_partition(requested));
+            all.push((partition, fetch_partition(requested)));
         }
     }
-    all.into_iter().collect()
+    // Within a session, most requests name one partition.
+    match count {
+        ..=1 => all,
+        _ => IndexMap::<_, _>::from_iter(all).into_iter().collect(),
+    }
 }
 
 fn fetch_partition(requested: &fetch_request::FetchPartition) -> FetchPartition {
@@ -338,8 +342,11 @@ fn refused(error: ReplicaError) -> FetchPartitionData {
     }
 }
 
-fn error_code(data: &FetchPartitionData, version: i16) -> ErrorCode {
+fn error_code(data: &FetchPartitionData, version: i16, is_from_follower: bool) -> ErrorCode {
     match data.error.as_ref().map_or(ErrorCode::None, replica_error) {
+        // A fetch meets this only at an offset that is in remote storage alone.
+        ErrorCode::OffsetNotAvailable if is_from_follower => ErrorCode::OffsetMovedToTieredStorage,
+        ErrorCode::OffsetNotAvailable => ErrorCode::ReplicaNotAvailable,
         // Old clients treat an error code that they do not know as fatal.
         ErrorCode::KafkaStorageError if version <= 5 => ErrorCode::NotLeaderOrFollower,
         error => error,
@@ -361,7 +368,7 @@ fn encode(
             topic,
             partition,
         } = &answer.partition;
-        let error = error_code(&answer.data, version);
+        let error = error_code(&answer.data, version, is_from_follower);
         let moved = matches!(
             error,
             ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch

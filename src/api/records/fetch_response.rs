@@ -76,7 +76,8 @@ impl FetchEncoder {
             version,
             is_flexible: version >= 12,
             buffer: BytesMut::with_capacity(64 + partitions * 96),
-            parts: Vec::with_capacity(2 * partitions + 1),
+            // The response's header becomes a part too.
+            parts: Vec::with_capacity(2 * partitions + 2),
         }
     }
 

@@ -13,10 +13,13 @@
 //! | 10 | a timeout, for tiered lookups (KIP-1075) |
 //! | 11 | -6: the earliest offset that waits for its upload (KIP-1023) |
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use indexmap::IndexMap;
+use tokio::time::{Instant, timeout_at};
 
 use super::fetch::is_isolation_level;
 use crate::api::error_map::replica_error;
@@ -30,9 +33,13 @@ use crate::protocol::messages::list_offsets_request::{
 use crate::protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
 };
+use crate::protocol::special_timestamps::{
+    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
+};
 use crate::replica::{FetchIsolation, OffsetSpec};
 use crate::security::acl::{AclOperation, ResourceType};
 
+const SEARCHES_AT_ONCE_MAX: usize = 16;
 const CONSUMER_REPLICA_ID: i32 = -1;
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
@@ -47,6 +54,7 @@ pub async fn handle(
     // A partition that is named twice is answered once, whether its topic is named once or twice.
     let mut answered = HashSet::new();
     let mut listed: IndexMap<TopicName, Vec<ListOffsetsPartitionResponse>> = IndexMap::new();
+    let mut searched = Box::pin(search_side_by_side(context, &request, &duplicates)).await;
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&**topic.name);
         let answers = listed.entry(topic.name.clone()).or_default();
@@ -64,7 +72,9 @@ pub async fn handle(
                 topic: name.clone(),
                 partition: partition.partition_index,
             };
-            if !duplicates.contains(&topic_partition) {
+            if let Some(answer) = searched.remove(&topic_partition) {
+                answers.push(answer);
+            } else if !duplicates.contains(&topic_partition) {
                 answers.push(list_offset(context, &request, &topic_partition, partition).await);
             } else if answered.insert(topic_partition) {
                 answers.push(failed(partition, ErrorCode::InvalidRequest));
@@ -83,6 +93,52 @@ pub async fn handle(
         response.topics.push(topic);
     }
     Ok(Reply::Value(response))
+}
+
+/// Answers the searches by time of a broker with tiered storage, each of which may wait for the store.
+async fn search_side_by_side(
+    context: &RequestContext,
+    request: &ListOffsetsRequest,
+    duplicates: &HashSet<TopicPartition>,
+) -> BTreeMap<TopicPartition, ListOffsetsPartitionResponse> {
+    let (mut answers, mut running) = (BTreeMap::new(), FuturesUnordered::new());
+    if !context.broker.replica_manager.has_tiering() {
+        return answers;
+    }
+    let timeout_ms = u32::try_from(request.timeout_ms)
+        .ok()
+        .filter(|ms| *ms > 0)
+        .unwrap_or(u32::MAX);
+    let deadline = Instant::now() + Duration::from_millis(timeout_ms.into());
+    for topic in &request.topics {
+        let is_search = |it: &&ListOffsetsPartition| it.timestamp >= 0 || it.timestamp == MAX_TIMESTAMP;
+        let mut searches = topic.partitions.iter().filter(is_search).peekable();
+        if searches.peek().is_none()
+            || !context.is_authorized(AclOperation::Describe, ResourceType::Topic, &topic.name)
+        {
+            continue;
+        }
+        for partition in Vec::from_iter(searches) {
+            let name = TopicPartition::new(topic.name.as_str(), partition.partition_index);
+            if duplicates.contains(&name) {
+                continue;
+            }
+            if running.len() == SEARCHES_AT_ONCE_MAX {
+                answers.extend(running.next().await);
+            }
+            running.push(async move {
+                let answer = timeout_at(deadline, list_offset(context, request, &name, partition)).await;
+                (
+                    name,
+                    answer.unwrap_or_else(|_| failed(partition, ErrorCode::RequestTimedOut)),
+                )
+            });
+        }
+    }
+    while let Some((name, answer)) = running.next().await {
+        answers.insert(name, answer);
+    }
+    answers
 }
 
 fn duplicate_partitions(request: &ListOffsetsRequest) -> HashSet<TopicPartition> {
@@ -111,12 +167,12 @@ fn duplicate_partitions(request: &ListOffsetsRequest) -> HashSet<TopicPartition>
 fn offset_spec(timestamp: i64, version: i16) -> Option<OffsetSpec> {
     let (spec, since) = match timestamp {
         0.. => (OffsetSpec::Timestamp(timestamp), 0),
-        -1 => (OffsetSpec::Latest, 1),
-        -2 => (OffsetSpec::Earliest, 1),
-        -3 => (OffsetSpec::MaxTimestamp, 7),
-        -4 => (OffsetSpec::EarliestLocal, 8),
-        -5 => (OffsetSpec::LatestTiered, 9),
-        -6 => (OffsetSpec::EarliestPendingUpload, 11),
+        LATEST => (OffsetSpec::Latest, 1),
+        EARLIEST => (OffsetSpec::Earliest, 1),
+        MAX_TIMESTAMP => (OffsetSpec::MaxTimestamp, 7),
+        EARLIEST_LOCAL => (OffsetSpec::EarliestLocal, 8),
+        LATEST_TIERED => (OffsetSpec::LatestTiered, 9),
+        EARLIEST_PENDING_UPLOAD => (OffsetSpec::EarliestPendingUpload, 11),
         _ => return None,
     };
     (version >= since).then_some(spec)

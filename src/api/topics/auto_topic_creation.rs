@@ -12,7 +12,8 @@ use crate::api::{ApiError, Broker, RequestContext};
 use crate::client::MISSING_PERMISSION_ADVICE;
 use crate::config::KafkaConfig;
 use crate::protocol::internal_topics::{
-    GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, is_internal,
+    GROUP_METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+    is_internal,
 };
 use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use crate::protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
@@ -27,8 +28,11 @@ const WARNING_INTERVAL_MS: i64 = 10_000;
 
 /// Creates topics with the permissions and the quota of the client.
 pub fn create(context: &RequestContext, names: Vec<String>) {
+    // With the defaults of other topics, that of tiered storage would lose its records after a week.
+    let has_tiering = context.broker.replica_manager.has_tiering();
     let topics = names
         .iter()
+        .filter(|name| !(has_tiering && *name == REMOTE_LOG_METADATA_TOPIC))
         .map(|name| creatable_topic(&context.broker.config, name));
     start(&context.broker, topics, None, |request| {
         forwarding::forward(context, &request, CREATE_TOPICS_VERSION)

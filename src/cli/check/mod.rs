@@ -1,7 +1,8 @@
 //! `kavka check` says whether kavka can take over a node of Apache Kafka. It changes nothing.
 //!
 //! `settings`, `security` and `directories` look at the node. `survey` asks the running cluster, and `usage`,
-//! `topics`, `requests` and `replication` judge its answers. All of them write to one `report`.
+//! `topics`, `requests` and `replication` judge its answers. `tiering` reads a remote segment. All of them
+//! write to one `report`.
 
 mod directories;
 mod replication;
@@ -10,6 +11,7 @@ mod requests;
 mod security;
 mod settings;
 mod survey;
+mod tiering;
 mod topics;
 mod usage;
 
@@ -24,6 +26,7 @@ use super::{CliError, command_config, flag_value, node_config, print};
 use crate::client::{Address, Connector};
 use crate::config::listeners::parse_host_port;
 use crate::config::{KafkaConfig, properties};
+use crate::remote::store::SegmentStore;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
@@ -67,11 +70,13 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
             hidden: Vec::new(),
         };
         let cluster_id = directories::check(&config, &mut report);
+        let store = runtime.block_on(async { tiering::open_store(&config, &mut report) });
         if let Err(error) = runtime.block_on(check_cluster(
             &config,
             &mut in_force,
             &connector,
             cluster_id,
+            store.as_ref(),
             &arguments,
             &mut report,
         )) {
@@ -84,6 +89,8 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
         }
         security::check_stores_and_logins(&config, &in_force, &mut report);
     }
+    // A thread that waits for a stalled store must not hold up the end.
+    runtime.shutdown_background();
     print(report.text())?;
     match report.obstacles() {
         0 if arguments.bootstrap.is_empty() => print("Nothing in this node's files is in the way.\n"),
@@ -98,6 +105,7 @@ async fn check_cluster(
     in_force: &mut SettingsInForce,
     connector: &Connector,
     cluster_id: Option<String>,
+    store: Option<&SegmentStore>,
     arguments: &CheckArguments,
     report: &mut Report,
 ) -> Result<(), CliError> {
@@ -130,6 +138,7 @@ async fn check_cluster(
     security::check_peers(&in_force.config, survey.lists_node(), report).await;
     let topic_configs = survey.topic_configs().await?;
     topics::check(&topic_configs, report);
+    tiering::check(&in_force.config, &survey, &topic_configs, store, report).await;
     usage::check(config, &survey.usage().await?, report);
     if config.is_broker() {
         requests::check_offered(

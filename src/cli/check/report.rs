@@ -22,6 +22,7 @@ pub(super) enum Subject {
     Overrides,
     Peers,
     Tls,
+    Tiering,
 }
 
 impl Subject {

@@ -82,16 +82,21 @@ pub(super) async fn check_peers(config: &KafkaConfig, is_running_broker: bool, r
     )
     .await;
 
-    let name = &config.inter_broker_listener_name;
-    let own = config
-        .advertised_broker_listeners
-        .iter()
-        .find(|each| each.listener_name == *name);
-    if let Some(own) = own.filter(|own| is_running_broker && own.port != 0) {
-        let resolved = resolve_advertised(std::slice::from_ref(own), |_| None, &canonical_host_name());
-        let addresses = resolved.into_iter().map(|own| Address::new(own.host, own.port));
-        check_listener(config, name, addresses.collect(), report).await;
+    if let Some(own) = own_address(config).filter(|_| is_running_broker) {
+        check_listener(config, &config.inter_broker_listener_name, vec![own], report).await;
     }
+}
+
+/// Where other brokers reach this one.
+pub(super) fn own_address(config: &KafkaConfig) -> Option<Address> {
+    let mut advertised = config.advertised_broker_listeners.iter();
+    let own =
+        advertised.find(|each| each.listener_name == config.inter_broker_listener_name && each.port != 0)?;
+    let resolved = resolve_advertised(std::slice::from_ref(own), |_| None, &canonical_host_name());
+    resolved
+        .into_iter()
+        .next()
+        .map(|own| Address::new(own.host, own.port))
 }
 
 async fn check_listener(config: &KafkaConfig, name: &str, addresses: Vec<Address>, report: &mut Report) {

@@ -193,6 +193,8 @@ fn check_started_with(file: &KafkaConfig, mut values: BTreeMap<String, String>, 
 }
 
 fn check_defaults(file: &KafkaConfig, mut defaults: BTreeMap<String, String>, report: &mut Report) {
+    // An older release may have a default that 4.4 refuses.
+    defaults.retain(|name, text| support::base_key(name).is_some_and(|key| value::parse(key, text).is_ok()));
     defaults.retain(|key, text| file.original(key).is_none() && differs(key, text, file));
     if let Some(settings) = as_settings(&defaults) {
         let fact =

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+
 use super::POLL_INTERVAL;
 use super::replication::ReplicaSets;
 use super::topics::{SettingsByTopic, TopicSettings};
@@ -16,11 +18,15 @@ use crate::config::KafkaConfig;
 use crate::config::describe::ConfigSource;
 use crate::metadata::ConfigResource;
 use crate::protocol::messages::api_versions_response::ApiVersion;
+use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::protocol::messages::{
-    ApiVersionsResponse, DescribeAclsRequest, DescribeClientQuotasRequest,
-    DescribeUserScramCredentialsRequest, ListConfigResourcesRequest, ListGroupsRequest, ListGroupsResponse,
+    ApiVersionsResponse, BrokerId, DescribeAclsRequest, DescribeClientQuotasRequest,
+    DescribeUserScramCredentialsRequest, FetchRequest, ListConfigResourcesRequest, ListGroupsRequest,
+    ListGroupsResponse, ListOffsetsRequest, TopicName,
 };
-use crate::protocol::{ErrorCode, Request};
+use crate::protocol::special_timestamps::EARLIEST;
+use crate::protocol::{ErrorCode, Request, StrBytes};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -87,6 +93,74 @@ impl Survey {
 
     pub(super) fn lists_node(&self) -> bool {
         self.brokers.contains_key(&self.node_id)
+    }
+
+    pub(super) fn metadata(&self) -> &Metadata {
+        &self.metadata
+    }
+
+    /// Returns the next batches of a partition, and its high watermark. A negative `offset` means its start.
+    pub(super) async fn fetch(
+        &self,
+        topic: &'static str,
+        partition: i32,
+        leader: Option<i32>,
+        offset: i64,
+    ) -> Result<(Bytes, i64), CliError> {
+        let Some(broker) = leader.and_then(|leader| self.brokers.get(&leader)) else {
+            refuse!("{topic}-{partition} has no leader");
+        };
+        let name = || TopicName(StrBytes::from_static_str(topic));
+        let offset = match offset {
+            0.. => offset,
+            _ => {
+                let start = ListOffsetsPartition::default()
+                    .with_partition_index(partition)
+                    .with_timestamp(EARLIEST);
+                let topics = vec![
+                    ListOffsetsTopic::default()
+                        .with_name(name())
+                        .with_partitions(vec![start]),
+                ];
+                let request = ListOffsetsRequest::default()
+                    .with_replica_id(BrokerId(-1))
+                    .with_topics(topics);
+                let response = broker.client.call(Route::Any, |_| request.clone(), Ok).await;
+                let mut answers = broker
+                    .answer("ListOffsets", response)?
+                    .topics
+                    .into_iter()
+                    .flat_map(|it| it.partitions);
+                let answer = answers.next().unwrap_or_default();
+                succeeded("ListOffsets", answer.error_code)?;
+                answer.offset
+            }
+        };
+        let wanted = FetchPartition::default()
+            .with_partition(partition)
+            .with_fetch_offset(offset)
+            .with_partition_max_bytes(4 << 20);
+        let topics = vec![
+            FetchTopic::default()
+                .with_topic(name())
+                .with_partitions(vec![wanted]),
+        ];
+        let request = FetchRequest::default().with_topics(topics);
+        // Later versions name a topic by its id.
+        let response = broker
+            .client
+            .call_up_to(12, Route::Any, |_| request.clone(), Ok)
+            .await;
+        let response = broker.answer("Fetch", response)?;
+        succeeded("Fetch", response.error_code)?;
+        let answer = response
+            .responses
+            .into_iter()
+            .flat_map(|it| it.partitions)
+            .next()
+            .unwrap_or_default();
+        succeeded("Fetch", answer.error_code)?;
+        Ok((answer.records.unwrap_or_default(), answer.high_watermark))
     }
 
     /// The APIs that the checked broker offers, or another one if it is not running.

@@ -14,7 +14,7 @@ pub(super) struct TopicSettings {
 pub(super) type SettingsByTopic = BTreeMap<String, TopicSettings>;
 
 pub(super) fn check(topics: &SettingsByTopic, report: &mut Report) {
-    let (mut tiered, mut removed, mut invalid) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut removed, mut invalid) = (Vec::new(), Vec::new());
     for (topic, settings) in topics {
         for (name, text) in &settings.overrides {
             match ConfigDefinition::topic().get(name) {
@@ -22,18 +22,9 @@ pub(super) fn check(topics: &SettingsByTopic, report: &mut Report) {
                 Some(key) if value::parse(key, text).is_err() => {
                     invalid.push(format!("{name}={text} of {topic}"))
                 }
-                Some(_) if name == "remote.storage.enable" && text == "true" => tiered.push(topic),
                 Some(_) => {}
             }
         }
-    }
-    if let Some(topics) = some_of(tiered) {
-        let fact = format!("kavka cannot read the remote storage of {topics}.");
-        report.obstacle(
-            Subject::Topics,
-            fact,
-            "Keep Apache Kafka while topics use tiered storage.",
-        );
     }
     if let Some(configs) = some_of(removed) {
         report.note(

@@ -33,6 +33,7 @@ macro_rules! misuse {
 mod balance;
 mod cluster;
 mod configs;
+mod console;
 mod consume;
 mod groups;
 mod health;
@@ -44,6 +45,7 @@ mod setup;
 mod shell;
 mod topics;
 
+pub(super) use console::NodeConsole;
 pub(super) use shell::{KAFKA_VERSION, Manner, Tool};
 
 const FOLDERS: &[&[Tool]] = &[
@@ -60,6 +62,7 @@ const FOLDERS: &[&[Tool]] = &[
     partitions::TOOLS,
     security::TOOLS,
     balance::TOOLS,
+    console::TOOLS,
 ];
 
 fn all() -> impl Iterator<Item = &'static Tool> {

@@ -15,6 +15,8 @@ use crate::protocol::messages::{
     share_group_describe_response,
 };
 
+const TOPIC_NAME_BYTES_MAX: usize = 249;
+
 #[derive(Debug, Clone)]
 pub(crate) struct GroupDescription {
     pub(crate) state: String,
@@ -173,9 +175,13 @@ fn classic_group(
         };
         if is_consumer_protocol(&group.protocol_type) && !it.member_assignment.is_empty() {
             let malformed =
-                |_| ClusterError::Invalid(format!("The assignment of {} is malformed.", member.member_id));
-            let assignment = embedded_protocol::assignment(&it.member_assignment).map_err(malformed)?;
+                || ClusterError::Invalid(format!("The assignment of {} is malformed.", member.member_id));
+            let assignment = embedded_protocol::assignment(&it.member_assignment).map_err(|_| malformed())?;
             let topics = assignment.assigned_partitions.iter();
+            // No broker has checked these bytes, and a name is printed once for each of its partitions.
+            if topics.clone().any(|it| it.topic.len() > TOPIC_NAME_BYTES_MAX) {
+                return Err(malformed());
+            }
             member.assignment = partitions_of(topics.map(|it| (it.topic.as_str(), &it.partitions)));
         }
         Ok(member)

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use crate::cluster_client::{
     ByGroup, ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Node, Route, by_topic,
@@ -51,23 +51,41 @@ pub(crate) type GroupOffsets<T> = Vec<(TopicPartition, ClusterResult<T>)>;
 impl Cluster {
     /// The groups of all brokers, each once, in the order of the responses.
     pub(crate) async fn list_groups(&self) -> ClusterResult<Vec<ListedGroup>> {
-        let read = |response: ListGroupsResponse| check(response.error_code, None).map(|()| response.groups);
         let brokers = self.nodes().await?;
-        let ask = |id| self.call(Route::Node(id), |_| ListGroupsRequest::default(), read);
-        let lists = try_join_all(brokers.iter().map(|broker| ask(broker.id))).await?;
-        // While a coordinator moves, two brokers may list its groups.
-        let mut seen = HashSet::new();
-        let groups = lists
-            .iter()
-            .flatten()
-            .filter(|it| seen.insert(it.group_id.as_str()));
-        let groups = groups.map(|it| ListedGroup {
-            group_id: it.group_id.to_string(),
-            protocol_type: it.protocol_type.to_string(),
-            state: it.group_state.to_string(),
-            group_type: it.group_type.to_string(),
-        });
-        Ok(groups.collect())
+        Ok(each_once(
+            try_join_all(brokers.iter().map(|broker| self.groups_of(broker.id))).await?,
+        ))
+    }
+
+    /// Like [`Self::list_groups`], but it asks each broker once, and also returns those that have failed.
+    pub(crate) async fn list_reachable_groups(
+        &self,
+    ) -> ClusterResult<(Vec<ListedGroup>, BTreeMap<i32, ClusterError>)> {
+        let brokers = self.nodes().await?;
+        let ask = async |broker: &Node| self.only_at(broker.address.clone()).groups_of(broker.id).await;
+        let (mut lists, mut failures) = (Vec::new(), BTreeMap::new());
+        for (broker, answer) in brokers.iter().zip(join_all(brokers.iter().map(ask)).await) {
+            match answer {
+                Ok(list) => lists.push(list),
+                Err(error) => drop(failures.insert(broker.id, error)),
+            }
+        }
+        Ok((each_once(lists), failures))
+    }
+
+    async fn groups_of(&self, broker: i32) -> ClusterResult<Vec<ListedGroup>> {
+        let read = |response: ListGroupsResponse| {
+            check(response.error_code, None)?;
+            let groups = response.groups.iter().map(|it| ListedGroup {
+                group_id: it.group_id.to_string(),
+                protocol_type: it.protocol_type.to_string(),
+                state: it.group_state.to_string(),
+                group_type: it.group_type.to_string(),
+            });
+            Ok(groups.collect())
+        };
+        self.call(Route::Node(broker), |_| ListGroupsRequest::default(), read)
+            .await
     }
 
     /// The offsets of these partitions, or of all. Partitions without a commit are left out, and an error of
@@ -213,6 +231,13 @@ impl Cluster {
         };
         self.call_coordinators(i16::MAX, groups, request, read).await
     }
+}
+
+/// While a coordinator moves, two brokers may list its groups.
+fn each_once(lists: Vec<Vec<ListedGroup>>) -> Vec<ListedGroup> {
+    let mut seen = HashSet::new();
+    let groups = lists.into_iter().flatten();
+    groups.filter(|it| seen.insert(it.group_id.clone())).collect()
 }
 
 /// Adds an error for each of the `changes` that a response does not mention.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 
-use super::offsets::{IsolationLevel, LATEST};
+use super::offsets::IsolationLevel;
 use crate::cluster_client::{
     ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check,
 };
@@ -13,6 +13,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest};
+use crate::protocol::special_timestamps::LATEST;
 
 const GROUPS_PER_REQUEST: usize = 100;
 const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;

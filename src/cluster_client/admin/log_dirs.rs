@@ -46,6 +46,15 @@ pub(crate) struct ReplicaLocation {
 }
 
 impl LogDir {
+    /// How much of its file system is used, from 0 to 1.
+    pub(crate) fn used_share(&self) -> Option<f64> {
+        let (total, usable) = self
+            .total_bytes
+            .filter(|total| *total > 0)
+            .zip(self.usable_bytes)?;
+        Some(total.saturating_sub(usable) as f64 / total as f64)
+    }
+
     fn of(result: &DescribeLogDirsResult) -> Self {
         let mut replicas = Vec::new();
         for topic in &result.topics {
@@ -74,19 +83,28 @@ impl Cluster {
         self.ask_for_log_dirs(broker, None).await
     }
 
+    /// Like [`Self::describe_log_dirs`], but it lists only the replicas of these partitions.
+    pub(crate) async fn describe_log_dirs_with(
+        &self,
+        broker: i32,
+        partitions: &[&TopicPartition],
+    ) -> ClusterResult<Vec<LogDir>> {
+        let topics = by_topic(partitions.iter().map(|it| (*it, it.partition))).map(|(name, indexes)| {
+            DescribableLogDirTopic::default()
+                .with_topic(name)
+                .with_partitions(indexes)
+        });
+        self.ask_for_log_dirs(broker, Some(topics.collect())).await
+    }
+
     /// Says where a broker keeps these partitions. Only those in its online directories have an entry.
     pub(crate) async fn locate_replicas(
         &self,
         broker: i32,
         partitions: &[&TopicPartition],
     ) -> ClusterResult<BTreeMap<TopicPartition, ReplicaLocation>> {
-        let topics = by_topic(partitions.iter().map(|it| (*it, it.partition))).map(|(name, indexes)| {
-            DescribableLogDirTopic::default()
-                .with_topic(name)
-                .with_partitions(indexes)
-        });
         let mut locations = BTreeMap::<_, ReplicaLocation>::new();
-        for log_dir in self.ask_for_log_dirs(broker, Some(topics.collect())).await? {
+        for log_dir in self.describe_log_dirs_with(broker, partitions).await? {
             for replica in log_dir.replicas {
                 let location = locations.entry(replica.partition).or_default();
                 match replica.is_future {

@@ -16,6 +16,7 @@ pub(crate) mod offsets;
 pub(crate) mod quorum;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
+pub(crate) mod record_times;
 pub(crate) mod records;
 pub(crate) mod registrations;
 pub(crate) mod replica_sets;

@@ -1,7 +1,9 @@
 //! Describes streams groups.
 
+use super::group_members::{GroupDescription, GroupMember};
 use crate::cluster_client::{ByGroup, Cluster, Node, check};
-use crate::protocol::messages::streams_group_describe_response::{DescribedGroup, Subtopology};
+use crate::log::TopicPartition;
+use crate::protocol::messages::streams_group_describe_response::{DescribedGroup, Subtopology, TaskIds};
 use crate::protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
 #[derive(Debug, Clone)]
@@ -25,6 +27,60 @@ impl StreamsGroup {
     pub(crate) fn repartition_topics(&self) -> impl Iterator<Item = &str> {
         let topics = self.subtopologies().flat_map(|it| &it.repartition_source_topics);
         topics.map(|topic| topic.name.as_str())
+    }
+
+    /// In the form of the other types of groups. A member is assigned what its active tasks read.
+    pub(crate) fn description(&self) -> GroupDescription {
+        let members = self.described.members.iter().map(|it| GroupMember {
+            member_id: it.member_id.to_string(),
+            instance_id: it.instance_id.as_ref().map(ToString::to_string),
+            client_id: it.client_id.to_string(),
+            host: it.client_host.to_string(),
+            epoch: Some(it.member_epoch),
+            assignment: it
+                .assignment
+                .active_tasks
+                .iter()
+                .flat_map(|tasks| self.read_by(tasks))
+                .collect(),
+            ..GroupMember::default()
+        });
+        GroupDescription {
+            state: self.described.group_state.to_string(),
+            coordinator: self.coordinator.clone(),
+            protocol_type: "streams".to_owned(),
+            assignor: String::new(),
+            group_epoch: Some(self.described.group_epoch),
+            assignment_epoch: Some(self.described.assignment_epoch),
+            members: members.collect(),
+        }
+    }
+
+    fn read_by(&self, tasks: &TaskIds) -> Vec<TopicPartition> {
+        let mut partitions = Vec::new();
+        for it in self
+            .subtopologies()
+            .filter(|it| it.subtopology_id == tasks.subtopology_id)
+        {
+            let repartitioned = it
+                .repartition_source_topics
+                .iter()
+                .map(|topic| topic.name.as_str());
+            for topic in it
+                .source_topics
+                .iter()
+                .map(|name| name.as_str())
+                .chain(repartitioned)
+            {
+                partitions.extend(
+                    tasks
+                        .partitions
+                        .iter()
+                        .map(|index| TopicPartition::new(topic, *index)),
+                );
+            }
+        }
+        partitions
     }
 }
 

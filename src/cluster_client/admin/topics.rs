@@ -179,6 +179,25 @@ impl Cluster {
         self.call(Route::Any, request, read).await
     }
 
+    /// Unlike a name, an id cannot come to mean a newer topic.
+    pub(crate) async fn delete_topic_by_id(&self, id: Uuid) -> ClusterResult<()> {
+        let request = |_| {
+            DeleteTopicsRequest::default()
+                .with_topics(vec![
+                    DeleteTopicState::default().with_name(None).with_topic_id(id),
+                ])
+                .with_timeout_ms(self.timeout_ms())
+        };
+        let read = |response: DeleteTopicsResponse| {
+            let result = response
+                .responses
+                .first()
+                .ok_or_else(|| ClusterError::left_out(id))?;
+            check(result.error_code, result.error_message.as_ref())
+        };
+        self.call(Route::Any, request, read).await
+    }
+
     pub(crate) async fn describe_topics(
         &self,
         names: &[&str],

@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::{
     Consumer, ConsumerSettings, OffsetReset, Plan, RecordSource, Start, Subscription, Verdict, about_topic,
 };
-use crate::cluster_client::admin::offsets::{EARLIEST, LATEST};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 
 type Offsets = BTreeMap<TopicPartition, i64>;
 

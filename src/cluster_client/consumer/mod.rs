@@ -9,6 +9,7 @@
 //! plan         the topics to read, and where their partitions begin and end
 //! progress     for each partition, what is fetched next and what has been consumed
 //! records      the records of one partition in a response
+//! slice        one fetch of one partition, for a reader that bounds its own work
 //! settings     a consumer's properties
 //! watched      state for whose changes the parts wait
 //! ```
@@ -25,6 +26,7 @@ mod reader;
 mod records;
 mod settings;
 mod share;
+mod slice;
 mod watched;
 
 pub(crate) use plan::{Plan, Start, Subscription};
@@ -32,6 +34,7 @@ pub(crate) use reader::Consumer;
 pub(crate) use records::{ConsumerRecord, Verdict};
 pub(crate) use settings::{ConsumerSettings, OffsetReset};
 pub(crate) use share::{Acknowledgement, ShareConsumer};
+pub(crate) use slice::{Slice, SliceReading, SliceRequest};
 
 use super::{ClusterError, ClusterResult};
 use crate::protocol::ErrorCode;

@@ -14,9 +14,9 @@ use super::{
     ConsumerRecord, ConsumerSettings, OffsetReset, Plan, RecordSource, Subscription, Verdict, about_group,
     about_topic, unless_transient,
 };
-use crate::cluster_client::admin::offsets::{EARLIEST, LATEST};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
 use crate::log::TopicPartition;
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 
 /// A leader that does not answer holds up the positions of other leaders' partitions for this long.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -81,6 +81,10 @@ pub(super) struct Fetched {
     pub(super) size: usize,
     end: i64,
     checks_crcs: bool,
+    /// The most that one batch may inflate to.
+    pub(super) inflated_size_max: usize,
+    /// What the batches that were opened have inflated to. One that failed counts with the limit.
+    pub(super) inflated_bytes: usize,
     batches: Bytes,
     open: Option<OpenBatch>,
     /// The first offset and the producer id of each aborted transaction ahead, the next one last.
@@ -128,6 +132,8 @@ impl Fetched {
             size: batches.position(),
             end: wanted.end,
             checks_crcs,
+            inflated_size_max: INFLATED_SIZE_MAX,
+            inflated_bytes: 0,
             batches: bytes.slice(..batches.position()),
             open: None,
             aborted: Vec::new(),
@@ -158,6 +164,27 @@ impl Fetched {
     ) -> Result<bool, ClusterError> {
         let result = self.read_batches(visit);
         result.map_err(|error| damaged(&self.partition, self.position.offset, &error))
+    }
+
+    /// Shows all wanted records of the next batch to `visit`, and returns the offsets that the batch spans.
+    /// The reading can go on behind a batch that has failed.
+    pub(super) fn read_next_batch(
+        &mut self,
+        visit: &mut impl FnMut(&ConsumerRecord<'_>),
+    ) -> Option<(Range<i64>, Result<(), RecordError>)> {
+        let (header, start) = (BatchHeader::parse(&self.batches).ok()?, self.position.offset);
+        if start >= self.end || (header.magic >= 2 && header.base_offset >= self.end) {
+            return None;
+        }
+        let mut take = |record: &ConsumerRecord<'_>| {
+            visit(record);
+            Verdict::Take
+        };
+        let result = self
+            .open_next()
+            .and_then(|mut batch| self.read_batch(&mut batch, &mut take));
+        self.position = Position::at(header.next_offset().clamp(start, self.end));
+        Some((start..self.position.offset, result.map(drop)))
     }
 
     fn read_batches(
@@ -226,7 +253,7 @@ impl Fetched {
         }
         let (next, timestamp_type) = (Position::after(&header), header.timestamp_type());
         if header.magic < 2 {
-            bytes = upgraded(&bytes)?;
+            bytes = self.inflate(|limit| upgraded(&bytes, limit))?;
             header = BatchHeader::parse(&bytes)?;
         }
         let remaining = match self.is_hidden(&header, &bytes)? {
@@ -235,7 +262,7 @@ impl Fetched {
         };
         let mut payload = bytes.slice(RECORD_BATCH_OVERHEAD..);
         if remaining > 0 && header.is_compressed() {
-            payload = decompress(header.compression()?, &payload, INFLATED_SIZE_MAX)?.into();
+            payload = self.inflate(|limit| Ok(decompress(header.compression()?, &payload, limit)?.into()))?;
         }
         Ok(OpenBatch {
             header,
@@ -244,6 +271,16 @@ impl Fetched {
             remaining,
             next,
         })
+    }
+
+    fn inflate(
+        &mut self,
+        work: impl FnOnce(usize) -> Result<Bytes, RecordError>,
+    ) -> Result<Bytes, RecordError> {
+        let result = work(self.inflated_size_max);
+        let size = result.as_ref().map_or(self.inflated_size_max, Bytes::len);
+        self.inflated_bytes = self.inflated_bytes.saturating_add(size);
+        result
     }
 
     fn is_hidden(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<bool, RecordError> {
@@ -260,8 +297,8 @@ impl Fetched {
 }
 
 /// Rewrites a message of magic 0 or 1, which old logs still hold, as an uncompressed batch.
-fn upgraded(message: &Bytes) -> Result<Bytes, RecordError> {
-    let records = records_of_bounded(message, INFLATED_SIZE_MAX)?.collect::<Result<Vec<_>, _>>()?;
+fn upgraded(message: &Bytes, size_max: usize) -> Result<Bytes, RecordError> {
+    let records = records_of_bounded(message, size_max)?.collect::<Result<Vec<_>, _>>()?;
     let mut builder = BatchBuilder::new(BatchOptions {
         base_offset: records.first().map_or(0, |record| record.offset),
         ..BatchOptions::default()

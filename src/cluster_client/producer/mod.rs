@@ -8,6 +8,7 @@
 //! queue           one partition's batches: sequences, retries, and what a response means (pure)
 //! partitioner     chooses a record's partition (pure)
 //! batch           records, and the batch that they form (pure)
+//! single          one record in one request, for a caller that wants its offset
 //! settings        the properties (pure)
 //! ```
 
@@ -18,6 +19,7 @@ mod partitioner;
 mod queue;
 mod sender;
 mod settings;
+mod single;
 mod transactions;
 
 pub(crate) use batch::{Headers, NewRecord};

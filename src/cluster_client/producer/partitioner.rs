@@ -5,6 +5,7 @@
 use super::ProducerSettings;
 use super::batch::SizedRecord;
 use super::queue::Queue;
+use crate::protocol::murmur2::partition_of_key;
 use crate::record::RECORD_BATCH_OVERHEAD;
 
 #[derive(Debug, Default)]
@@ -31,7 +32,7 @@ impl Partitioner {
             return led.unwrap_or(turn % queues.len());
         }
         if let Some(key) = record.key.filter(|_| !settings.ignores_keys) {
-            return (murmur2(key) & 0x7fff_ffff) as usize % queues.len();
+            return partition_of_key(key, queues.len());
         }
         self.sticky_bytes += size;
         match self.sticky {
@@ -70,38 +71,10 @@ fn draw(queues: &[Queue], is_adaptive: bool, random: impl FnOnce(usize) -> usize
     queues.iter().position(reaches).unwrap_or(0)
 }
 
-/// MurmurHash2 with Kafka's seed.
-fn murmur2(bytes: &[u8]) -> u32 {
-    const FACTOR: u32 = 0x5bd1_e995;
-    let (words, rest) = bytes.as_chunks();
-    let mut hash = 0x9747_b28c ^ bytes.len() as u32;
-    for word in words {
-        let word = u32::from_le_bytes(*word).wrapping_mul(FACTOR);
-        hash = hash.wrapping_mul(FACTOR) ^ (word ^ (word >> 24)).wrapping_mul(FACTOR);
-    }
-    if !rest.is_empty() {
-        let word = rest.iter().rfold(0, |word, byte| (word << 8) | u32::from(*byte));
-        hash = (hash ^ word).wrapping_mul(FACTOR);
-    }
-    hash = (hash ^ (hash >> 13)).wrapping_mul(FACTOR);
-    hash ^ (hash >> 15)
-}
-
 #[cfg(test)]
 mod partitioner_test {
     use super::super::{Headers, NewRecord};
     use super::*;
-
-    #[test]
-    fn keys_have_the_hashes_that_java_gives_them() {
-        for (key, hash) in [
-            ("21", -973_932_308),
-            ("abc", 479_470_107),
-            ("foobar", -790_332_482),
-        ] {
-            assert_eq!(murmur2(key.as_bytes()).cast_signed(), hash, "{key}");
-        }
-    }
 
     #[test]
     fn records_without_keys_stick_for_a_batch_and_avoid_partitions_without_a_leader() {

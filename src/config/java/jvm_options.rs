@@ -47,7 +47,7 @@ const PROPERTIES_READ: [&str; 9] = [
     "java.security.auth.login.config",
     "java.security.krb5.conf",
     "java.security.properties",
-    "javax.net.ssl.trustStore",
+    "javax.net.ssl.",
     "jdk.tls.",
     "org.apache.kafka.sasl.oauthbearer.allowed.",
 ];

@@ -14,6 +14,7 @@ use crate::controller::runtime::context::ControllerContext;
 use crate::controller::state::{ControllerResult, ControllerState, Inputs, check_batch_size};
 use crate::metadata::partition::directory_id;
 use crate::metadata::{ConfigResourceType, LeaderRecoveryState, PartitionRegistration};
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::protocol::messages::TopicName;
 use crate::protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -554,6 +555,11 @@ impl ControllerState {
             return Err(ErrorCode::UnknownTopicOrPartition.into());
         };
         let invalid = |message: String| ApiError::new(ErrorCode::InvalidPartitions, message);
+        if *topic.name == *REMOTE_LOG_METADATA_TOPIC {
+            let reason =
+                "With more partitions in this topic, brokers would no longer find their remote segments.";
+            return Err(invalid(reason.to_owned()));
+        }
         let existing = topic.partitions.len();
         let wanted = usize::try_from(request.count).unwrap_or(0);
         if request.count >= 0 && wanted == existing {

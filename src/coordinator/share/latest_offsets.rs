@@ -12,11 +12,11 @@ use crate::log::TopicPartition;
 use crate::metadata::NO_LEADER;
 use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
+use crate::protocol::special_timestamps::LATEST;
 use crate::protocol::{ApiKey, ErrorCode};
 use crate::replica::{FetchIsolation, OffsetSpec, ReplicaManager};
 
 const CONSUMER_REPLICA_ID: i32 = -1;
-const LATEST_TIMESTAMP: i64 = -1;
 
 pub(crate) struct LatestOffsets {
     replica_manager: Arc<ReplicaManager>,
@@ -73,7 +73,7 @@ impl RequestEntry for LatestOffsetEntry {
             let latest = |index| {
                 ListOffsetsPartition::default()
                     .with_partition_index(index)
-                    .with_timestamp(LATEST_TIMESTAMP)
+                    .with_timestamp(LATEST)
             };
             let topics = by_topic(entries.iter().map(|entry| &entry.0)).map(|(name, partitions)| {
                 ListOffsetsTopic::default()

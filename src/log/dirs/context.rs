@@ -9,15 +9,20 @@ use parking_lot::Mutex;
 
 use super::LogDir;
 use super::open_file_cache::OpenFileCache;
+use crate::config::tiering::TierPolicy;
 use crate::io::clock::Clock;
 use crate::io::disk::Disk;
 use crate::log::{LogConfig, LogError, LogManagerConfig, Reserve, TopicPartition};
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 
 /// How many different configurations are remembered for sharing.
 const RECENT_CONFIGS_MAX: usize = 32;
 
 /// Rewrites the checkpoints that overstate a log. Only the log manager knows the directory's other logs.
 pub(crate) type Checkpointer = Box<dyn Fn(&LogDir, &TopicPartition) -> Result<(), LogError> + Send + Sync>;
+
+/// Says how the topic of this name is tiered now, if it is.
+pub(crate) type TierPolicies = Box<dyn Fn(&str) -> Option<TierPolicy> + Send + Sync>;
 
 pub(crate) struct LogContext {
     pub disk: Arc<dyn Disk>,
@@ -26,6 +31,8 @@ pub(crate) struct LogContext {
     pub max_transaction_timeout_ms: i32,
     pub producer_id_expiration_ms: AtomicI32,
     pub reserve: OnceLock<Reserve>,
+    /// It is set before the logs are loaded, if the node has tiered storage.
+    pub tier_policies: OnceLock<TierPolicies>,
     checkpointer: Checkpointer,
     recent_configs: Mutex<VecDeque<Arc<LogConfig>>>,
     random_state: AtomicU64,
@@ -55,13 +62,18 @@ impl LogContext {
             max_transaction_timeout_ms: config.max_transaction_timeout_ms,
             producer_id_expiration_ms: AtomicI32::new(config.producer_id_expiration_ms),
             reserve: OnceLock::new(),
+            tier_policies: OnceLock::new(),
             checkpointer,
             recent_configs: Mutex::default(),
         })
     }
 
     /// Lets logs with equal configurations use one copy. Most nodes have only a few different ones.
-    pub fn share_config(&self, config: LogConfig) -> Arc<LogConfig> {
+    pub fn share_config(&self, partition: &TopicPartition, mut config: LogConfig) -> Arc<LogConfig> {
+        // Local segments are deleted on the word of these records, so a power loss must not take them back.
+        if &*partition.topic == REMOTE_LOG_METADATA_TOPIC {
+            config.flush_messages = 1;
+        }
         let mut recent = self.recent_configs.lock();
         let known = recent.iter().position(|known| **known == config);
         let shared = known.and_then(|index| recent.remove(index));
@@ -69,6 +81,14 @@ impl LogContext {
         recent.truncate(RECENT_CONFIGS_MAX - 1);
         recent.push_front(Arc::clone(&shared));
         shared
+    }
+
+    pub fn has_tiers(&self) -> bool {
+        self.tier_policies.get().is_some()
+    }
+
+    pub fn tier_policy(&self, topic: &str) -> Option<TierPolicy> {
+        self.tier_policies.get()?(topic)
     }
 
     /// A log calls this after its offsets went down. Otherwise a start would trust records that are not

@@ -15,6 +15,7 @@ use crate::log::checkpoint::{
     CLEAN_SHUTDOWN, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT,
     PartitionOffsets, RECOVERY_POINT_CHECKPOINT, parse_offsets,
 };
+use crate::log::dirs::context::TierPolicies;
 use crate::log::dirs::deferred::Deletion;
 use crate::log::dirs::folder::{Folder, FolderKind};
 use crate::log::dirs::partition_files::{PartitionDir, PartitionFiles, remove_if_exists};
@@ -89,6 +90,11 @@ impl LogManager {
             dir.loaded.store(true, Ordering::Release);
         }
         Ok(())
+    }
+
+    /// Must come before the logs are loaded. Otherwise each would start at its first local segment.
+    pub(crate) fn set_tier_policies(&self, policies: TierPolicies) {
+        self.context.tier_policies.get_or_init(|| policies);
     }
 
     /// Makes [`Self::load_logs`] fail as soon as it has finished the logs that it is working on.

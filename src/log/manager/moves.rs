@@ -135,7 +135,7 @@ impl LogManager {
             config,
             true,
         )?;
-        future.truncate_fully_and_start_at(current.log_start_offset(), None)?;
+        future.restart_like(current)?;
         set_log(&self.future_logs, topic_partition, Some(&future));
         Ok(future)
     }
@@ -155,7 +155,7 @@ impl LogManager {
         if is_empty || !(current.config().is_compacted() || was_compacted()?) {
             return Ok(());
         }
-        future.truncate_fully_and_start_at(current.log_start_offset(), None)
+        future.restart_like(current)
     }
 
     /// Cancels a move.

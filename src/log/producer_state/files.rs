@@ -107,6 +107,31 @@ impl PartitionFiles {
         snapshot_at(state, offsets.end)
     }
 
+    /// Brings a state of its own to `end_offset`, where `segments` end. It writes no snapshot.
+    pub fn replay_producers(
+        &self,
+        state: &mut ProducerState,
+        segments: &[Arc<LogSegment>],
+        end_offset: i64,
+    ) -> Result<(), LogError> {
+        self.load_latest_snapshot(
+            state,
+            segments.first().map_or(end_offset, |first| first.base_offset()),
+        )?;
+        let offsets = state.map_end_offset()..end_offset;
+        let unseen = segments
+            .iter()
+            .skip(floor_segment(segments, offsets.start).unwrap_or(0));
+        for segment in unseen {
+            self.replay_segment(
+                state,
+                segment,
+                offsets.start.max(segment.base_offset())..end_offset,
+            )?;
+        }
+        Ok(())
+    }
+
     /// Applies the segment's sound batches within `offsets` to the state.
     fn replay_segment(
         &self,

@@ -9,7 +9,7 @@
 mod append_info;
 mod entry;
 pub(super) mod files;
-mod snapshot;
+pub(crate) mod snapshot;
 pub(super) mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -337,6 +337,10 @@ impl ProducerState {
     pub fn on_snapshot_taken(&mut self, offset: i64) {
         self.snapshots.insert(offset);
         self.last_snapshot_offset = offset;
+    }
+
+    pub(crate) fn on_earlier_snapshot_written(&mut self, offset: i64) {
+        self.snapshots.insert(offset);
     }
 
     /// Forgets a snapshot. Returns true if it was known, and the caller must delete its file.

@@ -299,7 +299,10 @@ impl LogLoader {
             .iter()
             .map(|segment| segment.base_offset())
             .collect();
-        let offsets = self.checkpointed.log_start_offset.max(bases[0])..log_end_offset;
+        let offsets = match self.files.context.tier_policy(&self.topic_partition.topic) {
+            Some(_) => self.checkpointed.log_start_offset..log_end_offset,
+            None => self.checkpointed.log_start_offset.max(bases[0])..log_end_offset,
+        };
         let mut producer_state = self.new_producer_state();
         for stray in ProducerState::stray_snapshots(&self.snapshots, &bases) {
             self.files.remove_snapshot(&mut producer_state, stray)?;
@@ -321,7 +324,8 @@ impl LogLoader {
             are_checkpoints_stale: recovery_point < self.checkpointed.recovery_point,
             had_clean_shutdown: is_clean,
         })?;
-        log.update_high_watermark(self.checkpointed.high_watermark);
+        // Only committed records are tiered.
+        log.update_high_watermark(self.checkpointed.high_watermark.max(bases[0]));
         Ok(log)
     }
 }

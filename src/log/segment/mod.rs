@@ -308,6 +308,11 @@ impl LogSegment {
     /// Returns the first offset and the position from which a truncation to `offset` removes everything.
     /// It changes nothing, so damage that it meets cannot leave a truncation half done.
     pub fn find_cut(&self, offset: i64) -> Result<(i64, u64), ScanError> {
+        // A reported gap has no bytes, so no search meets it. It goes as a whole too, or its rest would stay
+        // without a report.
+        let is_cut_gap = |range: &DamagedRange| range.bytes.is_empty() && range.offsets.contains(&offset);
+        let gap = self.damaged_ranges().into_iter().find(is_cut_gap);
+        let offset = gap.map_or(offset, |gap| gap.offsets.start);
         let cut = match self.translate_offset(offset) {
             Ok(batch) => (offset, batch.map_or(self.size(), |batch| batch.position)),
             Err(ScanError::Damaged(range)) => (range.offsets.start, range.bytes.start),

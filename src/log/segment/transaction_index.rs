@@ -50,7 +50,7 @@ impl AbortedTxn {
         }
     }
 
-    fn encode(&self) -> [u8; ENTRY_SIZE] {
+    pub(crate) fn encode(&self) -> [u8; ENTRY_SIZE] {
         let mut entry = [0u8; ENTRY_SIZE];
         entry[..2].copy_from_slice(&CURRENT_VERSION.to_be_bytes());
         let fields = [
@@ -65,7 +65,7 @@ impl AbortedTxn {
         entry
     }
 
-    fn decode(mut entry: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(mut entry: &[u8]) -> Option<Self> {
         let mut txn = (entry.len() == ENTRY_SIZE && entry.get_i16() == CURRENT_VERSION).then(|| Self {
             producer_id: entry.get_i64(),
             first_offset: entry.get_i64(),

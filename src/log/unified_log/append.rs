@@ -100,7 +100,9 @@ impl UnifiedLog {
             records: records.clone(),
             origin,
         };
-        self.append_validated(batch, leader_epoch, now_ms, check)
+        let info = self.append_validated(batch, leader_epoch, now_ms, check)?;
+        self.flush_if_due()?;
+        Ok(info)
     }
 
     /// The part of an append that can be long work. It takes no lock and changes nothing.
@@ -119,7 +121,8 @@ impl UnifiedLog {
         }
     }
 
-    /// Gives the batch its offsets and the leader epoch and appends it, or returns why it was refused.
+    /// Gives the batch its offsets and the leader epoch and appends it, or returns why it was refused. The
+    /// caller must go on with `flush_if_due`.
     pub(crate) fn append_validated(
         &self,
         ValidatedAppend {
@@ -158,8 +161,6 @@ impl UnifiedLog {
         let batch = [(header, validated.records)];
         let parts = [&prefix[..], &batch[0].1[PREFIX_BYTES..header.size_in_bytes()]];
         self.append(&mut writer, &batch, &parts, (origin, check), now_ms, &mut info)?;
-        drop(writer);
-        self.flush_if_due()?;
         Ok(info)
     }
 
@@ -308,8 +309,7 @@ impl UnifiedLog {
         info: &mut LogAppendInfo,
     ) -> Result<(), LogError> {
         self.rewrite_stale_files(writer)?;
-        let config = self.config();
-        let segment_size = config.segment_size().max(0) as usize;
+        let segment_size = self.setting(|config| config.segment_size().max(0) as usize);
         // A follower must take whatever its leader has, even after `segment.bytes` was lowered.
         if info.valid_bytes > segment_size && origin.0 != AppendOrigin::Replication {
             return Err(LogError::RecordBatchTooLarge {
@@ -325,7 +325,7 @@ impl UnifiedLog {
                 .map_err(self.files.failed("appending to", &segment))?;
             writer.file_checked_ms = now_ms;
         }
-        let should_roll = segment.should_roll(&config, info, now_ms);
+        let should_roll = self.setting(|config| segment.should_roll(config, info, now_ms));
         if should_roll.map_err(self.files.failed("reading", &segment))? {
             // A gap before a follower's batch goes into the new segment. Between two segments it would look
             // like lost records to a recovery, and a failed write would leave a segment above the log end.
@@ -423,9 +423,9 @@ impl UnifiedLog {
     }
 
     /// Flushes if `flush.messages` records are unflushed.
-    fn flush_if_due(&self) -> Result<(), LogError> {
+    pub(crate) fn flush_if_due(&self) -> Result<(), LogError> {
         let unflushed = self.log_end_offset() - self.recovery_point();
-        if unflushed >= self.config().flush_messages {
+        if unflushed >= self.setting(|config| config.flush_messages) {
             self.flush()
         } else {
             Ok(())

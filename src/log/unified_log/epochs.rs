@@ -87,7 +87,9 @@ impl UnifiedLog {
     ) -> Result<(), LogError> {
         if change(&mut self.epochs.write()) {
             writer.epoch_file.is_stale = true;
-            let has_durable_records = self.recovery_point() > self.log_start_offset();
+            // Remote records are durable even if a crash has taken the recovery point back below them.
+            let durable_end = self.recovery_point().max(self.local_log_start_offset());
+            let has_durable_records = durable_end > self.log_start_offset();
             unless_disk_full(self.write_epochs(writer, has_durable_records))?;
         }
         Ok(())

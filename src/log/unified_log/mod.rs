@@ -18,6 +18,8 @@
 //! | log_end_offset | appends |
 //! | recovery_point | `flush` |
 //!
+//! The first segment of a tiered log may begin above the log start offset; see `tiered`.
+//!
 //! A thread that needs several of the log's locks takes them in this order:
 //!
 //! | lock | held by | guarantees |
@@ -36,6 +38,7 @@
 
 pub(super) mod append;
 mod close;
+pub(super) mod copy;
 mod duplicates;
 pub(super) mod epochs;
 mod flush;
@@ -47,6 +50,7 @@ mod roll;
 pub(super) mod scrub;
 pub(super) mod search;
 mod set_aside;
+pub(super) mod tiered;
 mod truncate;
 
 use std::ops::Range;
@@ -150,6 +154,8 @@ pub struct UnifiedLog {
     high_watermark: Published<LogOffsetMetadata>,
     first_unstable: Published<Option<LogOffsetMetadata>>,
     log_start_offset: AtomicI64,
+    /// Remote storage has all local records below this offset.
+    tiered_end: AtomicI64,
     recovery_point: AtomicI64,
     last_flush_ms: AtomicI64,
     epochs: RwLock<LeaderEpochCache>,
@@ -188,7 +194,10 @@ impl UnifiedLog {
         let active = Arc::clone(&loaded.segments[loaded.segments.len() - 1]);
         let is_damaged = |segment: &Arc<LogSegment>| !segment.damaged_ranges().is_empty();
         let now_ms = loaded.files.now_ms();
-        let config = loaded.files.context.share_config(loaded.config);
+        let config = loaded
+            .files
+            .context
+            .share_config(&loaded.topic_partition, loaded.config);
         let log = Arc::new_cyclic(|weak| UnifiedLog {
             settings: ArcSwap::from_pointee(Settings::new(&loaded.topic_partition, config)),
             topic_partition: loaded.topic_partition,
@@ -200,6 +209,7 @@ impl UnifiedLog {
             high_watermark: Published::new(LogOffsetMetadata::offset_only(loaded.offsets.start)),
             first_unstable: Published::new(None),
             log_start_offset: AtomicI64::new(loaded.offsets.start),
+            tiered_end: AtomicI64::new(0),
             recovery_point: AtomicI64::new(loaded.recovery_point),
             last_flush_ms: AtomicI64::new(now_ms),
             epochs: RwLock::new(loaded.epochs),
@@ -285,6 +295,11 @@ impl UnifiedLog {
         Arc::clone(self.files.log_dir.path())
     }
 
+    /// Like `parent_dir`, without a write to the count of references that all logs of the directory share.
+    pub(crate) fn parent_path(&self) -> &Path {
+        self.files.log_dir.path()
+    }
+
     /// True while the log directory refuses appends for lack of space.
     pub fn is_directory_full(&self) -> bool {
         self.files.log_dir.is_full()
@@ -299,8 +314,22 @@ impl UnifiedLog {
         Arc::clone(&self.settings.load().config)
     }
 
+    /// Like `config`, without a write to the count of references that logs of equal configs share.
+    pub(crate) fn setting<T>(&self, read: impl FnOnce(&LogConfig) -> T) -> T {
+        read(&self.settings.load().config)
+    }
+
+    pub(crate) fn min_insync_replicas(&self) -> i32 {
+        self.setting(|config| config.min_insync_replicas)
+    }
+
+    /// True if `flush.messages` is set, so that an append may have to wait for a sync.
+    pub(crate) fn syncs_appends(&self) -> bool {
+        self.setting(|config| config.flush_messages < i64::MAX)
+    }
+
     pub fn update_config(&self, config: LogConfig) {
-        let config = self.files.context.share_config(config);
+        let config = self.files.context.share_config(&self.topic_partition, config);
         self.settings
             .store(Arc::new(Settings::new(&self.topic_partition, config)));
     }
@@ -330,7 +359,7 @@ impl UnifiedLog {
     /// While something is being written that appends have to wait for, returns offsets that change when it
     /// gets ahead. This never waits itself.
     pub(crate) fn write_in_progress(&self) -> Option<[i64; 3]> {
-        let is_syncing_append = self.flushing.is_locked() && self.config().flush_messages < i64::MAX;
+        let is_syncing_append = self.flushing.is_locked() && self.syncs_appends();
         (self.writer.is_locked() || is_syncing_append).then(|| {
             [
                 self.log_start_offset(),
@@ -556,7 +585,12 @@ impl UnifiedLog {
             self.active_segment(),
         );
         let (start, end) = (self.log_start_offset(), self.log_end_offset());
-        let offsets = [bases[0], start, self.high_watermark(), end];
+        let local_start = if self.files.context.has_tiers() {
+            self.local_log_start_offset()
+        } else {
+            start
+        };
+        let offsets = [bases[0], local_start, self.high_watermark(), end];
         assert!(offsets.is_sorted(), "{}: {offsets:?}", self.topic_partition);
         assert!(self.last_stable_offset() <= self.high_watermark());
         assert!(self.recovery_point() <= end && active.base_offset() <= end);

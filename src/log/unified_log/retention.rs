@@ -14,6 +14,7 @@ use parking_lot::MutexGuard;
 
 use super::roll::RollSnapshot;
 use super::{SEGMENTS_A_STEP, WriterState};
+use crate::config::tiering::TierPolicy;
 use crate::log::dirs::partition_files::FileKind;
 use crate::log::error::unless_disk_full;
 use crate::log::segment::LogSegment;
@@ -42,6 +43,18 @@ impl UnifiedLog {
 
     /// Applies retention, and returns the number of deleted segments.
     pub fn delete_old_segments(&self, now_ms: i64) -> Result<usize, LogError> {
+        let policy = self.tier_policy();
+        // A tiered segment may go only after a flush. Its roll has asked for one, which a crash forgets.
+        if self.tiered_end.load(Ordering::Acquire) > self.recovery_point() {
+            self.flush_rolled_segments()?;
+        }
+        let deleted = self.delete_expired(policy, now_ms)?;
+        policy.map_or(Ok(()), |policy| self.roll_for_local_retention(policy, now_ms))?;
+        Ok(deleted)
+    }
+
+    /// With a `policy`, the log start offset stays. The leader applies the retention of the whole log.
+    fn delete_expired(&self, policy: Option<TierPolicy>, now_ms: i64) -> Result<usize, LogError> {
         let mut removal = self.removal.lock();
         let mut writer = self.lock_open()?;
         if writer.lacks_snapshot && !self.log_dir().is_full() {
@@ -50,7 +63,7 @@ impl UnifiedLog {
         drop(writer);
         let mut deleted = 0;
         loop {
-            let expired = self.take_expired(now_ms)?;
+            let expired = self.take_expired(policy, now_ms)?;
             if expired.is_empty() {
                 return Ok(deleted);
             }
@@ -68,11 +81,22 @@ impl UnifiedLog {
     }
 
     /// Takes some of the expired segments off the list. The caller holds `removal`.
-    fn take_expired(&self, now_ms: i64) -> Result<Vec<Arc<LogSegment>>, LogError> {
+    fn take_expired(
+        &self,
+        policy: Option<TierPolicy>,
+        now_ms: i64,
+    ) -> Result<Vec<Arc<LogSegment>>, LogError> {
+        let count_expired = |segments: &[Arc<LogSegment>]| match policy {
+            Some(policy) => self.count_locally_expired(segments, policy, now_ms),
+            None => self.count_expired(segments, now_ms),
+        };
         let seen = self.segments();
-        let mut count = self.count_expired(&seen, now_ms)?;
+        let mut count = count_expired(&seen)?;
         if count == 0 {
             return Ok(Vec::new());
+        }
+        if let Some(kept) = policy.and(seen.get(count)) {
+            self.secure_producers(&seen[..count], kept.base_offset())?;
         }
         let mut writer = self.lock_open()?;
         // The active segment goes in a round of its own, so that a failed roll does not keep the others. It
@@ -80,7 +104,7 @@ impl UnifiedLog {
         if seen.len() > 1 {
             count = count.min(seen.len() - 1);
         } else {
-            count = self.count_expired(&self.segments(), now_ms)?;
+            count = count_expired(&self.segments())?;
             if count > 0 && self.number_of_segments() == 1 {
                 self.roll_at(&mut writer, self.log_end_offset(), RollSnapshot::Optional)?;
             }
@@ -90,7 +114,9 @@ impl UnifiedLog {
         if expired.is_empty() || kept[0].base_offset() > self.high_watermark() {
             return Ok(Vec::new());
         }
-        self.increment_log_start_offset(&mut writer, kept[0].base_offset())?;
+        if policy.is_none() {
+            self.increment_log_start_offset(&mut writer, kept[0].base_offset())?;
+        }
         self.segments.store(Arc::new(kept.to_vec()));
         Ok(expired.to_vec())
     }

@@ -91,7 +91,7 @@ impl UnifiedLog {
 }
 
 /// Finds the first record at or above `min_offset` whose timestamp is at least `timestamp`.
-pub(in crate::log) fn search_batch(
+pub(crate) fn search_batch(
     header: &BatchHeader,
     batch: &[u8],
     timestamp: i64,

@@ -13,10 +13,13 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::{MutexGuard, RwLockWriteGuard};
 
+use super::tiered::LocalBeginning;
 use super::{SEGMENTS_A_STEP, WriterState};
 use crate::io::disk::is_no_space;
-use crate::log::dirs::partition_files::DELETED_SUFFIX;
+use crate::log::dirs::partition_files::{DELETED_SUFFIX, FileKind};
 use crate::log::error::unless_disk_full;
+use crate::log::leader_epoch_cache::LeaderEpochCache;
+use crate::log::producer_state::snapshot::decode_snapshot;
 use crate::log::segment::{LogSegment, floor_segment};
 use crate::log::{LogError, LogOffsetMetadata, UnifiedLog};
 
@@ -42,6 +45,8 @@ impl UnifiedLog {
             return Ok(false);
         }
         let Some(index) = floor_segment(&segments, offset) else {
+            // A tiered log lacks the producers at that offset, so it begins again at its start.
+            let offset = offset.min(self.log_start_offset());
             if aside.is_none() {
                 self.rename_ahead(&mut reading, &mut writer, &segments, offset)?;
             }
@@ -84,6 +89,61 @@ impl UnifiedLog {
         self.rename_ahead(&mut reading, &mut writer, &self.segments(), offset)?;
         let log_start_offset = log_start_offset.unwrap_or(offset).min(offset);
         self.restart_at(&mut writer, offset, log_start_offset, None)
+    }
+
+    /// Removes all records, for a log that ends below what only remote storage has.
+    ///
+    /// The epochs and the producers are durable before the new segment exists. A crash therefore leaves
+    /// either a shorter old log or the whole new beginning, and never a leader that cannot find its history.
+    pub(crate) fn begin_anew(&self, beginning: &LocalBeginning) -> Result<(), LogError> {
+        let LocalBeginning {
+            log_start_offset,
+            offset,
+            ..
+        } = *beginning;
+        let _removal = self.removal.lock();
+        let mut reading = self.reading.write();
+        let mut writer = self.lock_open()?;
+        if offset <= self.log_end_offset() || !(0..offset).contains(&log_start_offset) {
+            return Err(self.out_of_range(-1));
+        }
+        decode_snapshot(&beginning.producer_snapshot).map_err(|error| LogError::CorruptRecord {
+            reason: format!("the producer snapshot at offset {offset} is damaged: {error}"),
+        })?;
+        // It comes first, because a full disk may refuse it. A start removes one that lies beyond the log.
+        let (files, snapshot) = (
+            &self.files,
+            self.files.path_of(offset, FileKind::ProducerSnapshot),
+        );
+        files.replace(&snapshot, &beginning.producer_snapshot)?;
+        files.sync_file(&snapshot)?;
+
+        tracing::info!(
+            "{}: emptying the log to go on at {offset}, after remote storage",
+            self.topic_partition
+        );
+        self.rename_ahead(&mut reading, &mut writer, &self.segments(), offset)?;
+        self.begin_truncation(&mut writer, offset, self.log_start_offset().min(log_start_offset))?;
+        for old in writer.producer_state.snapshots().clone() {
+            files.remove_snapshot(&mut writer.producer_state, old)?;
+        }
+        self.delete_newest_first(&mut writer, &self.segments(), None)?;
+        let mut epochs = LeaderEpochCache::from_entries(beginning.epochs.iter().copied());
+        epochs.truncate_from_end(offset);
+        epochs.truncate_from_start(log_start_offset);
+        *self.epochs.write() = epochs;
+        // The old segments are gone, so the log cannot go on even if the disk is only full.
+        let fail = |error| self.log_dir().fail(&self.dir(), "beginning a log in", error);
+        self.write_epochs(&mut writer, true)
+            .map_err(|error| fail(std::io::Error::other(error)))?;
+        let segment = LogSegment::create(files, offset, &self.config(), "").map_err(fail)?;
+        self.segments.store(Arc::new(vec![segment]));
+        writer
+            .producer_state
+            .truncate_fully_and_start_at(log_start_offset);
+        writer.producer_state.on_snapshot_taken(offset);
+        self.log_start_offset.store(log_start_offset, Ordering::Release);
+        self.finish_truncation(&mut writer, offset, offset)
     }
 
     /// Does the file work for deleting many segments without the two locks. The segments stay in the list and
@@ -153,6 +213,7 @@ impl UnifiedLog {
         log_start_offset: i64,
     ) -> Result<(), LogError> {
         self.truncations.fetch_add(1, Ordering::AcqRel);
+        self.tiered_end.fetch_min(offset, Ordering::AcqRel);
         let old_start = self.log_start_offset.swap(log_start_offset, Ordering::AcqRel);
         let old_recovery_point = self.recovery_point.fetch_min(offset, Ordering::AcqRel);
         writer.are_checkpoints_stale |= old_start > log_start_offset || old_recovery_point > offset;

@@ -20,6 +20,7 @@ use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, List
 use crate::protocol::messages::{
     BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
 };
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::replica::sessions::fetch_session::INVALID_SESSION_ID;
 use crate::replica::{DivergingEpoch, FetchPartition, PartitionKey, TopicIdPartition};
@@ -36,8 +37,6 @@ const RECONNECT_INTERVAL_MS: i64 = 5_000;
 const BURST_MS: i64 = 500;
 const SHORT_WAIT_MS: i64 = 25;
 const THROTTLE_PAUSE_MS: i64 = 100;
-const LATEST_TIMESTAMP: i64 = -1;
-const EARLIEST_TIMESTAMP: i64 = -2;
 
 /// The `replica.fetch.*` settings.
 #[derive(Debug, Clone, Copy)]
@@ -369,8 +368,8 @@ impl ReplicaFetcher {
             partition.partition_index = followed.id.topic_partition.partition;
             partition.current_leader_epoch = followed.leader_epoch;
             partition.timestamp = match followed.phase {
-                FetchPhase::OutOfRange { leader_end: None } => LATEST_TIMESTAMP,
-                _ => EARLIEST_TIMESTAMP,
+                FetchPhase::OutOfRange { leader_end: None } => LATEST,
+                _ => EARLIEST,
             };
             match request.topics.last_mut() {
                 Some(topic) if topic.name.as_str() == name => topic.partitions.push(partition),

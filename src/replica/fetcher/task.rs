@@ -9,8 +9,9 @@ use super::{FetcherAction, FetcherHandle, LogChange, LogUpdate};
 use crate::client::{Address, Peer, warn_if_denied};
 use crate::log::UnifiedLog;
 use crate::metadata::MetadataVersion;
-use crate::protocol::messages::{ApiVersionsRequest, FetchRequest, ListOffsetsRequest};
-use crate::protocol::{ApiKey, Request};
+use crate::protocol::messages::fetch_response::PartitionData;
+use crate::protocol::messages::{ApiVersionsRequest, FetchRequest, FetchResponse, ListOffsetsRequest};
+use crate::protocol::{ApiKey, ErrorCode, Request};
 use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
 
 /// A fetch that lacks a new partition gets this long before it is abandoned. A busy leader answers within
@@ -107,6 +108,7 @@ impl FetcherTask {
         };
         let Some(response) = response else { return };
         handle.fetches.add(1);
+        report_tiered_offsets(&manager, &response);
         let (mut fetcher, now_ms) = (handle.fetcher.lock(), self.now_ms());
         let errors = fetcher.on_fetch_response(now_ms, response);
         if fetcher.should_reconnect(now_ms) {
@@ -179,6 +181,20 @@ impl FetcherTask {
     }
 }
 
+/// To the state machine this is an error like any other, so it asks again until the log has a new beginning.
+fn report_tiered_offsets(manager: &ReplicaManager, response: &FetchResponse) {
+    let Some(tiering) = manager.context.tiering.get() else {
+        return;
+    };
+    for topic in &response.responses {
+        let is_moved =
+            |data: &&PartitionData| data.error_code == ErrorCode::OffsetMovedToTieredStorage.code();
+        for data in topic.partitions.iter().filter(is_moved) {
+            tiering.on_follower_behind((topic.topic_id, data.partition_index));
+        }
+    }
+}
+
 /// Returns when all updates are applied. Those that wait for the disk run side by side, since each concerns
 /// another partition.
 async fn update_logs(manager: &Arc<ReplicaManager>, handle: &Arc<FetcherHandle>, updates: Vec<LogUpdate>) {
@@ -230,8 +246,7 @@ fn may_sync(partition: &Partition, change: &LogChange) -> bool {
     match change {
         LogChange::Start => false,
         LogChange::Append { records, .. } => {
-            !records.is_empty() && partition.log().config().flush_messages < i64::MAX
-                || partition.may_swap_logs()
+            !records.is_empty() && partition.log().syncs_appends() || partition.may_swap_logs()
         }
         LogChange::Diverged(_) | LogChange::OutOfRange { .. } => true,
     }
@@ -246,9 +261,13 @@ async fn update_log(
 ) {
     let result = match partition {
         Ok(partition) => {
-            let (log_dir, update) = (partition.log().parent_dir(), update.clone());
+            let (log, update) = (partition.log(), update.clone());
             let work = move || partition.apply_update(&update);
-            manager.gate.run(&log_dir, syncs, work).await.unwrap_or(Ok(None))
+            manager
+                .gate
+                .run(log.parent_path(), syncs, work)
+                .await
+                .unwrap_or(Ok(None))
         }
         Err(error) => Err(error),
     };

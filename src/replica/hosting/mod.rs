@@ -1,8 +1,9 @@
 //! Keeps the table of this broker's partitions, and makes it match the metadata.
 //!
-//! `replica_manager` holds the table. `reconcile` applies the changes that wait in `reconcile_queues`, and
-//! `log_placement` chooses the log directory.
+//! `hosted_partitions` is the table, and `replica_manager` the way to it. `reconcile` applies the changes
+//! that wait in `reconcile_queues`, and `log_placement` chooses the log directory.
 
+pub(super) mod hosted_partitions;
 pub(super) mod log_placement;
 pub(super) mod reconcile;
 pub(super) mod reconcile_queues;

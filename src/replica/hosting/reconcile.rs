@@ -19,8 +19,8 @@ use crate::log::{LogConfig, LogError, TopicPartition};
 use crate::metadata::{
     ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher, PartitionRegistration,
 };
+use crate::replica::hosting::hosted_partitions::HostedPartition;
 use crate::replica::hosting::reconcile_queues::QueueId;
-use crate::replica::hosting::replica_manager::HostedPartition;
 use crate::replica::{Partition, ReplicaManager};
 
 /// Publishing leaves a disk behind that takes longer than this for one partition.
@@ -66,6 +66,7 @@ impl MetadataPublisher for ReplicaManager {
             }
         }
         self.context.update_throttle_rates();
+        let has_changes = !changed.is_empty() || !delta.changed_configs().is_empty();
         self.reconcile(changed);
         if is_first {
             self.reconcile_queues.wait(STALL_PATIENCE);
@@ -73,6 +74,9 @@ impl MetadataPublisher for ReplicaManager {
             self.started.send_replace(Some(Ok(())));
         } else {
             self.reconcile_queues.wait_for_roles(STALL_PATIENCE);
+        }
+        if let Some(tiering) = self.context.tiering.get().filter(|_| has_changes) {
+            tiering.on_roles_or_configs_changed();
         }
     }
 }

@@ -1,15 +1,15 @@
-//! The table of the partitions that this broker hosts, and the entry points for requests and coordinators.
+//! The entry points by which requests and coordinators reach the partitions that this broker hosts.
 //!
-//! `reconcile` fills the table from the metadata. The table is never locked during file work.
+//! `reconcile` fills their table from the metadata. The table is never locked during file work.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
@@ -22,6 +22,7 @@ use crate::log::{
 use crate::metadata::MetadataCache;
 use crate::record::effort::Effort;
 use crate::replica::context::ReplicationContext;
+use crate::replica::hosting::hosted_partitions::{HostedPartition, HostedPartitions, partitions_of};
 use crate::replica::hosting::reconcile_queues::ReconcileQueues;
 use crate::replica::log_dirs::alter_log_dirs::Moves;
 use crate::replica::partition::EarlyBatches;
@@ -52,31 +53,6 @@ pub struct ReplicaManagerConfig {
     pub alter_log_dirs_threads: usize,
 }
 
-#[derive(Clone)]
-pub(in crate::replica) enum HostedPartition {
-    Online(Arc<Partition>),
-    /// The log of the topic with this id is in an offline log directory.
-    Offline(Uuid),
-    /// The disk was too full to create the log of the topic with this id.
-    WaitingForSpace(Uuid),
-}
-
-impl HostedPartition {
-    pub fn topic_id(&self) -> Uuid {
-        match self {
-            Self::Online(partition) => partition.id().topic_id,
-            Self::Offline(topic_id) | Self::WaitingForSpace(topic_id) => *topic_id,
-        }
-    }
-
-    pub fn online(&self) -> Option<Arc<Partition>> {
-        match self {
-            Self::Online(partition) => Some(partition.clone()),
-            Self::Offline(_) | Self::WaitingForSpace(_) => None,
-        }
-    }
-}
-
 pub struct ReplicaManager {
     pub(crate) config: ReplicaManagerConfig,
     pub(crate) clock: Arc<dyn Clock>,
@@ -88,7 +64,7 @@ pub struct ReplicaManager {
     pub(crate) weak: Weak<Self>,
     pub(in crate::replica) context: Arc<ReplicationContext>,
     pub(in crate::replica) topic_log_config: TopicLogConfig,
-    hosted: RwLock<HashMap<Arc<str>, BTreeMap<i32, HostedPartition>>>,
+    hosted: HostedPartitions,
     /// Held while a partition enters `hosted`, so that no refusal gets lost in between.
     pub(in crate::replica) early_batches: Mutex<EarlyBatches>,
     pub(in crate::replica) reconcile_queues: ReconcileQueues,
@@ -132,7 +108,7 @@ impl ReplicaManager {
             metadata,
             metadata_log: Default::default(),
             topic_log_config,
-            hosted: RwLock::default(),
+            hosted: HostedPartitions::default(),
             early_batches: Mutex::default(),
             reconcile_queues: ReconcileQueues::default(),
             config_changes: Mutex::default(),
@@ -228,65 +204,47 @@ impl ReplicaManager {
     /// The partitions that are online, in no particular order.
     pub fn online_partitions(&self) -> Vec<Arc<Partition>> {
         self.hosted
-            .read()
+            .all()
             .values()
-            .flat_map(BTreeMap::values)
             .filter_map(HostedPartition::online)
             .collect()
     }
 
     pub(super) fn online_partitions_of(&self, topic: &str) -> Vec<Arc<Partition>> {
-        self.hosted
-            .read()
-            .get(topic)
-            .into_iter()
-            .flat_map(BTreeMap::values)
+        partitions_of(&self.hosted.all(), topic)
             .filter_map(HostedPartition::online)
             .collect()
     }
 
     pub(in crate::replica) fn offline_partition_count(&self) -> usize {
-        self.hosted
-            .read()
-            .values()
-            .flat_map(BTreeMap::values)
-            .filter(|hosted| hosted.online().is_none())
-            .count()
+        let is_offline = |hosted: &&HostedPartition| !matches!(hosted, HostedPartition::Online(_));
+        self.hosted.all().values().filter(is_offline).count()
     }
 
     pub(super) fn partitions_waiting_for_space(&self) -> Vec<TopicPartition> {
-        let mut waiting = Vec::new();
-        for (topic, partitions) in self.hosted.read().iter() {
-            for (index, hosted) in partitions {
-                if let HostedPartition::WaitingForSpace(_) = hosted {
-                    waiting.push(TopicPartition::new(topic.clone(), *index));
-                }
-            }
-        }
-        waiting
+        let all = self.hosted.all();
+        let waiting = all
+            .iter()
+            .filter(|(_, hosted)| matches!(hosted, HostedPartition::WaitingForSpace(_)));
+        waiting.map(|(name, _)| name.clone()).collect()
     }
 
     pub(in crate::replica) fn hosted_partition(&self, name: &TopicPartition) -> Option<HostedPartition> {
-        self.hosted.read().get(&name.topic)?.get(&name.partition).cloned()
+        self.hosted.get(name)
     }
 
     pub(super) fn insert_hosted(&self, name: &TopicPartition, partition: HostedPartition) {
-        self.hosted
-            .write()
-            .entry(name.topic.clone())
-            .or_default()
-            .insert(name.partition, partition);
+        self.hosted.change(|table| table.insert(name.clone(), partition));
     }
 
     pub(super) fn remove_hosted(&self, name: &TopicPartition) -> Option<HostedPartition> {
-        let mut hosted = self.hosted.write();
-        let partitions = hosted.get_mut(&name.topic)?;
-        let removed = partitions.remove(&name.partition);
-        if partitions.is_empty() {
-            hosted.remove(&name.topic);
-            self.context.counters.forget_topic(&name.topic);
-        }
-        removed
+        self.hosted.change(|table| {
+            let removed = table.remove(name)?;
+            if partitions_of(table, &name.topic).next().is_none() {
+                self.context.counters.forget_topic(&name.topic);
+            }
+            Some(removed)
+        })
     }
 
     /// Runs `Partition::list_offset` behind the disk gate.
@@ -306,9 +264,10 @@ impl ReplicaManager {
             let found = self.gate.run(&log_dir, false, work).await;
             return found.unwrap_or(Err(ReplicaError::RequestTimedOut));
         }
+        let searched = partition.clone();
         let search = move |effort: Effort| {
             effort.attempt(|allowance| {
-                partition.list_offset_within(spec, isolation, epoch, needs_leader, allowance)
+                searched.list_offset_within(spec, isolation, epoch, needs_leader, allowance)
             })
         };
         // Even a brief search runs on the pool, because it reads old parts of the log.
@@ -317,7 +276,8 @@ impl ReplicaManager {
             Some(None) => self.gate.run_long(&log_dir, search).await,
             found => found.flatten(),
         };
-        found.unwrap_or(Err(ReplicaError::RequestTimedOut))
+        let local = found.unwrap_or(Err(ReplicaError::RequestTimedOut))?;
+        Box::pin(partition.search_remote(spec, isolation, local)).await
     }
 
     /// It passes the gate, because an append that hangs on its disk holds the lock of the producers.
@@ -375,12 +335,11 @@ impl ReplicaManager {
                 topic_id,
                 topic_partition: name,
             } = partition.id();
-            if let Some(of_topic) = self.hosted.write().get_mut(&name.topic)
-                && let Some(hosted) = of_topic.get_mut(&name.partition)
-                && hosted.topic_id() == *topic_id
-            {
-                *hosted = HostedPartition::Offline(*topic_id);
-            }
+            self.hosted.change(|table| {
+                if let Some(hosted) = table.get_mut(name).filter(|it| it.topic_id() == *topic_id) {
+                    *hosted = HostedPartition::Offline(*topic_id);
+                }
+            });
             partition.waiters.on_minor_change();
         }
         for partition in partitions {

@@ -13,6 +13,7 @@ use crate::metadata::lifecycle::log_report::LogReport;
 use crate::protocol::messages::{
     BrokerId, FetchRequest, ListOffsetsRequest, TopicName, fetch_request, list_offsets_request,
 };
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 use crate::protocol::{ApiKey, ErrorCode, StrBytes};
 use crate::replica::{ClusterLinks, PartitionKey, ReplicaManager};
 
@@ -21,8 +22,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const PARTITIONS_PER_REQUEST: usize = 500;
 /// A follower answers ListOffsets only for this replica id, and then with the end of its log.
 const DEBUGGING_REPLICA_ID: BrokerId = BrokerId(-2);
-const LATEST_TIMESTAMP: i64 = -1;
-const EARLIEST_TIMESTAMP: i64 = -2;
 
 fn key_of(report: &LogReport) -> PartitionKey {
     (report.topic_id, report.partition)
@@ -82,8 +81,8 @@ async fn inquire(
     image: &MetadataImage,
     mut reports: Vec<LogReport>,
 ) -> Result<Vec<LogReport>, ClientError> {
-    let starts = list_offsets(peer, image, &reports, EARLIEST_TIMESTAMP).await?;
-    let ends = list_offsets(peer, image, &reports, LATEST_TIMESTAMP).await?;
+    let starts = list_offsets(peer, image, &reports, EARLIEST).await?;
+    let ends = list_offsets(peer, image, &reports, LATEST).await?;
     reports.retain(|report| starts.contains_key(&key_of(report)) && ends.contains_key(&key_of(report)));
     let start = |report: LogReport| {
         LogInquiry::new(LogReport {

@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
 
-use crate::replica::hosting::replica_manager::HostedPartition;
+use crate::replica::hosting::hosted_partitions::HostedPartition;
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 /// The default of `replica.fetch.backoff.ms`.

@@ -14,19 +14,26 @@
 //! All directories together have one slot fewer than the runtime has workers, so one worker always remains
 //! for requests that need no disk. The gate knows only the data runtime: a stalled disk can still hold the
 //! threads for bulky requests.
+//!
+//! Each partition of each request passes the gate. So a worker tries a slot of its own first, and what all
+//! workers share is written at most once in a millisecond.
 
 use std::cell::Cell;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicI64, AtomicUsize};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use crate::io::clock::Clock;
+use crate::io::striped::Striped;
 use crate::io::threads;
 use crate::record::effort::Effort;
 
@@ -48,49 +55,37 @@ pub(crate) fn take_long_work_time() -> Duration {
     LONG_WORK_TIME.take()
 }
 
-/// How many threads are working in a directory or in the slots, and when one last made progress.
+/// When work in a directory, or in any slot, last got ahead or began after a pause.
 #[derive(Debug, Default)]
-struct Occupancy {
-    inside: AtomicUsize,
-    last_progress_ms: AtomicI64,
-}
+struct Progress(AtomicI64);
 
-impl Occupancy {
-    fn enter(&self, now_ms: i64) {
-        self.try_enter(usize::MAX, now_ms);
-    }
-
-    /// Fails if `max` threads are inside.
-    fn try_enter(&self, max: usize, now_ms: i64) -> bool {
-        let one_more = |inside: usize| (inside < max).then_some(inside + 1);
-        let before = self
-            .inside
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, one_more);
-        if before == Ok(0) {
-            self.last_progress_ms.store(now_ms, Ordering::Release);
+impl Progress {
+    fn record(&self, now_ms: i64) {
+        if self.0.load(SeqCst) < now_ms {
+            self.0.fetch_max(now_ms, SeqCst);
         }
-        before.is_ok()
     }
 
-    fn record_progress(&self, now_ms: i64) {
-        self.last_progress_ms.store(now_ms, Ordering::Release);
-    }
-
-    fn leave(&self, now_ms: i64) {
-        self.record_progress(now_ms);
-        self.inside.fetch_sub(1, Ordering::AcqRel);
-    }
-
-    fn is_stuck(&self, now_ms: i64) -> bool {
-        self.inside.load(Ordering::Acquire) > 0
-            && now_ms - self.last_progress_ms.load(Ordering::Acquire) > STUCK_MS
+    /// Called before work begins. `is_working` looks at all slots, so it is asked only if it matters.
+    fn is_stuck(&self, now_ms: i64, is_working: impl FnOnce() -> bool) -> bool {
+        let age_ms = || now_ms - self.0.load(SeqCst);
+        if age_ms() > 0 && !is_working() {
+            self.record(now_ms);
+        }
+        age_ms() > STUCK_MS
     }
 }
+
+/// It holds the number of the directory in which its worker works.
+type Slot = AtomicUsize;
+const FREE: usize = 0;
 
 #[derive(Debug)]
 struct DirGate {
     path: PathBuf,
-    occupancy: Occupancy,
+    /// The numbers begin at 1.
+    number: usize,
+    progress: Progress,
     pooled: Arc<Semaphore>,
     /// Each directory has its own turns, because a job keeps its turn while its disk stalls.
     long_turns: Arc<Semaphore>,
@@ -100,10 +95,12 @@ struct DirGate {
 pub struct DiskGate {
     clock: Arc<dyn Clock>,
     dirs: Vec<DirGate>,
-    slots: Occupancy,
-    slots_max: usize,
+    slots: Striped<Slot>,
+    has_slots: bool,
+    progress: Progress,
     /// Wakes the longest waiter when a slot becomes free. A newcomer can still take the slot first.
     slot_freed: Notify,
+    waiters: AtomicUsize,
     /// The one turn for long work in all directories that the gate does not guard.
     unguarded_turn: Arc<Semaphore>,
 }
@@ -131,23 +128,59 @@ pub enum Pass<'a> {
 pub struct InlineSlot<'a> {
     gate: &'a DiskGate,
     dir: &'a DirGate,
+    slot: &'a Slot,
 }
 
 impl InlineSlot<'_> {
     /// Long work calls this after each step, so that it does not count as stuck.
     pub fn report_progress(&self) {
         let now_ms = self.gate.clock.monotonic_ms();
-        self.dir.occupancy.record_progress(now_ms);
-        self.gate.slots.record_progress(now_ms);
+        self.dir.progress.record(now_ms);
+        self.gate.progress.record(now_ms);
     }
 }
 
 impl Drop for InlineSlot<'_> {
     fn drop(&mut self) {
-        let now_ms = self.gate.clock.monotonic_ms();
-        self.dir.occupancy.leave(now_ms);
-        self.gate.slots.leave(now_ms);
-        self.gate.slot_freed.notify_one();
+        self.report_progress();
+        self.slot.store(FREE, SeqCst);
+        if self.gate.waiters.load(SeqCst) > 0 {
+            self.gate.slot_freed.notify_one();
+        }
+    }
+}
+
+/// Counts a task among the waiters of the gate.
+struct Waiting<'a>(&'a AtomicUsize);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, SeqCst);
+    }
+}
+
+/// Work on the pool, which goes on if this is dropped. It gives `None` if the runtime shuts down first.
+pub(crate) struct PooledJob<T>(JoinHandle<T>);
+
+impl<T: Send + 'static> PooledJob<T> {
+    /// The permit is held until the work ends, even if its caller has gone.
+    fn start(permit: Option<OwnedSemaphorePermit>, work: impl FnOnce() -> T + Send + 'static) -> Self {
+        Self(threads::spawn_blocking(move || {
+            let result = work();
+            drop(permit);
+            result
+        }))
+    }
+}
+
+impl<T> Future for PooledJob<T> {
+    type Output = Option<T>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
+        Pin::new(&mut self.0).poll(context).map(|ended| match ended {
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            ended => ended.ok(),
+        })
     }
 }
 
@@ -161,19 +194,22 @@ impl DiskGate {
     /// `workers` is the number of worker threads of the runtime that uses this gate.
     pub fn new(log_dirs: &[PathBuf], workers: usize, clock: Arc<dyn Clock>) -> Self {
         let long_max = workers.saturating_sub(1).clamp(LONG_A_DIR_MIN, LONG_A_DIR_MAX);
-        let dir = |path: &PathBuf| DirGate {
+        let dir = |(number, path): (usize, &PathBuf)| DirGate {
             path: path.clone(),
-            occupancy: Occupancy::default(),
+            number,
+            progress: Progress::default(),
             pooled: Arc::new(Semaphore::new(POOLED_A_DIR_MAX)),
             long_turns: Arc::new(Semaphore::new(long_max)),
             unlimited_turn: Arc::new(Semaphore::new(1)),
         };
         Self {
             clock,
-            dirs: log_dirs.iter().map(dir).collect(),
-            slots: Occupancy::default(),
-            slots_max: workers.saturating_sub(1),
+            dirs: (1..).zip(log_dirs).map(dir).collect(),
+            slots: Striped::new(workers.saturating_sub(1)),
+            has_slots: workers > 1,
+            progress: Progress::default(),
             slot_freed: Notify::new(),
+            waiters: AtomicUsize::new(0),
             unguarded_turn: Arc::new(Semaphore::new(1)),
         }
     }
@@ -187,19 +223,26 @@ impl DiskGate {
 
     fn try_enter<'a>(&'a self, dir: &'a DirGate) -> SlotAttempt<'a> {
         let now_ms = self.clock.monotonic_ms();
-        if dir.occupancy.is_stuck(now_ms) {
+        let holders = || self.slots.iter().map(|slot| slot.load(SeqCst));
+        if dir
+            .progress
+            .is_stuck(now_ms, || holders().any(|it| it == dir.number))
+        {
             return SlotAttempt::Stuck;
         }
-        let is_stuck = self.slots.is_stuck(now_ms);
-        if !self.slots.try_enter(self.slots_max, now_ms) {
-            return if is_stuck {
-                SlotAttempt::Stuck
-            } else {
-                SlotAttempt::Busy
-            };
+        let are_slots_stuck = self.progress.is_stuck(now_ms, || holders().any(|it| it != FREE));
+        let take = |slot: &&Slot| {
+            slot.load(SeqCst) == FREE && slot.compare_exchange(FREE, dir.number, SeqCst, SeqCst).is_ok()
+        };
+        match self.slots.iter().find(take) {
+            Some(slot) => SlotAttempt::Granted(InlineSlot {
+                gate: self,
+                dir,
+                slot,
+            }),
+            None if are_slots_stuck => SlotAttempt::Stuck,
+            None => SlotAttempt::Busy,
         }
-        dir.occupancy.enter(now_ms);
-        SlotAttempt::Granted(InlineSlot { gate: self, dir })
     }
 
     /// Waits at most `STUCK_MS` for a slot. `None` means that the work has to go to the pool.
@@ -210,6 +253,8 @@ impl DiskGate {
             SlotAttempt::Stuck => return None,
             SlotAttempt::Busy => {}
         }
+        self.waiters.fetch_add(1, SeqCst);
+        let _waiting = Waiting(&self.waiters);
         let deadline = Instant::now() + Duration::from_millis(STUCK_MS.unsigned_abs());
         loop {
             let mut slot_freed = pin!(self.slot_freed.notified());
@@ -231,7 +276,7 @@ impl DiskGate {
     pub async fn pass(&self, log_dir: &Path, waits_for_disk: bool) -> Option<Pass<'_>> {
         let dir = self.dir(log_dir)?;
         if !waits_for_disk
-            && self.slots_max > 0
+            && self.has_slots
             && let Some(inside) = self.wait_for_slot(dir).await
         {
             return Some(Pass::Inline(inside));
@@ -255,7 +300,19 @@ impl DiskGate {
                 drop(inside);
                 Some(result)
             }
-            Some(Pass::Pooled(permit)) => run_on_pool(permit, work).await,
+            Some(Pass::Pooled(permit)) => PooledJob::start(Some(permit), work).await,
+        }
+    }
+
+    /// Waits for a thread of the directory's pool, and lets it begin with `work`.
+    pub(crate) async fn start<T: Send + 'static>(
+        &self,
+        log_dir: &Path,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> PooledJob<T> {
+        match self.pass(log_dir, true).await {
+            Some(Pass::Pooled(permit)) => PooledJob::start(Some(permit), work),
+            _ => PooledJob::start(None, work),
         }
     }
 
@@ -276,30 +333,13 @@ impl DiskGate {
                 let began = Instant::now();
                 (work(effort), began.elapsed())
             };
-            let (result, time) = run_on_pool(turn, timed).await?;
+            let (result, time) = PooledJob::start(Some(turn), timed).await?;
             LONG_WORK_TIME.set(LONG_WORK_TIME.get().saturating_add(time));
             if result.is_some() {
                 return result;
             }
         }
         None
-    }
-}
-
-/// The permit is held until the work ends, even if its caller has gone.
-async fn run_on_pool<T: Send + 'static>(
-    permit: OwnedSemaphorePermit,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Option<T> {
-    let pooled = threads::spawn_blocking(move || {
-        let result = work();
-        drop(permit);
-        result
-    });
-    match pooled.await {
-        Ok(result) => Some(result),
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        Err(_) => None,
     }
 }
 

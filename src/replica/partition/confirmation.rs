@@ -40,7 +40,7 @@ impl Partition {
         if !state.has_led_since(leader_epoch) {
             return Err(self.not_leader());
         }
-        Ok(state.is_confirmed(round, self.log.load().config().min_insync_replicas))
+        Ok(state.is_confirmed(round, self.log.load().min_insync_replicas()))
     }
 }
 

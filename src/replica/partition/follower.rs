@@ -210,7 +210,12 @@ impl Partition {
     }
 
     fn record_fetched_bytes(&self, bytes: usize) {
-        self.context.counters.replication_bytes_in.add(bytes);
+        self.context
+            .counters
+            .traffic
+            .own()
+            .replication_bytes_in
+            .add(bytes);
         if self.is_throttled_as_follower.load(Ordering::Relaxed) {
             self.context
                 .follower_throttle

@@ -151,8 +151,8 @@ fn truncate_like(future: &UnifiedLog, current: &UnifiedLog) -> Result<bool, LogE
         }
         future.truncate_to(shared_end)?;
     }
-    if future.log_end_offset() < current.log_start_offset() {
-        future.truncate_fully_and_start_at(current.log_start_offset(), None)?;
+    if future.log_end_offset() < current.local_log_start_offset() {
+        future.restart_like(current)?;
     }
     Ok(future.log_end_offset() != end_before)
 }

@@ -47,7 +47,7 @@ impl Partition {
         let (context, log) = (&self.context, self.log.load());
         let silence_ms = self.state().silence_of_needed_followers_ms(
             log.log_end_offset(),
-            log.config().min_insync_replicas,
+            log.min_insync_replicas(),
             &context.metadata.load().cluster,
             context.now_ms(),
         );
@@ -72,7 +72,7 @@ impl Partition {
             is_in_isr: state.isr().contains(&node_id),
             is_relied_on: state.isr().contains(&node_id) || state.registration().elr.contains(&node_id),
             other_isr_members: others.count(),
-            min_isr: state.effective_min_isr(log.config().min_insync_replicas),
+            min_isr: state.effective_min_isr(log.min_insync_replicas()),
             is_disk_full: log.is_directory_full(),
             is_stalled,
             is_unreachable,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Partition;
 use crate::log::{
-    AppendOrigin, LogAppendInfo, LogError, TransactionCheck, ValidatedAppend, VerificationGuard,
+    AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, ValidatedAppend, VerificationGuard,
     VerificationRequest,
 };
 use crate::record::BatchHeader;
@@ -15,6 +15,14 @@ use crate::replica::{ACKS_ALL, ReplicaError};
 
 /// `DeleteRecordsRequest.HIGH_WATERMARK`.
 const DELETE_UP_TO_HIGH_WATERMARK: i64 = -1;
+
+fn new_bytes(origin: AppendOrigin, info: &LogAppendInfo) -> NewBytes {
+    match origin {
+        _ if info.duplicate => NewBytes::Records(0),
+        AppendOrigin::Coordinator => NewBytes::Marker(info.valid_bytes),
+        _ => NewBytes::Records(info.valid_bytes),
+    }
+}
 
 impl Partition {
     /// The result's `last_leader_epoch` is the epoch to pass to `is_replicated`.
@@ -30,10 +38,13 @@ impl Partition {
         let batch = self
             .log()
             .validate(records.clone(), origin, now_ms, &Allowance::unlimited());
-        self.append_validated(batch, required_acks, expected_epoch, now_ms, check)
+        self.append_validated(batch, required_acks, expected_epoch, now_ms, check, |_| {})
     }
 
     /// The second half of `append_as_leader`. An error of the role comes before one of the validation.
+    ///
+    /// With `flush.messages`, `before_sync` is called when the batch has its offsets. Followers copy and sync
+    /// it while this thread does, but the high watermark stays below it.
     pub(crate) fn append_validated(
         &self,
         batch: ValidatedAppend,
@@ -41,11 +52,43 @@ impl Partition {
         expected_epoch: Option<i32>,
         now_ms: i64,
         check: &TransactionCheck,
+        before_sync: impl FnOnce(&LogAppendInfo),
     ) -> Result<LogAppendInfo, ReplicaError> {
         let _role = self.role.read();
+        let (log, origin) = (self.log.load(), batch.origin);
+        let unsynced = log
+            .syncs_appends()
+            .then(|| self.unsynced.add(log.log_end_offset_metadata()));
+        let written = self.write_as_leader(&log, batch, (required_acks, expected_epoch), now_ms, check);
+        let Some(unsynced) = unsynced else {
+            let (info, high_watermark) = (written?, self.raise_high_watermark());
+            self.waiters.on_append(new_bytes(origin, &info), high_watermark);
+            high_watermark.inspect(|offset| self.report_to_listeners(*offset));
+            return Ok(info);
+        };
+        if let Ok(info) = &written {
+            self.waiters.on_append(new_bytes(origin, info), None);
+            before_sync(info);
+            log.flush_if_due()?;
+        }
+        drop(unsynced);
+        // Even a refused batch may have held back the high watermark of others.
+        self.raise_and_announce_high_watermark();
+        written
+    }
+
+    /// The caller holds `role`.
+    fn write_as_leader(
+        &self,
+        log: &UnifiedLog,
+        batch: ValidatedAppend,
+        (required_acks, expected_epoch): (i16, Option<i32>),
+        now_ms: i64,
+        check: &TransactionCheck,
+    ) -> Result<LogAppendInfo, ReplicaError> {
         // The check must find a write that hangs, and afterwards the followers that lack it.
         self.list_for_check();
-        let (log, origin) = (self.log.load(), batch.origin);
+        let origin = batch.origin;
         let sequenced = BatchHeader::parse(&batch.records)
             .ok()
             .filter(|batch| origin == AppendOrigin::Client && batch.producer_id >= 0);
@@ -78,23 +121,13 @@ impl Partition {
         for traffic in self.traffic() {
             traffic.count_append(&info, converted);
         }
-        let appended = match origin {
-            _ if info.duplicate => NewBytes::Records(0),
-            AppendOrigin::Coordinator => NewBytes::Marker(info.valid_bytes),
-            _ => NewBytes::Records(info.valid_bytes),
-        };
-        let high_watermark = self.raise_high_watermark();
-        self.waiters.on_append(appended, high_watermark);
-        if let Some(high_watermark) = high_watermark {
-            self.report_to_listeners(high_watermark);
-        }
         Ok(info)
     }
 
     /// Returns the leader epoch if this broker leads and enough replicas are in sync.
     fn epoch_for_append(&self, required_acks: i16, expected_epoch: Option<i32>) -> Result<i32, ReplicaError> {
         let state = self.checked_state(expected_epoch, true)?;
-        let required = self.log.load().config().min_insync_replicas;
+        let required = self.log.load().min_insync_replicas();
         if required_acks == ACKS_ALL && state.is_under_min_isr(required) {
             let partition = self.topic_partition().to_string();
             return Err(ReplicaError::NotEnoughReplicas {
@@ -155,7 +188,7 @@ impl Partition {
         if log.high_watermark() < required_offset {
             return Ok(false);
         }
-        if state.maximal_isr_size() < state.effective_min_isr(log.config().min_insync_replicas) {
+        if state.maximal_isr_size() < state.effective_min_isr(log.min_insync_replicas()) {
             let partition = self.topic_partition().to_string();
             return Err(ReplicaError::NotEnoughReplicasAfterAppend { partition });
         }
@@ -165,9 +198,14 @@ impl Partition {
     /// Returns the new high watermark if it moved. The caller holds `role`.
     fn raise_high_watermark(&self) -> Option<i64> {
         let log = self.log.load();
+        let end = self.unsynced.limit(log.log_end_offset_metadata());
+        // An append whose sync has failed holds nothing back any more, and the partition stops only later.
+        if log.syncs_appends() && !log.log_dir().is_online() {
+            return None;
+        }
         let decided = self.state().decide_high_watermark(
-            log.log_end_offset_metadata(),
-            log.config().min_insync_replicas,
+            end,
+            log.min_insync_replicas(),
             &self.context.metadata.load().cluster,
             self.context.now_ms(),
         )?;

@@ -5,12 +5,14 @@
 //! | file | job |
 //! | --- | --- |
 //! | `leader` | appends, the high watermark, changes of the ISR, DeleteRecords |
+//! | `unsynced_appends` | keeps the high watermark below what `flush.messages` has yet to sync |
 //! | `refused_batches` | keeps the order of a new producer whose first batch was refused |
 //! | `read` | Fetch, for consumers and followers |
 //! | `confirmation` | proves by fresh fetches that this broker still leads |
 //! | `offsets` | ListOffsets and OffsetForLeaderEpoch |
 //! | `follower` | applies what the fetcher got from the leader |
 //! | `replacement` | fetches the log anew, after damage or when `missed_compaction` says so |
+//! | `tiered` | reads, offsets and the new beginning of a follower, where remote storage is concerned |
 //! | `health` | gathers the facts by which `handover` decides |
 //! | `future_log` | copies the log to another log directory |
 //!
@@ -33,6 +35,8 @@ mod offsets;
 mod read;
 mod refused_batches;
 mod replacement;
+mod tiered;
+mod unsynced_appends;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -48,6 +52,7 @@ pub use offsets::LeaderOffsets;
 pub(crate) use read::{PartitionRead, ReadLimits};
 pub(crate) use refused_batches::EarlyBatches;
 use refused_batches::RefusedBatches;
+use unsynced_appends::UnsyncedAppends;
 
 use crate::log::{LogConfig, LogError, TopicPartition, UnifiedLog};
 use crate::metadata::partition::directory_id;
@@ -93,6 +98,7 @@ pub struct Partition {
     updating: Mutex<Following>,
     mirror: Mutex<Option<Mirror>>,
     state: Mutex<PartitionState>,
+    unsynced: UnsyncedAppends,
     handover: Mutex<Handover>,
     pub(super) refused_batches: Mutex<RefusedBatches>,
     listeners: Mutex<PartitionListeners>,
@@ -125,6 +131,7 @@ impl Partition {
             role: RwLock::default(),
             mirror: Mutex::default(),
             state: Mutex::new(PartitionState::new(context.lag_time_max_ms)),
+            unsynced: UnsyncedAppends::default(),
             handover: Mutex::default(),
             refused_batches: Mutex::default(),
             listeners: Mutex::default(),
@@ -179,7 +186,10 @@ impl Partition {
 
     /// The counters of this partition's topic, and those of all topics.
     pub(in crate::replica) fn traffic(&self) -> [&ClientTraffic; 2] {
-        [&self.topic_traffic, &self.context.counters.all_topics]
+        [
+            &self.topic_traffic,
+            &self.context.counters.traffic.own().all_topics,
+        ]
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, PartitionState> {

@@ -86,21 +86,16 @@ impl Partition {
                 leader_epoch,
             }))
         };
+        // A log that begins with old message formats has no epoch at its start.
+        let with_epoch = |offset| position(offset, log.epoch_for_offset(offset));
         let found = match spec {
             OffsetSpec::Latest if is_behind => None,
             OffsetSpec::Latest => return position(visible_end, Some(self.leader_epoch())),
-            OffsetSpec::Earliest | OffsetSpec::EarliestLocal => {
-                let offset = log.log_start_offset();
-                // A log that begins with old message formats has no epoch at its start.
-                let first = log
-                    .leader_epochs()
-                    .first()
-                    .copied()
-                    .filter(|(_, start)| *start <= offset);
-                return position(offset, first.map(|(epoch, _)| epoch));
+            OffsetSpec::Earliest => return with_epoch(log.log_start_offset()),
+            OffsetSpec::EarliestLocal => return with_epoch(log.local_log_start_offset()),
+            OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
+                return with_epoch(self.tiered_offset(&log, spec)?);
             }
-            // There is no tiered storage.
-            OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => return position(-1, None),
             OffsetSpec::MaxTimestamp => search(None)?,
             OffsetSpec::Timestamp(timestamp) => search(Some(timestamp))?,
         };
@@ -110,9 +105,7 @@ impl Partition {
                 offset: found.offset,
                 leader_epoch: found.leader_epoch,
             })),
-            None if is_behind => Err(ReplicaError::OffsetNotAvailable {
-                partition: self.topic_partition().to_string(),
-            }),
+            None if is_behind => Err(self.offset_not_available()),
             None => Ok(None),
         }
     }

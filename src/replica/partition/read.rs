@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Waker;
 
 use super::Partition;
 use crate::log::{FetchDataInfo, LogError, UnifiedLog};
@@ -32,6 +33,8 @@ pub(crate) struct PartitionRead {
     pub is_urgent: bool,
     /// The log has no records for this fetcher. False if they only did not fit into the response.
     pub is_at_end: bool,
+    /// The records are on their way from remote storage.
+    pub is_downloading: bool,
 }
 
 impl Partition {
@@ -43,19 +46,47 @@ impl Partition {
         limits: ReadLimits,
         is_first_read: bool,
     ) -> Result<PartitionRead, ReplicaError> {
+        self.fetch_records_waking(params, request, limits, is_first_read, None)
+    }
+
+    /// The end of a download wakes `waker`, or else the fetches that wait for this partition.
+    pub(crate) fn fetch_records_waking(
+        &self,
+        params: &FetchParams,
+        request: &FetchPartition,
+        limits: ReadLimits,
+        is_first_read: bool,
+        waker: Option<&Waker>,
+    ) -> Result<PartitionRead, ReplicaError> {
         let _role = self.role.read();
         let log = self.log.load();
-        if params.is_from_follower() {
-            return self.fetch_for_follower(&log, params, request, limits, is_first_read);
+        let read = match params.is_from_follower() {
+            true => self.fetch_for_follower(&log, params, request, limits, is_first_read),
+            false => self.fetch_for_consumer(&log, params, request, limits),
+        };
+        match read {
+            Err(error @ ReplicaError::Log(LogError::OffsetOutOfRange { .. })) => self
+                .fetch_remote(&log, (params, request.fetch_offset), limits, waker)
+                .ok_or(error),
+            read => read,
         }
+    }
+
+    fn fetch_for_consumer(
+        &self,
+        log: &UnifiedLog,
+        params: &FetchParams,
+        request: &FetchPartition,
+        limits: ReadLimits,
+    ) -> Result<PartitionRead, ReplicaError> {
         let state = self.checked_state(request.current_leader_epoch, !params.allow_follower)?;
         let preferred = self.preferred_read_replica(&state, params, request);
         drop(state);
 
-        let mut data = offsets_of(&log);
+        let mut data = offsets_of(log);
         match preferred {
             Some(replica_id) => data.preferred_read_replica = replica_id,
-            None => data.diverging_epoch = self.diverging_epoch(&log, request)?,
+            None => data.diverging_epoch = self.diverging_epoch(log, request)?,
         }
         if preferred.is_some() || data.diverging_epoch.is_some() {
             return Ok(PartitionRead::urgent(data));
@@ -66,7 +97,7 @@ impl Partition {
             params.isolation,
             limits.min_one_batch,
         )?;
-        Ok(PartitionRead::of(&log, data, found, params.isolation, limits))
+        Ok(PartitionRead::of(log, data, found, params.isolation, limits))
     }
 
     fn preferred_read_replica(
@@ -289,8 +320,9 @@ impl Partition {
 
     /// Counts bytes that are sent to a consumer.
     pub(crate) fn record_bytes_out(&self, bytes: usize) {
-        self.topic_traffic.bytes_out.add(bytes);
-        self.context.counters.all_topics.bytes_out.add(bytes);
+        for traffic in self.traffic() {
+            traffic.bytes_out.add(bytes);
+        }
     }
 
     /// Counts the bytes of a response for the metrics and the throttle.
@@ -299,14 +331,14 @@ impl Partition {
         if !params.is_from_follower() {
             return self.record_bytes_out(bytes);
         }
-        context.counters.replication_bytes_out.add(bytes);
+        context.counters.traffic.own().replication_bytes_out.add(bytes);
         if self.is_throttled_as_leader.load(Ordering::Relaxed) {
             context.leader_throttle.lock().record(context.now_ms(), bytes);
         }
     }
 }
 
-fn offsets_of(log: &UnifiedLog) -> FetchPartitionData {
+pub(super) fn offsets_of(log: &UnifiedLog) -> FetchPartitionData {
     FetchPartitionData {
         error: None,
         last_stable_offset: log.last_stable_offset(),
@@ -320,11 +352,12 @@ fn offsets_of(log: &UnifiedLog) -> FetchPartitionData {
 }
 
 impl PartitionRead {
-    fn urgent(data: FetchPartitionData) -> Self {
+    pub(super) fn urgent(data: FetchPartitionData) -> Self {
         Self {
             data,
             is_urgent: true,
             is_at_end: false,
+            is_downloading: false,
         }
     }
 
@@ -356,6 +389,7 @@ impl PartitionRead {
             data,
             is_urgent,
             is_at_end,
+            is_downloading: false,
         }
     }
 }

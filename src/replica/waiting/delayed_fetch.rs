@@ -77,11 +77,16 @@ struct FetchPass {
     is_urgent: bool,
     /// Some records were only counted, so this pass cannot be the last.
     lacks_records: bool,
+    is_downloading: bool,
 }
 
 impl FetchPass {
     fn ends_wait(&self, params: &FetchParams) -> bool {
-        self.is_urgent || self.bytes >= params.min_bytes
+        self.is_urgent || self.bytes >= params.min_bytes && !self.has_only_downloads()
+    }
+
+    fn has_only_downloads(&self) -> bool {
+        self.is_downloading && self.bytes == 0
     }
 }
 
@@ -125,11 +130,15 @@ impl ReplicaManager {
     ) -> Vec<FetchedPartition> {
         let mut partitions = Vec::from_iter(partitions.into_iter().map(FetchedPartition::unread));
         let mut pass = self.read_all(params, &mut partitions, PassKind::First).await;
-        let deadline = Instant::now() + Duration::from_millis(params.max_wait_ms);
+        let mut wait = Duration::from_millis(params.max_wait_ms);
+        if let Some(tiering) = self.context.tiering.get().filter(|_| pass.has_only_downloads()) {
+            wait = wait.max(tiering.download_wait());
+        }
+        let deadline = Instant::now() + wait;
         let has_partitions = !partitions.is_empty() || session.is_some_and(SessionFetch::has_parked);
-        let mut may_wait = params.max_wait_ms > 0 && has_partitions;
+        let mut may_wait = !wait.is_zero() && has_partitions;
         while may_wait && !pass.ends_wait(params) {
-            let waiter = Waiter::new(params.min_bytes - pass.bytes);
+            let waiter = Waiter::new(params.min_bytes.max(1) - pass.bytes);
             let watches: Option<Vec<_>> = partitions
                 .iter_mut()
                 .filter_map(|fetched| fetched.read.as_mut()?.as_mut().ok())
@@ -199,6 +208,7 @@ impl ReplicaManager {
                 Ok(watched) => {
                     pass.bytes += watched.read.data.records_size() + watched.released_bytes;
                     pass.is_urgent |= watched.read.is_urgent;
+                    pass.is_downloading |= watched.read.is_downloading;
                     pass.lacks_records |= watched.released_bytes > 0;
                 }
                 Err(_) => pass.is_urgent = true,
@@ -217,7 +227,7 @@ impl ReplicaManager {
         is_first_read: bool,
     ) -> Result<WatchedRead, ReplicaError> {
         let partition = self.partition_of_topic(id, ReplicaError::InconsistentTopicId)?;
-        let log_dir = partition.log().parent_dir();
+        let log = partition.log();
         #[cfg(test)]
         self.context.counters.fetch_reads.add(1);
         let work = move || {
@@ -235,7 +245,7 @@ impl ReplicaManager {
             })
         };
         self.gate
-            .run(&log_dir, false, work)
+            .run(log.parent_path(), false, work)
             .await
             .unwrap_or(Err(ReplicaError::RequestTimedOut))
     }

@@ -1,6 +1,9 @@
 //! Produce in two stages. The append fixes the order of the records, and then the request waits for the
 //! replicas. `Appended::settle` decides each partition's result without waiting.
 //!
+//! The sync of `flush.messages` belongs to the second stage. So the leader and its followers sync at the same
+//! time, and so do the partitions of a request and the requests of a connection.
+//!
 //! A batch is validated before any lock is taken. If that turns out to be long work, it begins again on the
 //! blocking pool. The request waits for it, so the batches of a connection keep their order.
 
@@ -9,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::log::validator::{RECORD_ERRORS_MAX, ValidationError};
@@ -18,6 +23,7 @@ use crate::log::{
 use crate::protocol::internal_topics;
 use crate::record::BatchHeader;
 use crate::record::effort::{BRIEF_WORK_MAX, Effort};
+use crate::replica::log_dirs::disk_gate::PooledJob;
 use crate::replica::waiting::purgatory::{Watermark, wait_for_all};
 use crate::replica::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
 
@@ -137,10 +143,22 @@ impl PendingAppend {
     }
 }
 
-/// A produce whose records are in the leader's log, but not necessarily replicated.
+/// An append that has its offsets, and ends when its sync does.
+type Syncing = PooledJob<Result<LogAppendInfo, ReplicaError>>;
+
+/// An append that has succeeded so far.
+struct Written {
+    partition: Arc<Partition>,
+    leader_epoch: i32,
+    syncing: Option<Syncing>,
+}
+
+/// A produce whose records are in the leader's log, but not necessarily synced or replicated.
 pub struct Appended {
     results: Vec<(TopicIdPartition, AppendResult)>,
     pending: Vec<PendingAppend>,
+    /// Each has the index of its result.
+    syncing: Vec<(usize, Syncing)>,
     deadline: Instant,
 }
 
@@ -149,13 +167,14 @@ impl Appended {
         Self {
             results,
             pending: Vec::new(),
+            syncing: Vec::new(),
             deadline: Instant::now(),
         }
     }
 
     /// True if every partition has its final result.
     pub fn is_complete(&self) -> bool {
-        self.pending.is_empty()
+        self.pending.is_empty() && self.syncing.is_empty()
     }
 
     /// The results in the order of the entries. They are final only if `is_complete`.
@@ -163,8 +182,12 @@ impl Appended {
         self.results
     }
 
-    /// Waits for the replicas or the timeout, and returns the results in the order of the entries.
+    /// Waits for the syncs, and then for the replicas or the timeout. Returns the results in the order of the
+    /// entries.
     pub async fn completed(mut self) -> Vec<(TopicIdPartition, AppendResult)> {
+        for (index, job) in std::mem::take(&mut self.syncing) {
+            self.on_synced(index, job.await);
+        }
         self.settle();
         // A new leader epoch also ends the wait, although it may decide nothing.
         while !self.pending.is_empty() && self.changed().await {
@@ -175,6 +198,13 @@ impl Appended {
             self.results[pending.index].1.error = Some(ReplicaError::RequestTimedOut);
         }
         self.results
+    }
+
+    fn on_synced(&mut self, index: usize, outcome: Option<Result<LogAppendInfo, ReplicaError>>) {
+        if let Err(error) = outcome.unwrap_or(Err(ReplicaError::RequestTimedOut)) {
+            self.results[index].1 = AppendResult::failed(error);
+            self.pending.retain(|pending| pending.index != index);
+        }
     }
 
     /// Waits until every pending partition has had an event. Returns false if the deadline came first.
@@ -195,6 +225,12 @@ impl Appended {
 
     /// Records the result of each pending partition that is replicated or has failed.
     pub fn settle(&mut self) {
+        for (index, mut job) in std::mem::take(&mut self.syncing) {
+            match (&mut job).now_or_never() {
+                Some(outcome) => self.on_synced(index, outcome),
+                None => self.syncing.push((index, job)),
+            }
+        }
         let results = &mut self.results;
         self.pending.retain(|pending| match pending.is_replicated() {
             Ok(is_replicated) => !is_replicated,
@@ -211,7 +247,7 @@ impl Appended {
 pub type VerificationGuards = HashMap<TopicPartition, VerificationGuard>;
 
 impl ReplicaManager {
-    /// The first stage of a produce: appends each entry to its partition. It waits only for the disk.
+    /// The first stage of a produce: appends each entry to its partition. It waits only for the writes.
     pub async fn append_records(
         &self,
         timeout_ms: u64,
@@ -269,7 +305,7 @@ impl ReplicaManager {
         admit: impl Fn(&TopicIdPartition) -> Result<(AppendOrigin, TransactionCheck), ReplicaError>,
     ) -> Appended {
         let mut results = Vec::with_capacity(entries.len());
-        let mut pending = Vec::new();
+        let (mut pending, mut syncing) = (Vec::new(), Vec::new());
         let (mut work, mut record_errors_left) = (0, RECORD_ERRORS_MAX);
         for (id, records) in entries {
             // Many brief batches add up to long work.
@@ -280,19 +316,18 @@ impl ReplicaManager {
             let mut result = match admit(&id) {
                 Err(error) => AppendResult::failed(error),
                 Ok(admission) => {
-                    let (result, partition) = self
+                    let (result, written) = self
                         .append_to_local_log(&id, records, required_acks, admission, &mut work)
                         .await;
-                    if required_acks == ACKS_ALL
-                        && let Some((partition, leader_epoch)) = partition
-                    {
-                        let required_offset = result.last_offset + 1;
-                        pending.push(PendingAppend {
-                            index: results.len(),
-                            partition,
-                            leader_epoch,
-                            required_offset,
-                        });
+                    if let Some(written) = written {
+                        let index = results.len();
+                        syncing.extend(written.syncing.map(|job| (index, job)));
+                        pending.extend((required_acks == ACKS_ALL).then_some(PendingAppend {
+                            index,
+                            partition: written.partition,
+                            leader_epoch: written.leader_epoch,
+                            required_offset: result.last_offset + 1,
+                        }));
                     }
                     result
                 }
@@ -303,13 +338,14 @@ impl ReplicaManager {
             record_errors_left = record_errors_left.saturating_sub(result.record_errors.len());
             results.push((id, result));
         }
-        if pending.is_empty() {
+        if pending.is_empty() && syncing.is_empty() {
             return Appended::done(results);
         }
         let deadline = Instant::now() + Duration::from_millis(timeout_ms);
         let mut appended = Appended {
             results,
             pending,
+            syncing,
             deadline,
         };
         // If the leader is the only in-sync replica, the records are committed already.
@@ -337,8 +373,7 @@ impl ReplicaManager {
         }
     }
 
-    /// After a successful append this also returns the partition and the leader epoch of the append. It
-    /// adds what it has done on this thread to `work`.
+    /// It adds what it has done on this thread to `work`.
     async fn append_to_local_log(
         &self,
         id: &TopicIdPartition,
@@ -346,7 +381,7 @@ impl ReplicaManager {
         required_acks: i16,
         (origin, check): (AppendOrigin, TransactionCheck),
         work: &mut u64,
-    ) -> (AppendResult, Option<(Arc<Partition>, i32)>) {
+    ) -> (AppendResult, Option<Written>) {
         let partition = match self.partition_of_topic(id, ReplicaError::UnknownTopicId) {
             Ok(partition) => partition,
             Err(error) => {
@@ -355,26 +390,52 @@ impl ReplicaManager {
             }
         };
         let log = partition.log();
-        let (log_dir, now_ms) = (log.parent_dir(), self.clock.now_ms());
-        let appending = partition.clone();
+        let (appending, now_ms) = (partition.clone(), self.clock.now_ms());
         let validated = Effort::Brief.attempt(|allowance| {
             let batch = log.validate(records.clone(), origin, now_ms, allowance);
             *work += allowance.spent();
             batch
         });
+        let mut syncing = None;
         let appended = match validated {
+            // Without a response, only the wait for the sync slows the producer down and reports a failure.
+            Some(batch) if log.syncs_appends() && required_acks != 0 => {
+                let (sender, has_offsets) = oneshot::channel();
+                let before_sync = |info: &LogAppendInfo| drop(sender.send(info.clone()));
+                let append = move || {
+                    appending.append_validated(batch, required_acks, None, now_ms, &check, before_sync)
+                };
+                let job = self.gate.start(log.parent_path(), append).await;
+                match has_offsets.await {
+                    Ok(info) => {
+                        syncing = Some(job);
+                        Some(Ok(info))
+                    }
+                    Err(_) => job.await,
+                }
+            }
             Some(batch) => {
-                let syncs = log.config().flush_messages < i64::MAX;
-                let append = move || appending.append_validated(batch, required_acks, None, now_ms, &check);
-                self.gate.run(&log_dir, syncs, append).await
+                let append =
+                    move || appending.append_validated(batch, required_acks, None, now_ms, &check, |_| {});
+                self.gate
+                    .run(log.parent_path(), log.syncs_appends(), append)
+                    .await
             }
             None => {
+                let log_dir = log.parent_dir();
                 let clock = self.clock.clone();
                 // The append is a part of the job, so that rebuilt batches cannot pile up in memory.
                 let append = move |effort: Effort| {
                     let batch = effort
                         .attempt(|allowance| log.validate(records.clone(), origin, now_ms, allowance))?;
-                    Some(appending.append_validated(batch, required_acks, None, clock.now_ms(), &check))
+                    Some(appending.append_validated(
+                        batch,
+                        required_acks,
+                        None,
+                        clock.now_ms(),
+                        &check,
+                        |_| {},
+                    ))
                 };
                 Box::pin(self.gate.run_long(&log_dir, append)).await
             }
@@ -386,7 +447,11 @@ impl ReplicaManager {
         match appended {
             Ok(info) => (
                 AppendResult::appended(&info),
-                Some((partition, info.last_leader_epoch)),
+                Some(Written {
+                    partition,
+                    leader_epoch: info.last_leader_epoch,
+                    syncing,
+                }),
             ),
             Err(error) => {
                 tracing::debug!(partition = %id.topic_partition, %error, "append refused");

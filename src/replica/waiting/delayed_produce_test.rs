@@ -5,6 +5,8 @@ use std::sync::Mutex;
 use uuid::Uuid;
 
 use super::*;
+use crate::io::sim_disk::SimOperation;
+use crate::io::stalling_disk::StallingCall;
 use crate::log::TopicPartition;
 use crate::record::BatchOptions;
 use crate::replica::PartitionListener;
@@ -529,4 +531,87 @@ async fn long_work_on_a_small_batch_leaves_the_worker_and_brief_work_does_not() 
     assert_eq!(only(fixture.append("t", 1, brief).into_results()).base_offset, 0);
     drop(turns);
     assert_eq!(only(long.await.into_results()).base_offset, 1);
+}
+
+/// Appends to a topic with `flush.messages=1`, while the leader's syncs of its segment hang.
+async fn append_while_syncs_hang(fixture: &Fixture, acks: i16) -> Appended {
+    // New metadata would wait for a sync that hangs.
+    if fixture.stalls.hanging() == 0 {
+        fixture.publish(&[topic_config("t", "flush.messages", "1")]);
+    }
+    let segment = std::path::Path::new("/data/t-0/00000000000000000000.log");
+    fixture.stalls.stall(segment, StallingCall::Sync);
+    let entries = vec![(TopicIdPartition::new(Uuid::nil(), "t", 0), batch(b"value"))];
+    let guards = Default::default();
+    let appended = fixture
+        .manager
+        .append_records(60_000, acks, false, entries, &guards)
+        .await;
+    while fixture.stalls.hanging() == 0 {
+        tokio::task::yield_now().await;
+    }
+    appended
+}
+
+fn high_watermark(fixture: &Fixture) -> i64 {
+    let partition = fixture.manager.get_partition(&topic_partition("t")).unwrap();
+    partition.log().high_watermark()
+}
+
+#[tokio::test]
+async fn followers_copy_during_the_sync_of_the_leader_but_clients_wait_for_it() {
+    for (fixture, acks) in [
+        (replicated("1"), -1),
+        (replicated("1"), 1),
+        (alone(), -1),
+        (alone(), 1),
+    ] {
+        let first = append_while_syncs_hang(&fixture, acks).await;
+        let second = append_while_syncs_hang(&fixture, acks).await;
+        follower_has(&fixture, 2).await;
+        let mut both = [first, second];
+        both.iter_mut().for_each(Appended::settle);
+        let seen = (both.iter().any(Appended::is_complete), high_watermark(&fixture));
+        fixture.stalls.release();
+        assert_eq!(seen, (false, 0));
+        for (offset, appended) in (0..).zip(both) {
+            let result = only(appended.completed().await);
+            assert_eq!((result.error.is_none(), result.base_offset), (true, offset));
+        }
+        assert_eq!(high_watermark(&fixture), 2);
+    }
+}
+
+#[tokio::test]
+async fn sync_that_fails_is_not_acknowledged_although_the_follower_has_the_record() {
+    for acks in [-1, 1] {
+        let fixture = replicated("1");
+        let appended = append_while_syncs_hang(&fixture, acks).await;
+        follower_has(&fixture, 1).await;
+        fixture
+            .disk
+            .fail_from(SimOperation::Sync, 0, std::io::ErrorKind::Other);
+        fixture.stalls.release();
+        let result = only(appended.completed().await);
+        assert!(
+            matches!(result.error, Some(ReplicaError::Log(LogError::Storage { .. }))),
+            "{result:?}"
+        );
+        let partition = fixture.manager.get_partition(&topic_partition("t")).unwrap();
+        partition.update_high_watermark();
+        assert_eq!(high_watermark(&fixture), 0);
+    }
+}
+
+#[tokio::test]
+async fn high_watermark_rises_after_the_sync_even_if_the_producer_has_gone() {
+    let fixture = alone();
+    drop(append_while_syncs_hang(&fixture, -1).await);
+    fixture.stalls.release();
+    let params = consumer(60_000, 1);
+    let fetched = fixture
+        .manager
+        .fetch_messages(&params, &[fetch_from("t", 0)])
+        .await;
+    assert_eq!(fetched[0].1.high_watermark, 1);
 }

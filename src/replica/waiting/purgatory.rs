@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Wake;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -156,6 +157,13 @@ struct WatchSlots {
 #[derive(Debug, Default)]
 pub struct WaitList {
     watches: Mutex<WatchSlots>,
+}
+
+/// A download from remote storage has ended.
+impl Wake for WaitList {
+    fn wake(self: Arc<Self>) {
+        self.on_high_watermark(i64::MIN);
+    }
 }
 
 impl WaitList {

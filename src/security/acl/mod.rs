@@ -4,6 +4,7 @@
 //! authorizer    super users, and the default for resources without ACLs
 //! index         finds the ACLs that apply to a client and a resource; each metadata image has one
 //! prefix_tree   the map that the index is made of
+//! relay         whether a client's permissions depend on its address
 //! filter_set    matches many filters in one pass over the ACLs
 //! entry, host   one ACL, its parts, and the filters of DescribeAcls and DeleteAcls
 //! ```
@@ -16,6 +17,7 @@ mod filter_set;
 mod host;
 mod index;
 mod prefix_tree;
+pub(crate) mod relay;
 
 pub use authorizer::{Authorizer, Denial, Requester};
 pub use entry::{AccessControlEntry, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, codes};

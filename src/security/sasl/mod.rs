@@ -14,6 +14,7 @@ pub mod scram;
 mod settings;
 mod token_secret;
 
+pub(crate) use password::secrets_are_equal;
 pub use settings::{
     EnabledMechanism, INTER_BROKER_MECHANISM, SaslClient, SaslServer, inter_broker_mechanism, validate_change,
 };

@@ -185,6 +185,24 @@ impl SaslClient {
         Self::build(kind, name, &settings, &modules_of_node(&settings, key, name)?)
     }
 
+    /// Logs in as a user with PLAIN or SCRAM. Returns `None` for any other mechanism.
+    pub(crate) fn with_password(name: &str, username: &str, password: &str) -> Option<Self> {
+        let login = PasswordLogin {
+            username: username.to_owned(),
+            password: password.to_owned(),
+            is_token: false,
+        };
+        let mechanism: Arc<dyn ClientMechanism> = match MechanismKind::parse("sasl.mechanism", name).ok()? {
+            MechanismKind::Plain => Arc::new(PlainClient::new(login)),
+            MechanismKind::Scram(scram) => Arc::new(ScramClient::new(scram, login, random_nonce)),
+            MechanismKind::OAuthBearer | MechanismKind::Gssapi => return None,
+        };
+        Some(Self {
+            mechanism_name: name.to_owned(),
+            mechanism,
+        })
+    }
+
     fn build(
         kind: MechanismKind,
         name: &str,

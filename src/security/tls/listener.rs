@@ -50,6 +50,15 @@ impl TlsClient {
         Self::with_options(settings, &TlsOptions::new(settings, false)?.for_https()?)
     }
 
+    /// Returns a client that trusts as these settings say, but shows none of their certificates.
+    pub(crate) fn without_certificate(settings: &ListenerSettings<'_>) -> Result<Self, ConfigError> {
+        let mut stores = StoreSettings::new(settings)?.load(true)?;
+        stores.keys.clear();
+        Ok(Self {
+            config: TlsOptions::new(settings, false)?.client_config(&stores)?.into(),
+        })
+    }
+
     fn with_options(settings: &ListenerSettings<'_>, options: &TlsOptions) -> Result<Self, ConfigError> {
         let config = options.client_config(&StoreSettings::new(settings)?.load(true)?)?;
         Ok(Self {

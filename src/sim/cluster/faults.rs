@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
+use super::bucket::Mood;
 use super::invariants::registration;
 use super::log_files;
 use super::setup::{pick, shuffled};
@@ -13,6 +14,7 @@ use super::world::{CLIENTS, World};
 use crate::io::sim_network::{Delays, HostId};
 use crate::log::TopicPartition;
 use crate::protocol::ApiKey;
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::sim::isolation::{note, now_ms};
 use crate::sim::scheduler::Scheduler;
 
@@ -40,6 +42,7 @@ enum Fault {
     SlowNetwork,
     Reassignment,
     DeletedRecords,
+    BadStore,
 }
 
 /// Each fault with its weight.
@@ -91,6 +94,7 @@ pub fn inject(world: &mut World) {
     // A run leaves out some kinds, so that the others meet more often.
     let mut kinds = Vec::from_iter(FAULTS.into_iter().filter(|_| fastrand::u8(..3) > 0));
     kinds.push((Fault::Kill, 1));
+    kinds.extend(world.setup.tiers.map(|_| (Fault::BadStore, 8)));
     let faults = Vec::from_iter(kinds.iter().flat_map(|(fault, weight)| vec![*fault; *weight]));
     let mut injector = Injector {
         world,
@@ -189,6 +193,7 @@ impl Injector<'_> {
                     .spawn(async |mut admin| admin.delete_records(partition).await);
             }
             Fault::DeletedRecords => {}
+            Fault::BadStore => self.upset_store(),
         }
     }
 
@@ -206,7 +211,12 @@ impl Injector<'_> {
     }
 
     fn may_destroy(&self, id: HostId) -> bool {
-        !self.is_careful || self.world.invariants.borrow().can_spare(id, &self.world.machines)
+        // Without the records that describe them, remote segments are lost, as in Kafka.
+        let matters = |topic: &str| self.is_careful || topic == REMOTE_LOG_METADATA_TOPIC;
+        self.world
+            .invariants
+            .borrow()
+            .can_spare(id, &self.world.machines, matters)
     }
 
     /// A replica is repaired only from an intact copy, and only if the ISR can do without it meanwhile.
@@ -333,6 +343,17 @@ impl Injector<'_> {
             })));
     }
 
+    fn upset_store(&mut self) {
+        let mood = Mood {
+            latency_ms_max: pick(&[5, 50, 300]),
+            stalls_until_ms: now_ms() + pick(&[0, 0, 1]) * duration_ms(),
+            failure_percent: pick(&[0, 0, 10, 50, 200]),
+            lie_percent: pick(&[0, 0, 30]),
+        };
+        note(format_args!("the store has {mood:?}"));
+        self.world.bucket.set_mood(mood);
+    }
+
     fn follow_up(&mut self, sequel: Sequel) {
         match sequel {
             Sequel::Mend(links) => self.world.network.mend(&links),
@@ -360,6 +381,7 @@ impl Injector<'_> {
         self.run_for(500);
         self.world.network.set_delays(Delays::default());
         self.world.network.set_response_filter(None);
+        self.world.bucket.set_mood(Mood::default());
         // From here on nobody loses patience, so a shutdown must end by itself.
         while let Some(sequel) = self.sequels.next_until(i64::MAX) {
             if !matches!(

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use tokio::sync::Notify;
 
+use super::bucket::SimBucket;
 use super::process::{Process, WALL_CLOCK_START_MS};
 use crate::api::Broker;
 use crate::config::KafkaConfig;
@@ -74,15 +75,19 @@ impl Machine {
         }
     }
 
-    pub fn start(&mut self, network: &SimNetwork) {
+    pub fn start(&mut self, network: &SimNetwork, bucket: &SimBucket) {
         note(format_args!("node {} starts", self.host));
         network.power_on(self.host);
         let (process, link) = (Process::new(self.host, network), Rc::new(NodeLink::default()));
         let (config, disk, shared) = (self.config.clone(), Arc::new(self.disk.clone()), link.clone());
-        let clock = process.clock(self.wall_offset_ms.clone());
+        let (clock, bucket) = (
+            process.clock(self.wall_offset_ms.clone()),
+            Arc::new(bucket.clone()),
+        );
         process.spawn(async move {
             let built = |services| drop(shared.services.set(services));
-            let exit = server::run_simulated(config, disk, clock, built, shared.stop.notified()).await;
+            let exit =
+                server::run_simulated(config, disk, clock, bucket, built, shared.stop.notified()).await;
             shared.exit.replace(Some(exit));
         });
         self.node = Some(RunningNode {

@@ -3,6 +3,7 @@
 //! ```text
 //! world        the machines and the passing of time; `setup` shapes the cluster
 //!   machine    a disk, a clock, and `server::Node` in a `process`
+//!   bucket     the store of tiered storage
 //! faults       strikes at random; `scenarios_test` strikes by plan
 //! workloads/   the clients, each with its own topics and verdict
 //! invariants/  judges every partition after every step of a node
@@ -14,6 +15,7 @@
 //! Of a node, only the sockets are replaced (`network/simulated.rs`). A turn of a thread is atomic here, so
 //! the simulation finds no races between threads.
 
+mod bucket;
 mod faults;
 mod invariants;
 mod log_files;
@@ -26,14 +28,26 @@ mod world;
 
 use super::isolation::Isolated;
 use super::seeds::run_seeds;
-use invariants::progress;
-use setup::{Setup, shuffled};
+use crate::protocol::internal_topics::is_internal;
+use bucket::Mood;
+use invariants::{progress, tiers};
+use setup::{Setup, pick, shuffled};
 use workloads::Activities;
+use workloads::admin::Topic;
 use world::World;
 
 fn simulate(_seed: u64) {
-    let mut world = World::start(Setup::random());
-    let (workloads, mut activities) = (workloads::choose(), Activities::default());
+    run(Setup::random());
+}
+
+fn simulate_with_tiers(_seed: u64) {
+    run(Setup::random_with_tiers());
+}
+
+fn run(setup: Setup) {
+    let mut world = World::start(setup);
+    let has_tiers = world.setup.tiers.is_some();
+    let (workloads, mut activities) = (workloads::choose(has_tiers), Activities::default());
     for topic in workloads.iter().flat_map(|workload| workload.topics()) {
         let brokers = world.setup.brokers.clone();
         world.complete("a topic is created", async move |mut admin| {
@@ -48,7 +62,37 @@ fn simulate(_seed: u64) {
     progress::await_recovery(&mut world);
     activities.finish(&mut world);
     workloads.iter().for_each(|workload| workload.judge(&mut world));
+    if has_tiers {
+        tiers::await_tidy_bucket(&mut world);
+    }
     progress::await_equal_replicas(&mut world);
+    if has_tiers {
+        delete_topics_and_their_objects(
+            &mut world,
+            Vec::from_iter(workloads.iter().flat_map(|it| it.topics())),
+        );
+    }
+}
+
+/// A broker dies meanwhile, and the store goes on failing.
+fn delete_topics_and_their_objects(world: &mut World, mut topics: Vec<Topic>) {
+    world.bucket.set_mood(Mood {
+        latency_ms_max: 20,
+        failure_percent: 5,
+        ..Mood::default()
+    });
+    topics.retain(|topic| !is_internal(topic.name));
+    for topic in &topics {
+        world.invariants.borrow_mut().forget_topic(topic.name);
+    }
+    world.spawn(async |mut admin| admin.delete_topics(topics).await);
+    world.run_for(fastrand::i64(0..800));
+    let victim = pick(&world.setup.brokers);
+    world.kill(victim);
+    world.restart_after(victim, fastrand::i64(0..1000));
+    world.run_for(1000);
+    world.bucket.set_mood(Mood::default());
+    world.run_until("the bucket is empty", |world| world.bucket.keys().is_empty());
 }
 
 #[test]
@@ -58,9 +102,17 @@ fn cluster_keeps_its_invariants_and_recovers() {
 }
 
 #[test]
+fn tiered_cluster_keeps_each_record_in_some_tier() {
+    let simulation = Isolated::new(simulate_with_tiers);
+    run_seeds(10, |seed| simulation.expect_success(seed));
+}
+
+#[test]
 fn same_seed_gives_the_same_run() {
     let simulation = Isolated::new(simulate);
     for seed in 1..3 {
         assert_eq!(simulation.run(seed), simulation.run(seed));
     }
+    let simulation = Isolated::new(simulate_with_tiers);
+    assert_eq!(simulation.run(1), simulation.run(1));
 }

@@ -67,6 +67,8 @@ impl Scene {
             session_ms: SESSION_MS,
             replica_lag_ms: 30_000,
             segment_bytes: 100_000,
+            syncs_appends: false,
+            tiers: None,
         };
         change(&mut setup);
         let mut world = World::start(setup);

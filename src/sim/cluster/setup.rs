@@ -81,6 +81,26 @@ const SETTINGS: &[(&str, &str)] = &[
     ("kavka.log.scrub.io.max.bytes.per.second", "9000000000000000000"),
 ];
 
+const TIER_SETTINGS: &[(&str, &str)] = &[
+    // The simulation hands in its own bucket.
+    ("kavka.remote.storage.url", "s3://simulated"),
+    ("remote.log.manager.task.interval.ms", "300"),
+    ("remote.fetch.max.wait.ms", "300"),
+    ("rlmm.config.remote.log.metadata.topic.num.partitions", "2"),
+    ("rsm.config.chunk.size", "1024"),
+    ("log.retention.check.interval.ms", "400"),
+];
+pub const TIERED_RETENTION_BYTES: usize = 4000;
+
+/// With this, each topic that is not compacted is tiered.
+#[derive(Debug, Clone, Copy)]
+pub struct Tiers {
+    pub local_retention_bytes: i64,
+    /// It applies to the topic of the plain producers.
+    pub has_retention: bool,
+    pub followers_skip_tiered: bool,
+}
+
 #[derive(Debug, Clone)]
 pub struct Setup {
     pub brokers: Vec<i32>,
@@ -97,6 +117,9 @@ pub struct Setup {
     pub session_ms: i64,
     pub replica_lag_ms: i64,
     pub segment_bytes: i32,
+    /// A leader then syncs while its followers copy.
+    pub syncs_appends: bool,
+    pub tiers: Option<Tiers>,
 }
 
 impl Setup {
@@ -116,6 +139,22 @@ impl Setup {
             session_ms: pick(&[1500, 1500, 3000]),
             replica_lag_ms: pick(&[800, 800, 3000]),
             segment_bytes: pick(&[1000, 2500, 100_000]),
+            syncs_appends: fastrand::u8(..6) == 0,
+            tiers: None,
+        }
+    }
+
+    pub fn random_with_tiers() -> Self {
+        let tiers = Tiers {
+            local_retention_bytes: pick(&[0, 1, 1, 1500]),
+            has_retention: fastrand::u8(..3) == 0,
+            followers_skip_tiered: fastrand::bool(),
+        };
+        Self {
+            has_unclean_elections: fastrand::u8(..5) == 0,
+            segment_bytes: pick(&[500, 1000, 2500]),
+            tiers: Some(tiers),
+            ..Self::random()
         }
     }
 
@@ -152,8 +191,27 @@ impl Setup {
             ("replica.lag.time.max.ms", self.replica_lag_ms.to_string()),
             ("kavka.fast.failover.enable", self.has_fast_failover.to_string()),
         ];
-        let common = SETTINGS.iter().map(|(key, value)| (*key, (*value).to_owned()));
-        let properties = common.chain(own).map(|(key, value)| (key.to_owned(), value));
+        let of_tiers = self.tiers.iter().flat_map(|tiers| {
+            [
+                (
+                    "follower.fetch.last.tiered.offset.enable",
+                    tiers.followers_skip_tiered.to_string(),
+                ),
+                ("rsm.config.compression.enabled", (id % 2 == 0).to_string()),
+            ]
+        });
+        let common = SETTINGS
+            .iter()
+            .chain(TIER_SETTINGS.iter().filter(|_| self.tiers.is_some()));
+        let common = common.map(|(key, value)| (*key, (*value).to_owned()));
+        let syncs = self
+            .syncs_appends
+            .then(|| ("log.flush.interval.messages", "1".to_owned()));
+        let properties = common
+            .chain(own)
+            .chain(of_tiers)
+            .chain(syncs)
+            .map(|(key, value)| (key.to_owned(), value));
         KafkaConfig::from_properties(BTreeMap::from_iter(properties)).unwrap()
     }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::bucket::SimBucket;
 use super::invariants::Invariants;
 use super::log_files;
 use super::machine::{Machine, NEVER, RunningNode};
@@ -30,6 +31,7 @@ const RESTART_AFTER_FAILURE_MS: i64 = 500;
 pub struct World {
     pub setup: Rc<Setup>,
     pub network: SimNetwork,
+    pub bucket: SimBucket,
     pub machines: BTreeMap<HostId, Machine>,
     pub invariants: Rc<RefCell<Invariants>>,
     clients: Process,
@@ -40,15 +42,16 @@ impl World {
     /// Returns when all brokers are unfenced.
     pub fn start(setup: Setup) -> Self {
         note(format_args!("{setup:?}"));
-        let network = SimNetwork::default();
+        let (network, bucket) = (SimNetwork::default(), SimBucket::default());
         let machine = |id| (id, Machine::new(id, setup.config(id, id)));
         let mut world = Self {
             machines: setup.nodes().into_iter().map(machine).collect(),
-            invariants: Rc::new(RefCell::new(Invariants::new(&setup))),
+            invariants: Rc::new(RefCell::new(Invariants::new(&setup, bucket.clone()))),
             clients: Process::new(CLIENTS, &network),
             lost_voter: None,
             setup: Rc::new(setup),
             network,
+            bucket,
         };
         for machine in world.machines.values() {
             world.setup.format(machine.host, &machine.disk, true);
@@ -80,10 +83,26 @@ impl World {
     }
 
     pub fn run_until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
+        self.run_until_with_steps(what, 5, condition);
+    }
+
+    pub fn run_until_with_steps(&mut self, what: &str, step_ms: i64, condition: impl Fn(&Self) -> bool) {
         let deadline_ms = now_ms() + PATIENCE_MS;
         while !condition(self) {
             assert!(now_ms() < deadline_ms, "no progress: waited in vain until {what}");
-            self.run_for(5);
+            self.run_for(step_ms);
+        }
+    }
+
+    /// Runs until `obstacle` names nothing any more.
+    pub fn run_until_none(&mut self, what: &str, step_ms: i64, obstacle: impl Fn(&Self) -> Option<String>) {
+        let deadline_ms = now_ms() + PATIENCE_MS;
+        while let Some(obstacle) = obstacle(self) {
+            assert!(
+                now_ms() < deadline_ms,
+                "no progress: waited in vain until {what}: {obstacle}"
+            );
+            self.run_for(step_ms);
         }
     }
 
@@ -118,7 +137,7 @@ impl World {
         let mut has_run = Vec::new();
         for machine in self.machines.values_mut() {
             if machine.node.is_none() && machine.starts_at_ms <= now_ms {
-                machine.start(&self.network);
+                machine.start(&self.network, &self.bucket);
             }
             if machine.run(&self.network, receivers.contains(&machine.host)) {
                 has_run.push(machine.host);

@@ -12,7 +12,7 @@ use crate::cli::tools::shell::units;
 use crate::cli::tools::shell::{Flags, Syntax, Tool, ToolError, ToolResult};
 
 const MOVES_PER_BROKER: usize = 4;
-const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;
+pub(in crate::cli::tools) const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;
 
 pub(super) const BALANCE: Tool = Tool {
     name: "balance",

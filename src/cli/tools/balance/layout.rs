@@ -12,18 +12,18 @@ pub(super) const FILL_PERCENT: u64 = 80;
 pub(super) const BRIM_PERCENT: u64 = 95;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Layout {
+pub(in crate::cli::tools) struct Layout {
     /// By id. Each broker that a partition names is among them.
-    pub(super) brokers: Vec<Broker>,
+    pub(in crate::cli::tools) brokers: Vec<Broker>,
     /// By name.
-    pub(super) partitions: Vec<Partition>,
+    pub(in crate::cli::tools) partitions: Vec<Partition>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Broker {
-    pub(super) id: i32,
+pub(in crate::cli::tools) struct Broker {
+    pub(in crate::cli::tools) id: i32,
     pub(super) is_live: bool,
-    pub(super) rack: Option<String>,
+    pub(in crate::cli::tools) rack: Option<String>,
     pub(super) disks: Vec<Disk>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Disk {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Partition {
+pub(in crate::cli::tools) struct Partition {
     pub(super) name: TopicPartition,
     /// The size of its largest replica.
     pub(super) bytes: u64,
@@ -68,7 +68,7 @@ pub(super) struct Replica {
 
 /// What is to be emptied.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Drain {
+pub(in crate::cli::tools) struct Drain {
     pub(super) brokers: BTreeSet<i32>,
     /// If there are any, only these directories of the brokers.
     pub(super) paths: BTreeSet<String>,
@@ -116,7 +116,7 @@ impl Layout {
     }
 
     /// The partitions whose preferred leader could lead, but does not.
-    pub(super) fn due_elections(&self, drain: &Drain) -> Vec<TopicPartition> {
+    pub(in crate::cli::tools) fn due_elections(&self, drain: &Drain) -> Vec<TopicPartition> {
         let is_due = |partition: &&Partition| {
             partition.replicas.first().is_some_and(|first| {
                 partition.leader.is_some_and(|leader| leader != first.broker)

@@ -17,15 +17,17 @@ mod cordon;
 mod emptiness;
 mod executor;
 mod flags;
-mod layout;
-mod planner;
+pub(super) mod layout;
+pub(super) mod planner;
 mod real_site;
-mod report;
+pub(super) mod report;
 mod state_file;
-mod survey;
+pub(super) mod survey;
 #[cfg(test)]
 mod test_support;
 
 use super::shell::Tool;
+
+pub(super) use flags::MIN_DIFFERENCE_BYTES;
 
 pub(super) const TOOLS: &[Tool] = &[flags::BALANCE, flags::DRAIN];

@@ -10,17 +10,17 @@ use crate::cli::tools::shell::units::{bytes, counted, listed};
 const MOVES_SHOWN_MAX: usize = 15;
 const UNMET_OF_A_GOAL_SHOWN_MAX: usize = 5;
 
-fn moves(plan: &Plan) -> impl Iterator<Item = (&Change, &Move)> {
+pub(in crate::cli::tools) fn moves(plan: &Plan) -> impl Iterator<Item = (&Change, &Move)> {
     plan.changes
         .iter()
         .flat_map(|change| change.moves.iter().map(move |it| (change, it)))
 }
 
-fn reorders(plan: &Plan) -> impl Iterator<Item = &Change> {
+pub(in crate::cli::tools) fn reorders(plan: &Plan) -> impl Iterator<Item = &Change> {
     plan.changes.iter().filter(|change| change.moves.is_empty())
 }
 
-fn bytes_to_copy(plan: &Plan) -> u64 {
+pub(in crate::cli::tools) fn bytes_to_copy(plan: &Plan) -> u64 {
     plan.changes
         .iter()
         .map(Change::bytes_to_copy)
@@ -67,7 +67,7 @@ pub(super) fn text(layout: &Layout, drain: &Drain, plan: &Plan) -> String {
     Vec::from_iter(paragraphs.into_iter().filter(|text| !text.is_empty())).join("\n")
 }
 
-fn state(broker: &Broker, drain: &Drain) -> &'static str {
+pub(in crate::cli::tools) fn state(broker: &Broker, drain: &Drain) -> &'static str {
     match broker.is_live {
         false => "down",
         true if broker.disks.iter().any(|disk| drain.covers_disk(broker.id, disk)) => "draining",
@@ -123,7 +123,7 @@ fn move_table(plan: &Plan) -> String {
     }
 }
 
-fn reason(goal: Goal) -> &'static str {
+pub(in crate::cli::tools) fn reason(goal: Goal) -> &'static str {
     match goal {
         Goal::Drain => "empties what is drained or cordoned",
         Goal::Racks => "spreads the partition over more racks",
@@ -213,7 +213,7 @@ pub(super) fn unmet_json(plan: &Plan) -> Value {
         .collect()
 }
 
-pub(super) fn reassignment_json(plan: &Plan) -> Value {
+pub(in crate::cli::tools) fn reassignment_json(plan: &Plan) -> Value {
     let entry = |change: &Change| {
         let log_dir = |id: &i32| {
             let arrival = change.moves.iter().find(|it| it.to.broker == *id);

@@ -20,7 +20,7 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The replicas that brokers have on their disks.
 type Stored = HashMap<(TopicPartition, i32), Replica>;
 
-pub(super) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
+pub(in crate::cli::tools) async fn look(cluster: &Cluster) -> ToolResult<Layout> {
     // Metadata lists the old and the new replicas of a moving partition alike, and a broker's may be older
     // than the controller's list. A partition counts as moving if it did so before or after.
     let mut reassignments = cluster.list_reassignments().await?;

@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use futures_util::future::{OptionFuture, join3};
 
 use super::plan::LogRange;
-use crate::cluster_client::admin::offsets::{EARLIEST, IsolationLevel, LATEST};
+use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 
-pub(super) struct Logs {
-    pub(super) metadata: Metadata,
+pub(in crate::cli::tools) struct Logs {
+    pub(in crate::cli::tools) metadata: Metadata,
     starts: ByPartition<i64>,
     ends: ByPartition<i64>,
     at_time: ByPartition<i64>,
@@ -21,26 +22,26 @@ pub(super) struct Logs {
 
 /// What to ask for besides the ends of the logs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wanted {
-    pub(super) starts: bool,
-    pub(super) time_ms: Option<i64>,
-    pub(super) isolation_level: IsolationLevel,
+pub(in crate::cli::tools) struct Wanted {
+    pub(in crate::cli::tools) starts: bool,
+    pub(in crate::cli::tools) time_ms: Option<i64>,
+    pub(in crate::cli::tools) isolation_level: IsolationLevel,
 }
 
 impl Wanted {
-    pub(super) const ENDS: Self = Self {
+    pub(in crate::cli::tools) const ENDS: Self = Self {
         starts: false,
         time_ms: None,
         isolation_level: IsolationLevel::ReadUncommitted,
     };
-    pub(super) const RANGES: Self = Self {
+    pub(in crate::cli::tools) const RANGES: Self = Self {
         starts: true,
         ..Self::ENDS
     };
 }
 
 impl Logs {
-    pub(super) async fn read(
+    pub(in crate::cli::tools) async fn read(
         cluster: &Cluster,
         partitions: impl IntoIterator<Item = &TopicPartition>,
         wanted: Wanted,
@@ -64,12 +65,12 @@ impl Logs {
     }
 
     /// `None` for a partition without a leader.
-    pub(super) fn end(&self, partition: &TopicPartition) -> ClusterResult<Option<i64>> {
+    pub(in crate::cli::tools) fn end(&self, partition: &TopicPartition) -> ClusterResult<Option<i64>> {
         self.metadata.partition(partition)?;
         self.ends.get(partition).cloned().transpose()
     }
 
-    pub(super) fn range(&self, partition: &TopicPartition) -> ClusterResult<LogRange> {
+    pub(in crate::cli::tools) fn range(&self, partition: &TopicPartition) -> ClusterResult<LogRange> {
         let offset = |offsets: &ByPartition<i64>| offsets.get(partition).cloned().transpose();
         let (Some(start), Some(end)) = (offset(&self.starts)?, offset(&self.ends)?) else {
             return Err(self.why_unknown(partition));
@@ -97,7 +98,10 @@ impl Logs {
 }
 
 /// All partitions of a topic.
-pub(super) fn partitions_of(metadata: &Metadata, topic: &str) -> ClusterResult<Vec<TopicPartition>> {
+pub(in crate::cli::tools) fn partitions_of(
+    metadata: &Metadata,
+    topic: &str,
+) -> ClusterResult<Vec<TopicPartition>> {
     let name = std::sync::Arc::<str>::from(topic);
     let partitions = metadata.topic(topic)?.partitions.iter();
     Ok(partitions
@@ -105,7 +109,10 @@ pub(super) fn partitions_of(metadata: &Metadata, topic: &str) -> ClusterResult<V
         .collect())
 }
 
-pub(super) async fn metadata_of(cluster: &Cluster, topics: &[String]) -> ClusterResult<Metadata> {
+pub(in crate::cli::tools) async fn metadata_of(
+    cluster: &Cluster,
+    topics: &[String],
+) -> ClusterResult<Metadata> {
     let topics: Vec<&str> = topics.iter().map(String::as_str).collect();
     cluster.metadata(Some(&topics)).await
 }

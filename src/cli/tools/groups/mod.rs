@@ -17,10 +17,10 @@ mod deletion;
 mod failure;
 mod internal_topics;
 mod listing;
-mod logs;
+pub(super) mod logs;
 mod names;
 mod offset_deletion;
-mod plan;
+pub(super) mod plan;
 mod plan_file;
 mod reset;
 mod session;
@@ -32,6 +32,9 @@ mod target;
 mod topology;
 
 use super::shell::Tool;
+
+pub(super) use names::is_inactive;
+pub(super) use session::Kind;
 
 pub(super) const TOOLS: &[Tool] = &[
     consumer_groups::TOOL,

@@ -17,7 +17,7 @@ pub(super) fn spelled_as(names: &[&'static str], text: &str) -> &'static str {
 }
 
 /// True for the states in which a group has no members.
-pub(super) fn is_inactive(state: &str) -> bool {
+pub(in crate::cli::tools) fn is_inactive(state: &str) -> bool {
     matches!(state, "Empty" | "Dead")
 }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::log::TopicPartition;
 
-pub(super) type Offsets = Vec<(TopicPartition, i64)>;
+pub(in crate::cli::tools) type Offsets = Vec<(TopicPartition, i64)>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Target {
+pub(in crate::cli::tools) enum Target {
     Earliest,
     Latest,
     Offset(i64),
@@ -20,24 +20,24 @@ pub(super) enum Target {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct LogRange {
-    pub(super) start: i64,
-    pub(super) end: i64,
+pub(in crate::cli::tools) struct LogRange {
+    pub(in crate::cli::tools) start: i64,
+    pub(in crate::cli::tools) end: i64,
     /// The first record at or after the time of [`Target::Time`].
-    pub(super) at_time: Option<i64>,
+    pub(in crate::cli::tools) at_time: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Step {
-    pub(super) offset: i64,
+pub(in crate::cli::tools) struct Step {
+    pub(in crate::cli::tools) offset: i64,
     /// The number that the user asked for, which may lie outside the log.
-    pub(super) asked: Option<i64>,
+    pub(in crate::cli::tools) asked: Option<i64>,
     /// True if no record is as new as the time, so that the end of the log was taken.
-    pub(super) has_no_record: bool,
+    pub(in crate::cli::tools) has_no_record: bool,
 }
 
 impl Target {
-    pub(super) fn time_ms(&self) -> Option<i64> {
+    pub(in crate::cli::tools) fn time_ms(&self) -> Option<i64> {
         match self {
             Self::Time(time_ms) => Some(*time_ms),
             _ => None,
@@ -46,7 +46,7 @@ impl Target {
 
     /// `base` is the offset in the file for [`Self::File`], and otherwise the group's present offset. There
     /// is no step if the target needs a base and has none.
-    pub(super) fn step(&self, base: Option<i64>, log: LogRange) -> Option<Step> {
+    pub(in crate::cli::tools) fn step(&self, base: Option<i64>, log: LogRange) -> Option<Step> {
         let at = |offset| Step {
             offset,
             asked: None,

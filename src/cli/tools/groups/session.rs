@@ -19,7 +19,7 @@ use crate::log::TopicPartition;
 const DEFAULT_TIMEOUT_MS: i64 = 30_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(in crate::cli::tools) enum Kind {
     /// Classic groups of consumers count as well.
     Consumer,
     Share,
@@ -27,7 +27,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) fn name(self) -> &'static str {
+    pub(in crate::cli::tools) fn name(self) -> &'static str {
         match self {
             Self::Consumer => "consumer",
             Self::Share => "share",
@@ -43,7 +43,7 @@ impl Kind {
         }
     }
 
-    pub(super) fn states(self) -> &'static [&'static str] {
+    pub(in crate::cli::tools) fn states(self) -> &'static [&'static str] {
         match self {
             Self::Consumer => &[
                 "Stable",

@@ -8,11 +8,11 @@
 //! verdict          judges the answers, and names what is in the way
 //! ```
 
-mod overview;
-mod restart_check;
+pub(super) mod overview;
+pub(super) mod restart_check;
 mod screen;
-mod status;
-mod verdict;
+pub(super) mod status;
+pub(super) mod verdict;
 
 use std::time::Duration;
 

@@ -15,33 +15,33 @@ use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Node};
 use crate::log::TopicPartition;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 
-pub(super) struct Answers {
-    pub(super) brokers: Vec<Node>,
-    pub(super) registrations: ClusterResult<Registrations>,
-    pub(super) log_dirs: BTreeMap<i32, ClusterResult<Vec<LogDir>>>,
-    pub(super) quorum: ClusterResult<Quorum>,
-    pub(super) metadata: ClusterResult<Metadata>,
-    pub(super) reassignments: ClusterResult<BTreeMap<TopicPartition, Reassignment>>,
-    pub(super) min_isrs: ClusterResult<BTreeMap<String, usize>>,
-    pub(super) hidden_topics: ClusterResult<Vec<String>>,
-    pub(super) lags: ClusterResult<Vec<GroupLag>>,
-    pub(super) coordinator_failures: BTreeMap<i32, ClusterError>,
+pub(in crate::cli::tools) struct Answers {
+    pub(in crate::cli::tools) brokers: Vec<Node>,
+    pub(in crate::cli::tools) registrations: ClusterResult<Registrations>,
+    pub(in crate::cli::tools) log_dirs: BTreeMap<i32, ClusterResult<Vec<LogDir>>>,
+    pub(in crate::cli::tools) quorum: ClusterResult<Quorum>,
+    pub(in crate::cli::tools) metadata: ClusterResult<Metadata>,
+    pub(in crate::cli::tools) reassignments: ClusterResult<BTreeMap<TopicPartition, Reassignment>>,
+    pub(in crate::cli::tools) min_isrs: ClusterResult<BTreeMap<String, usize>>,
+    pub(in crate::cli::tools) hidden_topics: ClusterResult<Vec<String>>,
+    pub(in crate::cli::tools) lags: ClusterResult<Vec<GroupLag>>,
+    pub(in crate::cli::tools) coordinator_failures: BTreeMap<i32, ClusterError>,
 }
 
 /// A part that is `None` could not be read.
 #[derive(Debug, Default)]
-pub(super) struct Overview {
-    pub(super) cluster_id: Option<String>,
-    pub(super) brokers: BTreeMap<i32, Broker>,
-    pub(super) voters: Option<Vec<Voter>>,
-    pub(super) partitions: Option<Partitions>,
-    pub(super) groups: Option<Vec<GroupLag>>,
+pub(in crate::cli::tools) struct Overview {
+    pub(in crate::cli::tools) cluster_id: Option<String>,
+    pub(in crate::cli::tools) brokers: BTreeMap<i32, Broker>,
+    pub(in crate::cli::tools) voters: Option<Vec<Voter>>,
+    pub(in crate::cli::tools) partitions: Option<Partitions>,
+    pub(in crate::cli::tools) groups: Option<Vec<GroupLag>>,
     /// What could not be read, and why.
-    pub(super) unread: Vec<(Part, String)>,
+    pub(in crate::cli::tools) unread: Vec<(Part, String)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
+pub(in crate::cli::tools) enum Part {
     Brokers,
     Quorum,
     Partitions,
@@ -49,16 +49,16 @@ pub(super) enum Part {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Broker {
-    pub(super) node: Option<Node>,
-    pub(super) state: BrokerState,
-    pub(super) replicas: usize,
-    pub(super) leaders: usize,
-    pub(super) log_dirs: Option<Vec<LogDir>>,
+pub(in crate::cli::tools) struct Broker {
+    pub(in crate::cli::tools) node: Option<Node>,
+    pub(in crate::cli::tools) state: BrokerState,
+    pub(in crate::cli::tools) replicas: usize,
+    pub(in crate::cli::tools) leaders: usize,
+    pub(in crate::cli::tools) log_dirs: Option<Vec<LogDir>>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum BrokerState {
+pub(in crate::cli::tools) enum BrokerState {
     Running,
     /// It is not fenced, but has not answered.
     Silent,
@@ -69,25 +69,25 @@ pub(super) enum BrokerState {
 }
 
 #[derive(Debug)]
-pub(super) struct Voter {
-    pub(super) id: i32,
-    pub(super) is_leader: bool,
-    pub(super) lag: Option<i64>,
+pub(in crate::cli::tools) struct Voter {
+    pub(in crate::cli::tools) id: i32,
+    pub(in crate::cli::tools) is_leader: bool,
+    pub(in crate::cli::tools) lag: Option<i64>,
     /// By the leader's clock. It is `None` if the voter has never fetched from this leader.
-    pub(super) last_fetch_ms_ago: Option<i64>,
+    pub(in crate::cli::tools) last_fetch_ms_ago: Option<i64>,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Partitions {
-    pub(super) topics: usize,
-    pub(super) total: usize,
+pub(in crate::cli::tools) struct Partitions {
+    pub(in crate::cli::tools) topics: usize,
+    pub(in crate::cli::tools) total: usize,
     /// The worst come first.
-    pub(super) in_trouble: Vec<(Trouble, ReplicaSet)>,
+    pub(in crate::cli::tools) in_trouble: Vec<(Trouble, ReplicaSet)>,
 }
 
 /// A partition is listed with the first of these that it has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Trouble {
+pub(in crate::cli::tools) enum Trouble {
     Offline,
     UnderMinIsr,
     UnderReplicated,
@@ -95,7 +95,7 @@ pub(super) enum Trouble {
 }
 
 impl Overview {
-    pub(super) fn of(answers: Answers) -> Self {
+    pub(in crate::cli::tools) fn of(answers: Answers) -> Self {
         let mut it = Self::default();
         it.add_brokers(answers.brokers, answers.registrations, answers.log_dirs);
         let voters = answers.quorum.and_then(|quorum| voters_of(&quorum));
@@ -225,7 +225,7 @@ impl Overview {
     }
 
     /// Reassignments, cordons and lag are part of normal work.
-    pub(super) fn has_trouble(&self) -> bool {
+    pub(in crate::cli::tools) fn has_trouble(&self) -> bool {
         let mut partitions = self.partitions.iter().flat_map(|it| &it.in_trouble);
         let mut log_dirs = self
             .brokers
@@ -239,7 +239,7 @@ impl Overview {
             || partitions.any(|(trouble, _)| *trouble != Trouble::Reassigning)
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(in crate::cli::tools) fn json(&self) -> Value {
         let brokers = self
             .brokers
             .iter()
@@ -285,11 +285,11 @@ impl Overview {
 }
 
 impl Broker {
-    pub(super) fn state_name(&self) -> String {
+    pub(in crate::cli::tools) fn state_name(&self) -> String {
         format!("{:?}", self.state).to_lowercase()
     }
 
-    pub(super) fn bytes(&self) -> Option<u64> {
+    pub(in crate::cli::tools) fn bytes(&self) -> Option<u64> {
         Some(
             self.log_dirs
                 .as_ref()?
@@ -319,7 +319,7 @@ impl Broker {
     }
 }
 
-fn stored_bytes(directory: &LogDir) -> u64 {
+pub(in crate::cli::tools) fn stored_bytes(directory: &LogDir) -> u64 {
     let sizes = directory
         .replicas
         .iter()
@@ -328,7 +328,7 @@ fn stored_bytes(directory: &LogDir) -> u64 {
 }
 
 impl Voter {
-    pub(super) fn is_silent(&self) -> bool {
+    pub(in crate::cli::tools) fn is_silent(&self) -> bool {
         self.last_fetch_ms_ago
             .is_none_or(|ms| u128::from(ms.unsigned_abs()) > VOTER_PATIENCE.as_millis())
     }
@@ -359,7 +359,7 @@ impl Trouble {
         }
     }
 
-    pub(super) fn name(self) -> &'static str {
+    pub(in crate::cli::tools) fn name(self) -> &'static str {
         match self {
             Self::Offline => "offline",
             Self::UnderMinIsr => "under min ISR",

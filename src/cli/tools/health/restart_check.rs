@@ -96,7 +96,7 @@ fn cannot_tell(node: i32, error: &ClusterError) -> String {
     format!("Cannot tell whether node {node} can stop. {error}")
 }
 
-async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
+pub(in crate::cli::tools) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
     let brokers = cluster.nodes().await?;
     let quorum = cluster.describe_committed_quorum().await.map_err(|error| {
         ClusterError::api(error.code(), format!("The quorum cannot be described: {error}"))

@@ -32,7 +32,16 @@ fn flags(command: Command) -> Command {
 
 async fn run(call: &Call) -> ToolResult {
     let cluster = impatient(call, &call.cluster()?)?;
-    let overview = Overview::of(ask(&cluster).await?);
+    let overview = Overview::of(
+        ask(
+            &cluster,
+            Depth {
+                replicas: true,
+                lags: true,
+            },
+        )
+        .await?,
+    );
     match call.out.is_json() {
         true => call.out.json(&overview.json()),
         false => call.out.print(&screen::text(&overview, call.flags.has("all"))),
@@ -44,16 +53,24 @@ async fn run(call: &Call) -> ToolResult {
     }
 }
 
-async fn ask(cluster: &Cluster) -> ClusterResult<Answers> {
+/// The answers that grow with the number of replicas or of groups. Those that are not asked for are empty.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::cli::tools) struct Depth {
+    pub(in crate::cli::tools) replicas: bool,
+    pub(in crate::cli::tools) lags: bool,
+}
+
+pub(in crate::cli::tools) async fn ask(cluster: &Cluster, depth: Depth) -> ClusterResult<Answers> {
     let brokers = cluster.nodes().await?;
     let log_dirs_of = async |broker: &Node| {
-        (
-            broker.id,
-            cluster
-                .only_at(broker.address.clone())
-                .describe_log_dirs(broker.id)
-                .await,
-        )
+        let only_broker = cluster.only_at(broker.address.clone());
+        match depth.replicas {
+            true => (broker.id, only_broker.describe_log_dirs(broker.id).await),
+            false => (
+                broker.id,
+                only_broker.describe_log_dirs_with(broker.id, &[]).await,
+            ),
+        }
     };
     let of_controller = join(cluster.describe_quorum(), cluster.list_reassignments());
     let (registrations, (quorum, reassignments), metadata, log_dirs, commits) = join5(
@@ -61,7 +78,7 @@ async fn ask(cluster: &Cluster) -> ClusterResult<Answers> {
         of_controller,
         cluster.metadata(None),
         join_all(brokers.iter().map(log_dirs_of)),
-        cluster.commits_of_all_groups(&brokers),
+        cluster.commits_of_all_groups(if depth.lags { &brokers } else { &[] }),
     )
     .await;
     let log_dirs = BTreeMap::from_iter(log_dirs);

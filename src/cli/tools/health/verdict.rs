@@ -9,7 +9,7 @@ use crate::cli::tools::shell::java_style::joined;
 use crate::cluster_client::admin::replica_sets::ReplicaSet;
 
 #[derive(Debug, Default)]
-pub(super) struct Findings {
+pub(in crate::cli::tools) struct Findings {
     pub(super) sets: Vec<ReplicaSet>,
     /// The brokers that have just shown that they run and follow the controller.
     pub(super) sound_brokers: BTreeSet<i32>,
@@ -19,7 +19,7 @@ pub(super) struct Findings {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Verdict {
+pub(in crate::cli::tools) struct Verdict {
     node: i32,
     accepts_no_spare: bool,
     /// These need the node until another replica is in sync.
@@ -31,7 +31,7 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    pub(super) fn of(findings: Findings, node: i32, accepts_no_spare: bool) -> Self {
+    pub(in crate::cli::tools) fn of(findings: Findings, node: i32, accepts_no_spare: bool) -> Self {
         let mut sets = findings.sets;
         for set in &mut sets {
             if set.partition.is_some() {
@@ -58,7 +58,7 @@ impl Verdict {
         }
     }
 
-    pub(super) fn can_stop(&self) -> bool {
+    pub(in crate::cli::tools) fn can_stop(&self) -> bool {
         self.behind.is_empty() && !self.needs_a_person()
     }
 
@@ -70,6 +70,16 @@ impl Verdict {
     pub(super) fn lines(&self) -> Vec<String> {
         let can = if self.can_stop() { "can" } else { "cannot" };
         let mut lines = vec![format!("Node {} {can} stop now.", self.node)];
+        for (heading, entries) in self.reasons() {
+            lines.push(heading.to_owned());
+            lines.extend(entries.iter().map(|entry| format!("  {entry}")));
+        }
+        lines
+    }
+
+    /// What is in the way, or will pause: headings, each with its entries.
+    pub(in crate::cli::tools) fn reasons(&self) -> Vec<(&'static str, Vec<String>)> {
+        let mut reasons = Vec::new();
         let describe = |set: &ReplicaSet| shortage(set, self.node);
         let no_spare = match self.accepts_no_spare {
             true => "These have no replica to spare, and will pause while it is down:",
@@ -97,10 +107,9 @@ impl Verdict {
                 let more = entries.split_off(ROWS_MAX).len();
                 entries.push(format!("and {more} more"));
             }
-            lines.extend((!entries.is_empty()).then(|| heading.to_owned()));
-            lines.extend(entries.iter().map(|entry| format!("  {entry}")));
+            reasons.extend((!entries.is_empty()).then_some((heading, entries)));
         }
-        lines
+        reasons
     }
 
     pub(super) fn json(&self) -> Value {

@@ -54,10 +54,7 @@ fn flags() -> Vec<Arg> {
         decoder("value-decoder-class"),
         // Of several decoders the last in this list counts, as in Kafka's tool.
         switch("share-group-state-decoder", "Decodes __share_group_state."),
-        switch(
-            "remote-log-metadata-decoder",
-            "Is refused, because kavka has no tiered storage.",
-        ),
+        switch("remote-log-metadata-decoder", "Decodes __remote_log_metadata."),
         switch("cluster-metadata-decoder", "Decodes the metadata log."),
         switch("transaction-log-decoder", "Decodes __transaction_state."),
         switch("offsets-decoder", "Decodes __consumer_offsets."),

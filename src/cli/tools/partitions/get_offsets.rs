@@ -8,8 +8,9 @@ use crate::cli::tools::shell::connection::broker_flags;
 use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
 use crate::cluster_client::Metadata;
-use crate::cluster_client::admin::offsets::{EARLIEST, IsolationLevel, LATEST};
+use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::log::TopicPartition;
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 
 pub(super) const TOOL: Tool = Tool {
     name: "get-offsets",

@@ -30,7 +30,7 @@ const ROLES: [(&str, ResourceType, &[AclOperation]); 5] = {
     ]
 };
 
-pub(super) const ALL_ACLS: AclFilter<'static> = AclFilter {
+pub(in crate::cli::tools) const ALL_ACLS: AclFilter<'static> = AclFilter {
     resource_type: codes::ANY,
     resource_name: None,
     pattern_type: codes::ANY,

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::cli::tools::shell::java_style::joined;
 use crate::security::acl::{AccessControlEntry, ResourceType, codes};
 
-pub(super) const RESOURCE_TYPES: [(ResourceType, &str); 6] = [
+pub(in crate::cli::tools) const RESOURCE_TYPES: [(ResourceType, &str); 6] = [
     (ResourceType::Topic, "TOPIC"),
     (ResourceType::Group, "GROUP"),
     (ResourceType::Cluster, "CLUSTER"),
@@ -15,12 +15,12 @@ pub(super) const RESOURCE_TYPES: [(ResourceType, &str); 6] = [
 ];
 const UNKNOWN: &str = "UNKNOWN";
 
-pub(super) fn resource_type_name(code: i8) -> &'static str {
+pub(in crate::cli::tools) fn resource_type_name(code: i8) -> &'static str {
     let found = RESOURCE_TYPES.iter().find(|(it, _)| *it as i8 == code);
     found.map_or(UNKNOWN, |(_, name)| name)
 }
 
-pub(super) fn pattern_type_name(code: i8) -> &'static str {
+pub(in crate::cli::tools) fn pattern_type_name(code: i8) -> &'static str {
     match code {
         codes::ANY => "ANY",
         codes::MATCH => "MATCH",
@@ -30,7 +30,7 @@ pub(super) fn pattern_type_name(code: i8) -> &'static str {
     }
 }
 
-pub(super) fn operation_name(code: i8) -> &'static str {
+pub(in crate::cli::tools) fn operation_name(code: i8) -> &'static str {
     let mut operations = RESOURCE_TYPES.iter().flat_map(|(it, _)| it.operations());
     match operations.find(|operation| **operation as i8 == code) {
         Some(operation) => operation.name(),
@@ -39,7 +39,7 @@ pub(super) fn operation_name(code: i8) -> &'static str {
     }
 }
 
-fn permission_type_name(code: i8) -> &'static str {
+pub(in crate::cli::tools) fn permission_type_name(code: i8) -> &'static str {
     match code {
         codes::ALLOW => "ALLOW",
         codes::DENY => "DENY",

@@ -8,13 +8,15 @@
 //! ```
 
 mod acl_selection;
-mod acl_text;
+pub(super) mod acl_text;
 mod acls;
 mod delegation_tokens;
 
 use super::shell::{Flags, Tool, ToolResult};
 use crate::cluster_client::text;
 use crate::security::Principal;
+
+pub(super) use acl_selection::ALL_ACLS;
 
 pub(super) const TOOLS: &[Tool] = &[acls::TOOL, delegation_tokens::TOOL];
 

@@ -61,9 +61,13 @@ impl CommittedRecords {
     }
 
     /// `log` belongs to the newest leader. What it lacks is lost for good.
-    pub fn check_leader(&mut self, id: i32, log: &UnifiedLog, is_new: bool) {
+    pub fn check_leader(&mut self, id: i32, log: &UnifiedLog, is_new: bool, deleted_below: i64) {
         let mut end_offset = self.end_offset.min(log.log_end_offset());
-        for (offset, committed) in self.batches.range(log.log_start_offset()..).rev() {
+        // A crash can take the start of a tiered log back below remote records that a client has deleted.
+        let start = log
+            .log_start_offset()
+            .max(deleted_below.min(log.local_log_start_offset()));
+        for (offset, committed) in self.batches.range(start..).rev() {
             if *offset < end_offset && log.epoch_for_offset(*offset) == Some(committed.batch.id().1) {
                 break;
             }

@@ -9,10 +9,12 @@ mod latest_offset;
 mod log_matching;
 mod metadata_agreement;
 pub mod progress;
+pub mod tiers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::bucket::SimBucket;
 use super::log_files::{self, StoredBatch};
 use super::machine::Machine;
 use super::setup::Setup;
@@ -35,10 +37,12 @@ pub struct Invariants {
     agreement: metadata_agreement::MetadataAgreement,
     processes: BTreeMap<i32, SeenProcess>,
     has_unclean_elections: bool,
+    bucket: SimBucket,
+    forgotten_topics: Vec<&'static str>,
 }
 
-/// A high watermark and the latest epoch.
-type LogState = (i64, Option<i32>);
+/// A high watermark, the latest epoch, and the log start offset with the local one.
+type LogState = (i64, Option<i32>, [i64; 2]);
 
 #[derive(Default)]
 pub struct SeenProcess {
@@ -58,30 +62,40 @@ pub struct PartitionInvariants {
     replicas: BTreeMap<i32, SeenReplica>,
     /// The newest epoch in which a broker has acted as the leader.
     leader_epoch: i32,
-    /// A client has asked to delete the records below this offset.
+    /// A client has asked to delete the records below this offset, or the retention of both tiers has.
     pub deleted_below: i64,
     /// The brokers in whose log a bit was flipped.
     pub damaged: BTreeSet<i32>,
+    bucket: SimBucket,
 }
 
 pub struct SeenReplica {
     partition: Arc<Partition>,
     checked_below: i64,
+    local_start: i64,
 }
 
 impl Invariants {
-    pub fn new(setup: &Setup) -> Self {
+    pub fn new(setup: &Setup, bucket: SimBucket) -> Self {
         Self {
             metadata: Arc::default(),
             partitions: BTreeMap::new(),
             agreement: Default::default(),
             processes: BTreeMap::new(),
             has_unclean_elections: setup.has_unclean_elections,
+            bucket,
+            forgotten_topics: Vec::new(),
         }
     }
 
     pub fn partition(&mut self, name: &TopicPartition) -> &mut PartitionInvariants {
         self.partitions.get_mut(name).unwrap()
+    }
+
+    /// The topic is about to be deleted, so nothing of it is judged any more.
+    pub fn forget_topic(&mut self, topic: &'static str) {
+        self.partitions.retain(|name, _| *name.topic != *topic);
+        self.forgotten_topics.push(topic);
     }
 
     /// True if a partition of this topic has lost committed records, which the invariants have allowed.
@@ -125,7 +139,7 @@ impl Invariants {
         }
         let before = std::mem::take(&mut seen.logs);
         // In one turn a leader can commit records and then lose its replica to a reassignment.
-        for (log, (high_watermark, _)) in &before {
+        for (log, (high_watermark, ..)) in &before {
             if log.high_watermark() > *high_watermark
                 && let Some(partition) = self.partitions.get_mut(log.topic_partition())
                 && services.replica_manager.get_partition(&partition.name).is_err()
@@ -134,7 +148,11 @@ impl Invariants {
             }
         }
         for log in services.replica_manager.log_manager().all_logs() {
-            let (name, state) = (log.topic_partition(), (log.high_watermark(), log.latest_epoch()));
+            let starts = [log.log_start_offset(), log.local_log_start_offset()];
+            let (name, state) = (
+                log.topic_partition(),
+                (log.high_watermark(), log.latest_epoch(), starts),
+            );
             let known = before.iter().find(|(known, _)| Arc::ptr_eq(known, &log));
             if (is_due || known.is_none_or(|(_, known)| *known != state))
                 && let Some(partition) = self.partitions.get_mut(name)
@@ -167,13 +185,16 @@ impl Invariants {
         }
         for (topic, index, now) in image.topics.partitions() {
             let before = previous.topics.partition(topic.id, index);
-            if before.is_some_and(|before| **before == *now) {
+            if before.is_some_and(|before| **before == *now)
+                || self.forgotten_topics.iter().any(|it| **it == *topic.name)
+            {
                 continue;
             }
             let name = TopicPartition::new(topic.name.clone(), index);
             let partition = self.partitions.entry(name);
-            let partition = partition
-                .or_insert_with_key(|name| PartitionInvariants::new(name, self.has_unclean_elections));
+            let partition = partition.or_insert_with_key(|name| {
+                PartitionInvariants::new(name, self.has_unclean_elections, self.bucket.clone())
+            });
             partition.note_change(now);
             // A move can take the last copy away from the replicas that have just lost theirs.
             if before.is_some_and(|before| before.replicas != now.replicas) {
@@ -182,18 +203,26 @@ impl Invariants {
         }
     }
 
-    /// True if each partition has another replica with all committed records and no damage.
-    pub fn can_spare(&self, id: i32, machines: &BTreeMap<i32, Machine>) -> bool {
-        self.partitions.values().all(|partition| {
-            let PartitionInvariants { name, committed, .. } = partition;
-            let replicas = &registration(&self.metadata, name).unwrap().replicas;
-            let is_spare = |other: &i32| {
-                *other != id
-                    && !partition.damaged.contains(other)
-                    && partition.holders.holds_all(&machines[other], name, committed)
-            };
-            !replicas.contains(&id) || replicas.iter().any(is_spare)
-        })
+    /// True if each partition that `matters` has another replica with all committed records and no damage.
+    pub fn can_spare(
+        &self,
+        id: i32,
+        machines: &BTreeMap<i32, Machine>,
+        matters: impl Fn(&str) -> bool,
+    ) -> bool {
+        self.partitions
+            .values()
+            .filter(|partition| matters(&partition.name.topic))
+            .all(|partition| {
+                let PartitionInvariants { name, committed, .. } = partition;
+                let replicas = &registration(&self.metadata, name).unwrap().replicas;
+                let is_spare = |other: &i32| {
+                    *other != id
+                        && !partition.damaged.contains(other)
+                        && partition.holders.holds_all(&machines[other], name, committed)
+                };
+                !replicas.contains(&id) || replicas.iter().any(is_spare)
+            })
     }
 
     /// Calls `destroy` on the disk of a machine whose node has ended.
@@ -224,7 +253,7 @@ impl Invariants {
 }
 
 impl PartitionInvariants {
-    fn new(name: &TopicPartition, has_unclean_elections: bool) -> Self {
+    fn new(name: &TopicPartition, has_unclean_elections: bool, bucket: SimBucket) -> Self {
         Self {
             name: name.clone(),
             committed: CommittedRecords::new(name.clone(), has_unclean_elections),
@@ -235,6 +264,7 @@ impl PartitionInvariants {
             leader_epoch: -1,
             deleted_below: 0,
             damaged: BTreeSet::new(),
+            bucket,
         }
     }
 
@@ -254,15 +284,19 @@ impl PartitionInvariants {
         let (high_watermark, is_leader) = (log.high_watermark(), partition.is_leader());
         log.check_invariants();
         if is_leader && epoch >= self.leader_epoch {
-            self.committed.check_leader(id, &log, epoch > self.leader_epoch);
+            self.committed
+                .check_leader(id, &log, epoch > self.leader_epoch, self.deleted_below);
             self.leader_epoch = epoch;
         }
         // A deposed leader can still commit what its successor has too, and may be a follower by now.
         let may_commit = !self.committed.has_lost || is_leader && epoch == self.leader_epoch;
         if may_commit && high_watermark > self.committed.end_offset {
-            let batches = read_committed(&log, self.committed.end_offset);
+            let batches = self.read_both_tiers(&log, self.committed.end_offset);
             self.committed.extend(batches, high_watermark, epoch);
         }
+        self.observe_log_start(id, &log);
+        let local_start = log.local_log_start_offset();
+        self.read_remote(&log, self.replicas.get(&id).map_or(0, |seen| seen.local_start));
         let before = self.replicas.get(&id).map_or(0, |seen| seen.checked_below);
         if !self.damaged.contains(&id) {
             for batch in read_committed(&log, before) {
@@ -276,8 +310,13 @@ impl PartitionInvariants {
         let seen = SeenReplica {
             partition,
             checked_below: high_watermark,
+            local_start,
         };
         self.replicas.insert(id, seen);
+    }
+
+    fn read_both_tiers(&self, log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {
+        [self.read_remote(log, from), read_committed(log, from)].concat()
     }
 
     fn observe_removed_replica(&mut self, log: &UnifiedLog) {
@@ -326,11 +365,11 @@ pub fn registration<'a>(
     )
 }
 
-/// The batches between `from` and the high watermark. Only compaction may leave a gap.
+/// The local batches between `from` and the high watermark. Only compaction may leave a gap.
 fn read_committed(log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {
     let (name, high_watermark, may_have_gaps) =
         (log.topic_partition(), log.high_watermark(), is_compacted(log));
-    let (mut offset, mut batches) = (from.max(log.log_start_offset()), Vec::new());
+    let (mut offset, mut batches) = (from.max(log.local_log_start_offset()), Vec::new());
     while offset < high_watermark {
         let bytes = log
             .read_bytes(offset, 8192, FetchIsolation::LogEnd, true)

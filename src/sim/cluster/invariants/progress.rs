@@ -3,7 +3,7 @@
 
 use super::super::log_files::{self, StoredBatch};
 use super::super::world::World;
-use super::{PartitionInvariants, compaction, exactly_once, is_compacted, read_committed, registration};
+use super::{PartitionInvariants, compaction, exactly_once, is_compacted, registration};
 use crate::sim::isolation::note;
 
 pub fn is_fully_replicated(world: &World) -> bool {
@@ -66,7 +66,7 @@ fn check_final_logs(world: &World, partition: &PartitionInvariants) {
     for (id, replica) in &partition.replicas {
         let log = replica.partition.log();
         let process = &world.machines[id].node.as_ref().unwrap().process;
-        let batches = process.inspect(|| read_committed(&log, 0));
+        let batches = process.inspect(|| partition.read_both_tiers(&log, 0));
         if !is_compacted(&log) {
             committed.check_final_log(*id, partition.deleted_below, &batches);
         } else if !world.setup.has_unclean_elections {

@@ -1,12 +1,13 @@
 //! The administrator, who creates topics, moves partitions and deletes old records.
 
-use super::super::setup::{Setup, pick, shuffled};
+use super::super::setup::{Setup, TIERED_RETENTION_BYTES, pick, shuffled};
 use super::client::{Client, pause, topic_of};
+use super::producers::PLAIN;
 use crate::controller::test_support::{broker_ids, create_request, reassignment, topic, with_config};
 use crate::log::TopicPartition;
-use crate::protocol::messages::DeleteRecordsRequest;
 use crate::protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use crate::protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use crate::protocol::messages::{DeleteRecordsRequest, DeleteTopicsRequest};
 use crate::sim::isolation::note;
 
 #[derive(Debug, Clone, Copy)]
@@ -45,9 +46,26 @@ impl Topic {
                 setup.has_unclean_elections.to_string(),
             ),
         ];
+        let of_tiers = setup
+            .tiers
+            .filter(|_| !self.is_compacted)
+            .into_iter()
+            .flat_map(|tiers| {
+                let has_retention = tiers.has_retention && self.name == PLAIN.name;
+                let retention = if has_retention {
+                    TIERED_RETENTION_BYTES as i64
+                } else {
+                    -1
+                };
+                [
+                    ("remote.storage.enable", "true".to_owned()),
+                    ("local.retention.bytes", tiers.local_retention_bytes.to_string()),
+                    ("retention.bytes", retention.to_string()),
+                ]
+            });
         let topic = topic(self.name, -1, -1).with_assignments((0..self.partitions).map(assignment).collect());
-        let add = |topic, (key, value): &(&str, String)| with_config(topic, key, Some(value));
-        configs.iter().fold(topic, add)
+        let add = |topic, (key, value): (&str, String)| with_config(topic, key, Some(&value));
+        configs.into_iter().chain(of_tiers).fold(topic, add)
     }
 }
 
@@ -69,6 +87,26 @@ impl Client {
                     note(format_args!("{} is not created: {response:?}", topic.name));
                     pause(100..200).await;
                 }
+            }
+        }
+    }
+
+    pub async fn delete_topics(&mut self, topics: Vec<Topic>) {
+        for topic in topics {
+            while self
+                .invariants
+                .borrow()
+                .metadata
+                .topics
+                .by_name(topic.name)
+                .is_some()
+            {
+                let request =
+                    DeleteTopicsRequest::default().with_topic_names(vec![topic_of(&topic.partition(0))]);
+                let _ = self
+                    .send_to(pick(&self.setup.brokers), 5, request.with_timeout_ms(500))
+                    .await;
+                pause(20..100).await;
             }
         }
     }

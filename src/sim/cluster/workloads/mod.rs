@@ -4,6 +4,7 @@
 
 pub mod admin;
 pub mod client;
+mod cold_reads;
 mod offsets;
 pub mod producers;
 mod reading;
@@ -26,7 +27,16 @@ pub trait Workload {
 }
 
 /// Each run has some of the workloads, which keeps it cheap.
-pub fn choose() -> Vec<Box<dyn Workload>> {
+pub fn choose(has_tiers: bool) -> Vec<Box<dyn Workload>> {
+    if has_tiers {
+        let mut some: Vec<Box<dyn Workload>> = vec![Box::new(cold_reads::ColdReads)];
+        match fastrand::u8(..4) {
+            0 => some.push(Box::new(share_groups::ShareGroup::default())),
+            1 | 2 => some.push(Box::new(transactions::Transactions::default())),
+            _ => {}
+        }
+        return some;
+    }
     let mut all: Vec<Box<dyn Workload>> = vec![
         Box::new(producers::Plain),
         Box::new(producers::Compacted),

@@ -75,6 +75,9 @@ impl Leveller {
     fn run(mut self, state: &mut State<'_>) -> bool {
         let mut has_moved = false;
         while let Some((from, to)) = self.next_pair(state) {
+            if !(state.has_time)() {
+                return false;
+            }
             if let Some(choice) = self.choose(state, from, to) {
                 self.give(state, from, choice);
                 has_moved = true;

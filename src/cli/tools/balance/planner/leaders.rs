@@ -30,6 +30,9 @@ pub(super) fn even_out(state: &mut State<'_>) {
     }
     let mut givers = state.open.clone();
     while let Some(giver) = givers.iter().copied().max_by_key(|it| counts[*it]) {
+        if !(state.has_time)() {
+            return;
+        }
         let Some(chain) = find_chain(state, &mut handovers, &counts, giver) else {
             givers.retain(|it| *it != giver);
             continue;

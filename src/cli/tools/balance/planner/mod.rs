@@ -28,16 +28,16 @@ use super::layout::{Drain, Layout};
 use crate::log::TopicPartition;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Wishes {
+pub(in crate::cli::tools) struct Wishes {
     /// A drain copies only what it has to. Without one, any replica may move.
-    pub(super) drain: Drain,
+    pub(in crate::cli::tools) drain: Drain,
     /// A broker whose bytes are this close to the mean is even, however small the mean is.
-    pub(super) min_difference_bytes: u64,
+    pub(in crate::cli::tools) min_difference_bytes: u64,
 }
 
 /// In the order of their rank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Goal {
+pub(in crate::cli::tools) enum Goal {
     Drain,
     Racks,
     DiskSpace,
@@ -48,55 +48,55 @@ pub(super) enum Goal {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Plan {
-    pub(super) changes: Vec<Change>,
-    pub(super) unmet: Vec<Unmet>,
+pub(in crate::cli::tools) struct Plan {
+    pub(in crate::cli::tools) changes: Vec<Change>,
+    pub(in crate::cli::tools) unmet: Vec<Unmet>,
     /// For each broker of the layout, its load before and after.
-    pub(super) loads: Vec<[Load; 2]>,
+    pub(in crate::cli::tools) loads: Vec<[Load; 2]>,
     /// Why the drain can never finish with these brokers.
-    pub(super) refusal: Option<String>,
+    pub(in crate::cli::tools) refusal: Option<String>,
 }
 
 /// All that happens to one partition. Without moves, it only gets another preferred leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Change {
-    pub(super) partition: TopicPartition,
-    pub(super) bytes: u64,
-    pub(super) before: Vec<i32>,
-    pub(super) after: Vec<i32>,
-    pub(super) moves: Vec<Move>,
+pub(in crate::cli::tools) struct Change {
+    pub(in crate::cli::tools) partition: TopicPartition,
+    pub(in crate::cli::tools) bytes: u64,
+    pub(in crate::cli::tools) before: Vec<i32>,
+    pub(in crate::cli::tools) after: Vec<i32>,
+    pub(in crate::cli::tools) moves: Vec<Move>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Move {
-    pub(super) from: Place,
-    pub(super) to: Place,
-    pub(super) reason: Goal,
+pub(in crate::cli::tools) struct Move {
+    pub(in crate::cli::tools) from: Place,
+    pub(in crate::cli::tools) to: Place,
+    pub(in crate::cli::tools) reason: Goal,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) broker: i32,
+pub(in crate::cli::tools) struct Place {
+    pub(in crate::cli::tools) broker: i32,
     /// It is named only if the broker has several.
-    pub(super) log_dir: Option<String>,
+    pub(in crate::cli::tools) log_dir: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Unmet {
-    pub(super) goal: Goal,
-    pub(super) explanation: String,
+pub(in crate::cli::tools) struct Unmet {
+    pub(in crate::cli::tools) goal: Goal,
+    pub(in crate::cli::tools) explanation: String,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Load {
-    pub(super) replicas: usize,
-    pub(super) leaders: usize,
-    pub(super) bytes: u64,
-    pub(super) fullest_disk_percent: Option<u64>,
+pub(in crate::cli::tools) struct Load {
+    pub(in crate::cli::tools) replicas: usize,
+    pub(in crate::cli::tools) leaders: usize,
+    pub(in crate::cli::tools) bytes: u64,
+    pub(in crate::cli::tools) fullest_disk_percent: Option<u64>,
 }
 
 impl Goal {
-    pub(super) fn name(self) -> &'static str {
+    pub(in crate::cli::tools) fn name(self) -> &'static str {
         match self {
             Self::Drain => "drain",
             Self::Racks => "racks",
@@ -110,16 +110,26 @@ impl Goal {
 }
 
 impl Change {
-    pub(super) fn bytes_to_copy(&self) -> u64 {
+    pub(in crate::cli::tools) fn bytes_to_copy(&self) -> u64 {
         self.bytes.saturating_mul(self.moves.len() as u64)
     }
 }
 
-pub(super) fn plan(layout: &Layout, wishes: &Wishes) -> Plan {
+pub(in crate::cli::tools) fn plan(layout: &Layout, wishes: &Wishes) -> Plan {
+    plan_while(layout, wishes, &|| true).unwrap_or_default()
+}
+
+/// Gives up, and returns no plan, once `has_time` is false. From then on it must stay false.
+pub(in crate::cli::tools) fn plan_while(
+    layout: &Layout,
+    wishes: &Wishes,
+    has_time: &dyn Fn() -> bool,
+) -> Option<Plan> {
     let mut state = State::new(layout, wishes);
+    state.has_time = has_time;
     let before = state.loads();
     let mut strictness = Strictness::Loose;
-    loop {
+    while has_time() {
         let has_moved = [
             placing::drain(&mut state),
             placing::spread_over_racks(&mut state),
@@ -133,7 +143,7 @@ pub(super) fn plan(layout: &Layout, wishes: &Wishes) -> Plan {
         strictness = Strictness::Tight;
     }
     leaders::even_out(&mut state);
-    Plan {
+    has_time().then(|| Plan {
         changes: state.changes(),
         unmet: unmet::explain(&state),
         loads: before
@@ -142,7 +152,7 @@ pub(super) fn plan(layout: &Layout, wishes: &Wishes) -> Plan {
             .map(<[Load; 2]>::from)
             .collect(),
         refusal: unmet::too_few_brokers(&state),
-    }
+    })
 }
 
 #[cfg(test)]

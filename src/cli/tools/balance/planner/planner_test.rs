@@ -494,3 +494,10 @@ fn plans_200_000_partitions_on_100_brokers() {
         );
     }
 }
+
+#[test]
+fn a_planner_that_runs_out_of_time_returns_no_plan() {
+    let layout = Layout::new(roomy_brokers(3), Vec::new());
+    assert!(super::plan_while(&layout, &balancing(), &|| false).is_none());
+    assert!(super::plan_while(&layout, &balancing(), &|| true).is_some());
+}

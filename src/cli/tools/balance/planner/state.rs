@@ -60,6 +60,8 @@ pub(super) struct DiskSums {
 pub(super) struct State<'a> {
     pub(super) layout: &'a Layout,
     pub(super) wishes: &'a Wishes,
+    /// The long searches end when this is false.
+    pub(super) has_time: &'a dyn Fn() -> bool,
     pub(super) brokers: Vec<BrokerSums>,
     /// The brokers that may receive replicas.
     pub(super) open: Vec<usize>,
@@ -88,6 +90,7 @@ impl<'a> State<'a> {
         let mut state = Self {
             layout,
             wishes,
+            has_time: &|| true,
             open: (0..brokers.len()).filter(|it| brokers[*it].is_open).collect(),
             brokers,
             slots: Vec::new(),

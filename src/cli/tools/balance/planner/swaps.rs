@@ -115,6 +115,9 @@ fn sweep(state: &mut State<'_>, band: Band, stocks: &mut [Stock], choices_max: u
     for &heavy in brokers.iter().rev() {
         let mut closed_racks = BTreeSet::new();
         for &light in &brokers {
+            if !(state.has_time)() {
+                return false;
+            }
             let rack = state.brokers[light].rack;
             if band.need(state, heavy, light).is_none() || closed_racks.contains(&rack) {
                 continue;

@@ -23,8 +23,14 @@ import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.TopicPartition;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.parallel.Execution;
+import org.junit.jupiter.api.parallel.ExecutionMode;
 
-/** Transactions, by the words that clients have had since 0.11. */
+/**
+ * Transactions, by the words that clients have had since 0.11. These tests take turns: one has a short timeout, and busy
+ * processors widen the client's race that manyTransactionsInARowKeepTheirOrder describes.
+ */
+@Execution(ExecutionMode.SAME_THREAD)
 class TransactionTest {
     private static KafkaProducer<String, String> transactional(String id, String... pairs) {
         String[] all = Arrays.copyOf(new String[] {"transactional.id", id, "max.block.ms", "60000"}, 4 + pairs.length);

@@ -1,0 +1,83 @@
+"""The tests of the console. With `--against apache`, only `kavka console` on an Apache Kafka node runs."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import guards
+import results
+import rights
+import screens
+import servers
+from cluster import KINDS, Cluster, Node
+from web import Visitor, own_console
+
+HERE = Path(__file__).parent
+AGAINST = os.environ.get("COMPAT_AGAINST", "kavka")
+
+
+def same_pages_for_any_cluster() -> None:
+    """Without a browser, it follows each link from the first page on."""
+    with Cluster([Node(1, KINDS["apache" if servers.apache_libs() else AGAINST])]) as cluster:
+        cluster.create_topic("orders")
+        with own_console("--bootstrap-server", cluster.bootstrap, "--listen", "127.0.0.1:0") as url:
+            visitor = Visitor(url)
+            record = {"value": "a record", "key-format": "null", "value-format": "text"}
+            visitor.submit(visitor.get("produce", topic="orders").changes[0], **record).says("offset 0")
+            reset = "consumer-groups --reset-offsets --group billing --topic orders --to-earliest --execute"
+            command = [str(servers.kavka_binary()), *reset.split(), "--bootstrap-server", cluster.bootstrap]
+            subprocess.run(command, check=True, capture_output=True)
+            texts, waiting = {}, [""]
+            while waiting:
+                page = waiting.pop()
+                if page.split("?")[0] not in texts and not page.startswith("#"):
+                    answer = visitor.send(page).says("")
+                    texts[page.split("?")[0]] = answer.text
+                    waiting += answer.links
+    for page, text in [
+        ("", "1 of 1"),
+        ("records", "a record"),
+        ("group", "orders"),
+        ("access", "authorizer"),
+    ]:
+        assert text in texts[page], texts[page]
+    assert {"broker-restart", "topic-configs", "record", "group-reset", "quotas"} <= texts.keys(), (
+        texts.keys()
+    )
+
+
+def script_and_style_sheet_pass_eslint() -> None:
+    directory = servers.CACHE / "console-lint"
+    directory.mkdir(exist_ok=True)
+    for name in ("package.json", "eslint.config.mjs"):
+        shutil.copy(HERE / name, directory)
+    assets = servers.ROOT / "src/cli/tools/console/assets"
+    for kind in ("js", "css"):
+        (directory / f"console.{kind}").write_text(
+            "".join(it.read_text() for it in sorted(assets.glob(f"*.{kind}")))
+        )
+    subprocess.run(
+        "npm install --silent --no-audit --no-fund --no-package-lock".split(), cwd=directory, check=True
+    )
+    subprocess.run(["node_modules/.bin/eslint", "console.js", "console.css"], cwd=directory, check=True)
+
+
+def main() -> None:
+    tests = [same_pages_for_any_cluster]
+    if AGAINST == "kavka":
+        tests += [
+            script_and_style_sheet_pass_eslint,
+            *guards.TESTS,
+            rights.console_allows_what_the_tools_allow,
+        ]
+        tests += [guards.changed_password_ends_the_session] if os.environ.get("KAVKA_LONG") else []
+    for test in tests:
+        results.check("console", test.__name__.replace("_", " "), test)
+    if AGAINST == "kavka":
+        screens.run()
+    results.finish()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,48 @@
+"""Three nodes on which users log in, and only ACLs let them do anything."""
+
+import subprocess
+from collections.abc import Iterable
+
+import servers
+from cluster import TEST_PROPERTIES, Cluster, Node
+from secured import AUTHORIZER, PLAIN_MODULE, jaas, password_of, plain
+from web import serve_console
+
+
+class Stage(Cluster):
+    """Node 1 serves the console, and node 2 a read-only one. The nodes and the tests are super users."""
+
+    def __init__(self, users: Iterable[str], more: Iterable[Node] = ()) -> None:
+        nodes = [Node(1), Node(2), Node(3), *more]
+        properties = {
+            **TEST_PROPERTIES,
+            **AUTHORIZER,
+            **{f"listener.name.users.{key}": value for key, value in plain("admin", *users).items()},
+            "listener.name.users.sasl.enabled.mechanisms": "PLAIN",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,USERS:SASL_PLAINTEXT",
+            "default.replication.factor": 3,
+            "auto.create.topics.enable": False,
+            "auto.leader.rebalance.enable": False,
+        }
+        for node in nodes:
+            node.other_ports["USERS"] = servers.free_ports(1)[0]
+        serve_console(nodes[0], broker_listener_name="USERS")
+        serve_console(nodes[1], broker_listener_name="USERS", read_only=True)
+        super().__init__(nodes, properties=properties)
+
+    def command(self, words: str | list[str], user: str | None = None) -> list[str]:
+        """A tool's command line. The words of a text are parted by blanks."""
+        command = [str(servers.kavka_binary()), *(words.split() if isinstance(words, str) else words)]
+        if not user:
+            return [*command, "--bootstrap-server", self[1].address]
+        login = jaas(PLAIN_MODULE, username=user, password=password_of(user))
+        properties = ["security.protocol=SASL_PLAINTEXT", "sasl.mechanism=PLAIN", f"sasl.jaas.config={login}"]
+        command += [f"--command-property={each}" for each in properties]
+        return [*command, "--bootstrap-server", f"{self[1].host}:{self[1].other_ports['USERS']}"]
+
+    def tool(self, words: str | list[str], user: str | None = None, given: str = "") -> str:
+        """Returns the tool's stdout. Only a user's tool may fail."""
+        command = self.command(words, user)
+        done = subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)
+        assert user or done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
+        return done.stdout

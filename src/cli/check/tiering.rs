@@ -1,0 +1,197 @@
+//! Checks that kavka can serve the cluster's tiered topics: it reads one segment from the store with the
+//! node's settings, and asks what the inter-broker principal may do with `__remote_log_metadata`.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Instant;
+
+use tokio::runtime::Handle;
+
+use super::report::{Report, Subject, some_of};
+use super::security::own_address;
+use super::survey::{Survey, TIMEOUT};
+use super::topics::SettingsByTopic;
+use crate::cli::CliError;
+use crate::client::Connector;
+use crate::config::{KafkaConfig, tiering};
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC as TOPIC;
+use crate::protocol::messages::metadata_request::MetadataRequestTopic;
+use crate::protocol::messages::{MetadataRequest, TopicName};
+use crate::protocol::{ErrorCode, StrBytes};
+use crate::record::{Batches, records_of_bounded};
+use crate::remote::catalog::Catalog;
+use crate::remote::events::Event;
+use crate::remote::store::{ReadRequest, SegmentStore, StoreResult};
+use crate::remote::{RemoteSegment, SegmentState};
+use crate::server::security::own_connector;
+
+/// The bits of READ and WRITE among a topic's authorized operations.
+const READ_AND_WRITE: i32 = 1 << 3 | 1 << 4;
+const INFLATED_BYTES_MAX: usize = 64 << 20;
+
+/// This asks the store nothing. It needs a runtime.
+pub(super) fn open_store(config: &KafkaConfig, report: &mut Report) -> Option<SegmentStore> {
+    if !config.is_broker() || !tiering::is_enabled(config) {
+        return None;
+    }
+    let opened = SegmentStore::new(config, None, Handle::current()).inspect_err(|error| {
+        let fact = format!("kavka would not start, because it cannot use the remote storage: {error}");
+        report.obstacle(
+            Subject::Tiering,
+            fact,
+            "Run the check as the node's user and with its environment.",
+        );
+    });
+    opened.ok()
+}
+
+pub(super) async fn check(
+    config: &KafkaConfig,
+    survey: &Survey,
+    topics: &SettingsByTopic,
+    store: Option<&SegmentStore>,
+    report: &mut Report,
+) {
+    let tiered = topics
+        .iter()
+        .filter(|(_, settings)| tiering::is_tiered(&settings.overrides));
+    if let Some(names) = some_of(tiered.map(|(name, _)| name)).filter(|_| !tiering::is_enabled(config)) {
+        let fact = format!(
+            "The node's file has no tiered storage, but these topics are in remote storage: {names}."
+        );
+        report.obstacle(
+            Subject::Tiering,
+            fact,
+            "Give it the settings of tiered storage that the other nodes have.",
+        );
+    }
+    let Some(store) = store else {
+        return;
+    };
+    let is_allowed = if survey.lists_node() {
+        may_read_and_write(config).await
+    } else {
+        None
+    };
+    match is_allowed {
+        Some(true) => report.ok(Subject::Tiering, format!("The inter-broker principal may read and write {TOPIC}.")),
+        Some(false) => report.obstacle(
+            Subject::Tiering,
+            format!("kavka reaches {TOPIC} by the inter-broker listener, whose principal may not read and write it."),
+            "Allow that principal Read and Write on the topic, or make it a super user.",
+        ),
+        None => report.unseen(Subject::Tiering, format!("The inter-broker principal must be allowed to read and write {TOPIC}.")),
+    }
+    let mut found = finished_segment(survey).await;
+    // Retention may have deleted the segment a moment ago.
+    if let Ok(Some(segment)) = &found
+        && read(store, segment).await.is_err()
+    {
+        found = finished_segment(survey).await;
+    }
+    match found {
+        Ok(Some(segment)) => {
+            let name = format!(
+                "the remote segment {} of {}",
+                segment.offsets.start, segment.partition
+            );
+            match read(store, &segment).await {
+                Ok(()) => report.ok(Subject::Tiering, format!("kavka has read {name} from the store.")),
+                Err(error) => report.obstacle(
+                    Subject::Tiering,
+                    format!("kavka cannot read {name}: {error}."),
+                    "Correct the store's settings, and run the check with the node's user, folder and environment.",
+                ),
+            }
+        }
+        Ok(None) => report.unseen(
+            Subject::Tiering,
+            format!("The check sees no finished segment in {TOPIC}, so the store was not read."),
+        ),
+        Err(error) => report.obstacle(
+            Subject::Tiering,
+            format!(
+                "No remote segment was tried, because {TOPIC} cannot be read: {}.",
+                error.0
+            ),
+            "Run the check again with a --command-config whose user may read that topic.",
+        ),
+    }
+}
+
+/// Asks the running broker with its own credentials. Returns `None` if that does not show the answer.
+async fn may_read_and_write(config: &KafkaConfig) -> Option<bool> {
+    let connector = Connector::new("kavka-check", TIMEOUT / 2);
+    let connector = own_connector(config, &config.inter_broker_listener_name, connector).ok()?;
+    let topic = MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_static_str(TOPIC))));
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![topic]))
+        .with_allow_auto_topic_creation(false)
+        .with_include_topic_authorized_operations(true);
+    let mut peer = connector.peer(own_address(config)?);
+    let mut response = peer
+        .send_up_to(i16::MAX, TIMEOUT, |_| request.clone())
+        .await
+        .ok()?;
+    let topic = response.topics.pop()?;
+    match topic.error_code {
+        0 if topic.topic_authorized_operations >= 0 => {
+            Some(topic.topic_authorized_operations & READ_AND_WRITE == READ_AND_WRITE)
+        }
+        code => (code == ErrorCode::TopicAuthorizationFailed.code()).then_some(false),
+    }
+}
+
+/// Returns the newest live segment that the first partition with one knows.
+async fn finished_segment(survey: &Survey) -> Result<Option<Arc<RemoteSegment>>, CliError> {
+    let (topics, began) = (&survey.metadata().topics, Instant::now());
+    let Some(Ok(topic)) = topics.get(TOPIC) else {
+        return Ok(None);
+    };
+    for partition in &topic.partitions {
+        let (mut catalog, mut offset, mut end) = (Catalog::default(), -1, i64::MAX);
+        while offset < end {
+            if began.elapsed() > 8 * TIMEOUT {
+                refuse!("it takes too long");
+            }
+            let (bytes, high_watermark) = survey
+                .fetch(TOPIC, partition.index, partition.leader, offset)
+                .await?;
+            end = if bytes.is_empty() {
+                offset
+            } else {
+                end.min(high_watermark)
+            };
+            for (header, batch) in Batches::of_bytes(&bytes).map_while(Result::ok) {
+                let records = records_of_bounded(&batch, INFLATED_BYTES_MAX).map_err(CliError::new)?;
+                let values = records.map_while(Result::ok).filter_map(|record| record.value);
+                values
+                    .filter_map(|value| Event::decode(&value))
+                    .for_each(|event| catalog.apply(event));
+                offset = header.next_offset();
+            }
+        }
+        let is_live = |segment: &&Arc<RemoteSegment>| {
+            segment.state == SegmentState::CopyFinished
+                && matches!(topics.get(&*segment.partition.topic), Some(Ok(topic)) if topic.id == segment.topic_id)
+        };
+        let live = catalog.logs().flat_map(|(_, log)| log.segments()).filter(is_live);
+        if let Some(newest) = live.max_by_key(|segment| segment.began_ms) {
+            return Ok(Some(newest.clone()));
+        }
+    }
+    Ok(None)
+}
+
+/// Reads from all three objects: the first batches, and what a new follower would need.
+async fn read(store: &SegmentStore, segment: &Arc<RemoteSegment>) -> StoreResult<()> {
+    let request = ReadRequest {
+        segment,
+        offsets: segment.offsets.clone(),
+        max_bytes: 1,
+        min_one_batch: true,
+        next: None,
+    };
+    poll_fn(|context| store.poll_read(&request, context.waker())).await?;
+    store.state_at_end(segment).await.map(drop)
+}

@@ -1,0 +1,262 @@
+//! Leads a request that comes from the console's own site through the login to its page.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use axum::body::HttpBody;
+use axum::extract::Request;
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::fields::Fields;
+use super::gate::entrance::{self, LoginPage};
+use super::gate::{Browser, Entrance, Session, addresses};
+use super::link::Link;
+use super::pages::{self, Effect, Route};
+use super::reply::{Outcome, Problem, ProblemKind, Reply};
+use super::responses;
+use super::server::Console;
+use super::view::{Frame, Page, Section, layout};
+use super::visit::Visit;
+use crate::io::clock::Clock;
+use crate::security::sasl::secrets_are_equal;
+use crate::telemetry::log_limiter::LogLimiter;
+
+/// It includes the wait for a turn, and is below the time that the HTTP server gives a response.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
+const QUERY_FIELDS_MAX: usize = 128;
+/// Anybody can send a login, so it may take little.
+const SMALL_FORM: FormLimits = FormLimits {
+    bytes: 8 << 10,
+    fields: 16,
+    time: Duration::from_secs(5),
+};
+/// A record of Kafka's default size fits, although a form spells a byte with up to three. So do the
+/// partitions of a confirmation.
+const LARGE_FORM: FormLimits = FormLimits {
+    bytes: 4 << 20,
+    fields: 10_100,
+    time: Duration::from_secs(15),
+};
+const LOGGED_CHARS_MAX: usize = 300;
+pub(super) const FORM_TOKEN: &str = "form-token";
+const NOTICE: &str = "notice";
+static CHANGES: LogLimiter = LogLimiter::new(100, 10_000);
+
+struct FormLimits {
+    bytes: usize,
+    fields: usize,
+    time: Duration,
+}
+
+impl Console {
+    pub(super) async fn respond(self: Rc<Self>, browser: Browser, request: Request) -> Response {
+        let name = self.site.page_of(request.uri().path()).to_owned();
+        let query = request.uri().query().unwrap_or_default();
+        let query = match Fields::read(query.as_bytes(), QUERY_FIELDS_MAX) {
+            Ok(query) => query,
+            Err(refusal) => return (refusal.status(), refusal.message).into_response(),
+        };
+        let is_post = match *request.method() {
+            Method::POST => true,
+            Method::GET | Method::HEAD => false,
+            _ => return StatusCode::METHOD_NOT_ALLOWED.into_response(),
+        };
+        if is_post && name == "login" {
+            return self.log_in(browser, &query, request).await;
+        }
+        let route = pages::find(&name, is_post);
+        // After a login, only a page can be opened again, and not a form's action.
+        let here = link_of(route.map_or("", |route| route.path), &query, &[NOTICE, "token"]);
+        let wanted = if is_post { Link::to("") } else { here.clone() };
+        if let Some(token) = query
+            .exact("token")
+            .filter(|_| matches!(self.entrance, Entrance::Token(_)))
+        {
+            return match entrance::log_in_with_token(&self, token, browser) {
+                Ok(cookie) => responses::redirect(&wanted.below(&self.site.path()), Some(&cookie)),
+                Err(problem) => self.login_page(&wanted, &Fields::default(), Some(&problem), false),
+            };
+        }
+        let Some(session) = entrance::session_of(&self, request.headers(), browser) else {
+            let from_elsewhere = request
+                .headers()
+                .get("sec-fetch-site")
+                .is_some_and(|it| it == "cross-site");
+            return self.login_page(&wanted, &Fields::default(), None, from_elsewhere);
+        };
+        let notice = query
+            .number(NOTICE)
+            .ok()
+            .flatten()
+            .and_then(|number| session.take_notice(number));
+        let visit = Visit {
+            cluster: self.sessions.cluster_of(&session, self.monotonic_ms()),
+            console: self.clone(),
+            session: session.clone(),
+            here,
+            query,
+            form: Fields::default(),
+            now_ms: self.clock.now_ms(),
+        };
+        if is_post && name == "logout" {
+            return self.log_out(&session, request).await;
+        }
+        let outcome = match route {
+            Some(route) => self.visit(route, visit, browser, request).await,
+            None => Err(Problem::not_found("The console has no page at this address.")),
+        };
+        let page = match outcome {
+            Ok(Reply::Page(page)) => page,
+            Ok(Reply::Fragment(markup)) => return responses::html(StatusCode::OK, markup),
+            Ok(Reply::Download(name, bytes)) => return responses::download(&name, bytes),
+            Ok(Reply::Done(link, text)) => {
+                return responses::redirect(&link.with(NOTICE, session.leave_notice(text)).to_string(), None);
+            }
+            Err(problem) if problem.kind == ProblemKind::LoggedOut && session.user.is_some() => {
+                self.sessions.end(&session);
+                let problem = Problem::new(problem.kind, "The brokers no longer accept your login.");
+                return self.login_page(&wanted, &Fields::default(), Some(&problem), false);
+            }
+            Err(problem) => Page::of_problem(problem, is_post),
+        };
+        let frame = Frame {
+            section: route.map_or(Section::None, |route| route.section),
+            user: session.user.as_deref(),
+            form_token: self.shared_session.is_none().then_some(&session.form_token),
+            is_read_only: self.is_read_only,
+            notice,
+        };
+        responses::html(page.status(), layout::page(&frame, page))
+    }
+
+    async fn visit(
+        &self,
+        route: &'static Route,
+        mut visit: Visit,
+        browser: Browser,
+        request: Request,
+    ) -> Outcome {
+        if route.effect != Effect::Shows && self.is_read_only {
+            return Err(Problem::denied("This console is read-only."));
+        }
+        let deadline = Instant::now() + PAGE_TIMEOUT;
+        let late = || Problem::unavailable("The console is busy, or the cluster is slow. Try again.");
+        let mut turn_at_form = None;
+        if route.effect == Effect::Changes {
+            let announced = request.body().size_hint().upper();
+            if announced.is_none_or(|bytes| bytes > SMALL_FORM.bytes as u64) {
+                let turn = timeout_at(deadline, self.large_forms.clone().acquire_owned()).await;
+                turn_at_form = Some(turn.map_err(|_| late())?);
+            }
+            visit.form = form_of_session(request, &visit.session, &LARGE_FORM).await?;
+        }
+        let turn = timeout_at(deadline, self.pages.clone().acquire_owned()).await;
+        let turns = (turn.map_err(|_| late())?, turn_at_form);
+        // The brokers go on with a request whose browser has left, so the page keeps its turn until it ends.
+        let showing = spawn_local(async move {
+            let outcome = timeout_at(deadline, show(route, &visit, browser)).await;
+            if route.effect == Effect::Changes && CHANGES.admits_now() {
+                log_change(&visit, browser, outcome.as_ref().ok());
+            }
+            visit.cluster.close_spare_connections();
+            drop(turns);
+            outcome.ok()
+        });
+        match showing.await.ok().flatten() {
+            None if route.effect == Effect::Changes => Err(Problem::unavailable(
+                "No answer came in time. The change may have been made, so look before you try again.",
+            )),
+            outcome => outcome.ok_or_else(late)?,
+        }
+    }
+
+    async fn log_in(&self, browser: Browser, query: &Fields, request: Request) -> Response {
+        let page = query.exact("to").and_then(|name| pages::find(name, false));
+        let wanted = Link::to(page.map_or("", |route| route.path));
+        // The first pair is the name of the page, and the others are its own.
+        let wanted = wanted.with_all(query.pairs().iter().skip(1).cloned());
+        let form = form_of(request, &SMALL_FORM).await.unwrap_or_default();
+        match entrance::log_in_with_password(self, &form, browser).await {
+            Ok(cookie) => responses::redirect(&wanted.to_string(), Some(&cookie)),
+            Err(problem) => self.login_page(&wanted, &form, Some(&problem), false),
+        }
+    }
+
+    async fn log_out(&self, session: &Rc<Session>, request: Request) -> Response {
+        if let Err(refusal) = form_of_session(request, session, &SMALL_FORM).await {
+            return (refusal.status(), refusal.message).into_response();
+        }
+        self.sessions.end(session);
+        responses::redirect("./", Some(&self.site.cookie("", 0)))
+    }
+
+    fn login_page(
+        &self,
+        wanted: &Link,
+        sent: &Fields,
+        failure: Option<&Problem>,
+        elsewhere: bool,
+    ) -> Response {
+        let page = LoginPage {
+            wanted,
+            sent,
+            failure,
+            comes_from_elsewhere: elsewhere,
+        };
+        let status = failure.map_or(StatusCode::UNAUTHORIZED, Problem::status);
+        responses::html(status, layout::porch("Log in", page.of(&self.entrance), false))
+    }
+}
+
+fn link_of(path: &'static str, query: &Fields, left_out: &[&str]) -> Link {
+    let kept = query
+        .pairs()
+        .iter()
+        .filter(|(key, _)| !left_out.contains(&key.as_str()));
+    Link::to(path).with_all(kept.cloned())
+}
+
+async fn show(route: &Route, visit: &Visit, browser: Browser) -> Outcome {
+    // This notices a login that is no longer valid, which a page would take for a part that is missing.
+    visit.cluster.make_first_contact().await?;
+    addresses::check_acls(&visit.console, &visit.session, &visit.cluster, browser).await?;
+    (route.handle)(visit).await
+}
+
+/// `outcome` is `None` if no answer came in time.
+fn log_change(visit: &Visit, browser: Browser, outcome: Option<&Outcome>) {
+    let short = |text: &str| String::from_iter(text.chars().take(LOGGED_CHARS_MAX));
+    let outcome = short(match outcome {
+        Some(Ok(Reply::Done(_, text))) => text,
+        Some(Ok(_)) => "The form was shown again.",
+        Some(Err(problem)) => &problem.message,
+        None => "No answer came in time.",
+    });
+    let (user, action) = (visit.session.user.as_deref(), short(&visit.here.below("")));
+    tracing::info!(user, %browser, action, outcome, "the console was asked for a change");
+}
+
+async fn form_of(request: Request, limits: &FormLimits) -> Outcome<Fields> {
+    let body = timeout(
+        limits.time,
+        axum::body::to_bytes(request.into_body(), limits.bytes),
+    )
+    .await;
+    let body = body.map_err(|_| Problem::invalid("The form did not arrive in time."))?;
+    let too_large = |_| Problem::invalid(format!("A form may have at most {} KiB.", limits.bytes >> 10));
+    Fields::read(&body.map_err(too_large)?, limits.fields)
+}
+
+async fn form_of_session(request: Request, session: &Session, limits: &FormLimits) -> Outcome<Fields> {
+    let form = form_of(request, limits).await?;
+    let token = form.exact(FORM_TOKEN).unwrap_or_default();
+    match secrets_are_equal(token.as_bytes(), session.form_token.as_bytes()) {
+        true => Ok(form),
+        false => Err(Problem::denied(
+            "This form is from an earlier session. Load its page again.",
+        )),
+    }
+}

@@ -1,0 +1,137 @@
+//! The recent past, for graphs. Pure.
+
+use std::collections::VecDeque;
+
+use crate::server::ClientTotals;
+
+/// A time in milliseconds since 1970, and the value then.
+pub(super) type Point = (i64, f64);
+
+pub(super) const TRAFFIC_INTERVAL_MS: i64 = 10_000;
+const SPAN_MS: i64 = 3_600_000;
+const POINTS_MAX: usize = 360;
+const SERIES_MAX: usize = 16;
+/// A page that is loaded again at once adds nothing that a graph could show.
+const SAMPLE_INTERVAL_MIN_MS: i64 = 2000;
+
+/// What clients did on this broker in one interval. The rates are those of a second.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Traffic {
+    pub(super) end_ms: i64,
+    pub(super) bytes_in: f64,
+    pub(super) bytes_out: f64,
+    /// The median and the 99th percentile, if there was a produce.
+    pub(super) produce_ms: Option<(f64, f64)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TrafficHistory {
+    last: Option<(i64, ClientTotals)>,
+    pub(super) intervals: VecDeque<Traffic>,
+}
+
+impl TrafficHistory {
+    pub(super) fn add(&mut self, now_ms: i64, totals: ClientTotals) {
+        if let Some((began_ms, before)) = self.last.take().filter(|(began_ms, _)| *began_ms < now_ms) {
+            let rate = |now: f64, before: f64| (now - before) * 1000.0 / (now_ms - began_ms) as f64;
+            let quantile = |share| {
+                totals
+                    .produce_times
+                    .quantile_ms_since(&before.produce_times, share)
+            };
+            if self.intervals.len() == POINTS_MAX {
+                self.intervals.pop_front();
+            }
+            self.intervals.push_back(Traffic {
+                end_ms: now_ms,
+                bytes_in: rate(totals.bytes_in, before.bytes_in),
+                bytes_out: rate(totals.bytes_out, before.bytes_out),
+                produce_ms: quantile(0.5).zip(quantile(0.99)),
+            });
+        }
+        self.last = Some((now_ms, totals));
+    }
+}
+
+/// What the pages of one session have sampled. No other session sees it, for its user may have other rights.
+#[derive(Debug, Default)]
+pub(super) struct Samples {
+    /// The series that was added to last comes last.
+    series: Vec<(String, Vec<Point>)>,
+}
+
+impl Samples {
+    pub(super) fn add(&mut self, name: &str, point: Point) -> Vec<Point> {
+        let known = self.series.iter().position(|(each, _)| each == name);
+        let mut points = known.map(|index| self.series.remove(index).1).unwrap_or_default();
+        points.retain(|(time_ms, _)| (0..SPAN_MS).contains(&(point.0 - time_ms)));
+        if points
+            .last()
+            .is_none_or(|(time_ms, _)| point.0 - time_ms >= SAMPLE_INTERVAL_MIN_MS)
+        {
+            points.push(point);
+        }
+        points.drain(..points.len().saturating_sub(POINTS_MAX));
+        if self.series.len() == SERIES_MAX {
+            self.series.remove(0);
+        }
+        self.series.push((name.to_owned(), points.clone()));
+        points
+    }
+}
+
+/// Turns the samples of a count into its growth in a second. A count that has shrunk gives no point.
+pub(super) fn rates(counts: &[Point]) -> Vec<Point> {
+    let pairs = counts.iter().zip(counts.iter().skip(1));
+    let grown = pairs.filter(|(before, after)| after.1 >= before.1 && after.0 > before.0);
+    let rate = |(before, after): (&Point, &Point)| {
+        (
+            after.0,
+            (after.1 - before.1) * 1000.0 / (after.0 - before.0) as f64,
+        )
+    };
+    grown.map(rate).collect()
+}
+
+#[cfg(test)]
+mod history_test {
+    use super::*;
+
+    #[test]
+    fn traffic_holds_the_rates_of_the_last_hour() {
+        let mut history = TrafficHistory::default();
+        for step in 0..400 {
+            let totals = ClientTotals {
+                bytes_in: step as f64 * 50.0,
+                ..ClientTotals::default()
+            };
+            history.add(step * TRAFFIC_INTERVAL_MS, totals);
+        }
+        let first = history.intervals[0];
+        assert_eq!((history.intervals.len(), first.end_ms), (360, 400_000));
+        assert_eq!(
+            (first.bytes_in, first.bytes_out, first.produce_ms),
+            (5.0, 0.0, None)
+        );
+    }
+
+    #[test]
+    fn samples_are_bounded_in_number_age_and_series() {
+        let mut samples = Samples::default();
+        assert_eq!(samples.add("a", (0, 1.0)), [(0, 1.0)]);
+        assert_eq!(samples.add("a", (100, 2.0)), [(0, 1.0)]);
+        assert_eq!(samples.add("a", (SPAN_MS, 3.0)), [(SPAN_MS, 3.0)]);
+        let lengths = (0..500).map(|step| samples.add("b", (step * 2000, 0.0)).len());
+        assert_eq!(lengths.max(), Some(POINTS_MAX));
+        for index in 0..100 {
+            samples.add(&index.to_string(), (0, 0.0));
+        }
+        assert_eq!(samples.series.len(), SERIES_MAX);
+    }
+
+    #[test]
+    fn count_that_shrinks_gives_no_rate() {
+        let counts = [(0, 10.0), (2000, 30.0), (4000, 5.0), (5000, 6.0)];
+        assert_eq!(rates(&counts), [(2000, 10.0), (5000, 1.0)]);
+    }
+}

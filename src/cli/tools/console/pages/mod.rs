@@ -1,0 +1,83 @@
+//! The routes. Each folder holds the pages of one subject, and lists them in its `ROUTES`.
+//!
+//! A page asks the cluster only for the rows that it shows. A part that cannot be read hides no other.
+
+mod access;
+mod cluster;
+mod configs;
+mod confirmation;
+mod groups;
+mod moves;
+mod records;
+mod topics;
+
+use futures_util::future::LocalBoxFuture;
+
+use super::reply::Outcome;
+use super::view::Section;
+use super::visit::Visit;
+
+const FOLDERS: &[&[Route]] = &[
+    cluster::ROUTES,
+    configs::ROUTES,
+    topics::ROUTES,
+    records::ROUTES,
+    groups::ROUTES,
+    moves::ROUTES,
+    access::ROUTES,
+];
+
+type Handler = for<'a> fn(&'a Visit) -> LocalBoxFuture<'a, Outcome>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Shows,
+    /// The form of a change, or the preview of its effect. A read-only console refuses it.
+    Prepares,
+    Changes,
+}
+
+pub(super) struct Route {
+    pub(super) path: &'static str,
+    pub(super) effect: Effect,
+    pub(super) section: Section,
+    pub(super) handle: Handler,
+}
+
+impl Route {
+    const fn shows(path: &'static str, section: Section, handle: Handler) -> Self {
+        Self {
+            path,
+            effect: Effect::Shows,
+            section,
+            handle,
+        }
+    }
+
+    const fn prepares(path: &'static str, section: Section, handle: Handler) -> Self {
+        Self {
+            path,
+            effect: Effect::Prepares,
+            section,
+            handle,
+        }
+    }
+
+    /// Only such a route takes a POST, and only a POST reaches it.
+    const fn changes(path: &'static str, section: Section, handle: Handler) -> Self {
+        Self {
+            path,
+            effect: Effect::Changes,
+            section,
+            handle,
+        }
+    }
+}
+
+pub(super) fn find(path: &str, is_post: bool) -> Option<&'static Route> {
+    FOLDERS
+        .iter()
+        .copied()
+        .flatten()
+        .find(|route| route.path == path && (route.effect == Effect::Changes) == is_post)
+}

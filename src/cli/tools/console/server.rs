@@ -1,0 +1,225 @@
+//! Runs the console on one thread, and turns away what does not come from its own site.
+//!
+//! The thread gives way to those that serve Kafka's clients, and only a few pages are made at a time.
+
+use std::cell::{OnceCell, RefCell};
+use std::io;
+use std::net::TcpListener;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use maud::html;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::{LocalSet, spawn_local};
+use tokio::time::MissedTickBehavior;
+
+use super::gate::{Entrance, Session, Sessions, Site, addresses};
+use super::history::{TRAFFIC_INTERVAL_MS, TrafficHistory};
+use super::view::layout;
+use super::{pages, responses};
+use crate::cluster_client::ClientSettings;
+use crate::io::clock::{Clock, SystemClock};
+use crate::io::http::{ConnectionEnds, HttpServer, TlsSource};
+use crate::security::acl::Authorizer;
+use crate::server::Observation;
+
+/// A page is opened when brokers are gone, so it must not wait for them as long as a tool does.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+const PAGES_MAX: usize = 8;
+const HEAVY_WORK_MAX: usize = 2;
+const LOGINS_MAX: usize = 2;
+const LARGE_FORMS_MAX: usize = 2;
+/// A browser that does not read keeps its response in memory.
+const LARGE_RESPONSES_MAX: usize = 4;
+const LARGE_RESPONSE_BYTES: u64 = 1 << 20;
+const WAITING_REQUESTS_MAX: usize = 64;
+
+/// The port of a console, and what it needs before there is a cluster to show.
+pub(super) struct Port {
+    pub(super) listener: TcpListener,
+    pub(super) tls: Option<TlsSource>,
+    pub(super) site: Site,
+}
+
+/// The node that serves the console.
+pub(super) struct OwnNode {
+    pub(super) observation: Observation,
+    pub(super) authorizer: Option<Authorizer>,
+}
+
+pub(super) struct Backend {
+    pub(super) entrance: Entrance,
+    /// It has no login if each user brings one.
+    pub(super) client: ClientSettings,
+    pub(super) node: Option<OwnNode>,
+    pub(super) is_read_only: bool,
+}
+
+pub(super) struct Console {
+    pub(super) site: Site,
+    pub(super) entrance: Entrance,
+    pub(super) client: ClientSettings,
+    pub(super) node: Option<OwnNode>,
+    pub(super) is_read_only: bool,
+    pub(super) traffic: RefCell<TrafficHistory>,
+    pub(super) sessions: Sessions,
+    pub(super) shared_session: Option<Rc<Session>>,
+    pub(super) logins: Semaphore,
+    pub(super) heavy_work: Semaphore,
+    pub(super) pages: Arc<Semaphore>,
+    pub(super) large_forms: Arc<Semaphore>,
+    pub(super) clock: SystemClock,
+}
+
+/// Serves until it is dropped. Until `backend` is ready, each page says that the node is starting.
+pub(super) async fn serve(port: Port, backend: impl Future<Output = Backend>) -> io::Result<()> {
+    // The HTTP server wants futures that may change threads, which those of the pages need not be.
+    let (sender, mut requests) = mpsc::channel::<(Request, oneshot::Sender<Response>)>(WAITING_REQUESTS_MAX);
+    let large_responses = Arc::new(Semaphore::new(LARGE_RESPONSES_MAX));
+    let hand_over = move |request: Request| async move {
+        let (answer, response) = oneshot::channel();
+        let _ = sender.send((request, answer)).await;
+        responses::guarded(match response.await {
+            Ok(response) => counted_if_large(response, large_responses).await,
+            Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+        })
+    };
+    let routes = Router::new().fallback(hand_over);
+    let _http = HttpServer::start_for_browsers(port.listener, port.tls, routes, &Handle::current())?;
+    let (site, console) = (Rc::new(port.site), Rc::new(OnceCell::new()));
+    let receive = async {
+        while let Some((request, mut answer)) = requests.recv().await {
+            let (site, console) = (site.clone(), console.get().cloned());
+            spawn_local(async move {
+                tokio::select! {
+                    response = respond(&site, console, request) => drop(answer.send(response)),
+                    () = answer.closed() => {}
+                }
+            });
+        }
+        Ok(())
+    };
+    let keep_house = async {
+        let ready = Rc::new(Console::new(Site::clone(&site), backend.await)?);
+        console.get_or_init(|| ready).keep_house().await
+    };
+    let both = async {
+        tokio::select! {
+            result = receive => result,
+            result = keep_house => result,
+        }
+    };
+    LocalSet::new().run_until(both).await
+}
+
+/// The body of a large response. It has its place until the last byte is written.
+struct CountedBody {
+    bytes: Bytes,
+    _place: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for CountedBody {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+async fn counted_if_large(response: Response, places: Arc<Semaphore>) -> Response {
+    if response.body().size_hint().lower() <= LARGE_RESPONSE_BYTES {
+        return response;
+    }
+    let (head, body) = response.into_parts();
+    match (
+        places.try_acquire_owned(),
+        axum::body::to_bytes(body, usize::MAX).await,
+    ) {
+        (Ok(_place), Ok(bytes)) => {
+            Response::from_parts(head, Body::from(Bytes::from_owner(CountedBody { bytes, _place })))
+        }
+        _ => (StatusCode::SERVICE_UNAVAILABLE, "The console is busy. Try again.").into_response(),
+    }
+}
+
+async fn respond(site: &Site, console: Option<Rc<Console>>, request: Request) -> Response {
+    let Some(ends) = request.extensions().get::<ConnectionEnds>() else {
+        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+    };
+    let browser = match site.admit(request.method(), request.headers(), *ends) {
+        Ok(browser) => browser,
+        Err(refusal) => return (refusal.status(), refusal.message).into_response(),
+    };
+    let (path, name) = (request.uri().path(), site.page_of(request.uri().path()));
+    if let Some(asset) = responses::asset(name) {
+        return asset;
+    }
+    if site.path().strip_suffix('/') == Some(path) && pages::find(name, false).is_none() {
+        return responses::redirect(&site.path(), None);
+    }
+    let Some(console) = console else {
+        let text = html! { p { "The node is starting. This page goes on when it serves its clients." } };
+        return responses::html(
+            StatusCode::SERVICE_UNAVAILABLE,
+            layout::porch("One moment", text, true),
+        );
+    };
+    match addresses::check_connection_limits(&console, browser) {
+        Ok(()) => console.respond(browser, request).await,
+        Err(refusal) => (refusal.status(), refusal.message).into_response(),
+    }
+}
+
+impl Console {
+    fn new(site: Site, backend: Backend) -> io::Result<Self> {
+        let mut client = backend.client;
+        (client.call_timeout, client.request_timeout) = (CALL_TIMEOUT, CALL_TIMEOUT);
+        (client.first_contact_timeout, client.on_slow_contact) = (CALL_TIMEOUT, None);
+        let is_open = matches!(backend.entrance, Entrance::Open);
+        let shared_session = is_open
+            .then(|| Session::new(None, None, client.clone(), 0))
+            .transpose()?;
+        Ok(Self {
+            site,
+            entrance: backend.entrance,
+            client,
+            node: backend.node,
+            is_read_only: backend.is_read_only,
+            traffic: RefCell::default(),
+            sessions: Sessions::default(),
+            shared_session: shared_session.map(Rc::new),
+            logins: Semaphore::new(LOGINS_MAX),
+            heavy_work: Semaphore::new(HEAVY_WORK_MAX),
+            pages: Arc::new(Semaphore::new(PAGES_MAX)),
+            large_forms: Arc::new(Semaphore::new(LARGE_FORMS_MAX)),
+            clock: SystemClock::new(),
+        })
+    }
+
+    pub(super) fn monotonic_ms(&self) -> i64 {
+        self.clock.monotonic_ms()
+    }
+
+    async fn keep_house(&self) -> io::Result<()> {
+        let mut ticks = tokio::time::interval(Duration::from_millis(TRAFFIC_INTERVAL_MS.unsigned_abs()));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            if let Some(node) = &self.node {
+                self.traffic
+                    .borrow_mut()
+                    .add(self.clock.now_ms(), node.observation.totals());
+            }
+            self.sessions.tidy(self.monotonic_ms());
+            self.shared_session
+                .iter()
+                .for_each(|it| it.drop_old_client(self.monotonic_ms()));
+        }
+    }
+}

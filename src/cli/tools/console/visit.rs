@@ -1,0 +1,48 @@
+//! One request of a user who has been let in.
+
+use std::rc::Rc;
+
+use tokio::sync::SemaphorePermit;
+
+use super::fields::Fields;
+use super::gate::Session;
+use super::history::Point;
+use super::link::Link;
+use super::reply::{Outcome, Problem};
+use super::server::Console;
+use crate::cluster_client::Cluster;
+
+pub(super) struct Visit {
+    pub(super) console: Rc<Console>,
+    pub(super) session: Rc<Session>,
+    /// It is logged in as the user. A call gives up after a few seconds.
+    pub(super) cluster: Cluster,
+    /// The address that was asked for.
+    pub(super) here: Link,
+    /// It names the subject of a page, and also of a form: a browser changes line ends in a form's fields.
+    pub(super) query: Fields,
+    /// It is empty unless this is a POST.
+    pub(super) form: Fields,
+    pub(super) now_ms: i64,
+}
+
+impl Visit {
+    /// False on a read-only console, whose pages offer no change.
+    pub(super) fn may_change(&self) -> bool {
+        !self.console.is_read_only
+    }
+
+    /// Notes the present `value` of a series, and returns what this session has noted of it so far.
+    pub(super) fn sample(&self, series: &str, value: f64) -> Vec<Point> {
+        self.session
+            .samples
+            .borrow_mut()
+            .add(series, (self.now_ms, value))
+    }
+
+    /// Waits for a turn at work that takes much time or memory, such as a search or a plan.
+    pub(super) async fn turn_at_heavy_work(&self) -> Outcome<SemaphorePermit<'_>> {
+        let turn = self.console.heavy_work.acquire().await;
+        turn.map_err(|_| Problem::unavailable("The console is stopping."))
+    }
+}

@@ -1,0 +1,61 @@
+//! Whether a node has tiered storage, and how a topic is tiered.
+
+use std::collections::BTreeMap;
+
+use super::KafkaConfig;
+use super::topic_config::topic_value;
+
+pub(crate) const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
+pub(crate) const STORAGE_URL: &str = "kavka.remote.storage.url";
+pub(crate) const TOPIC_ENABLE: &str = "remote.storage.enable";
+/// A local retention of this value is that of the whole log.
+const SAME_AS_WHOLE: i64 = -2;
+
+pub(crate) fn is_enabled(config: &KafkaConfig) -> bool {
+    let has_url = config
+        .original(STORAGE_URL)
+        .is_some_and(|url| !url.trim().is_empty());
+    has_url || config.get(SYSTEM_ENABLE).unwrap_or(false)
+}
+
+pub(crate) fn is_tiered(overrides: &BTreeMap<String, String>) -> bool {
+    overrides
+        .get(TOPIC_ENABLE)
+        .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The configs of a tiered topic. A negative limit is never reached.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TierPolicy {
+    pub(crate) local_retention_ms: i64,
+    pub(crate) local_retention_bytes: i64,
+    pub(crate) copy_lag_ms: i64,
+    pub(crate) copy_lag_bytes: i64,
+    /// It stops the copying and the local retention.
+    pub(crate) is_copy_disabled: bool,
+}
+
+impl TierPolicy {
+    /// Returns `None` unless the topic is tiered. A value that cannot be read deletes nothing.
+    pub(crate) fn of(config: &KafkaConfig, overrides: &BTreeMap<String, String>) -> Option<Self> {
+        if !is_tiered(overrides) {
+            return None;
+        }
+        let number = |name| topic_value::<i64>(config, overrides, name).unwrap_or(-1);
+        let local = |name, whole| {
+            Some(number(name))
+                .filter(|it| *it != SAME_AS_WHOLE)
+                .unwrap_or_else(|| number(whole))
+        };
+        let local_retention_ms = local("local.retention.ms", "retention.ms");
+        let local_retention_bytes = local("local.retention.bytes", "retention.bytes");
+        let lag = |name, local| Some(number(name)).filter(|lag| *lag >= 0).unwrap_or(local);
+        Some(Self {
+            local_retention_ms,
+            local_retention_bytes,
+            copy_lag_ms: lag("remote.copy.lag.ms", local_retention_ms),
+            copy_lag_bytes: lag("remote.copy.lag.bytes", local_retention_bytes),
+            is_copy_disabled: topic_value(config, overrides, "remote.log.copy.disable").unwrap_or(false),
+        })
+    }
+}

@@ -1,0 +1,198 @@
+//! Checks the settings of tiered storage: a node's, a change of them, and a topic's. Pure.
+//!
+//! The messages about topics and dynamic configs are Kafka's.
+
+use std::collections::BTreeMap;
+
+use super::store_settings::{self, StoreSettings};
+use super::topic_config::topic_value;
+use super::{ConfigError, KafkaConfig, tiering};
+
+const STORAGE_MANAGER: (&str, &str) = (
+    "remote.log.storage.manager.class.name",
+    "io.aiven.kafka.tieredstorage.RemoteStorageManager",
+);
+const METADATA_MANAGER: (&str, &str) = (
+    "remote.log.metadata.manager.class.name",
+    "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",
+);
+const METADATA_TOPIC_KEYS: [&str; 4] = ["num.partitions", "replication.factor", "min.isr", "retention.ms"];
+
+/// A controller needs no store. It only has to know that the brokers have one.
+pub(super) fn check_node(config: &KafkaConfig) -> Result<(), ConfigError> {
+    store_settings::url_of(config)?;
+    if !config.is_broker() || !tiering::is_enabled(config) {
+        return Ok(());
+    }
+    for (key, built_in) in [STORAGE_MANAGER, METADATA_MANAGER] {
+        if let Some(class) = config.original(key).filter(|class| class.trim() != built_in) {
+            // Without tiered storage the node would make others delete remote segments, so that is no advice.
+            let expected = format!(
+                "kavka cannot load Java classes, and stands in only for {built_in}; run this node with Apache \
+                 Kafka as long as any topic is tiered with another class"
+            );
+            return Err(ConfigError::invalid(key, class, expected));
+        }
+    }
+    StoreSettings::of(config).map(drop)
+}
+
+/// What becomes of a key that has the prefix of one of the two managers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ManagerKey {
+    ActedOn,
+    WithoutEffect,
+    Unknown,
+}
+
+pub(super) fn manager_key(config: &KafkaConfig, name: &str) -> Option<ManagerKey> {
+    let after = |prefix_key| name.strip_prefix(&config.get::<String>(prefix_key).ok()?);
+    let of_store = after(store_settings::PREFIX_KEY).map(|key| match key {
+        _ if store_settings::is_acted_on(key) => ManagerKey::ActedOn,
+        _ if store_settings::is_without_effect(key) => ManagerKey::WithoutEffect,
+        _ => ManagerKey::Unknown,
+    });
+    let of_metadata = after("remote.log.metadata.manager.impl.prefix").map(|key| {
+        match key.strip_prefix("remote.log.metadata.topic.") {
+            Some(key) if METADATA_TOPIC_KEYS.contains(&key) => ManagerKey::ActedOn,
+            Some(_) => ManagerKey::Unknown,
+            None => ManagerKey::WithoutEffect,
+        }
+    });
+    of_store.or(of_metadata).map(|kind| match kind {
+        ManagerKey::ActedOn if !tiering::is_enabled(config) => ManagerKey::WithoutEffect,
+        kind => kind,
+    })
+}
+
+/// The limits in one unit, `ms` or `bytes`.
+#[derive(PartialEq)]
+struct Limits {
+    unit: &'static str,
+    /// A node's keys are those of a topic behind `log.`.
+    prefix: &'static str,
+    whole: i64,
+    local: i64,
+    copy_lag: i64,
+}
+
+impl Limits {
+    fn of(config: &KafkaConfig, overrides: Option<&BTreeMap<String, String>>, unit: &'static str) -> Self {
+        let none = BTreeMap::new();
+        let number =
+            |key| topic_value(config, overrides.unwrap_or(&none), &format!("{key}.{unit}")).unwrap_or(-1);
+        Self {
+            unit,
+            prefix: if overrides.is_some() { "" } else { "log." },
+            whole: number("retention"),
+            local: number("local.retention"),
+            copy_lag: number("remote.copy.lag"),
+        }
+    }
+
+    fn check_retention(&self) -> Result<(), ConfigError> {
+        let Self {
+            unit,
+            prefix,
+            whole,
+            local,
+            ..
+        } = *self;
+        let expected = match local {
+            _ if whole < 0 => return Ok(()),
+            -1 => format!("Value must not be -1 as {prefix}retention.{unit} value is set as {whole}."),
+            _ if local > whole => {
+                format!("Value must not be more than {prefix}retention.{unit} property value: {whole}")
+            }
+            _ => return Ok(()),
+        };
+        Err(ConfigError::invalid(
+            &format!("{prefix}local.retention.{unit}"),
+            local,
+            expected,
+        ))
+    }
+
+    fn check_copy_lag(&self) -> Result<(), ConfigError> {
+        let Self {
+            unit,
+            prefix,
+            copy_lag,
+            ..
+        } = *self;
+        let local = if self.local == -2 { self.whole } else { self.local };
+        if local < 0 || copy_lag <= local {
+            return Ok(());
+        }
+        let expected =
+            format!("Value must not exceed {prefix}local.retention.{unit} (effective value: {local})");
+        Err(ConfigError::invalid(
+            &format!("{prefix}remote.copy.lag.{unit}"),
+            copy_lag,
+            expected,
+        ))
+    }
+
+    fn check_without_copying(&self) -> Result<(), ConfigError> {
+        if self.local == -2 || self.local == self.whole {
+            return Ok(());
+        }
+        let unit = self.unit;
+        Err(ConfigError::rule(format!(
+            "When `remote.log.copy.disable` is set to true, the `local.retention.{unit}` and `retention.{unit}` must \
+             be set to the identical value because there will be no more logs copied to the remote storage."
+        )))
+    }
+}
+
+/// Like Kafka, it looks only at a change that touches the defaults of logs.
+pub(super) fn check_change(current: &KafkaConfig, changed: &KafkaConfig) -> Result<(), ConfigError> {
+    let limits_of = |config| ["ms", "bytes"].map(|unit| Limits::of(config, None, unit));
+    let limits = limits_of(changed);
+    if limits == limits_of(current) && changed.log_config == current.log_config {
+        return Ok(());
+    }
+    limits.iter().try_for_each(Limits::check_retention)?;
+    limits.iter().try_for_each(Limits::check_copy_lag)
+}
+
+pub(super) fn check_topic(
+    config: &KafkaConfig,
+    existing: &BTreeMap<String, String>,
+    overrides: &BTreeMap<String, String>,
+) -> Result<(), ConfigError> {
+    let is_on = |name| topic_value(config, overrides, name).unwrap_or(false);
+    if !tiering::is_tiered(overrides) {
+        if tiering::is_tiered(existing) && !is_on("remote.log.delete.on.disable") {
+            return Err(ConfigError::rule(
+                "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote \
+                 data and turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. If \
+                 you want to disable remote storage and delete all remote data, please set \
+                 `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
+            ));
+        }
+        return Ok(());
+    }
+    if !tiering::is_enabled(config) {
+        return Err(ConfigError::rule(
+            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.",
+        ));
+    }
+    let policies: Vec<String> = topic_value(config, overrides, "cleanup.policy").unwrap_or_default();
+    if policies.iter().any(|policy| policy != "delete") {
+        return Err(ConfigError::rule(
+            "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.",
+        ));
+    }
+    let limits = ["bytes", "ms"].map(|unit| Limits::of(config, Some(overrides), unit));
+    limits.iter().try_for_each(Limits::check_retention)?;
+    limits.iter().try_for_each(Limits::check_copy_lag)?;
+    if is_on("remote.log.copy.disable") {
+        limits.iter().try_for_each(Limits::check_without_copying)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[path = "tiering_checks_test.rs"]
+mod tiering_checks_test;

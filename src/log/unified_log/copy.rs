@@ -1,0 +1,247 @@
+//! Reads a closed segment for its copy to remote storage.
+//!
+//! That copy will be the only one, so nothing is taken on trust. Each batch must pass its checksum, the two
+//! indexes are made anew from the batches, and a producer snapshot that is missing or torn is rebuilt.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::{BufMut, Bytes};
+
+use crate::io::disk::DiskFile;
+use crate::log::checkpoint::format_epochs;
+use crate::log::dirs::partition_files::FileKind;
+use crate::log::leader_epoch_cache::EpochEntry;
+use crate::log::producer_state::ProducerState;
+use crate::log::producer_state::snapshot::{decode_snapshot, encode_snapshot};
+use crate::log::segment::{LogSegment, floor_segment};
+use crate::log::{LogError, UnifiedLog};
+use crate::record::{BatchHeader, Batches, LOG_OVERHEAD, NO_TIMESTAMP, crc_is_valid};
+
+const PIECE_BYTES: usize = 1 << 20;
+
+/// The files that go with a segment, in Kafka's formats. Offsets in them count from the segment's first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct SegmentIndexes {
+    pub(crate) offsets: Vec<u8>,
+    pub(crate) times: Vec<u8>,
+    /// The producers at the segment's end.
+    pub(crate) producer_snapshot: Vec<u8>,
+    /// A `leader-epoch-checkpoint` with all epochs up to the segment's end.
+    pub(crate) leader_epochs: Vec<u8>,
+    /// It is empty if no transaction was aborted in the segment.
+    pub(crate) transactions: Vec<u8>,
+}
+
+/// A closed segment, from one of its batches on.
+pub(crate) struct SegmentCopy {
+    pub(crate) offsets: Range<i64>,
+    /// The epochs within `offsets`.
+    pub(crate) epochs: Vec<EpochEntry>,
+    pub(crate) largest_timestamp_ms: i64,
+    /// The first two are complete when the last piece has been read.
+    pub(crate) indexes: SegmentIndexes,
+    log: Arc<UnifiedLog>,
+    segment: Arc<LogSegment>,
+    file: Arc<dyn DiskFile>,
+    truncations: u64,
+    bytes: Range<u64>,
+    position: u64,
+    next_offset: i64,
+    indexed_position: u64,
+    /// The largest timestamp so far with the last offset of its batch, and the largest that is indexed.
+    latest: (i64, i64),
+    indexed_timestamp_ms: i64,
+}
+
+impl UnifiedLog {
+    /// Begins with the batch that holds `offset`. Returns `None` unless that lies in a closed segment which
+    /// ends at or below the last stable offset.
+    pub(crate) fn open_copy(self: &Arc<Self>, offset: i64) -> Result<Option<SegmentCopy>, LogError> {
+        self.log_dir().check_online()?;
+        let _removal = self.removal.lock();
+        let segments = self.segments();
+        let closed =
+            floor_segment(&segments, offset).and_then(|index| Some((index, segments.get(index + 1)?)));
+        let Some((index, next)) = closed.filter(|(_, next)| next.base_offset() <= self.last_stable_offset())
+        else {
+            return Ok(None);
+        };
+        let (segment, end) = (&segments[index], next.base_offset());
+        if self
+            .damaged_ranges()
+            .iter()
+            .any(|it| it.offsets.start < end && it.offsets.end > offset)
+        {
+            return Err(self.damaged_copy(offset));
+        }
+        let failed = |error: std::io::Error| self.read_error(segment, error.into());
+        let first = self.after_read(segment, segment.translate_offset(offset))?;
+        let start = first
+            .as_ref()
+            .map_or(offset, |batch| batch.header.base_offset.min(offset));
+        let mut all_epochs = self.epochs.read().clone();
+        all_epochs.truncate_from_end(end);
+        let mut own_epochs = all_epochs.clone();
+        own_epochs.truncate_from_start(start);
+        if own_epochs.epoch_for_offset(offset).is_none() {
+            // Old message formats have none, nor has the gap before a replica's first compacted batch.
+            let until = self
+                .epoch_entries()
+                .first()
+                .map_or(end, |first| first.start_offset);
+            let reason = format!("the offsets below {until} have no leader epoch; delete the records there");
+            return Err(LogError::CorruptRecord { reason });
+        }
+        if segment.has_unusable_indexes() || !segment.txn_index.sanity_check(end).map_err(failed)? {
+            segment.mark_indexes_unusable();
+            self.log_dir().deferred.maintain_soon(&self.weak);
+            return Ok(None);
+        }
+        let aborted = segment.txn_index.all().map_err(failed)?;
+        let aborted = aborted.iter().filter(|txn| txn.last_offset >= start);
+        let position = first.map_or(segment.size(), |batch| batch.position);
+        Ok(Some(SegmentCopy {
+            offsets: start..end,
+            epochs: own_epochs.entries().to_vec(),
+            largest_timestamp_ms: segment.largest_timestamp().map_err(failed)?,
+            indexes: SegmentIndexes {
+                producer_snapshot: self.producer_snapshot_at(&segments[..=index], end)?,
+                leader_epochs: format_epochs(all_epochs.entries()).into_bytes(),
+                transactions: aborted.flat_map(|txn| txn.encode()).collect(),
+                ..SegmentIndexes::default()
+            },
+            log: self.clone(),
+            segment: segment.clone(),
+            file: segment.file().map_err(failed)?,
+            truncations: self.truncations(),
+            bytes: position..segment.size(),
+            position,
+            next_offset: start,
+            indexed_position: position,
+            latest: (NO_TIMESTAMP, start),
+            indexed_timestamp_ms: NO_TIMESTAMP,
+        }))
+    }
+
+    /// The producers at `offset`, where `segments` end. The caller holds `removal`.
+    pub(super) fn producer_snapshot_at(
+        &self,
+        segments: &[Arc<LogSegment>],
+        offset: i64,
+    ) -> Result<Vec<u8>, LogError> {
+        let stored = self
+            .files
+            .disk()
+            .read(&self.files.path_of(offset, FileKind::ProducerSnapshot));
+        if let Some(stored) = stored.ok().filter(|bytes| decode_snapshot(bytes).is_ok()) {
+            return Ok(stored);
+        }
+        let earlier = self
+            .writer
+            .lock()
+            .producer_state
+            .snapshots()
+            .range(..offset)
+            .copied()
+            .collect();
+        let context = &self.files.context;
+        let expiration_ms = context.producer_id_expiration_ms.load(Ordering::Relaxed);
+        let partition = self.topic_partition.clone();
+        let mut state = ProducerState::new(
+            partition,
+            context.max_transaction_timeout_ms,
+            expiration_ms,
+            earlier,
+        );
+        self.files.replay_producers(&mut state, segments, offset)?;
+        Ok(encode_snapshot(state.entries()))
+    }
+
+    fn damaged_copy(&self, offset: i64) -> LogError {
+        let reason = format!(
+            "{} is damaged on disk at or after offset {offset}",
+            self.topic_partition
+        );
+        LogError::CorruptRecord { reason }
+    }
+}
+
+impl SegmentCopy {
+    pub(crate) fn size_bytes(&self) -> u64 {
+        self.bytes.end - self.bytes.start
+    }
+
+    /// Returns the next whole batches, or `None` at the end.
+    pub(crate) fn next_piece(&mut self) -> Result<Option<Bytes>, LogError> {
+        if self.position == self.bytes.end {
+            self.index_latest_time();
+            return Ok(None);
+        }
+        let mut piece = self.read(PIECE_BYTES)?;
+        let length = piece
+            .get(LOG_OVERHEAD - 4..LOG_OVERHEAD)
+            .and_then(|it| it.try_into().ok());
+        let first_size = length.map_or(0, |length| u32::from_be_bytes(length) as usize + LOG_OVERHEAD);
+        if first_size > piece.len() && first_size as u64 <= self.bytes.end - self.position {
+            piece = self.read(first_size)?;
+        }
+        let (began, interval) = (
+            self.position,
+            self.log.config().index_interval_bytes.max(0) as u64,
+        );
+        for (header, bytes) in Batches::of_bytes(&piece).map_while(Result::ok) {
+            let is_in_order = header.base_offset >= self.next_offset
+                && (header.base_offset..self.offsets.end).contains(&header.last_offset());
+            if !is_in_order || !crc_is_valid(&bytes) {
+                break;
+            }
+            self.index(&header, interval);
+            self.position += bytes.len() as u64;
+            self.next_offset = header.next_offset();
+        }
+        if self.position == began {
+            // This makes the damage known, so that another replica takes over and this one is repaired.
+            self.log
+                .look_for_damage(self.offsets.start, self.size_bytes() as usize)?;
+            return Err(self.log.damaged_copy(self.next_offset));
+        }
+        Ok(Some(piece.slice(..(self.position - began) as usize)))
+    }
+
+    fn read(&self, bytes_max: usize) -> Result<Bytes, LogError> {
+        let mut bytes = vec![0; bytes_max.min((self.bytes.end - self.position) as usize)];
+        let read = self.file.read_at(&mut bytes, self.position);
+        if self.log.truncations() != self.truncations || self.log.is_closed() {
+            return Err(self.log.closed());
+        }
+        bytes.truncate(read.map_err(|error| self.log.read_error(&self.segment, error.into()))?);
+        Ok(bytes.into())
+    }
+
+    fn index(&mut self, header: &BatchHeader, interval_bytes: u64) {
+        if header.max_timestamp > self.latest.0 {
+            self.latest = (header.max_timestamp, header.last_offset());
+        }
+        if self.position - self.indexed_position > interval_bytes {
+            self.indexed_position = self.position;
+            self.indexes
+                .offsets
+                .put_u32((header.last_offset() - self.offsets.start) as u32);
+            self.indexes
+                .offsets
+                .put_u32((self.position - self.bytes.start) as u32);
+            self.index_latest_time();
+        }
+    }
+
+    fn index_latest_time(&mut self) {
+        let (timestamp_ms, offset) = self.latest;
+        if timestamp_ms > self.indexed_timestamp_ms {
+            self.indexed_timestamp_ms = timestamp_ms;
+            self.indexes.times.put_i64(timestamp_ms);
+            self.indexes.times.put_u32((offset - self.offsets.start) as u32);
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! What a log does differently if its topic is tiered.
+//!
+//! ```text
+//!  log_start_offset      local_log_start_offset      tiered_end            log_end_offset
+//!       [ in remote storage only ][ there and on disk ][ on disk only ]
+//! ```
+//!
+//! A log start offset that is too low is harmless, and its leader corrects it. One that is too high spreads
+//! to all replicas and has remote segments deleted. So it is never derived from the first local segment.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use crate::config::tiering::TierPolicy;
+use crate::log::dirs::partition_files::FileKind;
+use crate::log::leader_epoch_cache::{EpochEntry, LeaderEpochCache};
+use crate::log::segment::LogSegment;
+use crate::log::segment::transaction_index::collect_aborted;
+use crate::log::{AbortedTxn, LogError, UnifiedLog};
+
+/// All that an empty log needs in order to go on where remote storage ends.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LocalBeginning {
+    pub(crate) log_start_offset: i64,
+    /// The offset of the next record.
+    pub(crate) offset: i64,
+    pub(crate) epochs: Vec<EpochEntry>,
+    pub(crate) producer_snapshot: Vec<u8>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LocalSegment {
+    pub(crate) offsets: Range<i64>,
+    pub(crate) size_bytes: u64,
+    pub(crate) largest_timestamp_ms: i64,
+}
+
+/// A log at one moment.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LogOutline {
+    pub(crate) log_start_offset: i64,
+    pub(crate) last_stable_offset: i64,
+    pub(crate) high_watermark: i64,
+    pub(crate) epochs: Vec<EpochEntry>,
+    /// The last is the active one.
+    pub(crate) segments: Vec<LocalSegment>,
+    pub(crate) truncations: u64,
+}
+
+impl LogOutline {
+    pub(crate) fn local_log_start_offset(&self) -> i64 {
+        let first = self.segments.first().map_or(0, |segment| segment.offsets.start);
+        first.max(self.log_start_offset)
+    }
+}
+
+impl UnifiedLog {
+    pub(crate) fn tier_policy(&self) -> Option<TierPolicy> {
+        self.files.context.tier_policy(&self.topic_partition.topic)
+    }
+
+    /// The first offset that can be read from disk.
+    pub(crate) fn local_log_start_offset(&self) -> i64 {
+        self.segments.load()[0].base_offset().max(self.log_start_offset())
+    }
+
+    pub(crate) fn epoch_entries(&self) -> Vec<EpochEntry> {
+        self.epochs.read().entries().to_vec()
+    }
+
+    pub(crate) fn outline(&self) -> Result<LogOutline, LogError> {
+        self.log_dir().check_online()?;
+        let _reading = self.reading.read();
+        // The segments are taken after the offsets, so that they reach at least as far.
+        let mut outline = LogOutline {
+            last_stable_offset: self.last_stable_offset(),
+            high_watermark: self.high_watermark(),
+            truncations: self.truncations(),
+            ..LogOutline::default()
+        };
+        let (end, segments) = (self.log_end_offset(), self.segments());
+        (outline.log_start_offset, outline.epochs) = (self.log_start_offset(), self.epoch_entries());
+        for (index, segment) in segments.iter().enumerate() {
+            let end = segments.get(index + 1).map_or(end, |next| next.base_offset());
+            // The age of a segment whose file is lost is not known, so it does not expire.
+            let largest = self.unless_lost(segment, segment.largest_timestamp())?;
+            outline.segments.push(LocalSegment {
+                offsets: segment.base_offset()..end.max(segment.base_offset()),
+                size_bytes: segment.size(),
+                largest_timestamp_ms: largest.unwrap_or(i64::MAX),
+            });
+        }
+        Ok(outline)
+    }
+
+    /// Lets local retention delete the segments below `offset`, which remote storage holds too.
+    pub(crate) fn set_tiered_end(&self, offset: i64, outline: &LogOutline) -> Result<(), LogError> {
+        self.log_dir().check_online()?;
+        // A truncation cannot begin meanwhile.
+        let _reading = self.reading.read();
+        if self.truncations() == outline.truncations {
+            self.tiered_end
+                .store(offset.min(outline.high_watermark), Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Adds the epochs of remote records, which the epoch file has lost.
+    pub(crate) fn prepend_epochs(
+        &self,
+        earlier: &[EpochEntry],
+        outline: &LogOutline,
+    ) -> Result<(), LogError> {
+        let mut writer = self.lock_open()?;
+        if self.truncations() != outline.truncations || self.epoch_entries().first() != outline.epochs.first()
+        {
+            return Ok(());
+        }
+        self.change_epochs(&mut writer, |epochs| {
+            *epochs = LeaderEpochCache::from_entries([earlier, epochs.entries()].concat());
+            epochs.truncate_from_start(self.log_start_offset());
+            true
+        })
+    }
+
+    /// The aborted transactions that overlap `offsets` and whose markers are on disk, and the offset from
+    /// which those markers were looked for.
+    pub(crate) fn locally_aborted(&self, offsets: Range<i64>) -> Result<(i64, Vec<AbortedTxn>), LogError> {
+        let _reading = self.reading.read();
+        let segments = self.segments();
+        let aborted = collect_aborted(&segments, offsets).map_err(Into::into);
+        Ok((segments[0].base_offset(), self.after_read(&segments[0], aborted)?))
+    }
+
+    /// Empties this log, which then goes on where the segments of `other` begin.
+    pub(crate) fn restart_like(&self, other: &UnifiedLog) -> Result<(), LogError> {
+        // In this order, a log that is not tiered never seems to have remote records.
+        let (first_base, start) = (other.segments()[0].base_offset(), other.log_start_offset());
+        self.truncate_fully_and_start_at(start, None)?;
+        if first_base <= start {
+            return Ok(());
+        }
+        let beginning = {
+            let _removal = other.removal.lock();
+            let (log_start_offset, offset) = (other.log_start_offset(), other.local_log_start_offset());
+            if log_start_offset >= offset {
+                return self.truncate_fully_and_start_at(log_start_offset, None);
+            }
+            LocalBeginning {
+                log_start_offset,
+                offset,
+                epochs: other.epoch_entries(),
+                producer_snapshot: other.producer_snapshot_at(&[], offset)?,
+            }
+        };
+        self.begin_anew(&beginning)
+    }
+
+    /// Counts the leading segments that lie below the log start, or are tiered and past the local retention.
+    pub(super) fn count_locally_expired(
+        &self,
+        segments: &[Arc<LogSegment>],
+        policy: TierPolicy,
+        now_ms: i64,
+    ) -> Result<usize, LogError> {
+        // A flush makes the epochs durable, which cannot be rebuilt later.
+        // It may not succeed on a full disk, which only this deletion can relieve.
+        let durable_end = if self.log_dir().is_full() {
+            i64::MAX
+        } else {
+            self.recovery_point()
+        };
+        let tiered_end = self.tiered_end.load(Ordering::Acquire).min(durable_end);
+        let mut bytes_after: i64 = segments.iter().map(|segment| segment.size() as i64).sum();
+        for (index, segment) in segments.iter().enumerate().take(super::SEGMENTS_A_STEP) {
+            let next_base = segments.get(index + 1).map(|next| next.base_offset());
+            let end_offset = next_base.unwrap_or(self.log_end_offset());
+            bytes_after -= segment.size() as i64;
+            let is_expired = match next_base {
+                None => segment.size() > 0 && end_offset <= self.log_start_offset(),
+                Some(_) if end_offset <= self.log_start_offset() => true,
+                Some(_) => {
+                    end_offset <= tiered_end
+                        && self.is_past_local_retention(segment, bytes_after, policy, now_ms)?
+                }
+            };
+            if !is_expired {
+                return Ok(index);
+            }
+        }
+        Ok(segments.len().min(super::SEGMENTS_A_STEP))
+    }
+
+    /// Makes the producer snapshot at `offset`, where `expired` ends, whole and durable. Once these segments
+    /// have gone it is all that knows the open transactions. The caller holds `removal`.
+    pub(super) fn secure_producers(&self, expired: &[Arc<LogSegment>], offset: i64) -> Result<(), LogError> {
+        if offset <= self.log_start_offset() {
+            return Ok(());
+        }
+        let (files, snapshot) = (&self.files, self.producer_snapshot_at(expired, offset)?);
+        let path = files.path_of(offset, FileKind::ProducerSnapshot);
+        if !files.disk().read(&path).is_ok_and(|stored| stored == snapshot) {
+            files.replace(&path, &snapshot)?;
+            self.writer
+                .lock()
+                .producer_state
+                .on_earlier_snapshot_written(offset);
+        }
+        files.sync_file(&path)?;
+        files.sync_folder()
+    }
+
+    /// Only a closed segment is copied, so one that is past the local retention must not stay active.
+    pub(super) fn roll_for_local_retention(&self, policy: TierPolicy, now_ms: i64) -> Result<(), LogError> {
+        match self.segments().as_slice() {
+            [active] if active.size() > 0 && self.is_past_local_retention(active, 0, policy, now_ms)? => {
+                self.roll()
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_past_local_retention(
+        &self,
+        segment: &LogSegment,
+        bytes_after: i64,
+        policy: TierPolicy,
+        now_ms: i64,
+    ) -> Result<bool, LogError> {
+        // A timestamp in the future must not keep the segment on disk for ever.
+        let time_ms = || match segment.largest_timestamp()? {
+            largest if largest > now_ms => segment.modified_ms(),
+            largest => Ok(largest),
+        };
+        let is_old = |time_ms: i64| now_ms.saturating_sub(time_ms) > policy.local_retention_ms;
+        Ok(!policy.is_copy_disabled
+            && ((0..=bytes_after).contains(&policy.local_retention_bytes)
+                || policy.local_retention_ms >= 0
+                    && self.unless_lost(segment, time_ms())?.is_none_or(is_old)))
+    }
+}

@@ -1,0 +1,183 @@
+//! The records of `__remote_log_metadata`, and the partition of that topic to which they go. Pure.
+
+use bytes::{Buf, Bytes, BytesMut};
+use uuid::Uuid;
+
+use super::{RemoteSegment, SegmentState};
+use crate::log::TopicPartition;
+use crate::log::leader_epoch_cache::EpochEntry;
+use crate::protocol::murmur2::partition_of_key;
+use crate::protocol::records::storage::remote_log_segment_metadata_record as announcement;
+use crate::protocol::records::storage::remote_log_segment_metadata_update_record as update;
+use crate::protocol::{Decodable, Encodable, StrBytes};
+
+/// Each value begins with the version of this frame, the type of its message and the version of that.
+const ANNOUNCEMENT: [u8; 3] = [1, 0, 0];
+const UPDATE: [u8; 3] = [1, 1, 0];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Event {
+    /// A copy begins.
+    Announced(RemoteSegment),
+    Updated(SegmentUpdate),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SegmentUpdate {
+    pub(crate) id: Uuid,
+    pub(crate) topic_id: Uuid,
+    pub(crate) partition: TopicPartition,
+    pub(crate) state: SegmentState,
+    /// It replaces the segment's, so each update repeats it.
+    pub(crate) custom_metadata: Option<Bytes>,
+    pub(crate) broker_id: i32,
+    pub(crate) time_ms: i64,
+}
+
+/// The partition of the topic that has the events of this partition, as Kafka's Java hash codes make it.
+pub(crate) fn partition_of(topic_id: Uuid, partition: i32, partitions: usize) -> i32 {
+    let (high, low) = topic_id.as_u64_pair();
+    let parts = [
+        (low ^ (low >> 32)) as i32,
+        (high ^ (high >> 32)) as i32,
+        partition,
+    ];
+    let hash = parts
+        .into_iter()
+        .fold(1_i32, |hash, part| hash.wrapping_mul(31).wrapping_add(part));
+    partition_of_key(&hash.to_be_bytes(), partitions) as i32
+}
+
+fn state_of(code: i8) -> Option<SegmentState> {
+    use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
+    [CopyStarted, CopyFinished, DeleteStarted, DeleteFinished]
+        .into_iter()
+        .find(|state| *state as i8 == code)
+}
+
+impl Event {
+    pub(crate) fn update_of(
+        segment: &RemoteSegment,
+        state: SegmentState,
+        broker_id: i32,
+        time_ms: i64,
+    ) -> Self {
+        Self::Updated(SegmentUpdate {
+            id: segment.id,
+            topic_id: segment.topic_id,
+            partition: segment.partition.clone(),
+            state,
+            custom_metadata: segment.custom_metadata.clone(),
+            broker_id,
+            time_ms,
+        })
+    }
+
+    /// Returns `None` for a value that is malformed, or of a type that brokers do not write.
+    pub(crate) fn decode(value: &Bytes) -> Option<Self> {
+        let mut body = value.clone();
+        let frame = [
+            body.try_get_u8().ok()?,
+            body.try_get_u8().ok()?,
+            body.try_get_u8().ok()?,
+        ];
+        match frame {
+            ANNOUNCEMENT => segment_of(Decodable::decode(&mut body, 0).ok()?).map(Self::Announced),
+            UPDATE => {
+                let record = update::RemoteLogSegmentMetadataUpdateRecord::decode(&mut body, 0).ok()?;
+                let owner = &record.remote_log_segment_id.topic_id_partition;
+                Some(Self::Updated(SegmentUpdate {
+                    id: record.remote_log_segment_id.id,
+                    topic_id: owner.id,
+                    partition: TopicPartition::new(owner.name.as_str(), owner.partition),
+                    state: state_of(record.remote_log_segment_state)?,
+                    custom_metadata: detached(record.custom_metadata),
+                    broker_id: record.broker_id,
+                    time_ms: record.event_timestamp_ms,
+                }))
+            }
+            _ => None,
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Option<Bytes> {
+        let name = |partition: &TopicPartition| StrBytes::from_string(partition.topic.to_string());
+        match self {
+            Self::Announced(segment) => {
+                let mut record = announcement::RemoteLogSegmentMetadataRecord::default();
+                record.remote_log_segment_id.id = segment.id;
+                let owner = &mut record.remote_log_segment_id.topic_id_partition;
+                (owner.name, owner.id) = (name(&segment.partition), segment.topic_id);
+                owner.partition = segment.partition.partition;
+                (record.start_offset, record.end_offset) = (segment.offsets.start, segment.offsets.end - 1);
+                (record.broker_id, record.event_timestamp_ms) = (segment.broker_id, segment.began_ms);
+                record.max_timestamp_ms = segment.max_timestamp_ms;
+                record
+                    .segment_leader_epochs
+                    .extend(segment.epochs.iter().map(|entry| {
+                        let mut encoded = announcement::SegmentLeaderEpochEntry::default();
+                        (encoded.leader_epoch, encoded.offset) = (entry.epoch, entry.start_offset);
+                        encoded
+                    }));
+                record.segment_size_in_bytes = segment.size_bytes.try_into().ok()?;
+                record.custom_metadata = segment.custom_metadata.clone();
+                record.remote_log_segment_state = segment.state as i8;
+                record.txn_index_empty = !segment.may_have_aborts;
+                framed(ANNOUNCEMENT, &record)
+            }
+            Self::Updated(change) => {
+                let mut record = update::RemoteLogSegmentMetadataUpdateRecord::default();
+                record.remote_log_segment_id.id = change.id;
+                let owner = &mut record.remote_log_segment_id.topic_id_partition;
+                (owner.name, owner.id) = (name(&change.partition), change.topic_id);
+                owner.partition = change.partition.partition;
+                (record.broker_id, record.event_timestamp_ms) = (change.broker_id, change.time_ms);
+                record.custom_metadata = change.custom_metadata.clone();
+                record.remote_log_segment_state = change.state as i8;
+                framed(UPDATE, &record)
+            }
+        }
+    }
+}
+
+fn framed(frame: [u8; 3], message: &impl Encodable) -> Option<Bytes> {
+    let mut value = BytesMut::from(&frame[..]);
+    message.encode(&mut value, 0).ok()?;
+    Some(value.freeze())
+}
+
+/// A slice would keep the whole response in memory.
+fn detached(bytes: Option<Bytes>) -> Option<Bytes> {
+    bytes.map(|bytes| Bytes::copy_from_slice(&bytes))
+}
+
+fn segment_of(record: announcement::RemoteLogSegmentMetadataRecord) -> Option<RemoteSegment> {
+    let offsets = record.start_offset..record.end_offset.checked_add(1)?;
+    let entries = record.segment_leader_epochs.iter();
+    let mut epochs = Vec::from_iter(entries.map(|it| EpochEntry {
+        epoch: it.leader_epoch,
+        start_offset: it.offset,
+    }));
+    epochs.sort_by_key(|entry| entry.epoch);
+    let has_history = !epochs.is_empty() && epochs.is_sorted_by_key(|entry| entry.start_offset);
+    let owner = &record.remote_log_segment_id.topic_id_partition;
+    (offsets.start >= 0 && !offsets.is_empty() && has_history).then_some(())?;
+    Some(RemoteSegment {
+        id: record.remote_log_segment_id.id,
+        topic_id: owner.id,
+        partition: TopicPartition::new(owner.name.as_str(), owner.partition),
+        offsets,
+        epochs,
+        max_timestamp_ms: record.max_timestamp_ms,
+        size_bytes: record.segment_size_in_bytes.try_into().ok()?,
+        may_have_aborts: !record.txn_index_empty,
+        custom_metadata: detached(record.custom_metadata),
+        broker_id: record.broker_id,
+        began_ms: record.event_timestamp_ms,
+        state: state_of(record.remote_log_segment_state)?,
+    })
+}
+
+#[cfg(test)]
+#[path = "events_test.rs"]
+mod events_test;

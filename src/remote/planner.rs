@@ -1,0 +1,167 @@
+//! Decides what a leader copies, expires and deletes. Pure.
+//!
+//! Nothing is deleted for its age or size directly. Retention raises the log start offset, and each tier
+//! then deletes what lies below it. So retention works while the store is down, and no offset counts twice.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::catalog::RemoteLog;
+use super::{RemoteSegment, SegmentState};
+use crate::config::tiering::TierPolicy;
+use crate::log::leader_epoch_cache::EpochEntry;
+use crate::log::{LocalSegment, LogOutline};
+
+/// A tiered partition as one of its replicas sees it. The catalog must have been read to its end.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Situation<'a> {
+    pub(crate) log: &'a LogOutline,
+    pub(crate) remote: &'a RemoteLog,
+    pub(crate) now_ms: i64,
+}
+
+/// The limits of both tiers together. A negative one is never reached.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Retention {
+    pub(crate) ms: i64,
+    pub(crate) bytes: i64,
+}
+
+/// The leader that deletes.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Deleter<'a> {
+    pub(crate) broker_id: i32,
+    pub(crate) leader_epoch: i32,
+    /// The copies that have taken too long. Another broker's objects that arrive after their deletion stay.
+    pub(crate) overdue: &'a [Uuid],
+}
+
+impl Deleter<'_> {
+    fn has_given_up(self, segment: &RemoteSegment) -> bool {
+        segment.state == SegmentState::CopyStarted
+            && (segment.broker_id == self.broker_id || self.overdue.contains(&segment.id))
+    }
+}
+
+impl Situation<'_> {
+    /// Remote storage has all local records below this offset, and the next copy begins here.
+    pub(crate) fn tiered_end(&self) -> i64 {
+        self.remote
+            .covered_until(self.log.local_log_start_offset(), &self.log.epochs)
+    }
+
+    /// The offset of the next copy, if a segment is due.
+    pub(crate) fn next_copy(&self, policy: &TierPolicy) -> Option<i64> {
+        let offset = self.tiered_end();
+        let (_, closed) = self.log.segments.split_last()?;
+        let index = closed
+            .iter()
+            .position(|segment| segment.offsets.contains(&offset))?;
+        let (segment, later) = self.log.segments[index..].split_first()?;
+        let bytes_after: u64 = later.iter().map(|segment| segment.size_bytes).sum();
+        // As in Kafka, a timestamp in the future counts as old.
+        let age_ms = self.now_ms.saturating_sub(segment.largest_timestamp_ms);
+        let is_due = policy.copy_lag_ms >= 0 && !(0..policy.copy_lag_ms).contains(&age_ms)
+            || u64::try_from(policy.copy_lag_bytes).is_ok_and(|lag| bytes_after >= lag);
+        let is_stable = segment.offsets.end <= self.log.last_stable_offset;
+        (is_due && is_stable && !policy.is_copy_disabled).then_some(offset)
+    }
+
+    /// The closed segments that wait for their copy.
+    pub(crate) fn uncopied(&self) -> impl Iterator<Item = &LocalSegment> {
+        let (tiered_end, closed) = (self.tiered_end(), self.log.segments.len().saturating_sub(1));
+        self.log.segments[..closed]
+            .iter()
+            .filter(move |segment| segment.offsets.end > tiered_end)
+    }
+
+    /// The epochs of remote records that the log lacks, because its epoch file was lost.
+    pub(crate) fn lost_epochs(&self) -> Vec<EpochEntry> {
+        let mut lost = Vec::new();
+        let mut first = self.log.epochs.first().copied();
+        while let Some(known) = first
+            .take()
+            .filter(|known| known.start_offset > self.log.log_start_offset)
+        {
+            let offset = known.start_offset - 1;
+            let epochs = self
+                .remote
+                .holding(offset)
+                .filter_map(|it| Some((it.epoch_at(offset)?, it)));
+            let earlier = epochs.filter(|(epoch, _)| *epoch <= known.epoch);
+            if let Some((_, segment)) = earlier.max_by_key(|(epoch, _)| *epoch) {
+                let entries = segment.epochs.iter().filter(|entry| entry.start_offset <= offset);
+                lost.extend(entries.rev());
+                first = lost.last().copied();
+            }
+        }
+        lost.reverse();
+        lost
+    }
+
+    /// The log start offset that retention and earlier leaders call for. No epochs may be lost.
+    pub(crate) fn log_start_offset(&self, retention: Retention) -> i64 {
+        let (start, local_start) = (self.log.log_start_offset, self.log.local_log_start_offset());
+        let pieces = self.remote.pieces(start..local_start, &self.log.epochs);
+        let remote = pieces.map(|piece| LocalSegment {
+            size_bytes: piece.size_bytes(),
+            largest_timestamp_ms: piece.segment.max_timestamp_ms,
+            offsets: piece.offsets,
+        });
+        let all = Vec::from_iter(remote.chain(self.log.segments.iter().cloned()));
+        // A crash can take the start back below what is left. The catalog's silence alone does not prove
+        // that, for its records may have been lost: a deletion or the log's first epoch must say so too.
+        let first_kept = all.first().map_or(start, |first| first.offsets.start);
+        let first_epoch = self.log.epochs.first().map_or(0, |first| first.start_offset);
+        let mut start = start.max(first_kept.min(first_epoch.max(self.remote.deleted_until)));
+
+        let mut bytes_after: u64 = all.iter().map(|stretch| stretch.size_bytes).sum();
+        for stretch in all.iter().filter(|stretch| !stretch.offsets.is_empty()) {
+            bytes_after -= stretch.size_bytes;
+            let is_expired = stretch.offsets.end <= start
+                || u64::try_from(retention.bytes).is_ok_and(|limit| bytes_after >= limit)
+                || retention.ms >= 0
+                    && self.now_ms.saturating_sub(stretch.largest_timestamp_ms) > retention.ms;
+            if !is_expired || stretch.offsets.end > self.log.high_watermark {
+                break;
+            }
+            start = start.max(stretch.offsets.end);
+        }
+        start
+    }
+
+    /// True if an abandoned copy reaches into the active segment, because its broker had rolled elsewhere.
+    /// It is garbage only once its records are copied anew, which an idle partition would put off for ever.
+    pub(crate) fn needs_roll(&self, deleter: Deleter<'_>, policy: &TierPolicy) -> bool {
+        let active_start = self.log.segments.last().map_or(i64::MAX, |it| it.offsets.start);
+        let copied_or_closed = active_start.max(self.tiered_end());
+        let waits_for_roll = |segment: &Arc<RemoteSegment>| {
+            let end = segment.offsets.end;
+            deleter.has_given_up(segment) && end > copied_or_closed && end <= self.log.high_watermark
+        };
+        !policy.is_copy_disabled && self.remote.segments().any(waits_for_roll)
+    }
+
+    /// The segments that nobody needs, the oldest first.
+    pub(crate) fn garbage(&self, deleter: Deleter<'_>) -> Vec<Arc<RemoteSegment>> {
+        let start = self.log.log_start_offset;
+        let is_garbage = |segment: &&Arc<RemoteSegment>| match segment.state {
+            SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
+            // A deposed leader must not judge its successor's copies, perhaps of another history.
+            _ if segment.last_epoch() > deleter.leader_epoch => false,
+            SegmentState::CopyFinished => segment.offsets.end <= start,
+            // The copy may still finish, and be counted on at once. So its records must be safe without it.
+            SegmentState::CopyStarted => {
+                let first = segment.offsets.start.max(start);
+                deleter.has_given_up(segment)
+                    && self.remote.covered_until(first, &self.log.epochs) >= segment.offsets.end
+            }
+        };
+        self.remote.segments().filter(is_garbage).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+#[path = "planner_test.rs"]
+mod planner_test;

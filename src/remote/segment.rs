@@ -1,0 +1,76 @@
+//! One remote segment, as `__remote_log_metadata` describes it. Pure.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use crate::log::TopicPartition;
+use crate::log::leader_epoch_cache::EpochEntry;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SegmentState {
+    CopyStarted = 0,
+    /// Only in this state may a segment be read, or stand for a local one.
+    CopyFinished = 1,
+    DeleteStarted = 2,
+    DeleteFinished = 3,
+}
+
+/// Whoever may write to the topic can have chosen any of these values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RemoteSegment {
+    pub(crate) id: Uuid,
+    pub(crate) topic_id: Uuid,
+    pub(crate) partition: TopicPartition,
+    /// It is not empty, and not negative. Kafka's end offset is the last of these.
+    pub(crate) offsets: Range<i64>,
+    /// The leader epochs within `offsets`, in order. There is at least one.
+    pub(crate) epochs: Vec<EpochEntry>,
+    pub(crate) max_timestamp_ms: i64,
+    /// The size of the segment's file, before it is compressed or encrypted.
+    pub(crate) size_bytes: u64,
+    /// If this is false, no transaction was aborted in the segment.
+    pub(crate) may_have_aborts: bool,
+    pub(crate) custom_metadata: Option<Bytes>,
+    /// The broker that began the copy, and when.
+    pub(crate) broker_id: i32,
+    pub(crate) began_ms: i64,
+    pub(crate) state: SegmentState,
+}
+
+impl RemoteSegment {
+    pub(crate) fn epoch_at(&self, offset: i64) -> Option<i32> {
+        epoch_at(&self.epochs, offset).filter(|_| self.offsets.contains(&offset))
+    }
+
+    pub(crate) fn last_epoch(&self) -> i32 {
+        self.epochs.last().map_or(-1, |entry| entry.epoch)
+    }
+
+    /// The offset up to which, from `offset` on, this segment holds the records of a log with these epochs.
+    ///
+    /// An offset and a leader epoch identify a record. After an unclean election, a segment may belong to a
+    /// dead history in whole or from some offset on.
+    pub(crate) fn agrees_until(&self, offset: i64, epochs: &[EpochEntry]) -> i64 {
+        let mut end = offset;
+        while self
+            .epoch_at(end)
+            .is_some_and(|own| Some(own) == epoch_at(epochs, end))
+        {
+            let next_change = |entries: &[EpochEntry]| {
+                let later = entries.get(entries.partition_point(|entry| entry.start_offset <= end));
+                later.map_or(i64::MAX, |entry| entry.start_offset)
+            };
+            end = next_change(&self.epochs)
+                .min(next_change(epochs))
+                .min(self.offsets.end);
+        }
+        end
+    }
+}
+
+pub(super) fn epoch_at(epochs: &[EpochEntry], offset: i64) -> Option<i32> {
+    let begun = epochs.partition_point(|entry| entry.start_offset <= offset);
+    Some(epochs.get(begun.checked_sub(1)?)?.epoch)
+}

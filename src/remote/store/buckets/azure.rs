@@ -1,0 +1,102 @@
+//! Builds the client of Azure Blob Storage.
+
+use std::sync::Arc;
+
+use object_store::azure::{
+    AzureAccessKey, AzureConfigKey as Key, AzureCredential, MicrosoftAzureBuilder, split_sas,
+};
+use object_store::{Attributes, StaticCredentialProvider};
+
+use super::clients::{Client, Recipe, header_text, retries, unusable};
+use crate::config::ConfigError;
+
+pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
+    let keys = &recipe.settings.keys;
+    let mut builder = MicrosoftAzureBuilder::new();
+    for (_, key, text) in recipe.variables::<Key>("AZURE_") {
+        builder = builder.with_config(key, text);
+    }
+    let own = |key: &str| keys.text(&format!("storage.azure.{key}"));
+    let has_own_account = own("account.name")
+        .or(own("account.key"))
+        .or(own("sas.token"))
+        .is_some();
+    let in_environment = recipe
+        .variable("AZURE_STORAGE_CONNECTION_STRING")
+        .filter(|_| !has_own_account);
+    let connection = own("connection.string").or(in_environment).unwrap_or_default();
+    let field = |name: &str| {
+        let mut pairs = connection.split(';').filter_map(|pair| pair.split_once('='));
+        pairs
+            .find(|(key, _)| key.trim().eq_ignore_ascii_case(name))
+            .map(|(_, text)| text.trim())
+    };
+    let account = field("AccountName").or(own("account.name")).map(str::to_owned);
+    let account = account.or(builder.get_config_value(&Key::AccountName));
+    let by_suffix = field("AccountName").map(|account| {
+        let (scheme, suffix) = (field("DefaultEndpointsProtocol"), field("EndpointSuffix"));
+        format!(
+            "{}://{account}.blob.{}",
+            scheme.unwrap_or("https"),
+            suffix.unwrap_or("core.windows.net")
+        )
+    });
+    let endpoint = field("BlobEndpoint").or(own("endpoint.url")).map(str::to_owned);
+    let endpoint = endpoint
+        .or(by_suffix)
+        .or(builder.get_config_value(&Key::Endpoint));
+    let (endpoint, query) = match endpoint
+        .as_deref()
+        .map(|url| url.split_once('?').unwrap_or((url, "")))
+    {
+        Some((url, query)) => (
+            Some(url.trim_end_matches('/')),
+            Some(query).filter(|query| !query.is_empty()),
+        ),
+        None => (None, None),
+    };
+    for (key, text) in recipe.http_options(endpoint)? {
+        builder = builder.with_config(Key::Client(key), text);
+    }
+    if let Some(endpoint) = endpoint {
+        builder = builder.with_endpoint(endpoint.to_owned());
+    }
+    let account_key = field("AccountKey").or(own("account.key"));
+    let token = field("SharedAccessSignature").or(own("sas.token")).or(query);
+    // Only a signature by the account's key needs its name, if the endpoint is known.
+    if let Some(account) = account
+        .as_deref()
+        .or(endpoint.filter(|_| account_key.is_none()).map(|_| "unnamed"))
+    {
+        builder = builder.with_account(header_text(account)?);
+    }
+    let mut secrets = recipe.secrets();
+    account_key
+        .into_iter()
+        .chain(token)
+        .for_each(|secret| secrets.add(secret));
+    let credential = match (account_key, token) {
+        (Some(key), _) => Some(AzureAccessKey::try_new(key).ok().map(AzureCredential::AccessKey)),
+        (None, Some(token)) => Some(split_sas(token).ok().map(AzureCredential::SASToken)),
+        (None, None) => None,
+    };
+    if let Some(credential) = credential {
+        let credential = credential
+            .ok_or_else(|| ConfigError::rule("The key or the SAS token for Azure is malformed."))?;
+        builder = builder.with_credentials(Arc::new(StaticCredentialProvider::new(credential)));
+    }
+    if field("UseDevelopmentStorage").is_some_and(|text| text.eq_ignore_ascii_case("true")) {
+        builder = builder.with_use_emulator(true);
+    }
+    let built = builder
+        .with_container_name(&recipe.bucket)
+        .with_retry(retries())
+        .build();
+    let store = Arc::new(built.map_err(|error| unusable(&secrets, &error))?);
+    Ok(Client {
+        store,
+        attributes: Attributes::new(),
+        secrets,
+        credentials_file: None,
+    })
+}

@@ -1,0 +1,149 @@
+//! What the clients of S3, GCS and Azure have in common: time limits, retries, TLS and the environment.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::{Attributes, BackoffConfig, ClientConfigKey, ObjectStore, RetryConfig};
+
+use super::secrets::Secrets;
+use crate::config::ConfigError;
+use crate::config::store_settings::StoreSettings;
+
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// All that a client is built from. It is built again when the file of its credentials has changed.
+pub(super) struct Recipe {
+    pub(super) bucket: String,
+    pub(super) settings: StoreSettings,
+    pub(super) environment: BTreeMap<String, String>,
+    pub(super) build: fn(&Recipe) -> Result<Client, ConfigError>,
+}
+
+pub(super) struct Client {
+    pub(super) store: Arc<dyn ObjectStore>,
+    /// Those of each new object.
+    pub(super) attributes: Attributes,
+    pub(super) secrets: Secrets,
+    pub(super) credentials_file: Option<CredentialsFile>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct CredentialsFile {
+    pub(super) path: PathBuf,
+    pub(super) text: String,
+}
+
+impl CredentialsFile {
+    pub(super) fn read(path: &Path) -> Result<Self, ConfigError> {
+        let path = path.to_owned();
+        match std::fs::read_to_string(&path) {
+            Ok(text) => Ok(Self { path, text }),
+            Err(error) => Err(ConfigError::File {
+                path,
+                reason: error.to_string(),
+            }),
+        }
+    }
+}
+
+impl Recipe {
+    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+        self.environment.get(name).map(String::as_str)
+    }
+
+    /// The variables with this prefix that `object_store` knows, each with its name.
+    pub(super) fn variables<K: FromStr>(&self, prefix: &str) -> Vec<(&str, K, &str)> {
+        let own = self
+            .environment
+            .iter()
+            .filter(|(name, _)| name.starts_with(prefix));
+        own.filter_map(|(name, text)| Some((&**name, name.to_ascii_lowercase().parse().ok()?, &**text)))
+            .collect()
+    }
+
+    pub(super) fn secrets(&self) -> Secrets {
+        let mut secrets = Secrets::default();
+        let is_secret = |name: &str| {
+            ["_KEY", "_TOKEN", "_SECRET", "_STRING"]
+                .iter()
+                .any(|end| name.ends_with(end))
+        };
+        self.environment
+            .iter()
+            .filter(|(name, _)| is_secret(name))
+            .for_each(|(_, text)| secrets.add(text));
+        secrets
+    }
+
+    /// The options of the HTTP client. Without an endpoint, it talks to the cloud itself.
+    pub(super) fn http_options(
+        &self,
+        endpoint: Option<&str>,
+    ) -> Result<Vec<(ClientConfigKey, String)>, ConfigError> {
+        if endpoint.is_some_and(|endpoint| !is_endpoint(endpoint)) {
+            return Err(ConfigError::rule(
+                "The endpoint of the remote store must be an http:// or https:// URL without credentials or a query.",
+            ));
+        }
+        let timeout = self.settings.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT);
+        let mut options = vec![(ClientConfigKey::Timeout, format!("{}ms", timeout.as_millis()))];
+        let is_plain = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
+        if is_plain {
+            options.push((ClientConfigKey::AllowHttp, "true".to_owned()));
+        }
+        // The client refuses to be built from an empty set of the system's certificates, even for http.
+        if rustls_native_certs::load_native_certs().certs.is_empty() {
+            options.push((ClientConfigKey::NoSystemCertificates, "true".to_owned()));
+            if !is_plain {
+                tracing::warn!(
+                    "This machine has no root certificates to check the remote store with; set SSL_CERT_FILE."
+                );
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// `object_store` panics on a request whose URL is invalid.
+fn is_endpoint(url: &str) -> bool {
+    let port_is_valid = |uri: &hyper::Uri| {
+        uri.port_u16().is_some() || uri.authority().map(|authority| authority.as_str()) == uri.host()
+    };
+    (url.starts_with("http://") || url.starts_with("https://"))
+        && !url.contains(['@', '?', '#'])
+        && url
+            .parse()
+            .is_ok_and(|uri| port_is_valid(&uri) && uri.host().is_some_and(|host| !host.is_empty()))
+}
+
+/// `object_store` also panics on a credential that cannot stand in a header.
+pub(super) fn header_text(text: &str) -> Result<String, ConfigError> {
+    match text.trim() {
+        text if text.chars().all(|letter| letter.is_ascii_graphic()) => Ok(text.to_owned()),
+        _ => Err(ConfigError::rule(
+            "A credential of the remote store has a space or a character outside of ASCII.",
+        )),
+    }
+}
+
+/// Whoever reads or copies tries again later, so a failure is reported soon.
+pub(super) fn retries() -> RetryConfig {
+    RetryConfig {
+        backoff: BackoffConfig {
+            max_backoff: Duration::from_secs(2),
+            ..BackoffConfig::default()
+        },
+        max_retries: 3,
+        retry_timeout: ATTEMPT_TIMEOUT,
+    }
+}
+
+pub(super) fn unusable(secrets: &Secrets, error: &object_store::Error) -> ConfigError {
+    ConfigError::rule(format!(
+        "The settings of the remote store cannot be used: {}",
+        secrets.describe(error)
+    ))
+}

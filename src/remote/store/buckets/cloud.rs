@@ -1,0 +1,167 @@
+//! S3, GCS or Azure as a bucket.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, join_all};
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStoreExt};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::clients::{Client, CredentialsFile, Recipe};
+use super::multipart::Multipart;
+use crate::config::ConfigError;
+use crate::remote::store::objects::too_large;
+use crate::remote::store::{Bucket, StoreError, StoreResult, Upload, blocking, damaged};
+
+pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) struct Cloud {
+    recipe: Arc<Recipe>,
+    /// The client, and when the file of its credentials was last looked at.
+    current: Mutex<(Arc<Client>, Instant)>,
+    runtime: Handle,
+}
+
+impl Client {
+    pub(super) fn failure(&self, key: &str, error: &object_store::Error) -> StoreError {
+        // The objects of a bucket that is not found must not count as deleted.
+        let text = self.secrets.describe(error);
+        let lacks_bucket = ["NoSuchBucket", "ContainerNotFound"]
+            .iter()
+            .any(|code| text.contains(code));
+        match error {
+            object_store::Error::NotFound { .. } if !lacks_bucket => StoreError::Missing(key.to_owned()),
+            _ => StoreError::Unavailable(text),
+        }
+    }
+}
+
+fn path_of(key: &str) -> StoreResult<Path> {
+    Path::parse(key).map_err(|_| damaged("the store cannot have an object with this key"))
+}
+
+impl Cloud {
+    pub(super) fn new(recipe: Recipe, runtime: Handle) -> Result<Self, ConfigError> {
+        let current = Mutex::new((Arc::new((recipe.build)(&recipe)?), Instant::now()));
+        Ok(Self {
+            recipe: Arc::new(recipe),
+            current,
+            runtime,
+        })
+    }
+
+    /// A file that is gone or half written leaves the former credentials in use.
+    async fn client(&self) -> Arc<Client> {
+        let (client, file) = {
+            let (client, looked) = &mut *self.current.lock();
+            match &client.credentials_file {
+                Some(file) if looked.elapsed() >= RELOAD_INTERVAL => {
+                    *looked = Instant::now();
+                    (client.clone(), file.clone())
+                }
+                _ => return client.clone(),
+            }
+        };
+        let recipe = self.recipe.clone();
+        let rebuilt = blocking(move || {
+            let has_changed = CredentialsFile::read(&file.path).map(|now| now != file);
+            let rebuilt =
+                has_changed.and_then(|has_changed| has_changed.then(|| (recipe.build)(&recipe)).transpose());
+            rebuilt.map_err(|error| StoreError::Unavailable(error.to_string()))
+        });
+        match rebuilt.await {
+            Ok(Some(rebuilt)) if rebuilt.credentials_file.is_some() => {
+                tracing::info!("The remote store is used with new credentials from their file.");
+                let rebuilt = Arc::new(rebuilt);
+                self.current.lock().0 = rebuilt.clone();
+                return rebuilt;
+            }
+            Ok(_) => {}
+            Err(error) => tracing::warn!("The former credentials of the remote store stay in use: {error}"),
+        }
+        client
+    }
+
+    async fn download(&self, key: &str, range: Option<Range<u64>>, bytes_max: usize) -> StoreResult<Bytes> {
+        let (client, path) = (self.client().await, path_of(key)?);
+        let failed = |error| client.failure(key, &error);
+        let options = GetOptions {
+            range: range.clone().map(Into::into),
+            ..GetOptions::default()
+        };
+        let answer = client.store.get_opts(&path, options).await.map_err(failed)?;
+        if range.is_some_and(|range| range != answer.range) {
+            return Err(damaged("the store has sent another range than was asked for"));
+        }
+        let length =
+            usize::try_from(answer.range.end.saturating_sub(answer.range.start)).unwrap_or(usize::MAX);
+        if length > bytes_max {
+            return Err(too_large(bytes_max));
+        }
+        let (mut bytes, mut body) = (Vec::with_capacity(length), answer.into_stream());
+        while let Some(piece) = body.next().await {
+            let piece = piece.map_err(failed)?;
+            if piece.len() > length - bytes.len() {
+                return Err(too_large(length));
+            }
+            bytes.extend_from_slice(&piece);
+        }
+        match bytes.len() == length {
+            true => Ok(bytes.into()),
+            false => Err(damaged("the store's answer ends early")),
+        }
+    }
+
+    async fn remove(&self, key: &str) -> StoreResult<()> {
+        let (client, path) = (self.client().await, path_of(key)?);
+        match client
+            .store
+            .delete(&path)
+            .await
+            .map_err(|error| client.failure(key, &error))
+        {
+            Err(StoreError::Missing(_)) => Ok(()),
+            result => result,
+        }
+    }
+}
+
+impl Bucket for Cloud {
+    fn create<'a>(&'a self, key: &'a str, size: u64) -> BoxFuture<'a, StoreResult<Box<dyn Upload>>> {
+        Box::pin(async move {
+            // S3 takes at most 10,000 parts, and Azure 50,000.
+            let part_bytes = self.recipe.settings.part_bytes.max((size / 9000) as usize);
+            let upload = Multipart::new(
+                self.client().await,
+                path_of(key)?,
+                part_bytes,
+                self.runtime.clone(),
+            );
+            Ok(Box::new(upload) as Box<dyn Upload>)
+        })
+    }
+
+    fn get<'a>(
+        &'a self,
+        key: &'a str,
+        range: Option<Range<u64>>,
+        bytes_max: usize,
+    ) -> BoxFuture<'a, StoreResult<Bytes>> {
+        Box::pin(self.download(key, range, bytes_max))
+    }
+
+    fn delete<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(async move {
+            join_all(keys.iter().map(|key| self.remove(key)))
+                .await
+                .into_iter()
+                .collect()
+        })
+    }
+}

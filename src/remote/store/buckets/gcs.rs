@@ -1,0 +1,83 @@
+//! Builds the client of Google Cloud Storage.
+
+use std::sync::Arc;
+
+use object_store::gcp::{GcpCredential, GoogleCloudStorageBuilder, GoogleConfigKey as Key};
+use object_store::{Attributes, StaticCredentialProvider};
+use serde_json::Value;
+
+use super::clients::{Client, CredentialsFile, Recipe, header_text, retries};
+use crate::config::ConfigError;
+
+const JSON: &str = "storage.gcs.credentials.json";
+const PATH: &str = "storage.gcs.credentials.path";
+const DEFAULT: &str = "storage.gcs.credentials.default";
+
+pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
+    let keys = &recipe.settings.keys;
+    let (inline, path, by_default) = (keys.text(JSON), keys.text(PATH), keys.flag(DEFAULT)?);
+    if [inline.is_some(), path.is_some(), by_default == Some(true)]
+        .iter()
+        .filter(|is_set| **is_set)
+        .count()
+        > 1
+    {
+        return Err(keys.invalid(
+            JSON,
+            "Only one of credentials.json, .path and .default may be set",
+        ));
+    }
+    let credentials_file = path
+        .map(|path| CredentialsFile::read(path.as_ref()))
+        .transpose()?;
+    let given = inline.or(credentials_file.as_ref().map(|file| &*file.text));
+    let mut builder = GoogleCloudStorageBuilder::new();
+    for (_, key, text) in recipe.variables::<Key>("GOOGLE_") {
+        if given.is_none() || matches!(key, Key::Client(_) | Key::BaseUrl) {
+            builder = builder.with_config(key, text);
+        }
+    }
+    let endpoint = keys
+        .text("storage.gcs.endpoint.url")
+        .map(str::to_owned)
+        .or(builder.get_config_value(&Key::BaseUrl));
+    for (key, text) in recipe.http_options(endpoint.as_deref())? {
+        builder = builder.with_config(Key::Client(key), text);
+    }
+    if let Some(endpoint) = endpoint {
+        builder = builder.with_base_url(endpoint.trim_end_matches('/'));
+    }
+    let mut secrets = recipe.secrets();
+    let with_token = |builder: GoogleCloudStorageBuilder, bearer| {
+        builder.with_credentials(Arc::new(StaticCredentialProvider::new(GcpCredential { bearer })))
+    };
+    if let Some(text) = given {
+        let json: Value = serde_json::from_str(text).unwrap_or_default();
+        builder = match (json["access_token"].as_str(), path) {
+            (Some(token), _) => {
+                secrets.add(token);
+                with_token(builder, header_text(token)?)
+            }
+            (None, Some(path)) if json["type"] == "authorized_user" => {
+                builder.with_application_credentials(path)
+            }
+            (None, _) => builder.with_service_account_key(text),
+        };
+    } else if by_default == Some(false) {
+        // Some requests ask for a token even if none is sent, and would ask the metadata service.
+        builder = with_token(builder, String::new()).with_skip_signature(true);
+    }
+    // The parser's error may quote the credentials.
+    let store = builder.with_bucket_name(&recipe.bucket).with_retry(retries()).build().map_err(|_| {
+        ConfigError::rule(
+            "The credentials for GCS cannot be used. kavka takes the key of a service account, the file of an \
+             authorized user, or an access_token.",
+        )
+    })?;
+    Ok(Client {
+        store: Arc::new(store),
+        attributes: Attributes::new(),
+        secrets,
+        credentials_file,
+    })
+}

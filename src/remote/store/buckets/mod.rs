@@ -1,0 +1,58 @@
+//! The stores that a node can tier to.
+//!
+//! ```text
+//! directory     files below one directory
+//! cloud         a client of `object_store` as a bucket, and the file of its credentials
+//! multipart     an upload to such a bucket
+//! clients       builds those clients from the plug-in's keys and the environment: `s3`, `gcs`, `azure`
+//! secrets       takes them out of the clients' errors
+//! ```
+
+mod azure;
+#[cfg(test)]
+mod buckets_test;
+mod clients;
+mod cloud;
+mod directory;
+mod gcs;
+mod multipart;
+mod s3;
+mod secrets;
+
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+
+use super::Bucket;
+use crate::config::ConfigError;
+use crate::config::store_settings::{Backend, StoreSettings};
+use crate::config::tiering::STORAGE_URL;
+
+pub(super) fn open(settings: &StoreSettings, runtime: &Handle) -> Result<Arc<dyn Bucket>, ConfigError> {
+    let Some(location) = &settings.location else {
+        return Err(ConfigError::rule(format!(
+            "Tiered storage needs a store. Set {STORAGE_URL}, or the keys of Aiven's plug-in with its \
+             storage.backend.class."
+        )));
+    };
+    let build = match location.backend {
+        Backend::Directory => {
+            return Ok(Arc::new(directory::Directory::new(
+                location.name.as_ref(),
+                runtime,
+            )));
+        }
+        Backend::S3 => s3::build,
+        Backend::Gcs => gcs::build,
+        Backend::Azure => azure::build,
+    };
+    let variables = std::env::vars_os()
+        .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
+    let recipe = clients::Recipe {
+        bucket: location.name.clone(),
+        settings: settings.clone(),
+        environment: variables.filter(|(_, text)| !text.is_empty()).collect(),
+        build,
+    };
+    Ok(Arc::new(cloud::Cloud::new(recipe, runtime.clone())?))
+}

@@ -1,0 +1,137 @@
+//! An upload to S3, GCS or Azure: one request for a small object, and otherwise parts of one size.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use object_store::path::Path;
+use object_store::{MultipartUpload, PutPayload};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use super::clients::Client;
+use crate::remote::store::{StoreError, StoreResult, Upload, interrupted};
+
+/// The parts that are being sent have at most this many bytes, unless one alone has more.
+const SENDING_BYTES_MAX: usize = 32 << 20;
+const SENDING_PARTS_MAX: usize = 4;
+
+pub(super) struct Multipart {
+    client: Arc<Client>,
+    path: Path,
+    part_bytes: usize,
+    /// The pieces of the next part, and their length.
+    gathered: (Vec<Bytes>, usize),
+    /// It is there from the first part until the object is complete.
+    upload: Option<Box<dyn MultipartUpload>>,
+    sending: JoinSet<object_store::Result<()>>,
+    runtime: Handle,
+}
+
+impl Multipart {
+    pub(super) fn new(client: Arc<Client>, path: Path, part_bytes: usize, runtime: Handle) -> Self {
+        Self {
+            client,
+            path,
+            part_bytes,
+            gathered: (Vec::new(), 0),
+            upload: None,
+            sending: JoinSet::new(),
+            runtime,
+        }
+    }
+
+    fn failure(&self, error: &object_store::Error) -> StoreError {
+        StoreError::Unavailable(self.client.secrets.describe(error))
+    }
+
+    fn take_part(&mut self) -> PutPayload {
+        std::mem::take(&mut self.gathered).0.into_iter().collect()
+    }
+
+    async fn wait_until_sending(&mut self, parts_max: usize) -> StoreResult<()> {
+        while self.sending.len() > parts_max {
+            let ended = self
+                .sending
+                .join_next()
+                .await
+                .and_then(Result::ok)
+                .ok_or_else(interrupted)?;
+            ended.map_err(|error| self.failure(&error))?;
+        }
+        Ok(())
+    }
+
+    async fn send_part(&mut self) -> StoreResult<()> {
+        self.wait_until_sending((SENDING_BYTES_MAX / self.part_bytes).clamp(1, SENDING_PARTS_MAX) - 1)
+            .await?;
+        let mut upload = match self.upload.take() {
+            Some(upload) => upload,
+            None => {
+                let begun = self
+                    .client
+                    .store
+                    .put_multipart_opts(&self.path, self.client.attributes.clone().into());
+                begun.await.map_err(|error| self.failure(&error))?
+            }
+        };
+        let part = upload.put_part(self.take_part());
+        self.sending.spawn_on(part, &self.runtime);
+        self.upload = Some(upload);
+        Ok(())
+    }
+
+    async fn complete(&mut self) -> StoreResult<()> {
+        if self.upload.is_none() {
+            let (whole, options) = (self.take_part(), self.client.attributes.clone().into());
+            let stored = self.client.store.put_opts(&self.path, whole, options).await;
+            return stored.map(drop).map_err(|error| self.failure(&error));
+        }
+        if self.gathered.1 > 0 {
+            self.send_part().await?;
+        }
+        self.wait_until_sending(0).await?;
+        let completed = self.upload.as_mut().ok_or_else(interrupted)?.complete().await;
+        completed.map_err(|error| self.failure(&error))?;
+        self.upload = None;
+        Ok(())
+    }
+}
+
+impl Upload for Multipart {
+    fn write(&mut self, mut bytes: Bytes) -> BoxFuture<'_, StoreResult<()>> {
+        Box::pin(async move {
+            while !bytes.is_empty() {
+                let piece = bytes.split_to(bytes.len().min(self.part_bytes - self.gathered.1));
+                self.gathered.1 += piece.len();
+                self.gathered.0.push(piece);
+                if self.gathered.1 == self.part_bytes {
+                    self.send_part().await?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn finish(mut self: Box<Self>) -> BoxFuture<'static, StoreResult<()>> {
+        Box::pin(async move { self.complete().await })
+    }
+}
+
+impl Drop for Multipart {
+    fn drop(&mut self) {
+        let Some(mut upload) = self.upload.take() else {
+            return;
+        };
+        let mut sending = std::mem::take(&mut self.sending);
+        self.runtime.spawn(async move {
+            sending.shutdown().await;
+            if upload.abort().await.is_err() {
+                // The error would name the key, whose prefix may be masked.
+                tracing::warn!(
+                    "An upload could not be aborted. Its parts stay until a rule of the bucket removes them."
+                );
+            }
+        });
+    }
+}

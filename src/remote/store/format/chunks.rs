@@ -1,0 +1,277 @@
+//! The log object: the segment's file in chunks, each compressed and then encrypted if asked. Pure.
+//!
+//! kavka downloads and caches *blocks*. A block is as many whole chunks as fit into a MiB, or one larger
+//! chunk. If the object equals the file, a block is a MiB whatever the chunks are.
+
+use std::io::Cursor;
+use std::ops::Range;
+
+use bytes::{Buf, BufMut, Bytes};
+use zstd::bulk::{Compressor, Decompressor};
+use zstd::zstd_safe::compress_bound;
+
+use super::cipher::{Cipher, OVERHEAD_BYTES};
+use crate::config::store_settings::CHUNK_BYTES_MAX;
+use crate::remote::store::{StoreError, StoreResult, damaged};
+
+pub(crate) const BLOCK_BYTES: u64 = 1 << 20;
+/// The largest segment, in the smallest chunks that kavka writes.
+const LISTED_CHUNKS_MAX: usize = 1 << 21;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ChunkIndex {
+    pub(crate) chunk_bytes: u64,
+    pub(crate) file_bytes: u64,
+    pub(crate) is_compressed: bool,
+    pub(crate) is_encrypted: bool,
+    /// Where each stored chunk ends. It is empty without compression, because the sizes are then known.
+    pub(crate) ends: Vec<u32>,
+}
+
+impl ChunkIndex {
+    pub(super) fn count(&self) -> u64 {
+        self.file_bytes.div_ceil(self.chunk_bytes)
+    }
+
+    fn is_plain(&self) -> bool {
+        !self.is_compressed && !self.is_encrypted
+    }
+
+    pub(super) fn overhead(&self) -> u64 {
+        if self.is_encrypted {
+            OVERHEAD_BYTES as u64
+        } else {
+            0
+        }
+    }
+
+    /// Where a chunk begins in the object.
+    fn stored_start(&self, chunk: u64) -> u64 {
+        if !self.is_compressed {
+            return (chunk * self.chunk_bytes).min(self.file_bytes) + chunk * self.overhead();
+        }
+        let before = chunk
+            .checked_sub(1)
+            .and_then(|before| self.ends.get(before as usize));
+        before.map_or(0, |end| u64::from(*end))
+    }
+
+    pub(super) fn stored_size(&self, chunk: u64) -> u64 {
+        self.stored_start(chunk + 1)
+            .saturating_sub(self.stored_start(chunk))
+    }
+
+    /// Nothing else may be asked of an index before this has held.
+    pub(super) fn is_possible(&self) -> bool {
+        let largest = if self.is_plain() {
+            i32::MAX as u64
+        } else {
+            CHUNK_BYTES_MAX
+        };
+        let is_bounded = (1..=i32::MAX as u64).contains(&self.chunk_bytes)
+            && self.file_bytes <= i32::MAX as u64
+            && self.chunk_bytes.min(self.file_bytes) <= largest;
+        if !is_bounded || !self.is_compressed {
+            return is_bounded;
+        }
+        let stored_max =
+            compress_bound(self.chunk_bytes.min(self.file_bytes) as usize) as u64 + self.overhead();
+        self.ends.len() as u64 == self.count()
+            && (0..self.count()).all(|chunk| (1..=stored_max).contains(&self.stored_size(chunk)))
+    }
+
+    /// The blocks that hold these bytes of the file.
+    pub(crate) fn blocks(&self, bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> + use<> {
+        let size = match self.is_plain() {
+            true => BLOCK_BYTES,
+            false => (BLOCK_BYTES / self.chunk_bytes).max(1) * self.chunk_bytes,
+        };
+        let file_bytes = self.file_bytes;
+        let numbers = bytes.start / size..bytes.end.min(file_bytes).div_ceil(size);
+        numbers.map(move |number| number * size..((number + 1) * size).min(file_bytes))
+    }
+
+    fn chunks_of(&self, block: &Range<u64>) -> Range<u64> {
+        block.start / self.chunk_bytes..block.end.div_ceil(self.chunk_bytes)
+    }
+
+    pub(crate) fn stored_range(&self, block: &Range<u64>) -> Range<u64> {
+        let chunks = self.chunks_of(block);
+        match self.is_plain() {
+            true => block.clone(),
+            false => self.stored_start(chunks.start)..self.stored_start(chunks.end),
+        }
+    }
+
+    /// The memory that it takes to download and decode a block.
+    pub(crate) fn cost(&self, block: &Range<u64>) -> usize {
+        let stored = self.stored_range(block);
+        let inflated = if self.is_compressed {
+            block.end - block.start
+        } else {
+            0
+        };
+        (stored.end - stored.start + inflated) as usize
+    }
+
+    /// Turns the bytes of [`Self::stored_range`] into those of the file.
+    pub(crate) fn decode(
+        &self,
+        block: &Range<u64>,
+        stored: Bytes,
+        cipher: Option<&Cipher>,
+    ) -> StoreResult<Bytes> {
+        let uneven = || damaged("a chunk has not the size that the manifest says");
+        let mut stored = Vec::from(stored);
+        let length = (block.end - block.start) as usize;
+        let mut inflated = Vec::with_capacity(if self.is_compressed { length } else { 0 });
+        let mut inflater = self
+            .is_compressed
+            .then(Decompressor::new)
+            .transpose()
+            .map_err(zstd_failed)?;
+        let (mut read, mut written) = (0, 0);
+        for chunk in self.chunks_of(block) {
+            let (size, expected) = (
+                self.stored_size(chunk) as usize,
+                (length - written).min(self.chunk_bytes as usize),
+            );
+            let bytes = stored.get_mut(read..read + size).ok_or_else(uneven)?;
+            let bytes = match cipher {
+                Some(cipher) => cipher.open(bytes)?,
+                None => bytes,
+            };
+            if let Some(inflater) = &mut inflater {
+                let mut behind = Cursor::new(&mut inflated);
+                behind.set_position(written as u64);
+                if inflater.decompress_to_buffer(bytes, &mut behind).ok() != Some(expected) {
+                    return Err(damaged("a chunk cannot be decompressed"));
+                }
+            } else if bytes.len() == expected && cipher.is_some() {
+                let start = read + aws_lc_rs::aead::NONCE_LEN;
+                stored.copy_within(start..start + expected, written);
+            } else {
+                return Err(uneven());
+            }
+            (read, written) = (read + size, written + expected);
+        }
+        stored.truncate(length);
+        Ok(if self.is_compressed { inflated } else { stored }.into())
+    }
+
+    pub(crate) fn needs_decoding(&self) -> bool {
+        !self.is_plain()
+    }
+}
+
+fn zstd_failed(error: std::io::Error) -> StoreError {
+    StoreError::Unavailable(format!("zstd has failed: {error}"))
+}
+
+/// Makes the chunks of one log object.
+pub(crate) struct ChunkWriter {
+    pub(crate) index: ChunkIndex,
+    pub(crate) cipher: Option<Cipher>,
+    compressor: Option<Compressor<'static>>,
+}
+
+impl ChunkWriter {
+    pub(crate) fn new(
+        chunk_bytes: usize,
+        file_bytes: u64,
+        is_compressed: bool,
+        cipher: Option<Cipher>,
+    ) -> StoreResult<Self> {
+        // A frame that is made in one call states its content size, which the plug-in needs.
+        let compressor = is_compressed.then(|| Compressor::new(zstd::DEFAULT_COMPRESSION_LEVEL));
+        Ok(Self {
+            index: ChunkIndex {
+                chunk_bytes: chunk_bytes as u64,
+                file_bytes,
+                is_compressed,
+                is_encrypted: cipher.is_some(),
+                ends: Vec::new(),
+            },
+            cipher,
+            compressor: compressor.transpose().map_err(zstd_failed)?,
+        })
+    }
+
+    /// Takes the next whole chunks of the file, or its rest.
+    pub(crate) fn encode(&mut self, chunks: &[u8]) -> StoreResult<Bytes> {
+        let mut stored = Vec::new();
+        for chunk in chunks.chunks(self.index.chunk_bytes as usize) {
+            let start = stored.len();
+            let compressed = self
+                .compressor
+                .as_mut()
+                .map(|compressor| compressor.compress(chunk));
+            match (compressed.transpose().map_err(zstd_failed)?, &self.cipher) {
+                (compressed, Some(cipher)) => {
+                    cipher.seal(compressed.as_deref().unwrap_or(chunk), &mut stored)?
+                }
+                (Some(compressed), None) if stored.is_empty() => stored = compressed,
+                (compressed, None) => stored.extend_from_slice(compressed.as_deref().unwrap_or(chunk)),
+            }
+            if self.index.is_compressed {
+                let before = self.index.ends.last().copied().unwrap_or(0);
+                self.index
+                    .ends
+                    .push(before.saturating_add((stored.len() - start) as u32));
+            }
+        }
+        // A part of an upload holds many of these, and counts only their lengths.
+        stored.shrink_to_fit();
+        Ok(stored.into())
+    }
+}
+
+/// The sizes of the chunks as the manifest has them: all but the last as differences from the smallest.
+pub(super) fn encode_sizes(index: &ChunkIndex) -> StoreResult<Vec<u8>> {
+    let sizes: Vec<u64> = (0..index.count()).map(|chunk| index.stored_size(chunk)).collect();
+    let mut bytes = Vec::new();
+    bytes.put_u32(sizes.len() as u32);
+    if let Some((last, others)) = sizes.split_last() {
+        if let (Some(base), Some(largest)) = (others.iter().min(), others.iter().max()) {
+            let width = (largest - base).max(1).ilog2() as usize / 8 + 1;
+            bytes.put_u32(*base as u32);
+            bytes.put_u8(width as u8);
+            others.iter().for_each(|size| bytes.put_uint(size - base, width));
+        }
+        bytes.put_u32(*last as u32);
+    }
+    zstd::bulk::compress(&bytes, zstd::DEFAULT_COMPRESSION_LEVEL).map_err(zstd_failed)
+}
+
+/// Returns where each of the `count` chunks ends.
+pub(super) fn decode_ends(frame: &[u8], count: u64) -> Option<Vec<u32>> {
+    let count = usize::try_from(count)
+        .ok()
+        .filter(|count| *count <= LISTED_CHUNKS_MAX)?;
+    let mut bytes = Vec::with_capacity(count * 4 + 16);
+    Decompressor::new()
+        .ok()?
+        .decompress_to_buffer(frame, &mut bytes)
+        .ok()?;
+    let mut rest = &bytes[..];
+    if rest.try_get_u32().ok()? as usize != count {
+        return None;
+    }
+    let (base, width) = match count {
+        0 | 1 => (0, 4),
+        _ => (
+            rest.try_get_u32().ok()?,
+            rest.try_get_u8().ok().filter(|width| (1..=4).contains(width))?,
+        ),
+    };
+    let (mut ends, mut end) = (Vec::with_capacity(count), 0u32);
+    for chunk in 1..=count {
+        let size = match chunk == count {
+            true => rest.try_get_u32().ok()?,
+            false => base.checked_add(rest.try_get_uint(width.into()).ok()? as u32)?,
+        };
+        end = end.checked_add(size)?;
+        ends.push(end);
+    }
+    rest.is_empty().then_some(ends)
+}

@@ -1,0 +1,174 @@
+//! Encryption: AES-256-GCM with a key for each segment, which the manifest holds under RSA-OAEP.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rsa::pkcs8::{DecodePrivateKey, DecodePublicKey};
+use rsa::rand_core::{TryCryptoRng, TryRng};
+use sha3::Sha3_512;
+
+use crate::config::ConfigError;
+use crate::config::store_settings::KeyPairFiles;
+use crate::remote::store::{StoreError, StoreResult, damaged};
+
+/// What encryption adds to a chunk: the nonce and the tag.
+pub(crate) const OVERHEAD_BYTES: usize = NONCE_LEN + 16;
+const AAD_BYTES_MAX: usize = 256;
+
+/// A segment's key as its manifest has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct WrappedKey {
+    /// The key pair's id, a colon, and the encrypted key in base64.
+    pub(crate) data_key: String,
+    pub(crate) aad: Vec<u8>,
+}
+
+pub(crate) struct Cipher {
+    key: LessSafeKey,
+    aad: Vec<u8>,
+}
+
+pub(crate) struct KeyRing(BTreeMap<String, (rsa::PublicKey, rsa::PrivateKey)>);
+
+pub(crate) struct SystemRandom;
+
+impl TryRng for SystemRandom {
+    type Error = aws_lc_rs::error::Unspecified;
+
+    fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
+        Ok(self.try_next_u64()? as u32)
+    }
+
+    fn try_next_u64(&mut self) -> Result<u64, Self::Error> {
+        let mut bytes = [0; 8];
+        self.try_fill_bytes(&mut bytes)?;
+        Ok(u64::from_ne_bytes(bytes))
+    }
+
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Self::Error> {
+        aws_lc_rs::rand::fill(bytes)
+    }
+}
+
+impl TryCryptoRng for SystemRandom {}
+
+fn cannot_encrypt<E>(_: E) -> StoreError {
+    StoreError::Unavailable("the segment cannot be encrypted".to_owned())
+}
+
+fn random<const N: usize>() -> StoreResult<[u8; N]> {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).map_err(cannot_encrypt)?;
+    Ok(bytes)
+}
+
+fn read_pem<T>(path: &Path, kind: &str, parse: impl Fn(&[u8]) -> Option<T>) -> Result<T, ConfigError> {
+    let failed = |reason| ConfigError::File {
+        path: path.to_owned(),
+        reason,
+    };
+    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+    let lines = text
+        .lines()
+        .map(str::trim)
+        .skip_while(|line| !line.starts_with("-----BEGIN"));
+    let body: String = lines
+        .skip(1)
+        .take_while(|line| !line.starts_with("-----END"))
+        .collect();
+    let key = STANDARD.decode(body).ok().and_then(|der| parse(&der));
+    key.ok_or_else(|| failed(format!("it is not the PEM of {kind}")))
+}
+
+impl KeyRing {
+    pub(crate) fn load(pairs: &[KeyPairFiles]) -> Result<Self, ConfigError> {
+        let mut ring = BTreeMap::new();
+        for KeyPairFiles { id, public, private } in pairs {
+            let public = read_pem(public, "a public RSA key", |der| {
+                rsa::PublicKey::from_public_key_der(der).ok()
+            })?;
+            let private = read_pem(private, "a private RSA key in PKCS#8", |der| {
+                rsa::PrivateKey::from_pkcs8_der(der).ok()
+            })?;
+            // Otherwise the node would store segments that nobody can read, and delete its own copies.
+            if *private.as_public_key() != public {
+                return Err(ConfigError::rule(format!(
+                    "The two keys of the key pair {id} do not belong together."
+                )));
+            }
+            if public
+                .oaep_encrypt_with_rng::<Sha3_512, _>(&mut SystemRandom, &[0; 32])
+                .is_err()
+            {
+                return Err(ConfigError::rule(format!(
+                    "The key pair {id} is too short; use at least 2048 bits."
+                )));
+            }
+            ring.insert(id.clone(), (public, private));
+        }
+        Ok(Self(ring))
+    }
+
+    pub(crate) fn new_cipher(&self, pair_id: &str) -> StoreResult<(Cipher, WrappedKey)> {
+        let (public, _) = self.0.get(pair_id).ok_or_else(|| cannot_encrypt(()))?;
+        let (key, aad) = (random::<32>()?, random::<32>()?.to_vec());
+        let wrapped = public.oaep_encrypt_with_rng::<Sha3_512, _>(&mut SystemRandom, &key);
+        let data_key = format!("{pair_id}:{}", STANDARD.encode(wrapped.map_err(cannot_encrypt)?));
+        let cipher = Cipher::new(&key, &aad).ok_or_else(|| cannot_encrypt(()))?;
+        Ok((cipher, WrappedKey { data_key, aad }))
+    }
+
+    pub(crate) fn cipher_of(&self, wrapped: &WrappedKey) -> StoreResult<Cipher> {
+        let undecryptable = || damaged("the segment's key cannot be decrypted");
+        let (id, text) = wrapped.data_key.rsplit_once(':').ok_or_else(undecryptable)?;
+        let Some((_, private)) = self.0.get(id) else {
+            let id: String = id.chars().take(64).collect();
+            let lack = format!(
+                "the segment is encrypted with the key pair {id:?}, which encryption.key.pairs lacks"
+            );
+            return Err(StoreError::Unavailable(lack));
+        };
+        let encrypted = STANDARD.decode(text).map_err(|_| undecryptable())?;
+        let key = private.oaep_decrypt_with_rng::<Sha3_512, _>(&mut SystemRandom, &encrypted);
+        key.ok()
+            .and_then(|key| Cipher::new(&key, &wrapped.aad))
+            .ok_or_else(undecryptable)
+    }
+}
+
+impl Cipher {
+    fn new(key: &[u8], aad: &[u8]) -> Option<Self> {
+        let key = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).ok()?);
+        (aad.len() <= AAD_BYTES_MAX).then(|| Self {
+            key,
+            aad: aad.to_vec(),
+        })
+    }
+
+    /// Appends the encrypted chunk to `stored`.
+    pub(crate) fn seal(&self, chunk: &[u8], stored: &mut Vec<u8>) -> StoreResult<()> {
+        let nonce = random::<NONCE_LEN>()?;
+        stored.reserve(chunk.len() + OVERHEAD_BYTES);
+        stored.extend_from_slice(&nonce);
+        let start = stored.len();
+        stored.extend_from_slice(chunk);
+        let (nonce, aad) = (Nonce::assume_unique_for_key(nonce), Aad::from(&self.aad));
+        let tag = self
+            .key
+            .seal_in_place_separate_tag(nonce, aad, &mut stored[start..]);
+        stored.extend_from_slice(tag.map_err(cannot_encrypt)?.as_ref());
+        Ok(())
+    }
+
+    /// Decrypts a chunk where it lies.
+    pub(crate) fn open<'a>(&self, stored: &'a mut [u8]) -> StoreResult<&'a [u8]> {
+        let opened = stored.split_first_chunk_mut().and_then(|(nonce, rest)| {
+            let (nonce, aad) = (Nonce::assume_unique_for_key(*nonce), Aad::from(&self.aad));
+            self.key.open_in_place(nonce, aad, rest).ok()
+        });
+        Ok(opened.ok_or_else(|| damaged("a chunk cannot be decrypted"))?)
+    }
+}

@@ -1,0 +1,160 @@
+//! The keys of a segment's objects, and its custom metadata. Pure.
+//!
+//! Custom metadata is a section of Kafka's tagged fields. Its prefix and key override the computed ones.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use uuid::Uuid;
+
+use crate::config::store_settings::CustomFields;
+use crate::record::varint::put_varlong;
+use crate::remote::RemoteSegment;
+use crate::remote::store::{StoreError, StoreResult, damaged};
+
+const SIZE_TAG: usize = 0;
+const PREFIX_TAG: usize = 1;
+const KEY_TAG: usize = 2;
+/// The limit of S3, GCS and Azure.
+const KEY_BYTES_MAX: usize = 1024;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Object {
+    Log,
+    Indexes,
+    Manifest,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ObjectKeys {
+    pub(crate) prefix: String,
+    main: String,
+}
+
+pub(super) fn id_text(id: Uuid) -> String {
+    URL_SAFE_NO_PAD.encode(id.as_bytes())
+}
+
+/// False for a key that could lead out of a directory, or that a store would take for another one.
+pub(crate) fn is_plain_key(key: &str) -> bool {
+    key.len() <= KEY_BYTES_MAX
+        && !key.contains(char::is_control)
+        && key.split('/').all(|name| !["", ".", ".."].contains(&name))
+}
+
+impl ObjectKeys {
+    /// `prefix` is that of today's settings.
+    pub(crate) fn of(segment: &RemoteSegment, prefix: &str) -> StoreResult<Self> {
+        let (topic, partition) = (&segment.partition.topic, segment.partition.partition);
+        let (topic_id, id, start) = (
+            id_text(segment.topic_id),
+            id_text(segment.id),
+            segment.offsets.start,
+        );
+        let mut keys = Self {
+            prefix: prefix.to_owned(),
+            main: format!("{topic}-{topic_id}/{partition}/{start:020}-{id}"),
+        };
+        if let Some(custom) = segment
+            .custom_metadata
+            .as_deref()
+            .filter(|bytes| !bytes.is_empty())
+        {
+            keys.adopt(custom)
+                .ok_or_else(|| damaged("the custom metadata is not that of Aiven's plug-in"))?;
+        }
+        match !topic.contains('/') && is_plain_key(&keys.key(Object::Manifest)) {
+            true => Ok(keys),
+            false => Err(damaged("the segment's metadata gives no valid key of an object")),
+        }
+    }
+
+    fn adopt(&mut self, mut rest: &[u8]) -> Option<()> {
+        for _ in 0..take_varint(&mut rest)? {
+            let (tag, length) = (take_varint(&mut rest)?, take_varint(&mut rest)?);
+            let mut field = rest.split_off(..length)?;
+            let target = match tag {
+                PREFIX_TAG => &mut self.prefix,
+                KEY_TAG => &mut self.main,
+                _ => continue,
+            };
+            let length = take_varint(&mut field)?.checked_sub(1)?;
+            *target = str::from_utf8(field.get(..length)?).ok()?.to_owned();
+        }
+        Some(())
+    }
+
+    pub(crate) fn key(&self, object: Object) -> String {
+        let suffix = match object {
+            Object::Log => "log",
+            Object::Indexes => "indexes",
+            Object::Manifest => "rsm-manifest",
+        };
+        format!("{}{}.{suffix}", self.prefix, self.main)
+    }
+
+    /// What exceeds `bytes_max` loses the key, which every reader can compute, and then the size.
+    pub(crate) fn custom_metadata(
+        &self,
+        fields: CustomFields,
+        stored_bytes: u64,
+        bytes_max: usize,
+    ) -> StoreResult<Option<Bytes>> {
+        let without_key = CustomFields { key: false, ..fields };
+        let choices = [
+            fields,
+            without_key,
+            CustomFields {
+                size: false,
+                ..without_key
+            },
+        ];
+        let mut encoded = choices
+            .into_iter()
+            .map(|fields| self.encode(fields, stored_bytes));
+        encoded
+            .find(|bytes| bytes.as_ref().is_none_or(|bytes| bytes.len() <= bytes_max))
+            .ok_or_else(|| {
+                let limit = "remote.log.metadata.custom.metadata.max.bytes";
+                StoreError::Unavailable(format!("the prefix of the keys does not fit into {limit}"))
+            })
+    }
+
+    fn encode(&self, fields: CustomFields, stored_bytes: u64) -> Option<Bytes> {
+        let compact = |text: &str| {
+            let mut field = Vec::new();
+            put_varint(&mut field, text.len() + 1);
+            field.extend_from_slice(text.as_bytes());
+            field
+        };
+        let mut size = Vec::new();
+        put_varlong(&mut size, stored_bytes as i64);
+        let all = [
+            (fields.size, SIZE_TAG, size),
+            (fields.prefix, PREFIX_TAG, compact(&self.prefix)),
+            (fields.key, KEY_TAG, compact(&self.main)),
+        ];
+        let chosen: Vec<_> = all.into_iter().filter(|(is_chosen, ..)| *is_chosen).collect();
+        let mut bytes = vec![chosen.len() as u8];
+        for (_, tag, field) in &chosen {
+            put_varint(&mut bytes, *tag);
+            put_varint(&mut bytes, field.len());
+            bytes.extend_from_slice(field);
+        }
+        (!chosen.is_empty()).then(|| bytes.into())
+    }
+}
+
+fn put_varint(bytes: &mut Vec<u8>, mut number: usize) {
+    while number >= 0x80 {
+        bytes.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number as u8);
+}
+
+fn take_varint(rest: &mut &[u8]) -> Option<usize> {
+    let length = rest.iter().take(4).position(|byte| *byte < 0x80)? + 1;
+    let bytes = rest.split_off(..length)?.iter().rev();
+    Some(bytes.fold(0, |number, byte| number << 7 | usize::from(byte & 0x7f)))
+}

@@ -1,0 +1,216 @@
+//! The objects of remote segments, in the format of Aiven's `tiered-storage-for-apache-kafka`.
+//!
+//! ```text
+//! reading/   answers reads from one bounded cache, downloads what is missing, and reads ahead
+//! upload     writes the three objects of a segment
+//! objects    what both share: the bucket behind time limits, the settings and the key pairs
+//! buckets/   a directory, S3, GCS and Azure
+//! format/    keys, manifests, chunks, encryption and indexes
+//! ```
+
+mod buckets;
+mod format;
+mod objects;
+mod reading;
+#[cfg(test)]
+mod store_test;
+#[cfg(test)]
+mod test_support;
+mod upload;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+
+use self::objects::Objects;
+use self::reading::Reader;
+use self::upload::Uploader;
+use super::RemoteSegment;
+use crate::config::store_settings::StoreSettings;
+use crate::config::{ConfigError, KafkaConfig};
+use crate::io::disk::FileSlice;
+use crate::log::leader_epoch_cache::EpochEntry;
+use crate::log::{AbortedTxn, SegmentIndexes, TimestampAndOffset};
+
+/// Its text holds no secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum StoreError {
+    #[error("the store lacks the object {0}")]
+    Missing(String),
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{0}")]
+    Damaged(String),
+    /// The local segment could not be read to its end.
+    #[error("{0}")]
+    Source(String),
+}
+
+pub(crate) type StoreResult<T> = Result<T, StoreError>;
+
+/// A flat store of objects.
+pub(crate) trait Bucket: Send + Sync + 'static {
+    /// `size` is what the object will have, about. An upload that is dropped before its end is aborted.
+    fn create<'a>(&'a self, key: &'a str, size: u64) -> BoxFuture<'a, StoreResult<Box<dyn Upload>>>;
+    /// Without a range, it returns the whole object if that has at most `bytes_max`.
+    fn get<'a>(
+        &'a self,
+        key: &'a str,
+        range: Option<Range<u64>>,
+        bytes_max: usize,
+    ) -> BoxFuture<'a, StoreResult<Bytes>>;
+    /// An object that is missing counts as deleted.
+    fn delete<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, StoreResult<()>>;
+    /// Fails if the store, which should have objects, looks as if something else stood in its place.
+    fn check_not_replaced(&self) -> BoxFuture<'_, StoreResult<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+pub(crate) trait Upload: Send {
+    fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, StoreResult<()>>;
+    /// The object is durable when this returns.
+    fn finish(self: Box<Self>) -> BoxFuture<'static, StoreResult<()>>;
+}
+
+/// The local segment that is being copied.
+pub(crate) trait SegmentSource: Send {
+    /// Returns the next whole batches, or `None` at the end.
+    fn next_piece(&mut self) -> BoxFuture<'_, StoreResult<Option<Bytes>>>;
+    /// It is called after the last piece.
+    fn take_indexes(&mut self) -> SegmentIndexes;
+}
+
+pub(crate) struct ReadRequest<'a> {
+    pub(crate) segment: &'a Arc<RemoteSegment>,
+    /// The read begins with the first batch that reaches the start, and holds none that begins at the end.
+    pub(crate) offsets: Range<i64>,
+    pub(crate) max_bytes: usize,
+    /// The first batch is returned even if it is larger than `max_bytes`.
+    pub(crate) min_one_batch: bool,
+    /// The segment that a reader will want after this one.
+    pub(crate) next: Option<&'a Arc<RemoteSegment>>,
+}
+
+pub(crate) enum RemoteRead {
+    Records {
+        /// Whole batches whose checksums are right.
+        slice: FileSlice,
+        next_offset: i64,
+        has_transactions: bool,
+    },
+    /// The first batch is larger than `max_bytes`.
+    TooLarge,
+    /// The segment has no batch within the offsets, because it was once compacted.
+    Gap,
+}
+
+fn damaged(what: impl Into<String>) -> StoreError {
+    StoreError::Damaged(what.into())
+}
+
+/// Runs work that computes for long or waits for a disk.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> StoreResult<T> + Send + 'static,
+) -> StoreResult<T> {
+    let ended = crate::io::threads::spawn_blocking(work).await;
+    ended.unwrap_or_else(|_| Err(interrupted()))
+}
+
+fn interrupted() -> StoreError {
+    StoreError::Unavailable("the work on the remote store was interrupted".to_owned())
+}
+
+/// Reads and writes segments in the format of Aiven's plug-in.
+pub(crate) struct SegmentStore {
+    objects: Arc<Objects>,
+    uploader: Uploader,
+    reader: Arc<Reader>,
+}
+
+impl SegmentStore {
+    /// It asks the store nothing. Without a `bucket`, the settings name one. All work runs on `runtime`.
+    pub(crate) fn new(
+        config: &KafkaConfig,
+        bucket: Option<Arc<dyn Bucket>>,
+        runtime: Handle,
+    ) -> Result<Self, ConfigError> {
+        let settings = StoreSettings::of(config)?;
+        let bucket = bucket.map_or_else(|| buckets::open(&settings, &runtime), Ok)?;
+        let objects = Arc::new(Objects::new(bucket, settings)?);
+        Ok(Self {
+            uploader: Uploader::new(objects.clone()),
+            reader: Reader::start(objects.clone(), runtime),
+            objects,
+        })
+    }
+
+    /// Returns the segment's custom metadata when all three objects are durable.
+    pub(crate) async fn upload(
+        &self,
+        segment: &RemoteSegment,
+        source: &mut dyn SegmentSource,
+    ) -> StoreResult<Option<Bytes>> {
+        self.uploader.upload(segment, source).await
+    }
+
+    /// See [`Bucket::check_not_replaced`].
+    pub(crate) async fn check_not_replaced(&self) -> StoreResult<()> {
+        self.objects.bucket.check_not_replaced().await
+    }
+
+    /// Deletes whatever a copy of this segment has left, whole or not.
+    pub(crate) async fn delete(&self, segment: &RemoteSegment) -> StoreResult<()> {
+        self.objects.delete(segment).await
+    }
+
+    /// Answers from the cache, or begins the downloads that are missing and wakes `waker` when one has ended.
+    pub(crate) fn poll_read(
+        &self,
+        request: &ReadRequest<'_>,
+        waker: &Waker,
+    ) -> Poll<StoreResult<RemoteRead>> {
+        self.reader.poll_read(request, waker)
+    }
+
+    /// The segment's transaction index, like [`Self::poll_read`].
+    pub(crate) fn poll_aborted(
+        &self,
+        segment: &Arc<RemoteSegment>,
+        waker: &Waker,
+    ) -> Poll<StoreResult<Arc<[AbortedTxn]>>> {
+        if !segment.may_have_aborts {
+            return Poll::Ready(Ok(Arc::default()));
+        }
+        self.reader
+            .poll_indexes(segment, waker)
+            .map_ok(|indexes| indexes.aborted.clone())
+    }
+
+    /// The first record within `offsets` whose timestamp is at least `timestamp_ms`.
+    pub(crate) async fn search(
+        &self,
+        segment: &Arc<RemoteSegment>,
+        offsets: Range<i64>,
+        timestamp_ms: i64,
+    ) -> StoreResult<Option<TimestampAndOffset>> {
+        self.reader.search(segment, offsets, timestamp_ms).await
+    }
+
+    /// All leader epochs up to the segment's end, and the producer snapshot there.
+    pub(crate) async fn state_at_end(
+        &self,
+        segment: &Arc<RemoteSegment>,
+    ) -> StoreResult<(Vec<EpochEntry>, Vec<u8>)> {
+        self.reader.state_at_end(segment).await
+    }
+
+    /// The bytes that the cache holds now, those of responses that are being sent included.
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.reader.cached_bytes()
+    }
+}

@@ -1,0 +1,88 @@
+//! Remembers how far the read of an offset has come, and where reads have ended.
+//!
+//! A reader that comes back for the next offset therefore needs no index, and one that had to wait does not
+//! begin again, whatever was evicted meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::walk::Place;
+use super::{IDLE_TIME, SegmentKey};
+
+/// About what one takes in the two maps.
+const CURSOR_BYTES: usize = 384;
+
+type Key = (SegmentKey, i64);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cursor {
+    pub(super) place: Place,
+    /// How many bytes are read ahead.
+    pub(super) window: u64,
+    /// How often the bytes at this place were loaded without being read.
+    pub(super) loads: u32,
+}
+
+pub(super) struct Cursors {
+    by_key: BTreeMap<Key, (Cursor, u64)>,
+    by_turn: BTreeMap<u64, (Key, Instant)>,
+    turns: u64,
+    count_max: usize,
+    /// The partitions that were read since the last sweep, and how many there were before it.
+    partitions: (BTreeSet<(Uuid, i32)>, usize),
+}
+
+impl Cursors {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self {
+            by_key: BTreeMap::new(),
+            by_turn: BTreeMap::new(),
+            turns: 0,
+            count_max: bytes_max / CURSOR_BYTES,
+            partitions: (BTreeSet::new(), 0),
+        }
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.by_key.len() * CURSOR_BYTES
+    }
+
+    pub(super) fn partitions_being_read(&self) -> usize {
+        self.partitions.0.len().max(self.partitions.1).max(1)
+    }
+
+    pub(super) fn get(&self, key: Key) -> Option<Cursor> {
+        self.by_key.get(&key).map(|(cursor, _)| *cursor)
+    }
+
+    pub(super) fn put(&mut self, key: Key, cursor: Cursor) {
+        self.remove(key);
+        self.turns += 1;
+        self.by_key.insert(key, (cursor, self.turns));
+        self.by_turn.insert(self.turns, (key, Instant::now()));
+        self.partitions.0.insert((key.0.topic_id, key.0.partition));
+        self.drop_oldest_while(|count, _| count > 0);
+    }
+
+    pub(super) fn remove(&mut self, key: Key) {
+        if let Some((_, turn)) = self.by_key.remove(&key) {
+            self.by_turn.remove(&turn);
+        }
+    }
+
+    pub(super) fn sweep(&mut self) {
+        self.partitions = (BTreeSet::new(), self.partitions.0.len());
+        self.drop_oldest_while(|_, used_at| used_at.elapsed() >= IDLE_TIME);
+    }
+
+    /// The test gets the number of cursors beyond the limit, and the last use of the oldest.
+    fn drop_oldest_while(&mut self, goes: impl Fn(usize, Instant) -> bool) {
+        while let Some((_, &(key, used_at))) = self.by_turn.first_key_value()
+            && goes(self.by_key.len().saturating_sub(self.count_max), used_at)
+        {
+            self.remove(key);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! One job for each thing that readers miss. A job wakes them when it has ended, and keeps its failure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::flight::Flight;
+use super::{FAILURE_TIME, Reader, SegmentKey};
+use crate::remote::RemoteSegment;
+use crate::remote::store::{StoreError, interrupted};
+
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Need {
+    Indexes,
+    /// The blocks that hold the bytes from the first position up to the second.
+    Bytes(u64, u64),
+    /// The manifest, and then as many of these bytes as there is spare room for.
+    Ahead(u64, u64),
+}
+
+struct Job {
+    flight: Arc<Flight<()>>,
+    failed_at: Option<Instant>,
+}
+
+impl Job {
+    fn is_over(&self) -> bool {
+        self.failed_at
+            .is_some_and(|failed_at| failed_at.elapsed() >= FAILURE_TIME)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Jobs {
+    all: BTreeMap<(SegmentKey, Need), Job>,
+    logged_at: Option<Instant>,
+    unlogged: u64,
+}
+
+impl Jobs {
+    pub(super) fn sweep(&mut self) {
+        self.all.retain(|_, job| !job.is_over());
+    }
+}
+
+/// Ends a job, also one whose task has panicked.
+struct Ending {
+    reader: Arc<Reader>,
+    key: (SegmentKey, Need),
+    flight: Arc<Flight<()>>,
+    error: Option<StoreError>,
+}
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        {
+            let all = &mut self.reader.jobs.lock().all;
+            match (&self.error, all.get_mut(&self.key)) {
+                (Some(_), Some(job)) => job.failed_at = Some(Instant::now()),
+                _ => drop(all.remove(&self.key)),
+            }
+        }
+        self.flight.end(self.error.take().map_or(Ok(()), Err));
+    }
+}
+
+impl Reader {
+    /// Returns the job, and whether it is new. What it loads is kept for `patience`, or until it is used.
+    pub(super) fn job(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+        need: Need,
+        patience: Duration,
+    ) -> (Arc<Flight<()>>, bool) {
+        let key = (SegmentKey::of(segment), need);
+        let flight = {
+            let all = &mut self.jobs.lock().all;
+            if let Some(job) = all.get(&key).filter(|job| !job.is_over()) {
+                return (job.flight.clone(), false);
+            }
+            let flight = Flight::new(None);
+            all.insert(
+                key,
+                Job {
+                    flight: flight.clone(),
+                    failed_at: None,
+                },
+            );
+            flight
+        };
+        let ending = Ending {
+            reader: self.clone(),
+            key,
+            flight: flight.clone(),
+            error: Some(interrupted()),
+        };
+        self.runtime.spawn(run(ending, segment.clone(), patience));
+        (flight, true)
+    }
+
+    pub(super) fn log_failure(&self, segment: &RemoteSegment, error: &StoreError) {
+        let mut jobs = self.jobs.lock();
+        if jobs
+            .logged_at
+            .is_some_and(|logged_at| logged_at.elapsed() < LOG_INTERVAL)
+        {
+            jobs.unlogged += 1;
+            return;
+        }
+        jobs.logged_at = Some(Instant::now());
+        let others = match std::mem::take(&mut jobs.unlogged) {
+            0 => String::new(),
+            count => format!(" ({count} failures since the last line were not logged)"),
+        };
+        drop(jobs);
+        let (partition, start) = (segment.partition.to_string(), segment.offsets.start);
+        tracing::warn!(
+            "The remote segment {start} of {} cannot be read: {error}{others}.",
+            partition.escape_debug()
+        );
+    }
+}
+
+async fn run(mut ending: Ending, segment: Arc<RemoteSegment>, patience: Duration) {
+    let reader = ending.reader.clone();
+    let result = match ending.key.1 {
+        Need::Indexes => reader.load_indexes(&segment, patience).await,
+        Need::Bytes(start, end) => reader.load_blocks(&segment, start..end, patience).await,
+        Need::Ahead(start, end) => {
+            let layout = reader.layout(&segment).await;
+            layout.map(|layout| reader.load_ahead(&segment, &layout, start..end))
+        }
+    };
+    ending.error = result.err().inspect(|error| reader.log_failure(&segment, error));
+}

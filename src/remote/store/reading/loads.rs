@@ -1,0 +1,339 @@
+//! Downloads and decodes manifests, indexes and blocks, each within room that its pool has given.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join;
+
+use super::pool::{Claim, Held, Key, Pool, Ticket};
+use super::span::Block;
+use super::{Reader, SegmentKey};
+use crate::log::checkpoint::parse_epochs;
+use crate::log::leader_epoch_cache::EpochEntry;
+use crate::log::producer_state::snapshot::decode_snapshot;
+use crate::remote::RemoteSegment;
+use crate::remote::store::format::chunks::ChunkIndex;
+use crate::remote::store::format::cipher::Cipher;
+use crate::remote::store::format::indexes::Indexes;
+use crate::remote::store::format::keys::Object;
+use crate::remote::store::format::manifest::{Manifest, Part};
+use crate::remote::store::{StoreError, StoreResult, blocking, damaged, interrupted};
+
+/// The size of a manifest is not known before it is got, so a larger one takes a second request.
+const USUAL_MANIFEST_BYTES: usize = 16 << 10;
+const MANIFEST_BYTES_MAX: usize = 8 << 20;
+const CIPHER_BYTES: usize = 1024;
+
+/// A manifest whose key is decrypted.
+pub(super) struct Layout {
+    chunks: ChunkIndex,
+    parts: Parts,
+}
+
+/// What it takes to read the indexes object. A copy of it does not hold the manifest's room.
+#[derive(Clone)]
+struct Parts {
+    places: [Range<u64>; 5],
+    cipher: Option<Arc<Cipher>>,
+}
+
+impl Parts {
+    /// The stored bytes from the first of these parts to the last.
+    fn range_of(&self, parts: &[Part]) -> Range<u64> {
+        let places = || {
+            parts
+                .iter()
+                .map(|part| &self.places[*part as usize])
+                .filter(|place| !place.is_empty())
+        };
+        places().map(|place| place.start).min().unwrap_or(0)
+            ..places().map(|place| place.end).max().unwrap_or(0)
+    }
+
+    /// Decrypts the parts where they lie in `stored`, which begins at `start`, and returns them.
+    fn open<'a, const N: usize>(
+        &self,
+        parts: [Part; N],
+        stored: &'a mut [u8],
+        start: u64,
+    ) -> StoreResult<[&'a [u8]; N]> {
+        let mut places = parts.map(|part| {
+            let place = &self.places[part as usize];
+            if place.is_empty() {
+                0..0
+            } else {
+                (place.start - start) as usize..(place.end - start) as usize
+            }
+        });
+        for place in places.iter_mut().filter(|place| place.start < place.end) {
+            let bytes = stored
+                .get_mut(place.clone())
+                .ok_or_else(|| damaged("the indexes object is too short"))?;
+            if let Some(cipher) = &self.cipher {
+                let from = place.start + aws_lc_rs::aead::NONCE_LEN;
+                *place = from..from + cipher.open(bytes)?.len();
+            }
+        }
+        let stored = &*stored;
+        Ok(places.map(|place| stored.get(place).unwrap_or_default()))
+    }
+}
+
+async fn claim_one<V>(pool: &Arc<Pool<V>>, segment: &RemoteSegment, cost: usize) -> StoreResult<Claim<V>> {
+    pool.claim(&[((SegmentKey::of(segment), 0), cost)])
+        .await?
+        .pop()
+        .ok_or_else(interrupted)
+}
+
+fn block_costs(
+    segment: &RemoteSegment,
+    layout: &Layout,
+    bytes: Range<u64>,
+) -> impl Iterator<Item = (Key, usize)> {
+    let key = SegmentKey::of(segment);
+    layout
+        .chunks
+        .blocks(bytes)
+        .map(move |block| ((key, block.start), layout.chunks.cost(&block)))
+}
+
+impl Reader {
+    pub(super) async fn layout(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+    ) -> StoreResult<Arc<Held<Layout>>> {
+        let Claim { flight, ticket } = claim_one(&self.layouts, segment, USUAL_MANIFEST_BYTES).await?;
+        if let Some(mut ticket) = ticket {
+            let (reader, segment) = (self.clone(), segment.clone());
+            self.runtime.spawn(async move {
+                let result = reader.download_layout(segment, &mut ticket).await;
+                ticket.end(result);
+            });
+        }
+        flight.wait().await
+    }
+
+    async fn download_layout(
+        &self,
+        segment: Arc<RemoteSegment>,
+        ticket: &mut Ticket<Layout>,
+    ) -> StoreResult<(Layout, usize)> {
+        let mut bytes = self
+            .objects
+            .get_whole(&segment, Object::Manifest, USUAL_MANIFEST_BYTES)
+            .await;
+        for bytes_max in [MANIFEST_BYTES_MAX / 32, MANIFEST_BYTES_MAX] {
+            if matches!(bytes, Err(StoreError::Damaged(_))) {
+                ticket.exchange_room(bytes_max).await?;
+                bytes = self
+                    .objects
+                    .get_whole(&segment, Object::Manifest, bytes_max)
+                    .await;
+            }
+        }
+        let (bytes, objects) = (bytes?, self.objects.clone());
+        blocking(move || {
+            let Manifest { chunks, parts, key } = Manifest::parse(&bytes, &segment)?;
+            let cipher = key
+                .map(|key| objects.key_ring.cipher_of(&key))
+                .transpose()?
+                .map(Arc::new);
+            let memory = size_of_val(&*chunks.ends) + cipher.as_ref().map_or(0, |_| CIPHER_BYTES);
+            Ok((
+                Layout {
+                    chunks,
+                    parts: Parts {
+                        places: parts,
+                        cipher,
+                    },
+                },
+                memory,
+            ))
+        })
+        .await
+    }
+
+    async fn parts(self: &Arc<Self>, segment: &Arc<RemoteSegment>) -> StoreResult<Parts> {
+        Ok(self.layout(segment).await?.parts.clone())
+    }
+
+    pub(super) async fn load_indexes(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+        patience: Duration,
+    ) -> StoreResult<()> {
+        // With Kafka's default interval, the two indexes have a 200th of the segment's size.
+        let guess = (segment.size_bytes / 160 + (32 << 10)).min(self.indexes.limit as u64 / 4) as usize;
+        let Claim { flight, ticket } = claim_one(&self.indexes, segment, guess).await?;
+        if let Some(mut ticket) = ticket {
+            let result = self.download_indexes(segment, guess, &mut ticket).await;
+            ticket.end(result);
+        }
+        let _held = flight.wait().await?;
+        self.indexes.keep(&(SegmentKey::of(segment), 0), patience);
+        Ok(())
+    }
+
+    /// Asks for the whole object beside the manifest. If it is larger than `guess`, it asks again by range.
+    async fn download_indexes(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+        guess: usize,
+        ticket: &mut Ticket<Indexes>,
+    ) -> StoreResult<(Indexes, usize)> {
+        const WANTED: [Part; 3] = [Part::Offsets, Part::Times, Part::Transactions];
+        let (parts, whole) = join(
+            self.parts(segment),
+            self.objects.get_whole(segment, Object::Indexes, guess),
+        )
+        .await;
+        let parts = parts?;
+        let (stored, start) = match whole {
+            Err(StoreError::Damaged(_)) => {
+                let range = parts.range_of(&WANTED);
+                ticket.exchange_room((range.end - range.start) as usize).await?;
+                (
+                    self.objects
+                        .get_range(segment, Object::Indexes, range.clone())
+                        .await?,
+                    range.start,
+                )
+            }
+            whole => (whole?, 0),
+        };
+        let (key, segment) = (SegmentKey::of(segment), segment.clone());
+        let parsed = blocking(move || {
+            let mut stored = Vec::from(stored);
+            let [offsets, times, aborted] = parts.open(WANTED, &mut stored, start)?;
+            Indexes::parse(&segment, offsets, times, aborted)
+        });
+        let indexes = parsed.await.inspect_err(|error| self.doubt_layout(key, error))?;
+        let memory = indexes.memory_bytes();
+        Ok((indexes, memory))
+    }
+
+    /// Damage may also come from a wrong manifest, so that is got anew.
+    fn doubt_layout(&self, segment: SegmentKey, error: &StoreError) {
+        if matches!(error, StoreError::Damaged(_)) {
+            self.layouts.discard((segment, 0), None);
+        }
+    }
+
+    /// A follower needs this once, so it is not cached.
+    pub(crate) async fn state_at_end(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+    ) -> StoreResult<(Vec<EpochEntry>, Vec<u8>)> {
+        const WANTED: [Part; 2] = [Part::LeaderEpochs, Part::ProducerSnapshot];
+        let parts = self.parts(segment).await?;
+        let range = parts.range_of(&WANTED);
+        let stored = self
+            .objects
+            .get_range(segment, Object::Indexes, range.clone())
+            .await;
+        let (key, segment) = (SegmentKey::of(segment), segment.clone());
+        let state = blocking(move || {
+            let mut stored = Vec::from(stored?);
+            let [epochs, snapshot] = parts.open(WANTED, &mut stored, range.start)?;
+            let epochs = str::from_utf8(epochs)
+                .ok()
+                .and_then(|text| parse_epochs(text).ok());
+            let epochs = epochs
+                .filter(|all| all.is_sorted_by(|a, b| a.epoch < b.epoch && a.start_offset <= b.start_offset));
+            // No checksum covers the epochs, so they must at least agree with the segment's last one.
+            let epochs = epochs.filter(|all| {
+                let last = all.iter().rfind(|entry| entry.start_offset < segment.offsets.end);
+                last.map(|entry| entry.epoch) == segment.epoch_at(segment.offsets.end.saturating_sub(1))
+            });
+            let epochs = epochs.ok_or_else(|| damaged("the leader epochs of the segment are invalid"))?;
+            decode_snapshot(snapshot)
+                .map_err(|_| damaged("the producer snapshot of the segment is invalid"))?;
+            Ok((epochs, snapshot.to_vec()))
+        });
+        state.await.inspect_err(|error| self.doubt_layout(key, error))
+    }
+
+    pub(super) async fn load_blocks(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+        bytes: Range<u64>,
+        patience: Duration,
+    ) -> StoreResult<()> {
+        let layout = self.layout(segment).await?;
+        let wanted: Vec<_> = block_costs(segment, &layout, bytes.clone()).collect();
+        let mut flights = Vec::new();
+        for Claim { flight, ticket } in self.blocks.claim(&wanted).await? {
+            if let Some(ticket) = ticket {
+                self.spawn_download(segment, &layout, ticket);
+            }
+            flights.push(flight);
+        }
+        // A flight holds its block, so none is evicted before the last has come.
+        for (flight, block) in flights.iter().zip(layout.chunks.blocks(bytes)) {
+            if flight.wait().await?.end() != block.end {
+                self.blocks.discard((SegmentKey::of(segment), block.start), None);
+                return Err(damaged("the manifest has changed"));
+            }
+        }
+        wanted.iter().for_each(|(key, _)| self.blocks.keep(key, patience));
+        Ok(())
+    }
+
+    pub(super) fn load_ahead(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+        layout: &Arc<Held<Layout>>,
+        bytes: Range<u64>,
+    ) {
+        for ticket in self.blocks.claim_ahead(block_costs(segment, layout, bytes)) {
+            self.spawn_download(segment, layout, ticket);
+        }
+    }
+
+    fn spawn_download(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+        layout: &Arc<Held<Layout>>,
+        mut ticket: Ticket<Block>,
+    ) {
+        let (reader, segment, layout) = (self.clone(), segment.clone(), layout.clone());
+        self.runtime.spawn(async move {
+            let start = ticket.position();
+            let bytes = reader.download_block(&segment, layout, start).await;
+            let bytes = bytes.inspect_err(|error| reader.doubt_layout(SegmentKey::of(&segment), error));
+            ticket.end(bytes.map(|bytes| {
+                let memory = bytes.len();
+                (Block { start, bytes }, memory)
+            }));
+        });
+    }
+
+    async fn download_block(
+        &self,
+        segment: &RemoteSegment,
+        layout: Arc<Held<Layout>>,
+        start: u64,
+    ) -> StoreResult<Bytes> {
+        let block = layout
+            .chunks
+            .blocks(start..start + 1)
+            .next()
+            .ok_or_else(interrupted)?;
+        let stored = self
+            .objects
+            .get_range(segment, Object::Log, layout.chunks.stored_range(&block))
+            .await?;
+        if !layout.chunks.needs_decoding() {
+            return Ok(stored);
+        }
+        blocking(move || {
+            layout
+                .chunks
+                .decode(&block, stored, layout.parts.cipher.as_deref())
+        })
+        .await
+    }
+}

@@ -1,0 +1,404 @@
+//! Bounded memory for one kind of entry, with one download for each.
+//!
+//! Memory is counted from before a download until its last holder lets go, and an entry that someone holds is
+//! not evicted. Three rules let every reader make progress. Those who need room get it in the order of their
+//! arrival. They get it for all that they need at once. And what was loaded for a reader is kept for a while,
+//! until it is used. Reading ahead takes only room for which nobody waits, and at most half of the pool.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::flight::Flight;
+use super::{FAILURE_TIME, IDLE_TIME, SegmentKey};
+use crate::remote::store::{StoreError, StoreResult, interrupted};
+
+/// About what the maps and an entry's own fields take.
+const ENTRY_BYTES: usize = 512;
+/// The first in the queue gives up after this long, so that it does not hold up smaller ones for ever.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(40);
+/// After this long, what was read ahead and not used counts as any other entry.
+const AHEAD_TIME: Duration = Duration::from_secs(10);
+
+/// A segment, and a position in it.
+pub(super) type Key = (SegmentKey, u64);
+
+struct Lease {
+    counter: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Lease {
+    fn new(counter: &Arc<AtomicUsize>, bytes: usize) -> Self {
+        counter.fetch_add(bytes, Ordering::Relaxed);
+        Self {
+            counter: counter.clone(),
+            bytes,
+        }
+    }
+
+    fn resize(&mut self, bytes: usize) {
+        // Atomic addition wraps, so this also subtracts.
+        self.counter
+            .fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+pub(crate) struct Held<V> {
+    value: V,
+    _lease: Lease,
+}
+
+impl<V> Deref for Held<V> {
+    type Target = V;
+
+    fn deref(&self) -> &V {
+        &self.value
+    }
+}
+
+enum Content<V> {
+    Loading(Arc<Flight<Arc<Held<V>>>>),
+    Ready(Arc<Held<V>>),
+    Failed(StoreError),
+}
+
+struct Slot<V> {
+    content: Content<V>,
+    turn: u64,
+    used_at: Instant,
+    kept_until: Option<Instant>,
+    /// It was read ahead, and nobody has asked for it yet.
+    ahead: Option<Lease>,
+}
+
+impl<V> Slot<V> {
+    fn is_stale(&self, now: Instant) -> bool {
+        matches!(self.content, Content::Failed(_)) && now >= self.used_at + FAILURE_TIME
+    }
+
+    fn can_be_evicted(&self, now: Instant) -> bool {
+        matches!(&self.content, Content::Ready(held) if Arc::strong_count(held) == 1)
+            && self.kept_until.is_none_or(|until| now >= until)
+    }
+}
+
+struct Slots<V> {
+    by_key: BTreeMap<Key, Slot<V>>,
+    /// The least recently used comes first.
+    by_turn: BTreeMap<u64, Key>,
+    turns: u64,
+}
+
+impl<V> Slots<V> {
+    fn remove(&mut self, key: &Key) -> Option<Slot<V>> {
+        let slot = self.by_key.remove(key)?;
+        self.by_turn.remove(&slot.turn);
+        Some(slot)
+    }
+
+    fn put(&mut self, key: Key, content: Content<V>, ahead: Option<Lease>) {
+        self.remove(&key);
+        self.turns += 1;
+        self.by_turn.insert(self.turns, key);
+        let slot = Slot {
+            content,
+            turn: self.turns,
+            used_at: Instant::now(),
+            kept_until: None,
+            ahead,
+        };
+        self.by_key.insert(key, slot);
+    }
+
+    fn live(&self, key: &Key, now: Instant) -> Option<&Slot<V>> {
+        self.by_key.get(key).filter(|slot| !slot.is_stale(now))
+    }
+}
+
+pub(super) struct Pool<V> {
+    pub(super) limit: usize,
+    used: Arc<AtomicUsize>,
+    ahead: Arc<AtomicUsize>,
+    slots: Mutex<Slots<V>>,
+    /// Its holder is the first of those who wait for room.
+    queue: tokio::sync::Mutex<()>,
+}
+
+/// An entry's result, and the duty to load it if nobody else does.
+pub(super) struct Claim<V> {
+    pub(super) flight: Arc<Flight<Arc<Held<V>>>>,
+    pub(super) ticket: Option<Ticket<V>>,
+}
+
+pub(super) struct Ticket<V> {
+    pool: Arc<Pool<V>>,
+    key: Key,
+    flight: Arc<Flight<Arc<Held<V>>>>,
+    /// It is gone when the load has ended.
+    lease: Option<Lease>,
+}
+
+impl<V> Pool<V> {
+    pub(super) fn new(limit: usize) -> Arc<Self> {
+        Arc::new(Self {
+            limit,
+            used: Arc::default(),
+            ahead: Arc::default(),
+            slots: Mutex::new(Slots {
+                by_key: BTreeMap::new(),
+                by_turn: BTreeMap::new(),
+                turns: 0,
+            }),
+            queue: tokio::sync::Mutex::new(()),
+        })
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Uses the segment's last entry at or before the position that is ready and `fits`.
+    pub(super) fn get(&self, key: Key, fits: impl Fn(&V) -> bool) -> Option<Arc<Held<V>>> {
+        let mut slots = self.slots.lock();
+        let (key, held) = slots
+            .by_key
+            .range((key.0, 0)..=key)
+            .rev()
+            .find_map(|(key, slot)| match &slot.content {
+                Content::Ready(held) if fits(held) => Some((*key, held.clone())),
+                _ => None,
+            })?;
+        slots.put(key, Content::Ready(held.clone()), None);
+        Some(held)
+    }
+
+    /// Keeps an entry until it is next used, or for this long.
+    pub(super) fn keep(&self, key: &Key, time: Duration) {
+        if let Some(slot) = self.slots.lock().by_key.get_mut(key) {
+            slot.kept_until = slot.kept_until.max(Some(Instant::now() + time));
+        }
+    }
+
+    /// Replaces what is ready by the error, or without one forgets it.
+    pub(super) fn discard(&self, key: Key, error: Option<&StoreError>) {
+        let mut slots = self.slots.lock();
+        if slots
+            .by_key
+            .get(&key)
+            .is_some_and(|slot| matches!(slot.content, Content::Ready(_)))
+        {
+            match error {
+                Some(error) => slots.put(key, Content::Failed(error.clone()), None),
+                None => drop(slots.remove(&key)),
+            }
+        }
+    }
+
+    /// Waits for room for all the entries that are missing. Each comes with what its load costs.
+    pub(super) async fn claim(self: &Arc<Self>, wanted: &[(Key, usize)]) -> StoreResult<Vec<Claim<V>>> {
+        if let Some(claims) = self.try_claim(wanted, false) {
+            return Ok(claims);
+        }
+        self.in_turn(|| self.try_claim(wanted, true)).await
+    }
+
+    /// Nothing tells the pool when a response lets go of an entry, so the first in the queue keeps looking.
+    async fn in_turn<T>(&self, mut attempt: impl FnMut() -> Option<T>) -> StoreResult<T> {
+        let _first = self.queue.lock().await;
+        let began = Instant::now();
+        while began.elapsed() < ROOM_TIMEOUT {
+            if let Some(done) = attempt() {
+                return Ok(done);
+            }
+            tokio::time::sleep(
+                (began.elapsed() / 8).clamp(Duration::from_millis(1), Duration::from_millis(100)),
+            )
+            .await;
+        }
+        let full = "responses that are not being read hold all of kavka.remote.cache.bytes";
+        Err(StoreError::Unavailable(full.to_owned()))
+    }
+
+    /// What alone is larger than the pool could never be read, so it is loaded with little beside it.
+    fn limit_for(&self, bytes: usize) -> usize {
+        if bytes <= self.limit {
+            self.limit
+        } else {
+            bytes + self.limit / 8
+        }
+    }
+
+    fn try_claim(self: &Arc<Self>, wanted: &[(Key, usize)], may_load: bool) -> Option<Vec<Claim<V>>> {
+        let (mut slots, now) = (self.slots.lock(), Instant::now());
+        let flight_of = |slot: &Slot<V>| match &slot.content {
+            Content::Loading(flight) => flight.clone(),
+            Content::Ready(held) => Flight::new(Some(Ok(held.clone()))),
+            Content::Failed(error) => Flight::new(Some(Err(error.clone()))),
+        };
+        // These hold what is there already, so that making room does not evict it.
+        let present: Vec<_> = wanted
+            .iter()
+            .map(|(key, _)| slots.live(key, now).map(flight_of))
+            .collect();
+        let costs = || wanted.iter().map(|(_, cost)| cost + ENTRY_BYTES);
+        let missing: usize = costs()
+            .zip(&present)
+            .filter(|(_, it)| it.is_none())
+            .map(|(cost, _)| cost)
+            .sum();
+        if missing > 0
+            && !(may_load && self.make_room(&mut slots, missing, self.limit_for(costs().sum()), true))
+        {
+            return None;
+        }
+        let claims = wanted
+            .iter()
+            .zip(present)
+            .map(|(&(key, cost), present)| match present {
+                Some(flight) => Claim { flight, ticket: None },
+                None => {
+                    let ticket = self.begin(&mut slots, key, cost, None);
+                    Claim {
+                        flight: ticket.flight.clone(),
+                        ticket: Some(ticket),
+                    }
+                }
+            });
+        Some(claims.collect())
+    }
+
+    /// Takes room for the first of these entries that are missing, as far as that hinders nobody.
+    pub(super) fn claim_ahead(
+        self: &Arc<Self>,
+        wanted: impl Iterator<Item = (Key, usize)>,
+    ) -> Vec<Ticket<V>> {
+        let mut tickets = Vec::new();
+        let (mut slots, now) = (self.slots.lock(), Instant::now());
+        for (key, cost) in wanted {
+            if slots.live(&key, now).is_some() {
+                continue;
+            }
+            let has_room = self.queue.try_lock().is_ok()
+                && self.ahead.load(Ordering::Relaxed) + cost <= self.limit / 2
+                && self.make_room(&mut slots, cost + ENTRY_BYTES, self.limit, false);
+            if !has_room {
+                break;
+            }
+            tickets.push(self.begin(&mut slots, key, cost, Some(Lease::new(&self.ahead, cost))));
+        }
+        tickets
+    }
+
+    fn begin(
+        self: &Arc<Self>,
+        slots: &mut Slots<V>,
+        key: Key,
+        cost: usize,
+        ahead: Option<Lease>,
+    ) -> Ticket<V> {
+        let flight = Flight::new(None);
+        slots.put(key, Content::Loading(flight.clone()), ahead);
+        Ticket {
+            pool: self.clone(),
+            key,
+            flight,
+            lease: Some(Lease::new(&self.used, cost + ENTRY_BYTES)),
+        }
+    }
+
+    /// What was read ahead goes last, and only for a reader that waits.
+    fn make_room(&self, slots: &mut Slots<V>, bytes: usize, limit: usize, is_needed: bool) -> bool {
+        let now = Instant::now();
+        for takes_ahead in [false, is_needed] {
+            let mut from = 0;
+            while self.used() + bytes > limit {
+                let is_victim =
+                    |slot: &Slot<V>| slot.can_be_evicted(now) && (takes_ahead || slot.ahead.is_none());
+                let found = slots
+                    .by_turn
+                    .range(from..)
+                    .find(|(_, key)| slots.by_key.get(key).is_some_and(is_victim));
+                let Some((&turn, &key)) = found else { break };
+                slots.remove(&key);
+                from = turn;
+            }
+        }
+        self.used() + bytes <= limit
+    }
+
+    pub(super) fn sweep(&self) {
+        let (Slots { by_key, by_turn, .. }, now) = (&mut *self.slots.lock(), Instant::now());
+        by_key.retain(|_, slot| {
+            slot.ahead.take_if(|_| now >= slot.used_at + AHEAD_TIME);
+            let goes = slot.is_stale(now) || (now >= slot.used_at + IDLE_TIME && slot.can_be_evicted(now));
+            if goes {
+                by_turn.remove(&slot.turn);
+            }
+            !goes
+        });
+    }
+}
+
+impl<V> Ticket<V> {
+    pub(super) fn position(&self) -> u64 {
+        self.key.1
+    }
+
+    /// Gives its room back, and waits for this much.
+    pub(super) async fn exchange_room(&mut self, bytes: usize) -> StoreResult<()> {
+        let (pool, bytes) = (&self.pool, bytes + ENTRY_BYTES);
+        let lease = self.lease.as_mut().ok_or_else(interrupted)?;
+        lease.resize(0);
+        let attempt = || {
+            let mut slots = pool.slots.lock();
+            pool.make_room(&mut slots, bytes, pool.limit_for(bytes), true)
+                .then(|| lease.resize(bytes))
+        };
+        pool.in_turn(attempt).await
+    }
+
+    /// A value comes with the memory that it takes from now on.
+    pub(super) fn end(&mut self, result: StoreResult<(V, usize)>) {
+        let Some(mut lease) = self.lease.take() else {
+            return;
+        };
+        let result = result.map(|(value, bytes)| {
+            lease.resize(bytes + ENTRY_BYTES);
+            Arc::new(Held { value, _lease: lease })
+        });
+        {
+            let mut slots = self.pool.slots.lock();
+            let ahead = slots
+                .remove(&self.key)
+                .and_then(|slot| slot.ahead)
+                .filter(|_| result.is_ok());
+            slots.put(
+                self.key,
+                result.clone().map_or_else(Content::Failed, Content::Ready),
+                ahead,
+            );
+        }
+        self.flight.end(result);
+    }
+}
+
+impl<V> Drop for Ticket<V> {
+    fn drop(&mut self) {
+        if self.lease.is_some() {
+            self.end(Err(interrupted()));
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Downloads what a sequential reader will want next, also in the next segment.
+//!
+//! The window begins at nothing and grows with what the reader has taken, so that a look at one record costs
+//! one block. The partitions that are being read share half of the blocks' pool for their windows.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::cursors::Cursor;
+use super::jobs::Need;
+use super::polls::PATIENCE;
+use super::walk::Place;
+use super::{Reader, SegmentKey};
+use crate::remote::RemoteSegment;
+use crate::remote::store::ReadRequest;
+
+/// With 50 ms for each request, this allows about a GB each second.
+const WINDOW_BYTES_MAX: u64 = 64 << 20;
+/// The window grows by this many bytes for each byte that is read.
+const GROWTH: u64 = 8;
+
+impl Reader {
+    pub(super) fn grown_window(&self, window: u64, read_bytes: u64) -> u64 {
+        let share = self.blocks.limit / 2 / self.cursors.lock().partitions_being_read();
+        (window + GROWTH * read_bytes)
+            .min(WINDOW_BYTES_MAX)
+            .min(share as u64)
+    }
+
+    pub(super) fn read_ahead(self: &Arc<Self>, request: &ReadRequest<'_>, cursor: Cursor) {
+        let (segment, position) = (request.segment, cursor.place.position);
+        let left = segment.size_bytes.saturating_sub(position);
+        if left > 0 && cursor.window > 0 {
+            self.begin_ahead(segment, position..position + cursor.window);
+        }
+        // The next manifest comes early, so that the window does not stall at the segment's end.
+        let Some(next) = request
+            .next
+            .filter(|next| left < 2 * cursor.window && next.size_bytes > 0)
+        else {
+            return;
+        };
+        let (key, follows) = (SegmentKey::of(next), next.offsets.start >= segment.offsets.end);
+        // Where two segments overlap, only the index knows where the reader will go on.
+        self.begin_ahead(
+            next,
+            0..if follows {
+                cursor.window.saturating_sub(left)
+            } else {
+                0
+            },
+        );
+        if left < cursor.window
+            && (!follows || next.may_have_aborts)
+            && self.indexes.get((key, 0), |_| true).is_none()
+        {
+            self.job(next, Need::Indexes, PATIENCE);
+        }
+        if left == 0 && follows {
+            let start = Cursor {
+                place: Place::start_of(next),
+                window: cursor.window,
+                loads: 0,
+            };
+            self.cursors.lock().put((key, next.offsets.start), start);
+        }
+    }
+
+    fn begin_ahead(self: &Arc<Self>, segment: &Arc<RemoteSegment>, bytes: Range<u64>) {
+        match self.layouts.get((SegmentKey::of(segment), 0), |_| true) {
+            Some(layout) => self.load_ahead(segment, &layout, bytes),
+            None => drop(self.job(segment, Need::Ahead(bytes.start, bytes.end), PATIENCE)),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Finds a record of a remote segment by its time.
+
+use std::future::poll_fn;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::Reader;
+use crate::io::disk::FileSlice;
+use crate::log::{TimestampAndOffset, search_batch};
+use crate::record::effort::Allowance;
+use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, RecordError};
+use crate::remote::RemoteSegment;
+use crate::remote::store::{ReadRequest, RemoteRead, StoreResult, blocking, damaged};
+
+/// The first read is small, because the record is usually near. Each further one is twice as large.
+const READ_BYTES: Range<usize> = 16 << 10..1 << 20;
+
+impl Reader {
+    pub(crate) async fn search(
+        self: &Arc<Self>,
+        segment: &Arc<RemoteSegment>,
+        offsets: Range<i64>,
+        timestamp_ms: i64,
+    ) -> StoreResult<Option<TimestampAndOffset>> {
+        let indexed = poll_fn(|context| self.poll_indexes(segment, context.waker()))
+            .await?
+            .before_time(timestamp_ms);
+        let mut request = ReadRequest {
+            segment,
+            offsets: offsets.start.max(indexed.unwrap_or(segment.offsets.start))..offsets.end,
+            max_bytes: READ_BYTES.start,
+            min_one_batch: true,
+            next: None,
+        };
+        loop {
+            let read = poll_fn(|context| self.poll_read(&request, context.waker())).await?;
+            let RemoteRead::Records {
+                slice, next_offset, ..
+            } = read
+            else {
+                return Ok(None);
+            };
+            let search = move || {
+                search_slice(&slice, timestamp_ms, offsets.start).map_err(|error| damaged(error.to_string()))
+            };
+            if let Some(found) = blocking(search).await? {
+                return Ok(Some(found).filter(|found| found.offset < offsets.end));
+            }
+            request.offsets.start = next_offset;
+            request.max_bytes = (2 * request.max_bytes).min(READ_BYTES.end);
+        }
+    }
+}
+
+fn search_slice(
+    slice: &FileSlice,
+    timestamp_ms: i64,
+    min_offset: i64,
+) -> Result<Option<TimestampAndOffset>, RecordError> {
+    let read = |position, length| {
+        let mut bytes = vec![0; length];
+        let count = slice.file.read_at(&mut bytes, position).unwrap_or(0);
+        bytes.truncate(count);
+        bytes
+    };
+    let mut position = slice.position;
+    while position < slice.position + slice.length as u64 {
+        let header = BatchHeader::parse(&read(position, RECORD_BATCH_OVERHEAD))?;
+        if header.max_timestamp >= timestamp_ms {
+            let batch = read(position, header.size_in_bytes());
+            let found = search_batch(&header, &batch, timestamp_ms, min_offset, &Allowance::unlimited())?;
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        position += header.size_in_bytes() as u64;
+    }
+    Ok(None)
+}

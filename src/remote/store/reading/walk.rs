@@ -1,0 +1,201 @@
+//! Walks over the cached batches of a remote segment, checks each, and finds those of a read. Pure.
+//!
+//! A batch's checksum does not cover its base offset, and a wrong one would make a consumer skip. The offset
+//! is proven if it follows that of the batch before without a gap. That chain begins at the segment's start,
+//! or with a batch that ends where an index entry says. A gap may be left from compaction, so the batch after
+//! one counts only if it ends before both its successor and the next index entry.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::pool::Held;
+use super::span::{Block, Span};
+use crate::record::record_batch::ATTRIBUTES_OFFSET;
+use crate::record::{BatchHeader, RECORD_BATCH_OVERHEAD, crc_is_valid};
+use crate::remote::RemoteSegment;
+use crate::remote::store::ReadRequest;
+use crate::remote::store::format::indexes::{Indexes, OffsetEntry};
+
+/// One walk checks about this many bytes at most, because it runs on a thread for requests.
+const WALK_BYTES_MAX: u64 = 8 << 20;
+/// A length beyond this is compared with the index before that much is downloaded.
+const USUAL_BATCH_BYTES: u64 = 4 << 20;
+const BATCH_BYTES_MAX: u64 = 256 << 20;
+const HEADER_BYTES: u64 = RECORD_BATCH_OVERHEAD as u64;
+
+/// The beginning of a batch, or the segment's end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) position: u64,
+    /// No batch from here on may begin below this offset.
+    next_offset: i64,
+    /// The walk came by an index entry, and has yet to meet the batch that ends with this offset.
+    promised: Option<i64>,
+    /// An index entry that was looked up. It bounds the batches before its position.
+    bound: Option<OffsetEntry>,
+    /// The bytes up to here are known to be needed for the next batch.
+    needed_until: u64,
+}
+
+impl Place {
+    pub(super) fn start_of(segment: &RemoteSegment) -> Self {
+        Self {
+            position: 0,
+            next_offset: segment.offsets.start,
+            promised: None,
+            bound: None,
+            needed_until: 0,
+        }
+    }
+
+    pub(super) fn before(offset: i64, segment: &RemoteSegment, indexes: &Indexes) -> Self {
+        let start = Self::start_of(segment);
+        indexes.before_offset(offset).map_or(start, |entry| Self {
+            position: entry.position,
+            promised: Some(entry.offset),
+            ..start
+        })
+    }
+}
+
+/// Why a walk has ended.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// No further batch lies within the offsets.
+    End,
+    /// The next batch does not fit into the read.
+    Full,
+    /// It has done enough for one call.
+    Pause,
+    NeedsBytes(Range<u64>),
+    NeedsIndexes,
+    Damage(&'static str),
+}
+
+pub(super) struct Walk<'a, F> {
+    pub(super) segment: &'a RemoteSegment,
+    pub(super) indexes: Option<&'a Indexes>,
+    pub(super) block_at: F,
+    pub(super) place: Place,
+    pub(super) span: Span,
+    /// The place of the first batch that was found. The last one ends at `place`.
+    pub(super) first: Option<Place>,
+    pub(super) has_transactions: bool,
+}
+
+impl<F: Fn(u64) -> Option<Arc<Held<Block>>>> Walk<'_, F> {
+    pub(super) fn next_offset(&self) -> i64 {
+        self.place.next_offset
+    }
+
+    pub(super) fn run(&mut self, request: &ReadRequest<'_>) -> Stop {
+        let began = self.place.position;
+        while self.place.position - began < WALK_BYTES_MAX {
+            if let Err(stop) = self.step(request) {
+                return stop;
+            }
+        }
+        Stop::Pause
+    }
+
+    fn step(&mut self, request: &ReadRequest<'_>) -> Result<(), Stop> {
+        let Place {
+            position,
+            next_offset,
+            promised,
+            ..
+        } = self.place;
+        if position >= self.segment.size_bytes {
+            return Err(promised.map_or(Stop::End, |_| {
+                Stop::Damage("the offset index names a batch that is not there")
+            }));
+        }
+        let header = self.header_at(position)?;
+        let (size, last_offset) = (header.size_in_bytes() as u64, header.last_offset());
+        let end = position + size;
+        if end > self.segment.size_bytes || size > BATCH_BYTES_MAX {
+            return Err(Stop::Damage("a batch has an impossible length"));
+        }
+        let offset_max = promised.unwrap_or(self.segment.offsets.end.saturating_sub(1));
+        if header.base_offset < next_offset || !(header.base_offset..=offset_max).contains(&last_offset) {
+            return Err(Stop::Damage("a batch has impossible offsets"));
+        }
+        let is_wanted = last_offset >= request.offsets.start;
+        let found_bytes = end - self.first.map_or(position, |first| first.position);
+        let may_exceed = request.min_one_batch && self.first.is_none();
+        let is_beyond = header.base_offset >= request.offsets.end;
+        if is_wanted && !is_beyond && found_bytes > request.max_bytes as u64 && !may_exceed {
+            return Err(Stop::Full);
+        }
+        let follows_gap = header.base_offset > next_offset && promised.is_none();
+        if follows_gap || size > USUAL_BATCH_BYTES {
+            let bound = self.bound()?;
+            if last_offset >= bound.offset || end > bound.position {
+                return Err(Stop::Damage("a batch contradicts the offset index"));
+            }
+        }
+        if follows_gap && end < self.segment.size_bytes && self.header_at(end)?.base_offset <= last_offset {
+            return Err(Stop::Damage("the offsets of two batches overlap"));
+        }
+        if is_beyond {
+            return Err(Stop::End);
+        }
+        // A batch that is passed over is checked too, because a wrong last offset would hide records.
+        self.need(end)?;
+        if !self.has_right_checksum(&header, position..end) {
+            return Err(Stop::Damage("a batch has a wrong checksum"));
+        }
+        if is_wanted {
+            self.first.get_or_insert(self.place);
+            self.has_transactions |= header.is_transactional();
+        }
+        self.place.position = end;
+        self.place.next_offset = last_offset + 1;
+        self.place.promised = promised.filter(|promised| *promised != last_offset);
+        Ok(())
+    }
+
+    fn need(&mut self, end: u64) -> Result<(), Stop> {
+        if self.span.cover(&(self.place.position..end), &self.block_at) {
+            return Ok(());
+        }
+        self.place.needed_until = self.place.needed_until.max(end);
+        Err(Stop::NeedsBytes(self.place.position..self.place.needed_until))
+    }
+
+    fn header_at(&mut self, position: u64) -> Result<BatchHeader, Stop> {
+        let end = (position + HEADER_BYTES).min(self.segment.size_bytes);
+        self.need(end)?;
+        BatchHeader::parse(&self.span.joined(position..end))
+            .map_err(|_| Stop::Damage("a batch has an invalid header"))
+    }
+
+    fn bound(&mut self) -> Result<OffsetEntry, Stop> {
+        if let Some(bound) = self
+            .place
+            .bound
+            .filter(|bound| bound.position > self.place.position)
+        {
+            return Ok(bound);
+        }
+        let end = OffsetEntry {
+            offset: self.segment.offsets.end,
+            position: self.segment.size_bytes,
+        };
+        let next = self
+            .indexes
+            .ok_or(Stop::NeedsIndexes)?
+            .after_position(self.place.position);
+        Ok(*self.place.bound.insert(next.unwrap_or(end)))
+    }
+
+    fn has_right_checksum(&self, header: &BatchHeader, batch: Range<u64>) -> bool {
+        if header.magic < 2 {
+            return crc_is_valid(&self.span.joined(batch));
+        }
+        let covered = self
+            .span
+            .pieces(batch.start + ATTRIBUTES_OFFSET as u64..batch.end);
+        covered.fold(0, crc32c::crc32c_append) == header.crc
+    }
+}

@@ -1,0 +1,156 @@
+//! Deletes remote segments: expired and abandoned ones, and all of a topic that is gone or no longer tiered.
+//!
+//! The catalog alone says what there is to delete. The bucket is never listed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::metrics::Meter;
+use super::rounds::on_disk;
+use super::{Job, TierError, Tiering, warn};
+use crate::remote::events::Event;
+use crate::remote::{RemoteSegment, SegmentState};
+use crate::replica::{Partition, PartitionKey, ReplicaManager};
+
+/// Their events fit well into one batch.
+const SEGMENTS_A_STEP: usize = 200;
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) async fn of_garbage(job: Job, garbage: Vec<Arc<RemoteSegment>>) {
+    let (tiering, key) = (&job.tiering, job.key.0);
+    for segments in garbage.chunks(SEGMENTS_A_STEP) {
+        let _turn = job.turn().await;
+        let deleted = async {
+            tiering.check_store().await?;
+            tiering.mark(key, segments, SegmentState::DeleteStarted).await?;
+            tiering.delete_marked(key, segments).await
+        };
+        if let Err(error) = deleted.await {
+            return warn("delete segments", &error);
+        }
+    }
+}
+
+pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<Job>) {
+    // This broker may only not have heard of these topics yet.
+    if let Err(error) = tiering.catch_up_with_controller().await {
+        return warn("delete the segments of a deleted topic", &error);
+    }
+    for job in jobs {
+        let (key, image) = (job.key.0, tiering.parts.metadata.image());
+        if let Some(remote) = tiering
+            .catalogs
+            .log(key)
+            .filter(|_| image.topics.name_of(key.0).is_none())
+        {
+            of_garbage(job, remote.segments().cloned().collect()).await;
+        }
+    }
+}
+
+/// The controller lets a topic leave tiered storage only with `remote.log.delete.on.disable`.
+pub(super) async fn of_untiered_topic(job: Job, manager: Arc<ReplicaManager>, partition: Arc<Partition>) {
+    let (tiering, key) = (&job.tiering, job.key.0);
+    let all = Vec::from_iter(
+        tiering
+            .catalogs
+            .log(key)
+            .iter()
+            .flat_map(|remote| remote.segments())
+            .cloned(),
+    );
+    let _turn = job.turn().await;
+    let delete = async {
+        tiering.check_store().await?;
+        // These segments may hold records that are on disk too. If the topic is tiered again, replicas count
+        // on them. So all are marked at once, right after a look at the newest metadata.
+        tiering.catch_up_with_controller().await?;
+        let (leader, leader_epoch) = (partition.clone(), partition.leader_epoch());
+        let is_due =
+            || partition.log().tier_policy().is_none() && partition.is_leader() && !partition.is_deleted();
+        if !is_due() {
+            return Ok(());
+        }
+        let raise = move || leader.raise_log_start(leader_epoch, leader.log().local_log_start_offset());
+        on_disk(&manager, &partition, raise).await?;
+        // The newest come first, since only they can be on disk too.
+        for segments in all.rchunks(SEGMENTS_A_STEP) {
+            if !is_due() {
+                return Ok(());
+            }
+            tiering.mark(key, segments, SegmentState::DeleteStarted).await?;
+        }
+        for segments in all.chunks(SEGMENTS_A_STEP) {
+            tiering.delete_marked(key, segments).await?;
+        }
+        Ok(())
+    };
+    if let Err(error) = delete.await {
+        warn(
+            &format!("delete the segments of {}", partition.topic_partition()),
+            &error,
+        );
+    }
+}
+
+impl Tiering {
+    /// Copies to a wrong store would be out of reach later, and deletions there would leak the real objects.
+    pub(super) async fn check_store(&self) -> Result<(), TierError> {
+        if !self.catalogs.has_finished_segment() {
+            return Ok(());
+        }
+        Ok(self.parts.store.check_not_replaced().await?)
+    }
+
+    pub(super) async fn mark(
+        &self,
+        key: PartitionKey,
+        segments: &[Arc<RemoteSegment>],
+        state: SegmentState,
+    ) -> Result<(), TierError> {
+        let (broker_id, now_ms) = (self.parts.node_id, self.parts.clock.now_ms());
+        let changed = segments.iter().filter(|segment| segment.state != state);
+        let events =
+            Vec::from_iter(changed.map(|segment| Event::update_of(segment, state, broker_id, now_ms)));
+        self.write(key, events.into_iter()).await
+    }
+
+    pub(super) async fn delete_marked(
+        &self,
+        key: PartitionKey,
+        segments: &[Arc<RemoteSegment>],
+    ) -> Result<(), TierError> {
+        for (index, segment) in segments.iter().enumerate() {
+            self.meters
+                .add(&segment.partition.topic, Meter::DeleteRequests, 1);
+            if let Err(error) = self.parts.store.delete(segment).await {
+                self.meters.add(&segment.partition.topic, Meter::DeleteErrors, 1);
+                self.mark(key, &segments[..index], SegmentState::DeleteFinished)
+                    .await?;
+                return Err(error.into());
+            }
+        }
+        self.mark(key, segments, SegmentState::DeleteFinished).await
+    }
+
+    /// Returns when this broker's metadata has all that was committed before the call.
+    ///
+    /// A deposed controller could answer a question with old metadata, but it cannot commit a write.
+    async fn catch_up_with_controller(&self) -> Result<(), TierError> {
+        let block = self
+            .parts
+            .producer_ids
+            .allocate()
+            .await
+            .ok_or(TierError::NotYet("no controller answers"))?;
+        let is_applied = async {
+            while self.parts.metadata.load().producer_ids.next_producer_id <= block.first {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let late = |_| TierError::NotYet("this broker's metadata is behind");
+        tokio::time::timeout(self.request_timeout(), is_applied)
+            .await
+            .map_err(late)
+    }
+}

@@ -1,0 +1,239 @@
+//! Tiered storage at work on one broker. The decisions and the formats are in `remote/`.
+//!
+//! ```text
+//! catalogs     what this broker has read of `__remote_log_metadata`
+//! topic        creates, reads and writes that topic
+//! rounds       looks at each tiered partition from time to time, and starts its jobs
+//!   copying    a leader's copies
+//!   deleting   deletes segments, also those of topics that are gone or no longer tiered
+//! reading      Fetch below the local log start, and the offsets and times of remote records
+//! joining      a follower that has to begin where remote storage ends
+//! metrics      Kafka's meters and gauges
+//! ```
+//!
+//! Invariants:
+//! - A copy is written as finished only when its objects are durable. A replica deletes a local segment only
+//!   when it has read that record back from the topic.
+//! - Until the catalog has been read to its end, nothing is copied, expired or deleted.
+//! - No fault of the store or the catalog is reported as OFFSET_OUT_OF_RANGE, which makes consumers skip.
+
+mod catalogs;
+mod copying;
+mod deleting;
+mod joining;
+mod metrics;
+mod reading;
+mod rounds;
+mod topic;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+
+use super::broker_producer::BrokerProducer;
+use super::throttle::ReplicationThrottle;
+use super::{ClusterLinks, PartitionKey, ProducerIdAllocator, ReplicaError, ReplicaManager};
+use crate::client::ClientError;
+use crate::config::CurrentConfig;
+use crate::config::tiering::TierPolicy;
+use crate::io::clock::Clock;
+use crate::log::LogError;
+use crate::metadata::MetadataCache;
+use crate::protocol::ApiError;
+use crate::protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use crate::remote::store::{SegmentStore, StoreError};
+use crate::telemetry::log_limiter::LogLimiter;
+
+pub(in crate::replica) use reading::RemoteFetch;
+
+const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
+/// A store that is down fails the job of each partition.
+static WARNINGS: LogLimiter = LogLimiter::new(10, 60_000);
+
+#[derive(Debug, thiserror::Error)]
+enum TierError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error("__remote_log_metadata: {0}")]
+    Metadata(#[from] ApiError),
+    #[error(transparent)]
+    Replica(#[from] ReplicaError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("the leader has answered: {0}")]
+    Leader(ApiError),
+    #[error("{0}")]
+    NotYet(&'static str),
+}
+
+impl From<LogError> for TierError {
+    fn from(error: LogError) -> Self {
+        Self::Replica(error.into())
+    }
+}
+
+pub(crate) struct TieringParts {
+    pub(crate) node_id: i32,
+    pub(crate) config: Arc<CurrentConfig>,
+    pub(crate) metadata: MetadataCache,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) store: SegmentStore,
+    pub(crate) producer: BrokerProducer,
+    /// An allocation is a write through the controller that each broker may make; see `deleting`.
+    pub(crate) producer_ids: Arc<dyn ProducerIdAllocator>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum JobKind {
+    Copy,
+    Delete,
+    Join,
+}
+
+pub(in crate::replica) struct Tiering {
+    parts: TieringParts,
+    began_ms: i64,
+    catalogs: catalogs::Catalogs,
+    /// Each partition has at most one job of a kind.
+    jobs: Mutex<BTreeSet<(PartitionKey, JobKind)>>,
+    /// The jobs of a kind that may work at a time.
+    turns: [Semaphore; 3],
+    copy_quota: Mutex<ReplicationThrottle>,
+    fetch_quota: Mutex<ReplicationThrottle>,
+    /// The followers whose leader has said that their next records are in remote storage.
+    behind: Mutex<BTreeSet<PartitionKey>>,
+    /// A role, a config or the state of the catalog has changed, or a follower is behind.
+    has_news: Notify,
+    meters: metrics::TierMeters,
+}
+
+/// A job has its place until this is dropped.
+struct Job {
+    tiering: Arc<Tiering>,
+    key: (PartitionKey, JobKind),
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        self.tiering.jobs.lock().remove(&self.key);
+    }
+}
+
+impl Job {
+    async fn turn(&self) -> Option<tokio::sync::SemaphorePermit<'_>> {
+        self.tiering.turns[self.key.1 as usize].acquire().await.ok()
+    }
+}
+
+impl ReplicaManager {
+    /// Must come before the first metadata is published.
+    pub(crate) fn enable_tiering(&self, parts: TieringParts) {
+        let (config, metadata) = (parts.config.clone(), parts.metadata.clone());
+        self.log_manager().set_tier_policies(Box::new(move |topic| {
+            // Their readers begin at the first offset, and one of them is needed to read anything remote.
+            let is_never_tiered = is_internal(topic) || topic == REMOTE_LOG_METADATA_TOPIC;
+            TierPolicy::of(&config.load(), &metadata.load().configs.topic_overrides(topic))
+                .filter(|_| !is_never_tiered)
+        }));
+        self.context.tiering.get_or_init(|| Arc::new(Tiering::new(parts)));
+    }
+
+    pub(crate) fn has_tiering(&self) -> bool {
+        self.context.tiering.get().is_some()
+    }
+
+    /// Never returns, so that it can run beside the other work of replication.
+    pub(super) async fn run_tiering(self: &Arc<Self>, links: &Arc<ClusterLinks>) {
+        match self.context.tiering.get() {
+            Some(tiering) => {
+                tokio::join!(biased; topic::follow(tiering, links), rounds::run(tiering, self, links));
+            }
+            None => std::future::pending().await,
+        }
+    }
+}
+
+impl Tiering {
+    fn new(parts: TieringParts) -> Self {
+        let config = parts.config.load();
+        let number = |key: String| config.get::<i32>(&key).unwrap_or(1).max(1);
+        let turns =
+            |name| Semaphore::new(number(format!("remote.log.manager.{name}.thread.pool.size")) as usize);
+        let quota = |name| {
+            let of = |part| i64::from(number(format!("remote.log.manager.{name}.quota.window.{part}")));
+            Mutex::new(ReplicationThrottle::new(
+                (of("num") * of("size.seconds")).saturating_mul(1000),
+            ))
+        };
+        Self {
+            began_ms: parts.clock.monotonic_ms(),
+            catalogs: catalogs::Catalogs::default(),
+            jobs: Mutex::default(),
+            turns: ["copier", "expiration", "follower"].map(turns),
+            copy_quota: quota("copy"),
+            fetch_quota: quota("fetch"),
+            behind: Mutex::default(),
+            has_news: Notify::new(),
+            meters: metrics::TierMeters::default(),
+            parts,
+        }
+    }
+
+    pub(in crate::replica) fn on_roles_or_configs_changed(&self) {
+        self.has_news.notify_one();
+    }
+
+    /// The leader has answered OFFSET_MOVED_TO_TIERED_STORAGE. The fetcher asks again after a pause.
+    pub(in crate::replica) fn on_follower_behind(&self, key: PartitionKey) {
+        self.behind.lock().insert(key);
+        self.has_news.notify_one();
+    }
+
+    fn begin_job(self: &Arc<Self>, key: PartitionKey, kind: JobKind) -> Option<Job> {
+        let is_new = self.jobs.lock().insert((key, kind));
+        is_new.then(|| Job {
+            tiering: self.clone(),
+            key: (key, kind),
+        })
+    }
+
+    /// The present value of a setting that is a `LONG`.
+    fn setting(&self, key: &str) -> i64 {
+        self.parts.config.load().get(key).unwrap_or(i64::MAX)
+    }
+
+    fn interval(&self) -> Duration {
+        // The bound keeps sums with the present time from overflowing.
+        Duration::from_millis(self.setting(TASK_INTERVAL).clamp(1, 1 << 40).unsigned_abs())
+    }
+
+    fn request_timeout(&self) -> Duration {
+        Duration::from_millis(self.parts.config.load().request_timeout_ms.unsigned_abs().into())
+    }
+
+    /// Repeats `attempt` until it succeeds, with pauses that grow up to the interval of the rounds.
+    async fn insist<T, F>(&self, what: &str, attempt: impl Fn() -> F) -> T
+    where
+        F: Future<Output = Result<T, TierError>>,
+    {
+        let mut pause = RETRY_PAUSE_MIN;
+        loop {
+            match attempt().await {
+                Ok(result) => return result,
+                Err(error) => warn(what, &error),
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(self.interval());
+        }
+    }
+}
+
+fn warn(what: &str, error: &TierError) {
+    if WARNINGS.admits_now() {
+        tracing::warn!("tiered storage cannot {what}, and will try again: {error}");
+    }
+}

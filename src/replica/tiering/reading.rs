@@ -1,0 +1,274 @@
+//! Fetch below the local log start, and the offsets and times of remote records.
+//!
+//! A fetch never waits here. It takes what the cache has, and is woken when a download has ended. So its
+//! local partitions are answered without the remote ones.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::task::{Poll, Waker, ready};
+use std::time::Duration;
+
+use super::metrics::Meter;
+use super::{TierError, Tiering, warn};
+use crate::io::disk::FileSlice;
+use crate::log::leader_epoch_cache::EpochEntry;
+use crate::log::{AbortedTransaction, AbortedTxn, FetchIsolation, TimestampAndOffset, UnifiedLog};
+use crate::remote::catalog::RemoteLog;
+use crate::remote::store::{ReadRequest, RemoteRead};
+use crate::replica::partition::ReadLimits;
+use crate::replica::{OffsetSpec, PartitionKey};
+
+const START_PATIENCE_MS: i64 = 30_000;
+const NO_CATALOG: TierError = TierError::NotYet("__remote_log_metadata has not been read to its end");
+const NO_SEGMENT: TierError = TierError::NotYet("__remote_log_metadata names no segment with this offset");
+
+pub(in crate::replica) enum RemoteFetch {
+    Records(FileSlice, Option<Vec<AbortedTransaction>>),
+    /// The response has no room, the quota is used up, or the records are not visible yet.
+    Nothing,
+    Downloading,
+    /// The client has to try again. The cause has been logged.
+    Failed,
+}
+
+/// One partition's remote part, as its log knows it.
+struct RemotePart<'a> {
+    tiering: &'a Tiering,
+    log: &'a UnifiedLog,
+    remote: Arc<RemoteLog>,
+    epochs: Vec<EpochEntry>,
+}
+
+impl Tiering {
+    fn part_of<'a>(&'a self, key: PartitionKey, log: &'a UnifiedLog) -> Result<RemotePart<'a>, TierError> {
+        let remote = self.catalogs.log(key).ok_or(NO_CATALOG)?;
+        Ok(RemotePart {
+            tiering: self,
+            log,
+            remote,
+            epochs: log.epoch_entries(),
+        })
+    }
+
+    /// How long a fetch that has nothing else waits for a download, even if its own wait is shorter.
+    pub(in crate::replica) fn download_wait(&self) -> Duration {
+        let wait_ms: i32 = self
+            .parts
+            .config
+            .load()
+            .get("remote.fetch.max.wait.ms")
+            .unwrap_or(0);
+        Duration::from_millis(wait_ms.unsigned_abs().into())
+    }
+
+    pub(in crate::replica) fn fetch(
+        &self,
+        (key, log): (PartitionKey, &UnifiedLog),
+        offset: i64,
+        isolation: FetchIsolation,
+        limits: ReadLimits,
+        waker: &Waker,
+    ) -> RemoteFetch {
+        let (name, now_ms) = (log.topic_partition(), self.parts.clock.monotonic_ms());
+        if (limits.max_bytes == 0 && !limits.min_one_batch) || self.fetch_quota.lock().is_exceeded(now_ms) {
+            return RemoteFetch::Nothing;
+        }
+        // Each start is without the catalog for a moment, which is no reason for a warning.
+        if now_ms < self.began_ms + START_PATIENCE_MS && self.catalogs.log(key).is_none() {
+            return RemoteFetch::Failed;
+        }
+        let fetched = self
+            .part_of(key, log)
+            .map(|part| part.fetch(offset, isolation, limits, waker));
+        match fetched.unwrap_or_else(|error| Poll::Ready(Err(error))) {
+            Poll::Pending => RemoteFetch::Downloading,
+            Poll::Ready(Ok(fetched)) => {
+                if let RemoteFetch::Records(slice, _) = &fetched {
+                    self.fetch_quota.lock().record(now_ms, slice.length);
+                    self.meters.add(&name.topic, Meter::FetchRequests, 1);
+                    self.meters
+                        .add(&name.topic, Meter::FetchBytes, slice.length as u64);
+                }
+                fetched
+            }
+            Poll::Ready(Err(error)) => {
+                self.meters.add(&name.topic, Meter::FetchErrors, 1);
+                warn(&format!("read offset {offset} of {name}"), &error);
+                RemoteFetch::Failed
+            }
+        }
+    }
+
+    /// The offset after the last record in remote storage. The outer `None` means that this is not known yet.
+    pub(in crate::replica) fn remote_end(&self, key: PartitionKey, log: &UnifiedLog) -> Option<Option<i64>> {
+        let part = self.part_of(key, log).ok()?;
+        let last = part
+            .remote
+            .pieces(log.log_start_offset()..log.log_end_offset(), &part.epochs)
+            .last();
+        Some(last.map(|piece| piece.offsets.end))
+    }
+
+    /// Looks for a remote record that comes before `local`, which a search of the disk has just found.
+    /// Returns `None` if the search has failed.
+    pub(in crate::replica) async fn search(
+        &self,
+        (key, log): (PartitionKey, &UnifiedLog),
+        spec: OffsetSpec,
+        local: Option<i64>,
+    ) -> Option<Option<TimestampAndOffset>> {
+        // Segments that were deleted during the search of the disk lie below this.
+        let offsets = log.log_start_offset()..log.local_log_start_offset();
+        if offsets.is_empty() {
+            return Some(None);
+        }
+        let search = async { self.part_of(key, log)?.search(offsets, spec, local).await };
+        let patience_ms = self
+            .setting("remote.list.offsets.request.timeout.ms")
+            .clamp(1, 1 << 40);
+        let found = tokio::time::timeout(Duration::from_millis(patience_ms.unsigned_abs()), search).await;
+        let found = found.unwrap_or(Err(TierError::NotYet("the store is too slow")));
+        found
+            .inspect_err(|error| warn(&format!("search {}", log.topic_partition()), error))
+            .ok()
+    }
+}
+
+impl RemotePart<'_> {
+    fn fetch(
+        &self,
+        mut offset: i64,
+        isolation: FetchIsolation,
+        limits: ReadLimits,
+        waker: &Waker,
+    ) -> Poll<Result<RemoteFetch, TierError>> {
+        let is_committed = isolation == FetchIsolation::TxnCommitted;
+        let visible_end = if is_committed {
+            self.log.last_stable_offset()
+        } else {
+            self.log.high_watermark()
+        };
+        while offset < visible_end {
+            let Some(piece) = self.remote.piece_at(offset, &self.epochs) else {
+                return Poll::Ready(self.after_gap(offset, isolation, limits));
+            };
+            let next = self.remote.piece_at(piece.offsets.end, &self.epochs);
+            let next = next.filter(|next| next.offsets.start < self.log.local_log_start_offset());
+            let request = ReadRequest {
+                segment: &piece.segment,
+                offsets: offset..piece.offsets.end.min(visible_end),
+                max_bytes: limits.max_bytes,
+                min_one_batch: limits.min_one_batch,
+                next: next.as_ref().map(|next| &next.segment),
+            };
+            match ready!(self.tiering.parts.store.poll_read(&request, waker))? {
+                RemoteRead::Records {
+                    slice,
+                    next_offset,
+                    has_transactions,
+                } => {
+                    let aborted = match is_committed && has_transactions {
+                        true => ready!(self.aborted(offset..next_offset, waker))?,
+                        false => Vec::new(),
+                    };
+                    return Poll::Ready(Ok(RemoteFetch::Records(slice, is_committed.then_some(aborted))));
+                }
+                RemoteRead::TooLarge => break,
+                RemoteRead::Gap => offset = request.offsets.end,
+            }
+        }
+        Poll::Ready(Ok(RemoteFetch::Nothing))
+    }
+
+    /// The gap that compaction has left may reach into the local segments.
+    fn after_gap(
+        &self,
+        offset: i64,
+        isolation: FetchIsolation,
+        limits: ReadLimits,
+    ) -> Result<RemoteFetch, TierError> {
+        if offset < self.log.local_log_start_offset() {
+            return Err(NO_SEGMENT);
+        }
+        let mut found = self
+            .log
+            .read(offset, limits.max_bytes, isolation, limits.min_one_batch)?;
+        let slice = found.slices.pop().filter(|_| !found.first_entry_incomplete);
+        Ok(slice.map_or(RemoteFetch::Nothing, |slice| {
+            RemoteFetch::Records(slice, found.aborted_transactions)
+        }))
+    }
+
+    /// An abort is recorded in the segment of its marker, which may be many segments later, or local.
+    fn aborted(
+        &self,
+        offsets: Range<i64>,
+        waker: &Waker,
+    ) -> Poll<Result<Vec<AbortedTransaction>, TierError>> {
+        let (mut found, mut position) = (Vec::new(), offsets.start);
+        // Returns true if no later marker can end a transaction that began within the offsets.
+        let mut take = |all: &[AbortedTxn], markers: Range<i64>| {
+            let mut within = all.iter().filter(|txn| markers.contains(&txn.last_offset));
+            within.any(|txn| {
+                found.extend((txn.first_offset < offsets.end).then(|| txn.as_aborted_transaction()));
+                txn.last_stable_offset >= offsets.end
+            })
+        };
+        loop {
+            if position >= self.log.local_log_start_offset() {
+                let (first_local, local) = self.log.locally_aborted(offsets.clone())?;
+                if first_local <= position {
+                    take(&local, position..i64::MAX);
+                    break;
+                }
+            }
+            let piece = self.remote.piece_at(position, &self.epochs).ok_or(NO_SEGMENT)?;
+            position = piece.offsets.end;
+            if piece.segment.may_have_aborts {
+                let all = ready!(self.tiering.parts.store.poll_aborted(&piece.segment, waker))?;
+                if take(&all, piece.offsets) {
+                    break;
+                }
+            }
+        }
+        Poll::Ready(Ok(found))
+    }
+
+    /// `local` is the timestamp that was found on disk.
+    async fn search(
+        &self,
+        offsets: Range<i64>,
+        spec: OffsetSpec,
+        local: Option<i64>,
+    ) -> Result<Option<TimestampAndOffset>, TierError> {
+        let mut pieces = Vec::from_iter(self.remote.pieces(offsets.clone(), &self.epochs));
+        let count: i64 = pieces
+            .iter()
+            .map(|piece| piece.offsets.end - piece.offsets.start)
+            .sum();
+        if count < offsets.end - offsets.start {
+            return Err(NO_SEGMENT);
+        }
+        let wanted = match spec {
+            OffsetSpec::Timestamp(timestamp) => Some(timestamp),
+            _ => None,
+        };
+        pieces.retain(|piece| Some(piece.segment.max_timestamp_ms) >= wanted.or(local));
+        if wanted.is_none() {
+            pieces.sort_by_key(|piece| std::cmp::Reverse(piece.segment.max_timestamp_ms));
+        }
+        for piece in pieces {
+            let timestamp = wanted.unwrap_or(piece.segment.max_timestamp_ms);
+            if let Some(found) = self
+                .tiering
+                .parts
+                .store
+                .search(&piece.segment, piece.offsets, timestamp)
+                .await?
+            {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,387 @@
+//! Creates, reads and writes `__remote_log_metadata`, as a client of the inter-broker listener.
+//!
+//! Each broker reads all of it. So a new replica needs no second reading, and deleted topics are noticed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use super::catalogs::{Cursor, Position, events_in};
+use super::{RETRY_PAUSE_MIN, TierError, Tiering, warn};
+use crate::client::{Address, Peer, warn_if_denied};
+use crate::config::tiering::is_tiered;
+use crate::metadata::{ConfigResourceType, MetadataImage};
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use crate::protocol::messages::fetch_response::PartitionData;
+use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::protocol::messages::{BrokerId, CreateTopicsRequest, FetchRequest, ListOffsetsRequest, TopicName};
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
+use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
+use crate::record::{BatchBuilder, BatchOptions};
+use crate::remote::catalog::Catalog;
+use crate::remote::events::Event;
+use crate::replica::{ClusterLinks, PartitionKey, TopicIdPartition};
+
+/// How soon a new leader of a partition is found.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+const FETCH_WAIT: Duration = Duration::from_millis(500);
+const PARTITION_BYTES_MAX: i32 = 1 << 20;
+const RESPONSE_BYTES_MAX: i32 = 8 << 20;
+
+fn topic_name() -> TopicName {
+    TopicName(StrBytes::from_static_str(REMOTE_LOG_METADATA_TOPIC))
+}
+
+/// A connection to a broker at the address of its current registration.
+pub(super) fn peer_of(image: &MetadataImage, links: &ClusterLinks, broker_id: i32) -> Option<Peer> {
+    let endpoint = image.cluster.broker(broker_id)?.listener(&links.listener_name)?;
+    let connector = links
+        .connector
+        .to_broker(broker_id)
+        .with_client_id("kavka-tiered-storage");
+    Some(connector.peer(Address::new(endpoint.host.to_string(), endpoint.port)))
+}
+
+/// Keeps one reader for each broker that leads a partition of the topic.
+pub(super) async fn follow(tiering: &Arc<Tiering>, links: &Arc<ClusterLinks>) {
+    let (mut readers, mut leaders) = (JoinSet::new(), BTreeSet::new());
+    let (mut looked_at, mut needs_topic) = (None, false);
+    loop {
+        while let Some(ended) = readers.try_join_next() {
+            match ended {
+                Ok(leader) => drop(leaders.remove(&leader)),
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // A reader is cancelled only when the node ends.
+                Err(_) => {}
+            }
+        }
+        let image = tiering.parts.metadata.image();
+        let topic = image.topics.by_name(REMOTE_LOG_METADATA_TOPIC);
+        tiering.catalogs.follow(
+            topic.map(|it| it.id).unwrap_or_default(),
+            topic.map_or(0, |it| it.partitions.len()),
+        );
+        for leader in topic
+            .iter()
+            .flat_map(|it| it.partitions.values())
+            .map(|it| it.leader)
+        {
+            if leader >= 0 && leaders.insert(leader) {
+                readers.spawn(read_from(tiering.clone(), links.clone(), leader));
+            }
+        }
+        if topic.is_none() && looked_at.replace(image.offset()) != Some(image.offset()) {
+            let mut topics = image
+                .configs
+                .iter()
+                .filter(|(it, _)| it.resource_type == ConfigResourceType::Topic);
+            needs_topic = topics.any(|(_, overrides)| is_tiered(overrides));
+        }
+        if topic.is_none()
+            && needs_topic
+            && let Err(error) = create(tiering, links, &image).await
+        {
+            warn("create its topic", &error);
+            tokio::time::sleep(tiering.interval().min(Duration::from_secs(5))).await;
+        }
+        tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// Unlike Kafka, this waits for the first tiered topic, so that a cluster without one has no more partitions.
+async fn create(tiering: &Tiering, links: &ClusterLinks, image: &MetadataImage) -> Result<(), TierError> {
+    let config = tiering.parts.config.load();
+    let prefix: String = config
+        .get("remote.log.metadata.manager.impl.prefix")
+        .unwrap_or_default();
+    let given = |key| {
+        config
+            .original(&format!("{prefix}remote.log.metadata.topic.{key}"))
+            .map(str::trim)
+    };
+    // Kafka's default of three replicas would fail on the single node of a newcomer.
+    let is_small = image.cluster.brokers.len() < 3;
+    let replicas = if is_small {
+        config
+            .get::<i16>("offsets.topic.replication.factor")
+            .unwrap_or(3)
+            .min(3)
+    } else {
+        3
+    };
+    let invalid = |_| {
+        ApiError::new(
+            ErrorCode::InvalidConfig,
+            format!("a number of {prefix}* is malformed"),
+        )
+    };
+    let replicas = given("replication.factor")
+        .map_or(Ok(replicas), str::parse)
+        .map_err(invalid)?;
+    let partitions = given("num.partitions")
+        .map_or(Ok(50), str::parse)
+        .map_err(invalid)?;
+    let configs = [
+        ("cleanup.policy", "delete"),
+        ("remote.storage.enable", "false"),
+        ("retention.ms", given("retention.ms").unwrap_or("-1")),
+        // A limit of the broker on the size would delete the only description of live segments.
+        ("retention.bytes", "-1"),
+        (
+            "min.insync.replicas",
+            given("min.isr").unwrap_or(if replicas > 1 { "2" } else { "1" }),
+        ),
+    ];
+    let configs = configs.map(|(name, value)| {
+        let config = CreatableTopicConfig::default().with_name(StrBytes::from_static_str(name));
+        config.with_value(Some(StrBytes::from_string(value.to_owned())))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(topic_name())
+        .with_num_partitions(partitions)
+        .with_replication_factor(replicas)
+        .with_configs(configs.into());
+    let request = CreateTopicsRequest::default()
+        .with_timeout_ms(config.request_timeout_ms)
+        .with_topics(vec![topic]);
+    let response = links
+        .controller
+        .with_own_connection()
+        .send(tiering.request_timeout(), |_| request)
+        .await?;
+    match response
+        .topics
+        .first()
+        .map(|topic| (ErrorCode::from_code(topic.error_code), &topic.error_message))
+    {
+        Some((ErrorCode::None | ErrorCode::TopicAlreadyExists, _)) | None => Ok(()),
+        Some((code, message)) => {
+            Err(ApiError::new(code, message.as_deref().unwrap_or(code.message())).into())
+        }
+    }
+}
+
+/// Returns `leader` when that broker leads no partition of the topic any more.
+async fn read_from(tiering: Arc<Tiering>, links: Arc<ClusterLinks>, leader: i32) -> i32 {
+    let (mut peer, mut failures) = (None::<Peer>, 0_u32);
+    loop {
+        let image = tiering.parts.metadata.image();
+        let led = tiering.catalogs.cursors().into_iter().filter_map(|cursor| {
+            let registration = image.topics.partition(cursor.topic_id, cursor.partition)?;
+            (registration.leader == leader).then_some((cursor, registration.leader_epoch))
+        });
+        let led = Vec::from_iter(led);
+        let Some(fresh) = peer_of(&image, &links, leader).filter(|_| !led.is_empty()) else {
+            return leader;
+        };
+        drop(image);
+        peer.take_if(|peer| peer.address() != fresh.address());
+        match Reader(&tiering, peer.get_or_insert(fresh)).read(led).await {
+            Ok(()) => failures = 0,
+            Err(error) => {
+                failures = failures.saturating_add(1);
+                if failures.is_multiple_of(20) {
+                    warn("read its topic", &error);
+                }
+                tokio::time::sleep((RETRY_PAUSE_MIN * failures).min(FETCH_WAIT)).await;
+            }
+        }
+    }
+}
+
+struct Reader<'a>(&'a Tiering, &'a mut Peer);
+
+impl Reader<'_> {
+    /// `led` has the partitions with their leader epochs. The error is that of one of them.
+    async fn read(&mut self, led: Vec<(Cursor, i32)>) -> Result<(), TierError> {
+        let (known, new): (Vec<_>, Vec<_>) = led
+            .into_iter()
+            .partition(|(it, _)| it.position.first_end.is_some());
+        // A new leader's high watermark may be too low, and then it refuses this question (KIP-207).
+        let ends = self
+            .offsets(&new, LATEST, |position, end| position.first_end = Some(end))
+            .await;
+        if known.is_empty() || (!new.is_empty() && ends.is_ok()) {
+            return ends;
+        }
+        let wanted = known.iter().map(|(cursor, leader_epoch)| {
+            FetchPartition::default()
+                .with_partition(cursor.partition)
+                .with_current_leader_epoch(*leader_epoch)
+                .with_fetch_offset(cursor.position.offset)
+                .with_last_fetched_epoch(cursor.position.last_epoch.unwrap_or(-1))
+                .with_partition_max_bytes(PARTITION_BYTES_MAX)
+        });
+        // Each broker of a KRaft cluster takes topic ids.
+        let topic_id = known
+            .first()
+            .map(|(cursor, _)| cursor.topic_id)
+            .unwrap_or_default();
+        let request = FetchRequest::default()
+            .with_max_wait_ms(FETCH_WAIT.as_millis() as i32)
+            .with_min_bytes(1)
+            .with_max_bytes(RESPONSE_BYTES_MAX)
+            .with_topics(vec![
+                FetchTopic::default()
+                    .with_topic_id(topic_id)
+                    .with_partitions(wanted.collect()),
+            ]);
+        let timeout = self.0.request_timeout() + FETCH_WAIT;
+        let response = self.1.send(timeout, |_| request).await?;
+        let (mut outcome, mut out_of_range) = (ends, Vec::new());
+        for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+            let Some(asked) = known
+                .iter()
+                .find(|(cursor, _)| cursor.partition == data.partition_index)
+            else {
+                continue;
+            };
+            warn_if_denied(ApiKey::Fetch, data.error_code);
+            match ErrorCode::from_code(data.error_code) {
+                ErrorCode::None => outcome = outcome.and(self.apply(&asked.0, data)),
+                ErrorCode::OffsetOutOfRange => out_of_range.push(*asked),
+                code => outcome = Err(ApiError::from(code).into()),
+            }
+        }
+        for (cursor, _) in out_of_range
+            .iter()
+            .filter(|(cursor, _)| cursor.position.offset > 0)
+        {
+            self.start_again(cursor);
+        }
+        out_of_range.retain(|(cursor, _)| cursor.position.offset == 0);
+        for (Cursor { partition, .. }, _) in &out_of_range {
+            tracing::warn!(
+                "The first records of {REMOTE_LOG_METADATA_TOPIC}-{partition} were deleted. Remote segments that \
+                 they describe can be neither read nor deleted, so its retention must exceed that of all topics."
+            );
+        }
+        outcome.and(
+            self.offsets(&out_of_range, EARLIEST, |position, start| position.offset = start)
+                .await,
+        )
+    }
+
+    fn apply(&self, cursor: &Cursor, data: PartitionData) -> Result<(), TierError> {
+        if data.diverging_epoch.epoch >= 0 {
+            self.start_again(cursor);
+        } else if let Some(records) = data.records.filter(|records| !records.is_empty()) {
+            let (events, next) = events_in(&records, cursor.position);
+            if next == cursor.position {
+                return Err(TierError::NotYet("a batch of __remote_log_metadata is damaged"));
+            }
+            self.change(cursor, |position, catalog| {
+                events.into_iter().for_each(|event| catalog.apply(event));
+                *position = next;
+            });
+        }
+        Ok(())
+    }
+
+    /// Records that were read are gone, so no local segment may be deleted on their word.
+    fn start_again(&self, cursor: &Cursor) {
+        tracing::warn!(
+            "{REMOTE_LOG_METADATA_TOPIC}-{} has lost records, and is read again",
+            cursor.partition
+        );
+        self.change(cursor, |position, catalog| {
+            (*position, *catalog) = Default::default()
+        });
+        self.0.has_news.notify_one();
+    }
+
+    fn change(&self, cursor: &Cursor, change: impl FnOnce(&mut Position, &mut Catalog)) {
+        if self.0.catalogs.change(cursor, change) {
+            self.0.has_news.notify_one();
+        }
+    }
+
+    async fn offsets(
+        &mut self,
+        asked: &[(Cursor, i32)],
+        timestamp: i64,
+        note: fn(&mut Position, i64),
+    ) -> Result<(), TierError> {
+        if asked.is_empty() {
+            return Ok(());
+        }
+        let wanted = asked.iter().map(|(cursor, leader_epoch)| {
+            let partition = ListOffsetsPartition::default().with_partition_index(cursor.partition);
+            partition
+                .with_current_leader_epoch(*leader_epoch)
+                .with_timestamp(timestamp)
+        });
+        let topic = ListOffsetsTopic::default()
+            .with_name(topic_name())
+            .with_partitions(wanted.collect());
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(BrokerId(-1))
+            .with_topics(vec![topic]);
+        let response = self.1.send(self.0.request_timeout(), |_| request).await?;
+        let mut outcome = Ok(());
+        for (cursor, _) in asked {
+            let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
+            match answers.find(|answer| answer.partition_index == cursor.partition) {
+                Some(it) if it.error_code == 0 && it.offset >= 0 => {
+                    self.change(cursor, |position, _| note(position, it.offset))
+                }
+                answer => {
+                    let code = answer.map_or(-1, |it| it.error_code);
+                    warn_if_denied(ApiKey::ListOffsets, code);
+                    outcome = Err(ApiError::from(ErrorCode::from_code(code)).into());
+                }
+            }
+        }
+        outcome
+    }
+}
+
+impl Tiering {
+    /// Writes the events of one partition, and returns when the catalog has them. After a failure they may
+    /// still be written, and even after later ones.
+    pub(super) async fn write(
+        &self,
+        key: PartitionKey,
+        events: impl Iterator<Item = Event>,
+    ) -> Result<(), TierError> {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        for event in events {
+            let value = event.encode().ok_or(ApiError::from(ErrorCode::InvalidRecord))?;
+            batch.append(self.parts.clock.now_ms(), None, Some(&value), &[]);
+        }
+        let count = i64::from(batch.count());
+        if count == 0 {
+            return Ok(());
+        }
+        let batch = batch
+            .build()
+            .map_err(|_| ApiError::from(ErrorCode::InvalidRecord))?;
+        let cursor = self
+            .catalogs
+            .cursor_of(key)
+            .ok_or(ApiError::from(ErrorCode::UnknownTopicOrPartition))?;
+        let target = TopicIdPartition::new(cursor.topic_id, REMOTE_LOG_METADATA_TOPIC, cursor.partition);
+        let end = self.parts.producer.produce(&target, batch).await? + count;
+        let is_read = async {
+            loop {
+                let advanced = self.catalogs.has_advanced.notified();
+                if self
+                    .catalogs
+                    .cursor_of(key)
+                    .is_some_and(|it| it.position.offset >= end)
+                {
+                    return;
+                }
+                advanced.await;
+            }
+        };
+        let late = |_| ApiError::from(ErrorCode::RequestTimedOut).into();
+        tokio::time::timeout(self.request_timeout(), is_read)
+            .await
+            .map_err(late)
+    }
+}

@@ -1,0 +1,183 @@
+//! The store of tiered storage, which all brokers share. It can be slow, stall, fail and lie.
+//!
+//! It also reads what it holds without the node's code, so that the invariants know which batches are there.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use super::log_files::StoredBatch;
+use crate::log::TopicPartition;
+use crate::remote::store::{Bucket, StoreError, StoreResult, Upload};
+use crate::sim::isolation::now_ms;
+
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+/// The length of a topic id in a key, with the dash before it.
+const TOPIC_ID_CHARS: usize = 23;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Mood {
+    pub latency_ms_max: u64,
+    pub stalls_until_ms: i64,
+    /// Half of the failures come after the request has taken effect.
+    pub failure_percent: u8,
+    pub lie_percent: u8,
+}
+
+#[derive(Default)]
+struct State {
+    mood: Mood,
+    objects: BTreeMap<String, Bytes>,
+    /// The batches of each `.log` object, by its key without the suffix.
+    batches: BTreeMap<String, (TopicPartition, Vec<StoredBatch>)>,
+}
+
+#[derive(Clone, Default)]
+pub struct SimBucket(Arc<Mutex<State>>);
+
+impl SimBucket {
+    pub fn set_mood(&self, mood: Mood) {
+        self.0.lock().mood = mood;
+    }
+
+    pub fn keys(&self) -> Vec<String> {
+        self.0.lock().objects.keys().cloned().collect()
+    }
+
+    /// The batches within `offsets` of the segments that have all their objects, by offset and leader epoch.
+    pub fn batches(&self, name: &TopicPartition, offsets: Range<i64>) -> BTreeMap<(i64, i32), StoredBatch> {
+        let state = self.0.lock();
+        let has = |key: &String, suffix| state.objects.contains_key(&format!("{key}.{suffix}"));
+        let is_within =
+            |batch: &&StoredBatch| batch.header.next_offset() > offsets.start && batch.id().0 < offsets.end;
+        let segments = state.batches.iter().filter(|(key, (of, batches))| {
+            of == name
+                && batches.iter().any(|batch| is_within(&batch))
+                && ["log", "indexes", "rsm-manifest"]
+                    .into_iter()
+                    .all(|suffix| has(key, suffix))
+        });
+        let batches = segments.flat_map(|(_, (_, batches))| batches).filter(is_within);
+        batches.map(|batch| (batch.id(), batch.clone())).collect()
+    }
+
+    async fn request<T>(&self, effect: impl FnOnce(&mut State) -> StoreResult<T>) -> StoreResult<T> {
+        let mood = self.0.lock().mood;
+        let delay = |more_ms: i64| {
+            let latency_ms = fastrand::u64(..=mood.latency_ms_max / 2);
+            tokio::time::sleep(Duration::from_millis(latency_ms + more_ms.max(0) as u64))
+        };
+        let fails = || match fastrand::u8(..200) < mood.failure_percent {
+            true => Err(StoreError::Unavailable("the simulated store fails".to_owned())),
+            false => Ok(()),
+        };
+        delay(mood.stalls_until_ms - now_ms()).await;
+        fails()?;
+        let result = effect(&mut self.0.lock());
+        delay(0).await;
+        fails().and(result)
+    }
+}
+
+impl State {
+    fn put(&mut self, key: String, bytes: Bytes) {
+        if let Some(segment) = key.strip_suffix(".log") {
+            let parts = Vec::from_iter(segment.split('/'));
+            let topic = &parts[0][..parts[0].len() - TOPIC_ID_CHARS];
+            let plain = match bytes.starts_with(&ZSTD_MAGIC) {
+                true => zstd::decode_all(&bytes[..]).unwrap().into(),
+                false => bytes.clone(),
+            };
+            let batches = Vec::from_iter(StoredBatch::all_in(&plain));
+            assert!(
+                batches.iter().all(StoredBatch::is_intact),
+                "{key} was uploaded with damage"
+            );
+            let name = TopicPartition::new(topic, parts[1].parse().unwrap());
+            self.batches.insert(segment.to_owned(), (name, batches));
+        }
+        assert!(
+            self.objects.insert(key, bytes).is_none(),
+            "an object is written twice"
+        );
+    }
+
+    fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreResult<Bytes> {
+        let missing = || StoreError::Missing(key.to_owned());
+        let object = self.objects.get(key).ok_or_else(missing)?;
+        let range = range.map_or(0..object.len(), |range| range.start as usize..range.end as usize);
+        let mut bytes = object[range.clone()].to_vec();
+        if fastrand::u8(..100) < self.mood.lie_percent {
+            // The last byte of a plain segment is one that a checksum covers.
+            let can_flip =
+                key.ends_with(".log") && range.end == object.len() && !object.starts_with(&ZSTD_MAGIC);
+            match bytes.last_mut() {
+                Some(last) if can_flip && fastrand::bool() => *last ^= 1,
+                Some(_) if fastrand::bool() => bytes.truncate(fastrand::usize(..bytes.len())),
+                _ => return Err(missing()),
+            }
+        }
+        Ok(bytes.into())
+    }
+}
+
+impl Bucket for SimBucket {
+    fn create<'a>(&'a self, key: &'a str, _: u64) -> BoxFuture<'a, StoreResult<Box<dyn Upload>>> {
+        let upload = SimUpload {
+            bucket: self.clone(),
+            key: key.to_owned(),
+            bytes: Vec::new(),
+        };
+        Box::pin(async { Ok(Box::new(upload) as Box<dyn Upload>) })
+    }
+
+    fn get<'a>(
+        &'a self,
+        key: &'a str,
+        range: Option<Range<u64>>,
+        _: usize,
+    ) -> BoxFuture<'a, StoreResult<Bytes>> {
+        Box::pin(self.request(|state| state.get(key, range)))
+    }
+
+    fn delete<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(async move {
+            for key in keys {
+                let remove = |state: &mut State| {
+                    key.strip_suffix(".log")
+                        .and_then(|segment| state.batches.remove(segment));
+                    Ok(state.objects.remove(key))
+                };
+                self.request(remove).await?;
+            }
+            Ok(())
+        })
+    }
+}
+
+struct SimUpload {
+    bucket: SimBucket,
+    key: String,
+    bytes: Vec<u8>,
+}
+
+impl Upload for SimUpload {
+    fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, StoreResult<()>> {
+        self.bytes.extend(bytes);
+        Box::pin(async { Ok(()) })
+    }
+
+    fn finish(self: Box<Self>) -> BoxFuture<'static, StoreResult<()>> {
+        let Self { bucket, key, bytes } = *self;
+        let put = |state: &mut State| {
+            state.put(key, bytes.into());
+            Ok(())
+        };
+        Box::pin(async move { bucket.request(put).await })
+    }
+}

@@ -1,0 +1,117 @@
+//! Consumers that keep going back to old records of a tiered topic, by offset and by time.
+
+use kavka_history::history::Isolation;
+
+use super::super::process::WALL_CLOCK_START_MS;
+use super::super::world::World;
+use super::admin::Topic;
+use super::client::{Client, pause, topic_of};
+use super::producers::{PLAIN, Plain};
+use super::{Activities, Activity, Workload};
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
+use crate::record::records_of;
+use crate::sim::isolation::now_ms;
+
+pub struct ColdReads;
+
+impl Workload for ColdReads {
+    fn topics(&self) -> Vec<Topic> {
+        vec![PLAIN]
+    }
+
+    fn start(&self, world: &World, activities: &mut Activities) {
+        Plain.start(world, activities);
+        activities.spawn(world, "a cold consumer", keep_fetching);
+        activities.spawn(world, "a search by time", keep_searching);
+    }
+}
+
+async fn keep_fetching(mut client: Client, activity: &Activity) {
+    while activity.goes_on() {
+        pause(10..200).await;
+        let name = PLAIN.partition(fastrand::i32(0..PLAIN.partitions));
+        let offset = {
+            let seen = &client.invariants.borrow().partitions[&name];
+            fastrand::i64(seen.deleted_below.min(seen.committed.end_offset)..=seen.committed.end_offset)
+        };
+        let fetched = client.fetch(&name, offset, Isolation::ReadUncommitted).await;
+        let seen = &client.invariants.borrow().partitions[&name];
+        let is_judged = !seen.committed.has_lost && offset >= seen.deleted_below;
+        match fetched {
+            Ok(fetched) => {
+                let batches = seen
+                    .committed
+                    .batches
+                    .range(offset - 3..)
+                    .map(|(_, it)| &it.batch.bytes);
+                let records = batches
+                    .flat_map(|bytes| records_of(bytes).unwrap())
+                    .map(Result::unwrap);
+                let expected = records.filter(|record| record.offset >= offset).map(|record| {
+                    (
+                        record.offset,
+                        str::from_utf8(&record.value.unwrap()).unwrap().parse().unwrap(),
+                    )
+                });
+                let expected = Vec::from_iter(expected.take(fetched.records.len()));
+                assert!(
+                    !is_judged || fetched.records == expected,
+                    "{name} gives {:?} from {offset}",
+                    fetched.records
+                );
+                fetched.records.first().inspect(|_| activity.count_success());
+            }
+            Err(error) => assert!(
+                !is_judged || error != ErrorCode::OffsetOutOfRange || client.has_asked_wrong_broker,
+                "offset {offset} of {name} is out of range"
+            ),
+        }
+    }
+}
+
+async fn keep_searching(mut client: Client, activity: &Activity) {
+    while activity.goes_on() {
+        pause(50..500).await;
+        let (name, timestamp_ms) = (
+            PLAIN.partition(0),
+            WALL_CLOCK_START_MS + fastrand::i64(0..=now_ms()),
+        );
+        let Ok(found) = client.offset_at(&name, timestamp_ms).await else {
+            continue;
+        };
+        activity.count_success();
+        let seen = &client.invariants.borrow().partitions[&name];
+        let mut batches = seen
+            .committed
+            .batches
+            .range(seen.deleted_below..)
+            .map(|(_, it)| &it.batch.header);
+        // All records of a batch have one timestamp here.
+        let first = batches
+            .find(|header| header.max_timestamp >= timestamp_ms)
+            .map(|header| header.base_offset);
+        assert!(
+            seen.committed.has_lost || found < 0 || first.is_none_or(|first| found <= first),
+            "{name} passes over offset {first:?} for the time {timestamp_ms}, and answers {found}"
+        );
+    }
+}
+
+impl Client {
+    async fn offset_at(&mut self, partition: &TopicPartition, timestamp_ms: i64) -> Result<i64, ErrorCode> {
+        let wanted = ListOffsetsPartition::default()
+            .with_partition_index(partition.partition)
+            .with_timestamp(timestamp_ms);
+        let topic = ListOffsetsTopic::default()
+            .with_name(topic_of(partition))
+            .with_partitions(vec![wanted]);
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(BrokerId(-1))
+            .with_topics(vec![topic]);
+        let error_of = |response: &ListOffsetsResponse| response.topics[0].partitions[0].error_code;
+        Ok(self.send(partition, 7, request, error_of).await?.topics[0].partitions[0].offset)
+    }
+}
