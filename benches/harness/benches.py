@@ -5,6 +5,7 @@ All sizes are of record values (1 GB = 10^9 bytes); CPU is the broker process's 
 
 import dataclasses
 import json
+import math
 import os
 import re
 import subprocess
@@ -81,6 +82,8 @@ class Round:
         self.figures, self.bench_name, self.system = figures, bench_name, system
         self.scale: float = options.scale
         self.match = re.compile(options.match)
+        # For a figure that takes long: this many samples in each round make at least three in all.
+        self.samples: int = math.ceil(3 / (options.rounds or BENCHES[bench_name].rounds))
 
     def wants(self, figure: str) -> bool:
         return bool(self.match.search(figure))

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from harness.figures import Rows, number
 
-ROW, LABEL, WIDTH, VALUES = 20, 330, 380, 330
+ROW, LABEL, WIDTH, VALUES = 20, 330, 380, 500
 
 
 def bars(table: Rows) -> Iterator[tuple[str, str, str, float]]:

@@ -28,9 +28,14 @@ def running_cluster(system: System, roles: list[str], properties: Mapping[str, o
 
 
 def create_replicated(
-    system: System, cluster: Cluster, topic: str, partitions: int, replicas: list[list[int]] | None = None
+    system: System,
+    cluster: Cluster,
+    topic: str,
+    partitions: int,
+    replicas: list[list[int]] | None = None,
+    configs: Mapping[str, object] | None = None,
 ) -> None:
-    cluster.create_topic(topic, partitions, replicas)
+    cluster.create_topic(topic, partitions, replicas, configs)
     # For a topic that exists, this only waits until every leader serves its partitions.
     options = {"address": cluster[1].address, "topic": topic, "partitions": partitions}
     run_generator(generator_command([system.load_binary, "create"], options), [])

@@ -1,6 +1,7 @@
-"""Profiles the broker during a bench, with perf's CPU clock, and draws a flame graph."""
+"""Profiles the brokers during a bench, with perf's CPU clock, and draws a flame graph."""
 
 import html
+import os
 import re
 import shutil
 import signal
@@ -109,10 +110,9 @@ def profile(bench: Bench, options: Namespace, work: Path, results: Path, load: P
         sys.exit("scripts/bench profile needs perf (package linux-perf)")
     system = System(kind, work, load, options.set)
     figures = Figures()
-    results.mkdir(parents=True, exist_ok=True)
     data = work / "perf.data"
     system.fresh()
-    system.start()
+    # perf follows the children of this process, so it also sees the nodes that a bench starts.
     recorder = subprocess.Popen(
         [
             "perf",
@@ -125,7 +125,7 @@ def profile(bench: Bench, options: Namespace, work: Path, results: Path, load: P
             "--call-graph",
             "dwarf,16384",
             "-p",
-            str(system.pid),
+            str(os.getpid()),
             "-o",
             str(data),
         ],
@@ -134,6 +134,8 @@ def profile(bench: Bench, options: Namespace, work: Path, results: Path, load: P
     )
     try:
         time.sleep(0.5)
+        if not bench.starts:
+            system.start()
         bench.function(Round(figures, bench.name, system, options), system)
     finally:
         recorder.send_signal(signal.SIGINT)
@@ -146,7 +148,9 @@ def profile(bench: Bench, options: Namespace, work: Path, results: Path, load: P
         text=True,
         errors="replace",
     )
-    stacks = fold(script.stdout or [])
+    # The bare program has the name of the load generator, so its profile shows both.
+    others = {Path("/proc/self/comm").read_text().strip(), "perf", "" if kind == "bare" else load.name}
+    stacks = {stack: count for stack, count in fold(script.stdout or []).items() if stack[0] not in others}
     script.wait()
     name = f"profile-{bench.name}-{kind}"
     text = f"{markdown(table_rows(figures))}\n\n{shares(stacks)}"

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from cluster import KINDS, Cluster, Node
 from harness.benches import Round, bench
-from harness.clusters import SAMPLES, create_replicated, running_cluster
+from harness.clusters import create_replicated, running_cluster
 from harness.systems import (
     System,
     generator_command,
@@ -97,7 +97,7 @@ def steady_load(round: Round, cluster: Cluster, topic: str, partitions: int, lab
         return {"CPU": cores * 100, "median": latency["p50"], "p99": latency["p99"]}
 
     # The first step gives each partition its first record.
-    samples = [step() for _ in range(1 + SAMPLES)][1:]
+    samples = [step() for _ in range(1 + round.samples)][1:]
     for sample in samples:
         round.lower(f"{label}: CPU of all nodes", "% of a core", sample["CPU"])
         for figure in ("median", "p99"):

@@ -5,7 +5,6 @@ from harness.systems import TICKS, Report, System, build_franz_go, generator_com
 from harness.warm_up import until_steady
 
 MILLION = 1_000_000
-SAMPLES = 3
 RELEASES = 20
 # The records of one sample, and how they are acknowledged.
 LOADS: dict[str, tuple[int, dict[str, object]]] = {
@@ -29,12 +28,11 @@ def share(round: Round, system: System) -> None:
 
     def warm_up_step() -> None:
         for records, options in LOADS.values():
-            run("acknowledge", records=scaled(records / 4), **options)
+            run("acknowledge", records=scaled(records / 8), **options)
 
     run("fill", records=scaled(MILLION))
-    # With half of the usual limit, a round of Apache Kafka still takes over six minutes on two cores.
-    until_steady(system.kind, [system.pid], warm_up_step, round.scale / 2)
-    for _ in range(SAMPLES):
+    until_steady(system.kind, [system.pid], warm_up_step, round.scale)
+    for _ in range(round.samples):
         for name, (records, options) in LOADS.items():
             done = run("acknowledge", records=scaled(records), **options)
             cpu = done["ticks"] / TICKS * MILLION / done["records"]

@@ -12,7 +12,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -94,6 +94,18 @@ def memory_bytes(pid: int) -> tuple[int, int]:
         if line.startswith("Pss:"):
             proportional = int(line.split()[1]) * 1024
     return resident, proportional
+
+
+def wait_until_it_listens(port: int, process: subprocess.Popen[bytes], log: Callable[[], str] = str) -> None:
+    deadline = time.monotonic() + 20
+    while True:
+        try:
+            socket.create_connection(("127.0.0.1", port), timeout=1).close()
+            return
+        except OSError:
+            if time.monotonic() > deadline or process.poll() is not None:
+                raise RuntimeError(f"{process.args!r} did not listen\n{log()}") from None
+            time.sleep(0.05)
 
 
 class System:
@@ -200,21 +212,11 @@ class System:
         """Waits for the first acknowledged record, or until the bare program or a peer listens."""
         self.spawn()
         if self.server is None:
-            self.wait_until_it_listens()
+            assert self.process
+            wait_until_it_listens(self.port, self.process, self.log_tail)
         else:
             self.load("first", topic="warm-up-first", timeout=60)
         return self
-
-    def wait_until_it_listens(self, timeout: float = 20) -> None:
-        deadline = time.monotonic() + timeout
-        while True:
-            try:
-                socket.create_connection(("127.0.0.1", self.port), timeout=1).close()
-                return
-            except OSError:
-                if time.monotonic() > deadline or not self.process or self.process.poll() is not None:
-                    raise RuntimeError(f"{self.kind} did not listen\n{self.log_tail()}") from None
-                time.sleep(0.05)
 
     def stop(self, signal_number: int = signal.SIGTERM) -> None:
         if self.process is None:

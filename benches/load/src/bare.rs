@@ -3,13 +3,17 @@
 //! Produce: the request is read into one buffer and its batch written to the partition's file. Fetch: the
 //! next bytes of the files leave by sendfile behind ready-made headers. One thread a connection. Every batch
 //! of a topic must have the same size and record count, which is how a fetch offset becomes a position.
+//!
+//! With `--nodes` and `--partitions` it replicates, and with `--syncs true` each replica syncs each write.
+
+mod replication;
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -18,6 +22,7 @@ use rustix::net::SendFlags;
 use crate::Arguments;
 use crate::batch::BATCH_HEADER;
 use crate::wire::{self, read_i16, read_i32, read_i64};
+use replication::Cluster;
 
 const PARTITIONS_MAX: usize = 1024;
 const FETCH_PARTITION: usize = 28;
@@ -25,11 +30,47 @@ const FETCH_PARTITION: usize = 28;
 struct Partition {
     file: File,
     bytes: AtomicU64,
+    /// The bytes that all replicas have.
+    committed: AtomicU64,
     batch_bytes: AtomicU64,
     batch_records: AtomicU64,
 }
 
+impl Partition {
+    /// Returns the length that the file had before.
+    fn append(&self, bytes: &[u8]) -> Result<u64> {
+        (&self.file).write_all(bytes)?;
+        Ok(self.bytes.fetch_add(bytes.len() as u64, Ordering::AcqRel))
+    }
+
+    /// Sends `head` and then a range of the file, unless that is empty.
+    fn send(
+        &self,
+        stream: &TcpStream,
+        head: &mut Vec<u8>,
+        mut position: u64,
+        mut count: usize,
+    ) -> Result<()> {
+        if count > 0 {
+            rustix::net::send(stream, head, SendFlags::MORE)?;
+            head.clear();
+        }
+        while count > 0 {
+            match rustix::fs::sendfile(stream, &self.file, Some(&mut position), count)? {
+                0 => bail!("the file ends early"),
+                sent => count -= sent,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 struct Store {
+    cluster: Option<Cluster>,
     directory: PathBuf,
     partitions: Vec<OnceLock<Partition>>,
     /// Wakes fetches that found nothing.
@@ -50,55 +91,82 @@ impl Store {
             let _ = cell.set(Partition {
                 file,
                 bytes: AtomicU64::new(0),
+                committed: AtomicU64::new(0),
                 batch_bytes: AtomicU64::new(1),
                 batch_records: AtomicU64::new(1),
             });
         }
         cell.get().context("just set")
     }
+
+    fn wake_consumers(&self) {
+        if *lock(&self.waiting) > 0 {
+            self.produced.notify_all();
+        }
+    }
 }
 
 pub fn serve(mut arguments: Arguments) -> Result<()> {
     let address = arguments.address()?;
     let directory: PathBuf = arguments.require("directory")?;
+    let nodes: String = arguments.get("nodes", String::new())?;
+    let nodes = nodes.split_terminator(',').map(str::parse);
+    let nodes: Vec<SocketAddr> = nodes.collect::<Result<_, _>>()?;
+    let (partitions, syncs) = (arguments.get("partitions", 0)?, arguments.get("syncs", false)?);
     arguments.finish()?;
     let store = Arc::new(Store {
+        cluster: (!nodes.is_empty()).then(|| Cluster::new(nodes.clone(), partitions, syncs)),
         directory,
         partitions: (0..PARTITIONS_MAX).map(|_| OnceLock::new()).collect(),
         waiting: Mutex::new(0),
         produced: Condvar::new(),
     });
+    for &leader in nodes.iter().filter(|node| **node != address) {
+        let mut followers = nodes.iter().filter(|node| **node != leader);
+        let index = followers.position(|node| *node == address);
+        let index = index.context("--nodes lacks this node")?;
+        spawn(&store, move |store| replication::follow(leader, index, store));
+    }
+    for _ in 0..if syncs { replication::SYNC_THREADS } else { 0 } {
+        spawn(&store, replication::sync);
+    }
     for stream in TcpListener::bind(address)?.incoming() {
-        let store = Arc::clone(&store);
         let stream = stream?;
         stream.set_nodelay(true)?;
-        std::thread::spawn(move || {
-            if let Err(error) = connection(stream, &store) {
-                eprintln!("{error:#}");
-            }
-        });
+        spawn(&store, |store| connection(stream, store));
     }
     Ok(())
 }
 
+fn spawn(store: &Arc<Store>, work: impl FnOnce(&Store) -> Result<()> + Send + 'static) {
+    let store = Arc::clone(store);
+    std::thread::spawn(move || {
+        if let Err(error) = work(&store) {
+            eprintln!("{error:#}");
+        }
+    });
+}
+
 fn connection(mut stream: TcpStream, store: &Store) -> Result<()> {
-    let mut buffer = vec![0; 64 * 1024];
+    let (mut buffer, mut producer) = (vec![0; 64 * 1024], None);
     loop {
         let mut length = [0; 4];
-        if stream.read(&mut length[..1])? == 0 {
-            return Ok(());
+        match stream.read(&mut length)? {
+            0 => return Ok(()),
+            count => stream.read_exact(&mut length[count..])?,
         }
-        stream.read_exact(&mut length[1..])?;
         let length = i32::from_be_bytes(length) as usize;
         if buffer.len() < length {
             buffer.resize(length, 0);
         }
         stream.read_exact(&mut buffer[..length])?;
         let frame = &buffer[..length];
-        match read_i16(frame, 0) {
-            wire::PRODUCE => produce(&mut stream, store, frame)?,
-            wire::FETCH => fetch(&mut stream, store, frame)?,
-            other => bail!("no api key {other} here"),
+        match (read_i16(frame, 0), &store.cluster) {
+            (wire::PRODUCE, _) => produce(&mut stream, store, frame, &mut producer)?,
+            (wire::FETCH, _) => fetch(&mut stream, store, frame)?,
+            (wire::METADATA, Some(cluster)) => cluster.describe(&mut stream, frame)?,
+            (replication::FOLLOW, Some(cluster)) => cluster.lead(&mut stream, store, frame)?,
+            (other, _) => bail!("no api key {other} here"),
         }
     }
 }
@@ -108,24 +176,27 @@ fn body_at(frame: &[u8]) -> usize {
     10 + read_i16(frame, 8).max(0) as usize
 }
 
-fn produce(stream: &mut TcpStream, store: &Store, frame: &[u8]) -> Result<()> {
+/// `producer` is the number of this connection in the cluster.
+fn produce(stream: &mut TcpStream, store: &Store, frame: &[u8], producer: &mut Option<usize>) -> Result<()> {
     let body = body_at(frame);
     let acks = read_i16(frame, body + 2);
     let name_at = body + 12;
     let name_length = read_i16(frame, name_at) as usize;
     let batch_at = name_at + 2 + name_length + 12;
     let batch = &frame[batch_at..];
-    let partition = store.partition(read_i32(frame, batch_at - 8))?;
-    (&partition.file).write_all(batch)?;
+    let number = read_i32(frame, batch_at - 8);
+    let partition = store.partition(number)?;
     let records = read_i32(batch, BATCH_HEADER - 4) as u64;
     partition.batch_bytes.store(batch.len() as u64, Ordering::Relaxed);
     partition.batch_records.store(records, Ordering::Relaxed);
-    let before = partition.bytes.fetch_add(batch.len() as u64, Ordering::AcqRel);
-    if *store.waiting.lock().unwrap_or_else(PoisonError::into_inner) > 0 {
-        store.produced.notify_all();
-    }
-    if acks == 0 {
-        return Ok(());
+    let before = partition.append(batch)?;
+    let after = before + batch.len() as u64;
+    if store.cluster.is_none() {
+        partition.committed.fetch_max(after, Ordering::AcqRel);
+        store.wake_consumers();
+        if acks == 0 {
+            return Ok(());
+        }
     }
     let base_offset = before / batch.len() as u64 * records;
     let mut answer = vec![0; 4];
@@ -142,7 +213,14 @@ fn produce(stream: &mut TcpStream, store: &Store, frame: &[u8]) -> Result<()> {
     answer.extend_from_slice(&[0; 4]); // throttle
     let length = answer.len() as i32 - 4;
     answer[..4].copy_from_slice(&length.to_be_bytes());
-    stream.write_all(&answer)?;
+    let Some(cluster) = &store.cluster else {
+        return Ok(stream.write_all(&answer)?);
+    };
+    let known = match *producer {
+        Some(known) => known,
+        None => *producer.insert(cluster.add_producer(stream.try_clone()?)),
+    };
+    cluster.answer_later(known, number, after, answer);
     Ok(())
 }
 
@@ -158,7 +236,7 @@ fn part<'a>(store: &'a Store, asked: &[u8]) -> Result<Part<'a>> {
     let partition = store.partition(read_i32(asked, 0))?;
     let offset = read_i64(asked, 8) as u64;
     let max_bytes = read_i32(asked, 24) as u64;
-    let bytes = partition.bytes.load(Ordering::Acquire);
+    let bytes = partition.committed.load(Ordering::Acquire);
     let batch_bytes = partition.batch_bytes.load(Ordering::Relaxed);
     let batch_records = partition.batch_records.load(Ordering::Relaxed);
     let position = offset / batch_records * batch_bytes;
@@ -190,7 +268,7 @@ fn fetch(stream: &mut TcpStream, store: &Store, frame: &[u8]) -> Result<()> {
     };
     let mut parts = look()?;
     if parts.iter().all(|part| part.count == 0) {
-        let mut waiting = store.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&store.waiting);
         *waiting += 1;
         // The producer takes this lock after its write, so looking again under it cannot miss a wake-up.
         parts = look()?;
@@ -215,25 +293,10 @@ fn fetch(stream: &mut TcpStream, store: &Store, frame: &[u8]) -> Result<()> {
             .map(|part| part.head.len() + part.count)
             .sum::<usize>();
     head[..4].copy_from_slice(&(length as i32).to_be_bytes());
-    for mut part in parts {
+    for part in parts {
         head.extend_from_slice(&part.head);
-        if part.count == 0 {
-            continue;
-        }
-        rustix::net::send(&*stream, &head, SendFlags::MORE)?;
-        head.clear();
-        while part.count > 0 {
-            let sent = rustix::fs::sendfile(
-                &*stream,
-                &part.partition.file,
-                Some(&mut part.position),
-                part.count,
-            )?;
-            if sent == 0 {
-                bail!("the file ends early");
-            }
-            part.count -= sent;
-        }
+        part.partition
+            .send(stream, &mut head, part.position, part.count)?;
     }
     stream.write_all(&head)?;
     Ok(())

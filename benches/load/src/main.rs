@@ -17,7 +17,7 @@
 //! | `commits`, `fill` | commit offsets for some seconds, or a million of them |
 //! | `fetched` | retries until a committed offset is answered |
 //! | `transactions` | runs transactions in a closed loop |
-//! | `bare` | is the limit: it moves bytes from a socket to a file, and back by sendfile |
+//! | `bare` | is the limit: it moves bytes from a socket to a file, and on by sendfile |
 
 mod admin;
 mod bare;

@@ -29,6 +29,12 @@ impl Request {
         request
     }
 
+    /// An answer has only the correlation id of `frame` for a header.
+    pub fn answer_to(frame: &[u8]) -> Request {
+        let bytes = [&[0; 4], &frame[4..8]].concat();
+        Request { bytes }
+    }
+
     /// With header version 2: tagged fields, none here. What follows has compact lengths.
     pub fn flexible(api_key: i16, version: i16) -> Request {
         let mut request = Request::new(api_key, version);
