@@ -278,6 +278,7 @@ def one_node_is_taken_over_from_kafka_3_9_and_given_back() -> None:
 
 def elect(cluster: Cluster, topic: str, replicas: list[int]) -> None:
     """Gives the topic these replicas, and makes the first one its leader."""
+    end = offset_of(cluster, topic, LATEST)
     reassign(cluster, topic, replicas)
     cluster.wait_for_partitions(
         topic,
@@ -291,6 +292,11 @@ def elect(cluster: Cluster, topic: str, replicas: list[int]) -> None:
         return all(cluster.partitions(topic, node)[0]["leaderId"] == replicas[0] for node in cluster.brokers)
 
     wait_for(f"node {replicas[0]} to lead {topic}", leads)
+    # Apache Kafka reads the high watermark for its answer, and then again to see whether it still lags. If
+    # it rises in between, a new leader names an end below that of the old one.
+    if cluster[replicas[0]].kind != KAVKA:
+        wait_for(f"the high watermark of {topic}", lambda: offset_of(cluster, topic, LATEST) >= end)
+    expect(offset_of(cluster, topic, LATEST), end, f"the end of {topic} after the election")
 
 
 def join_and_lead(cluster: Cluster, topic: str, old: Node, new: Node, form: Format) -> None:
