@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerGroupMetadata;
 use rdkafka::error::{KafkaError, RDKafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{
@@ -41,7 +42,14 @@ impl Deliveries {
 /// The reports are shared, because the worker reads them after the client is dropped.
 pub struct DeliveryContext(Arc<Deliveries>);
 
-impl ClientContext for DeliveryContext {}
+impl ClientContext for DeliveryContext {
+    /// Records can be written twice under a new producer epoch, so the output says why one began.
+    fn log(&self, _: RDKafkaLogLevel, facility: &str, line: &str) {
+        if facility == "ERRSEQ" || facility == "DRAIN" && line.contains("epoch bump for") {
+            println!("a producer takes a new epoch: {line}");
+        }
+    }
+}
 
 impl ProducerContext<NoCustomPartitioner> for DeliveryContext {
     type DeliveryOpaque = usize;
@@ -108,6 +116,7 @@ impl Writer {
         let mut config = config(workload);
         config.set("message.timeout.ms", "30000");
         config.set("max.in.flight", workload.in_flight.to_string());
+        config.set("debug", "eos").set_log_level(RDKafkaLogLevel::Debug);
         Writer::create(workload, &config)
     }
 
