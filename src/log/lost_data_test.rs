@@ -313,13 +313,8 @@ fn hole_between_the_segments_of_a_log_that_was_compacted_is_reported_and_skipped
 #[test]
 fn truncation_into_a_reported_gap_ends_the_log_before_it() {
     for offset in 5..10 {
-        let node = TestNode::with_three_segments();
-        let segment = node.disk.open(&file(0, "log"), OpenMode::ReadWrite).unwrap();
-        segment.set_len(segment.len().unwrap() / 2).unwrap();
         let checkpoint = Path::new("/d/cleaner-offset-checkpoint");
-        node.disk.replace(checkpoint, b"0\n1\nt 0 7\n").unwrap();
-        let node = node.kill();
-        assert_eq!(node.log.first_damaged_offset(), Some(5));
+        let node = assert_gap_is_only_reported(|disk| disk.replace(checkpoint, b"0\n1\nt 0 7\n"));
         node.log.truncate_to(offset).unwrap();
         assert_eq!(
             (node.log.log_end_offset(), node.log.first_damaged_offset()),
@@ -347,7 +342,7 @@ fn follower_that_rolls_at_a_gap_keeps_its_records_after_a_kill() {
 }
 
 /// Kills a node that lacks the offsets 5 to 9, and expects it to keep all later records.
-fn assert_gap_is_only_reported(change_checkpoints: impl FnOnce(&SimDisk) -> io::Result<()>) {
+fn assert_gap_is_only_reported(change_checkpoints: impl FnOnce(&SimDisk) -> io::Result<()>) -> TestNode {
     let node = TestNode::with_three_segments();
     let segment = node.disk.open(&file(0, "log"), OpenMode::ReadWrite).unwrap();
     segment.set_len(segment.len().unwrap() / 2).unwrap();
@@ -357,6 +352,7 @@ fn assert_gap_is_only_reported(change_checkpoints: impl FnOnce(&SimDisk) -> io::
         (node.log.log_end_offset(), node.log.first_damaged_offset()),
         (30, Some(5))
     );
+    node
 }
 
 #[test]

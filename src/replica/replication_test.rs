@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::io::stalling_disk::StallingCall;
+use crate::metadata::lifecycle::log_report::{LogReport, START_OF_A_DAMAGED_LOG};
 use crate::protocol::records::metadata::{PartitionChangeRecord, RegisterBrokerRecord};
 use crate::replica::hosting::reconcile_queues::QueueId;
 use crate::replica::test_brokers::{BROKER_EPOCH, Brokers};
@@ -121,6 +122,27 @@ fn leader_finds_the_batch_that_a_follower_refuses_and_repairs_it_outside_the_elr
     work_for_a_while(1);
     assert_eq!(brokers.stored(1, "t-0"), brokers.stored(2, "t-0"));
     assert!(!brokers.wants_to_withdraw(1));
+}
+
+#[test]
+fn damaged_log_is_reported_so_that_it_loses_a_tie() {
+    let brokers = Brokers::that_can_withdraw(&[1, 2], "2");
+    for _ in 0..3 {
+        brokers.node(1).fill("t", b"value");
+    }
+    brokers.catch_up(2);
+    flip_bit_of_second_batch(&brokers, 1);
+    for _ in 0..5 {
+        brokers.catch_up(3);
+        brokers.clock.advance(1_000);
+    }
+    brokers.publish(&[change(id(0), Some(-1), None)]);
+    let reported = [1, 2].map(|id| {
+        let page = brokers.node(id).manager.log_reports().next_page().unwrap();
+        let report = LogReport::decode_all(page.field).unwrap().remove(0);
+        (report.log_start_offset, report.log_end_offset)
+    });
+    assert_eq!(reported, [(START_OF_A_DAMAGED_LOG, 3), (0, 3)]);
 }
 
 #[test]

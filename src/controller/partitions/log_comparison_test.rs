@@ -1,5 +1,6 @@
 use super::*;
 use crate::io::switches::switch_off;
+use crate::metadata::lifecycle::log_report::START_OF_A_DAMAGED_LOG;
 
 fn log(broker_id: i32, offsets: std::ops::Range<i64>, epochs: &[(i32, i64)]) -> LogReport {
     LogReport {
@@ -24,6 +25,14 @@ fn higher_epoch_wins_and_then_the_longer_log() {
     assert_eq!(best(&[empty.clone(), long.clone()]), [2]);
     assert_eq!(best(&[empty.clone(), long, newer(3, 60)]), [3]);
     assert_eq!(best(&[empty, newer(2, 61), newer(3, 60), newer(4, 61)]), [2, 4]);
+}
+
+#[test]
+fn damaged_log_wins_only_if_it_is_longer() {
+    let damaged = |end| log(1, START_OF_A_DAMAGED_LOG..end, &[(0, 0)]);
+    let whole = log(2, 0..30, &[(0, 0)]);
+    assert_eq!(best(&[damaged(30), whole.clone()]), [2]);
+    assert_eq!(best(&[damaged(31), whole]), [1]);
 }
 
 #[test]

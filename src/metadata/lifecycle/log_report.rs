@@ -8,6 +8,9 @@ use uuid::Uuid;
 
 /// A comparison looks only at the epochs since the end of the last leader's log.
 pub(crate) const REPORTED_EPOCHS_MAX: usize = 100;
+/// A log with damaged or missing batches reports this start, with which it loses a tie. A field of its own
+/// would break the controllers of an earlier release.
+pub(crate) const START_OF_A_DAMAGED_LOG: i64 = -1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LogReport {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::log::{TopicPartition, UnifiedLog};
-use crate::metadata::lifecycle::log_report::LogReport;
+use crate::metadata::lifecycle::log_report::{LogReport, START_OF_A_DAMAGED_LOG};
 use crate::metadata::lifecycle::log_report_board::LogReportBoard;
 use crate::metadata::{MetadataImage, PartitionRegistration};
 use crate::replica::context::ReplicationContext;
@@ -30,7 +30,10 @@ impl ReplicationContext {
             broker_id: self.node_id,
             broker_epoch: -1,
             is_intact: log.is_directory_intact(),
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: match log.first_damaged_offset() {
+                Some(_) => START_OF_A_DAMAGED_LOG,
+                None => log.log_start_offset(),
+            },
             high_watermark: log.high_watermark(),
             log_end_offset: log.log_end_offset(),
             epochs: Vec::new(),
