@@ -422,13 +422,15 @@ impl UnifiedLog {
         Ok(())
     }
 
-    /// Flushes if `flush.messages` records are unflushed.
+    /// True if `flush.messages` records are unflushed.
+    pub(crate) fn has_enough_to_flush(&self) -> bool {
+        self.log_end_offset() - self.recovery_point() >= self.setting(|config| config.flush_messages)
+    }
+
     pub(crate) fn flush_if_due(&self) -> Result<(), LogError> {
-        let unflushed = self.log_end_offset() - self.recovery_point();
-        if unflushed >= self.setting(|config| config.flush_messages) {
-            self.flush()
-        } else {
-            Ok(())
+        match self.has_enough_to_flush() {
+            true => self.flush(),
+            false => Ok(()),
         }
     }
 }

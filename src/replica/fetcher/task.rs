@@ -1,17 +1,19 @@
 //! Runs the fetchers: one task for each, which carries out the actions of its state machine.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::{FetcherAction, FetcherHandle, LogChange, LogUpdate};
+use super::{FetcherAction, FetcherHandle, FollowerPosition, LogChange, LogUpdate};
 use crate::client::{Address, Peer, warn_if_denied};
 use crate::log::UnifiedLog;
 use crate::metadata::MetadataVersion;
 use crate::protocol::messages::fetch_response::PartitionData;
 use crate::protocol::messages::{ApiVersionsRequest, FetchRequest, FetchResponse, ListOffsetsRequest};
 use crate::protocol::{ApiKey, ErrorCode, Request};
+use crate::replica::log_dirs::disk_gate::PooledJob;
 use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
 
 /// A fetch that lacks a new partition gets this long before it is abandoned. A busy leader answers within
@@ -197,25 +199,42 @@ fn report_tiered_offsets(manager: &ReplicaManager, response: &FetchResponse) {
 
 /// Returns when all updates are applied. Those that wait for the disk run side by side, since each concerns
 /// another partition.
-async fn update_logs(manager: &Arc<ReplicaManager>, handle: &Arc<FetcherHandle>, updates: Vec<LogUpdate>) {
+async fn update_logs(manager: &ReplicaManager, handle: &FetcherHandle, updates: Vec<LogUpdate>) {
     let truncations = updates.iter().filter_map(|update| truncation_of(manager, update));
     let _expected = manager.log_manager().expect_truncations(truncations);
-    let (mut syncing, is_alone) = (JoinSet::new(), updates.len() == 1);
+    let mut syncing = VecDeque::<(LogUpdate, PooledJob<_>)>::new();
     for update in updates {
-        let partition = manager.partition_of_topic(&update.partition, ReplicaError::UnknownTopicId);
-        let syncs = partition
-            .as_ref()
-            .is_ok_and(|partition| may_sync(partition, &update.change));
-        if is_alone || !syncs {
-            update_log(manager, handle, partition, update, syncs).await;
-        } else {
-            wait_until_at_most(SYNCS_AT_ONCE_MAX - 1, &mut syncing).await;
-            let (manager, handle) = (manager.clone(), handle.clone());
-            syncing.spawn(async move { update_log(&manager, &handle, partition, update, syncs).await });
-        }
         tokio::task::coop::consume_budget().await;
+        let partition = match manager.partition_of_topic(&update.partition, ReplicaError::UnknownTopicId) {
+            Ok(partition) => partition,
+            Err(error) => {
+                report_update(manager, handle, &update, Some(Err(error)));
+                continue;
+            }
+        };
+        let (log, syncs, copy) = (
+            partition.log(),
+            may_sync(&partition, &update.change),
+            update.clone(),
+        );
+        let work = move || partition.apply_update(&copy);
+        if !syncs {
+            let result = manager.gate.run(log.parent_path(), false, work).await;
+            report_update(manager, handle, &update, result);
+            continue;
+        }
+        if syncing.len() == SYNCS_AT_ONCE_MAX
+            && let Some((oldest, job)) = syncing.pop_front()
+        {
+            report_update(manager, handle, &oldest, job.await);
+        }
+        let job = manager.gate.pool_turn(log.parent_path()).await.start(work);
+        syncing.push_back((update, job));
     }
-    wait_until_at_most(0, &mut syncing).await;
+    // The newest job usually ends last, so in this order the task is woken only once.
+    for (update, job) in syncing.into_iter().rev() {
+        report_update(manager, handle, &update, job.await);
+    }
 }
 
 /// The log that the update will probably truncate, and the offset.
@@ -231,17 +250,6 @@ fn truncation_of(manager: &ReplicaManager, update: &LogUpdate) -> Option<(Arc<Un
     Some((log, offset))
 }
 
-/// A panic in one of the tasks is passed on.
-async fn wait_until_at_most(count: usize, tasks: &mut JoinSet<()>) {
-    while tasks.len() > count {
-        if let Some(Err(error)) = tasks.join_next().await
-            && let Ok(panic) = error.try_into_panic()
-        {
-            std::panic::resume_unwind(panic);
-        }
-    }
-}
-
 fn may_sync(partition: &Partition, change: &LogChange) -> bool {
     match change {
         LogChange::Start => false,
@@ -252,27 +260,16 @@ fn may_sync(partition: &Partition, change: &LogChange) -> bool {
     }
 }
 
-async fn update_log(
+/// There is no result if the runtime shuts down.
+fn report_update(
     manager: &ReplicaManager,
     handle: &FetcherHandle,
-    partition: Result<Arc<Partition>, ReplicaError>,
-    update: LogUpdate,
-    syncs: bool,
+    update: &LogUpdate,
+    result: Option<Result<Option<FollowerPosition>, ReplicaError>>,
 ) {
-    let result = match partition {
-        Ok(partition) => {
-            let (log, update) = (partition.log(), update.clone());
-            let work = move || partition.apply_update(&update);
-            manager
-                .gate
-                .run(log.parent_path(), syncs, work)
-                .await
-                .unwrap_or(Ok(None))
-        }
-        Err(error) => Err(error),
-    };
+    let result = result.unwrap_or(Ok(None));
     let (position, now_ms) = (result.as_ref().ok().copied().flatten(), manager.context.now_ms());
-    let keeps_failing = handle.fetcher.lock().on_log_updated(now_ms, &update, position);
+    let keeps_failing = handle.fetcher.lock().on_log_updated(now_ms, update, position);
     if keeps_failing && let Err(error) = result {
         let partition = &update.partition.topic_partition;
         tracing::warn!(%partition, %error, "this replica cannot follow its leader and keeps trying");

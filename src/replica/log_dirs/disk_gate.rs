@@ -184,6 +184,15 @@ impl<T> Future for PooledJob<T> {
     }
 }
 
+/// The right to start one job on the pool without waiting.
+pub(crate) struct PoolTurn(Option<OwnedSemaphorePermit>);
+
+impl PoolTurn {
+    pub(crate) fn start<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> PooledJob<T> {
+        PooledJob::start(self.0, work)
+    }
+}
+
 enum SlotAttempt<'a> {
     Granted(InlineSlot<'a>),
     Busy,
@@ -304,16 +313,18 @@ impl DiskGate {
         }
     }
 
-    /// Waits for a thread of the directory's pool, and lets it begin with `work`.
-    pub(crate) async fn start<T: Send + 'static>(
-        &self,
-        log_dir: &Path,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> PooledJob<T> {
+    /// Waits until the directory may hold one more thread of the pool.
+    pub(crate) async fn pool_turn(&self, log_dir: &Path) -> PoolTurn {
         match self.pass(log_dir, true).await {
-            Some(Pass::Pooled(permit)) => PooledJob::start(Some(permit), work),
-            _ => PooledJob::start(None, work),
+            Some(Pass::Pooled(permit)) => PoolTurn(Some(permit)),
+            _ => PoolTurn(None),
         }
+    }
+
+    /// For a caller that has a turn of the pool already. `None` means that the work has to go there.
+    pub(crate) async fn inline_slot(&self, log_dir: &Path) -> Option<InlineSlot<'_>> {
+        self.wait_for_slot(self.dir(log_dir).filter(|_| self.has_slots)?)
+            .await
     }
 
     /// Runs work for which a brief effort was not enough. It is called once more if it returns `None` for a

@@ -1,8 +1,10 @@
 //! What a partition does as the leader: it appends, raises the high watermark and changes the ISR.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use super::Partition;
+use super::{DueSync, Partition};
 use crate::log::{
     AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, ValidatedAppend, VerificationGuard,
     VerificationRequest,
@@ -38,13 +40,10 @@ impl Partition {
         let batch = self
             .log()
             .validate(records.clone(), origin, now_ms, &Allowance::unlimited());
-        self.append_validated(batch, required_acks, expected_epoch, now_ms, check, |_| {})
+        self.append_validated(batch, required_acks, expected_epoch, now_ms, check)
     }
 
-    /// The second half of `append_as_leader`. An error of the role comes before one of the validation.
-    ///
-    /// With `flush.messages`, `before_sync` is called when the batch has its offsets. Followers copy and sync
-    /// it while this thread does, but the high watermark stays below it.
+    /// The rest of `append_as_leader`. An error of the role comes before one of the validation.
     pub(crate) fn append_validated(
         &self,
         batch: ValidatedAppend,
@@ -52,29 +51,45 @@ impl Partition {
         expected_epoch: Option<i32>,
         now_ms: i64,
         check: &TransactionCheck,
-        before_sync: impl FnOnce(&LogAppendInfo),
     ) -> Result<LogAppendInfo, ReplicaError> {
+        let (info, due) = self.write_validated(batch, required_acks, expected_epoch, now_ms, check)?;
+        due.map_or(Ok(()), |due| self.sync(due))?;
+        Ok(info)
+    }
+
+    /// Like `append_validated`, but it leaves the sync of `flush.messages` to the caller. Followers copy and
+    /// sync the batch meanwhile.
+    pub(crate) fn write_validated(
+        &self,
+        batch: ValidatedAppend,
+        required_acks: i16,
+        expected_epoch: Option<i32>,
+        now_ms: i64,
+        check: &TransactionCheck,
+    ) -> Result<(LogAppendInfo, Option<DueSync>), ReplicaError> {
         let _role = self.role.read();
         let (log, origin) = (self.log.load(), batch.origin);
         let unsynced = log
             .syncs_appends()
             .then(|| self.unsynced.add(log.log_end_offset_metadata()));
         let written = self.write_as_leader(&log, batch, (required_acks, expected_epoch), now_ms, check);
-        let Some(unsynced) = unsynced else {
+        let Some(number) = unsynced else {
             let (info, high_watermark) = (written?, self.raise_high_watermark());
             self.waiters.on_append(new_bytes(origin, &info), high_watermark);
             high_watermark.inspect(|offset| self.report_to_listeners(*offset));
-            return Ok(info);
+            return Ok((info, None));
         };
         if let Ok(info) = &written {
             self.waiters.on_append(new_bytes(origin, info), None);
-            before_sync(info);
-            log.flush_if_due()?;
         }
-        drop(unsynced);
+        if written.is_ok() && log.has_enough_to_flush() {
+            let log = Arc::clone(&log);
+            return Ok((written?, Some(DueSync { log, number })));
+        }
+        self.unsynced.remove(number);
         // Even a refused batch may have held back the high watermark of others.
         self.raise_and_announce_high_watermark();
-        written
+        Ok((written?, None))
     }
 
     /// The caller holds `role`.

@@ -19,7 +19,8 @@
 //! Locks, in the order in which they are taken:
 //!
 //! 1. `role` is shared by everything that reads or writes files, and exclusive for a change of role. So no
-//!    append continues under an old epoch. A stalled disk can hold it for long.
+//!    append continues under an old epoch. A stalled disk can hold it for long. Only `lock_role` takes it
+//!    exclusively.
 //! 2. `updating` is held while a fetcher checks and applies a response. A partition that has changed its
 //!    fetcher can get responses from both for a moment.
 //! 3. `mirror` is held while records are copied to a future log that has to stay complete.
@@ -52,6 +53,7 @@ pub use offsets::LeaderOffsets;
 pub(crate) use read::{PartitionRead, ReadLimits};
 pub(crate) use refused_batches::EarlyBatches;
 use refused_batches::RefusedBatches;
+pub(crate) use unsynced_appends::DueSync;
 use unsynced_appends::UnsyncedAppends;
 
 use crate::log::{LogConfig, LogError, TopicPartition, UnifiedLog};
@@ -223,7 +225,7 @@ impl Partition {
         &self,
         registration: &Arc<PartitionRegistration>,
     ) -> Result<(), LogError> {
-        let _role = self.role.write();
+        let _role = self.lock_role();
         // A new leader writes its epoch, and the check must find that write if it hangs.
         self.list_for_check();
         if self.stopped.get().is_some() || self.state().is_newer_than(registration) {
@@ -321,7 +323,7 @@ impl Partition {
         self.stopped.get_or_init(|| reason);
         // New requests fail already, and the role may not be had for long.
         self.waiters.on_minor_change();
-        let _role = self.role.write();
+        let _role = self.lock_role();
         // A new partition with the same key may have a fetcher by now.
         if self.has_resigned.swap(true, Ordering::Relaxed) {
             return false;

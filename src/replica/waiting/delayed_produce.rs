@@ -8,6 +8,7 @@
 //! blocking pool. The request waits for it, so the batches of a connection keep their order.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use crate::protocol::internal_topics;
 use crate::record::BatchHeader;
 use crate::record::effort::{BRIEF_WORK_MAX, Effort};
 use crate::replica::log_dirs::disk_gate::PooledJob;
+use crate::replica::partition::DueSync;
 use crate::replica::waiting::purgatory::{Watermark, wait_for_all};
 use crate::replica::{ACKS_ALL, Partition, ReplicaError, ReplicaManager, TopicIdPartition};
 
@@ -144,7 +146,7 @@ impl PendingAppend {
 }
 
 /// An append that has its offsets, and ends when its sync does.
-type Syncing = PooledJob<Result<LogAppendInfo, ReplicaError>>;
+type Syncing = PooledJob<Result<(), LogError>>;
 
 /// An append that has succeeded so far.
 struct Written {
@@ -200,8 +202,8 @@ impl Appended {
         self.results
     }
 
-    fn on_synced(&mut self, index: usize, outcome: Option<Result<LogAppendInfo, ReplicaError>>) {
-        if let Err(error) = outcome.unwrap_or(Err(ReplicaError::RequestTimedOut)) {
+    fn on_synced(&mut self, index: usize, outcome: Option<Result<(), LogError>>) {
+        if let Err(error) = outcome.map_or(Err(ReplicaError::RequestTimedOut), |synced| Ok(synced?)) {
             self.results[index].1 = AppendResult::failed(error);
             self.pending.retain(|pending| pending.index != index);
         }
@@ -400,23 +402,20 @@ impl ReplicaManager {
         let appended = match validated {
             // Without a response, only the wait for the sync slows the producer down and reports a failure.
             Some(batch) if log.syncs_appends() && required_acks != 0 => {
-                let (sender, has_offsets) = oneshot::channel();
-                let before_sync = |info: &LogAppendInfo| drop(sender.send(info.clone()));
-                let append = move || {
-                    appending.append_validated(batch, required_acks, None, now_ms, &check, before_sync)
+                let write = move |partition: &Partition| {
+                    partition.write_validated(batch, required_acks, None, now_ms, &check)
                 };
-                let job = self.gate.start(log.parent_path(), append).await;
-                match has_offsets.await {
-                    Ok(info) => {
-                        syncing = Some(job);
-                        Some(Ok(info))
-                    }
-                    Err(_) => job.await,
-                }
+                let written = self
+                    .write_and_start_sync(appending, log.parent_path(), write)
+                    .await;
+                written.map(|written| {
+                    let (info, job) = written?;
+                    syncing = job;
+                    Ok(info)
+                })
             }
             Some(batch) => {
-                let append =
-                    move || appending.append_validated(batch, required_acks, None, now_ms, &check, |_| {});
+                let append = move || appending.append_validated(batch, required_acks, None, now_ms, &check);
                 self.gate
                     .run(log.parent_path(), log.syncs_appends(), append)
                     .await
@@ -428,14 +427,7 @@ impl ReplicaManager {
                 let append = move |effort: Effort| {
                     let batch = effort
                         .attempt(|allowance| log.validate(records.clone(), origin, now_ms, allowance))?;
-                    Some(appending.append_validated(
-                        batch,
-                        required_acks,
-                        None,
-                        clock.now_ms(),
-                        &check,
-                        |_| {},
-                    ))
+                    Some(appending.append_validated(batch, required_acks, None, clock.now_ms(), &check))
                 };
                 Box::pin(self.gate.run_long(&log_dir, append)).await
             }
@@ -457,6 +449,42 @@ impl ReplicaManager {
                 tracing::debug!(partition = %id.topic_partition, %error, "append refused");
                 (AppendResult::refused(error, Some(&partition)), None)
             }
+        }
+    }
+
+    /// Returns when the batch has its offsets, or `None` if the runtime shuts down first.
+    ///
+    /// The connection's next request waits for this, so the write stays on this thread if it can. Nothing is
+    /// awaited between the write and the start of its sync, because the caller may be dropped.
+    async fn write_and_start_sync(
+        &self,
+        partition: Arc<Partition>,
+        log_dir: &Path,
+        write: impl FnOnce(&Partition) -> Result<(LogAppendInfo, Option<DueSync>), ReplicaError> + Send + 'static,
+    ) -> Option<Result<(LogAppendInfo, Option<Syncing>), ReplicaError>> {
+        let turn = self.gate.pool_turn(log_dir).await;
+        // The copy for a future log is synced as a part of the write.
+        if !partition.may_be_mirrored()
+            && let Some(slot) = self.gate.inline_slot(log_dir).await
+        {
+            let written = write(&partition);
+            drop(slot);
+            let start = |due| turn.start(move || partition.sync(due));
+            return Some(written.map(|(info, due)| (info, due.map(start))));
+        }
+        let (sender, has_offsets) = oneshot::channel();
+        let job = turn.start(move || {
+            let mut due = None;
+            let _ = sender.send(write(&partition).map(|written| {
+                due = written.1;
+                written.0
+            }));
+            due.map_or(Ok(()), |due| partition.sync(due))
+        });
+        match has_offsets.await {
+            Ok(written) => Some(written.map(|info| (info, Some(job)))),
+            // This passes a panic on.
+            Err(_) => job.await.and(None),
         }
     }
 }

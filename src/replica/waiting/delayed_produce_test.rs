@@ -615,3 +615,70 @@ async fn high_watermark_rises_after_the_sync_even_if_the_producer_has_gone() {
         .await;
     assert_eq!(fetched[0].1.high_watermark, 1);
 }
+
+#[tokio::test]
+async fn write_that_gets_no_slot_is_still_answered_only_after_its_sync() {
+    let fixture = alone();
+    let stuck = fixture.manager.gate.inline_slot("/data".as_ref()).await;
+    fixture.clock.advance(1_000);
+    assert!(stuck.is_some() && fixture.manager.gate.inline_slot("/data".as_ref()).await.is_none());
+    let mut appended = append_while_syncs_hang(&fixture, -1).await;
+    appended.settle();
+    let seen = (appended.is_complete(), high_watermark(&fixture));
+    fixture.stalls.release();
+    assert_eq!(seen, (false, 0));
+    assert!(only(appended.completed().await).error.is_none());
+    assert_eq!(high_watermark(&fixture), 1);
+}
+
+#[tokio::test]
+async fn append_that_leaves_too_few_records_for_a_sync_is_complete_at_once() {
+    let fixture = alone();
+    fixture.publish(&[topic_config("t", "flush.messages", "3")]);
+    for _ in 0..2 {
+        fixture.fill("t", b"value");
+    }
+    assert_eq!(high_watermark(&fixture), 2);
+}
+
+/// Writes a record to a topic with `flush.messages=1`, and leaves its sync to the caller.
+fn write_without_sync(fixture: &Fixture) -> (Arc<Partition>, DueSync) {
+    fixture.publish(&[topic_config("t", "flush.messages", "1")]);
+    let partition = fixture.manager.get_partition(&topic_partition("t")).unwrap();
+    let allowance = crate::record::effort::Allowance::unlimited();
+    let batch = partition
+        .log()
+        .validate(batch(b"value"), AppendOrigin::Client, 0, &allowance);
+    let written = partition.write_validated(batch, 1, None, 0, &Default::default());
+    (partition, written.unwrap().1.unwrap())
+}
+
+#[tokio::test]
+async fn leader_syncs_what_it_has_written_before_it_follows() {
+    let fixture = replicated("1");
+    let (partition, due) = write_without_sync(&fixture);
+    follower_has(&fixture, 1).await;
+    assert_eq!(
+        (partition.log().recovery_point(), high_watermark(&fixture)),
+        (0, 0)
+    );
+    fixture.publish(&[change(id(0), Some(2), None)]);
+    assert_eq!(
+        (partition.log().recovery_point(), high_watermark(&fixture)),
+        (1, 1)
+    );
+    partition.sync(due).unwrap();
+}
+
+#[tokio::test]
+async fn sync_that_fails_at_a_change_of_the_role_fails_its_append() {
+    let fixture = replicated("1");
+    let (partition, due) = write_without_sync(&fixture);
+    follower_has(&fixture, 1).await;
+    fixture
+        .disk
+        .fail_from(SimOperation::Sync, 0, std::io::ErrorKind::Other);
+    fixture.publish(&[change(id(0), Some(2), None)]);
+    assert!(partition.sync(due).is_err());
+    assert_eq!(partition.log().high_watermark(), 0);
+}
