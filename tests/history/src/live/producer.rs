@@ -43,9 +43,10 @@ impl Deliveries {
 pub struct DeliveryContext(Arc<Deliveries>);
 
 impl ClientContext for DeliveryContext {
-    /// Records can be written twice under a new producer epoch, so the output says why one began.
+    /// Records can be written twice under a new producer epoch, so the output says why one began. A client that
+    /// is dropped with requests in flight calls that a "message sequence gap".
     fn log(&self, _: RDKafkaLogLevel, facility: &str, line: &str) {
-        if facility == "ERRSEQ" || facility == "DRAIN" && line.contains("epoch bump for") {
+        if facility == "ERRSEQ" || facility == "DRAIN" && line.contains("state Assigned") {
             println!("a producer takes a new epoch: {line}");
         }
     }
