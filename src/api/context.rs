@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::records::unsent_refusals::UnsentRefusals;
 use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
 use crate::client::ControllerChannel;
@@ -51,6 +52,7 @@ pub struct Broker {
     pub controller_channel: ControllerChannel,
     pub replica_manager: Arc<ReplicaManager>,
     pub producer_ids: Arc<ProducerIdManager>,
+    pub(crate) unsent_refusals: Arc<UnsentRefusals>,
     pub quotas: Arc<ClientQuotas>,
     pub(crate) client_metrics: ClientMetrics,
     pub group_coordinator: Arc<GroupCoordinatorService>,

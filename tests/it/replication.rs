@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use kavka::protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
-use kavka::protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId};
+use kavka::protocol::messages::{AlterPartitionReassignmentsRequest, BrokerId, ProduceRequest};
 
 use crate::full_disk::{SmallDisk, delete_records};
 use crate::metrics::{page, value};
@@ -22,6 +22,7 @@ use crate::support::topic::{self, FETCH, PRODUCE, Producer};
 
 const ROLES: &[(i32, &str)] = &[(1, "broker"), (2, "broker"), (3, "broker,controller")];
 const ALL: &[i32] = &[1, 2, 3];
+const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const NOT_ENOUGH_REPLICAS: i16 = 19;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 
@@ -137,6 +138,42 @@ fn first_batch_that_came_before_its_topic_is_not_overtaken() {
     topic::create(&mut client, "t", 1, &[]);
     let results = [1, 0, 1].map(|sequence| send(&mut client, sequence));
     assert_eq!(results, [Err(OUT_OF_ORDER_SEQUENCE_NUMBER), Ok(0), Ok(1)]);
+}
+
+#[test]
+fn batch_behind_a_refusal_that_has_not_left_yet_gets_the_same_error() {
+    let settings = [ENDLESS_FETCHES, &[("broker.session.timeout.ms", "600000")]].concat();
+    let mut cluster = Cluster::formatted(ROLES, &settings).started();
+    for (name, replicas) in [("slow", &[1, 2][..]), ("t", &[3, 1]), ("handled", &[1])] {
+        cluster.create_topic(name, &[replicas], &[]);
+        cluster.produce(name, 0, "first");
+    }
+    let mut client = cluster.client(1);
+    let producer = Producer::initialize(&mut client);
+    let values = ["value".to_owned()];
+    let numbered = |sequence| topic::batch(Some(Producer { sequence, ..producer }), &values);
+    let plain = || topic::batch(None, &values);
+    cluster.node(2).pause();
+    client.send(PRODUCE, &topic::produce_request("slow", 0, -1, plain()));
+    for sequence in 0..2 {
+        client.send(PRODUCE, &topic::produce_request("t", 0, -1, numbered(sequence)));
+        client.send(PRODUCE, &topic::produce_request("handled", 0, -1, plain()));
+        wait_until("both requests were handled", || {
+            cluster.values("handled", 0).len() == 2 + sequence as usize
+        });
+        if sequence == 0 {
+            cluster.reassign("t", 0, &[1]);
+            wait_until("broker 1 leads", || {
+                topic::produce(&mut cluster.client(1), "t", 0, plain()).is_ok()
+            });
+        }
+    }
+    cluster.node(2).resume();
+    let errors = [(); 5]
+        .map(|()| client.receive::<ProduceRequest>(PRODUCE).responses[0].partition_responses[0].error_code);
+    assert_eq!(errors, [0, NOT_LEADER_OR_FOLLOWER, 0, NOT_LEADER_OR_FOLLOWER, 0]);
+    let results = [1, 0, 1].map(|sequence| topic::produce(&mut client, "t", 0, numbered(sequence)));
+    assert_eq!(results, [Err(OUT_OF_ORDER_SEQUENCE_NUMBER), Ok(2), Ok(3)]);
 }
 
 /// Forwards connections to `target`. Once the flag is set, it closes new ones and keeps those that it has.

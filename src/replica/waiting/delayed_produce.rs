@@ -184,6 +184,10 @@ impl Appended {
         self.results
     }
 
+    pub(crate) fn results_mut(&mut self) -> &mut [(TopicIdPartition, AppendResult)] {
+        &mut self.results
+    }
+
     /// Waits for the syncs, and then for the replicas or the timeout. Returns the results in the order of the
     /// entries.
     pub async fn completed(mut self) -> Vec<(TopicIdPartition, AppendResult)> {
