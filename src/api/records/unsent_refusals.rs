@@ -42,15 +42,15 @@ impl UnsentRefusals {
                 continue;
             };
             let (key, mut all) = ((connection_id, id.key()), self.0.lock());
-            if error == ErrorCode::OutOfOrderSequenceNumber
+            if has_passing_cause(error) {
+                all.entry(key).or_insert_with(|| (result.clone(), 0)).1 += 1;
+                keys.push(key);
+            } else if error == ErrorCode::OutOfOrderSequenceNumber
                 && let Some((refusal, _)) = all.get(&key)
             {
+                // This does not prolong the refusal, so a real gap cannot stay hidden.
                 result.clone_from(refusal);
-            } else if !has_passing_cause(error) {
-                continue;
             }
-            all.entry(key).or_insert_with(|| (result.clone(), 0)).1 += 1;
-            keys.push(key);
         }
         (!keys.is_empty()).then(|| HeldRefusals {
             all: self.clone(),
@@ -106,23 +106,19 @@ mod unsent_refusals_test {
             (replica_error(results[0].1.error.as_ref().unwrap()), held)
         };
         let gap = || ReplicaError::Log(LogError::OutOfOrderSequence { reason: "gap".into() });
-        let first = answer(
-            1,
-            0,
-            ReplicaError::NotLeaderOrFollower {
-                partition: "t-0".into(),
-            },
-        );
+        let not_leader = || ReplicaError::NotLeaderOrFollower {
+            partition: "t-0".into(),
+        };
+        let (first, second) = (answer(1, 0, not_leader()), answer(1, 0, not_leader()));
         for (connection_id, index) in [(2, 0), (1, 1)] {
             assert_eq!(
                 answer(connection_id, index, gap()).0,
                 ErrorCode::OutOfOrderSequenceNumber
             );
         }
-        let second = answer(1, 0, gap());
-        assert_eq!(second.0, ErrorCode::NotLeaderOrFollower);
         drop(first);
-        assert_eq!(answer(1, 0, gap()).0, ErrorCode::NotLeaderOrFollower);
+        let repeated = answer(1, 0, gap());
+        assert_eq!(repeated.0, ErrorCode::NotLeaderOrFollower);
         drop(second);
         assert_eq!(answer(1, 0, gap()).0, ErrorCode::OutOfOrderSequenceNumber);
         assert!(all.0.lock().is_empty());

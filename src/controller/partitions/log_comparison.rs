@@ -20,7 +20,7 @@ pub(super) fn best_logs(logs: &[&LogReport], of_last_leader: Option<&LogReport>)
         .filter(|log| log.is_empty() && log.epochs.is_empty());
     let reached = emptied.map(|log| log.log_end_offset).max();
     candidates.retain(|log| Some(log.log_end_offset) >= reached);
-    // The highest log start decides a tie, so that neither deleted records return nor a damaged log leads.
+    // The highest log start decides a tie, so that deleted records do not return. A damaged log loses it.
     let rank = |log: &LogReport| (last_epoch(log), log.log_end_offset, log.log_start_offset);
     let best = candidates.iter().map(|log| rank(log)).max();
     candidates.retain(|log| Some(rank(log)) == best);

@@ -13,7 +13,7 @@
 //!
 //! All directories together have one slot fewer than the runtime has workers, so one worker always remains
 //! for requests that need no disk. The gate knows only the data runtime: a stalled disk can still hold the
-//! threads for bulky requests.
+//! threads for bulky requests. The few syncs of a roll or of a new leader epoch can hold a slot.
 //!
 //! Each partition of each request passes the gate. So a worker tries a slot of its own first, and what all
 //! workers share is written at most once in a millisecond.

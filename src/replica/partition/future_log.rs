@@ -71,11 +71,6 @@ impl Partition {
             .is_some_and(|mirror| std::ptr::eq(mirror.future.as_ptr(), future))
     }
 
-    /// True if the next append may be copied to a future log too. This never waits.
-    pub(crate) fn may_be_mirrored(&self) -> bool {
-        self.mirror.try_lock().is_none_or(|mirror| mirror.is_some())
-    }
-
     /// Copies each change of the current log. A future log that cannot follow is deleted, and its move ends.
     pub(super) fn update_mirror(&self) -> Result<(), LogError> {
         let mut mirror = self.mirror.lock();

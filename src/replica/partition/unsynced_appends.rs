@@ -48,7 +48,8 @@ impl UnsyncedAppends {
     }
 }
 
-/// An append that is written. The high watermark stays below it until [`Partition::sync`] gets this.
+/// An append that is written. The high watermark stays below it until [`Partition::sync`] gets this. If that
+/// never happens, as after a panic, it stays there until the next `lock_role`.
 #[must_use]
 pub(crate) struct DueSync {
     pub(super) log: Arc<UnifiedLog>,
@@ -59,9 +60,16 @@ impl Partition {
     /// The second half of an append, which waits for the disk.
     pub(crate) fn sync(&self, due: DueSync) -> Result<(), LogError> {
         let _role = self.role.read();
+        // The check must find this sync if it hangs.
+        self.list_for_check();
         let synced = due.log.flush_if_due();
         self.unsynced.remove(due.number);
         synced.inspect(|()| self.raise_and_announce_high_watermark())
+    }
+
+    /// True if a write would have to wait for a sync: that of `lock_role`, or that of a future log.
+    pub(crate) fn may_sync_in_write(&self) -> bool {
+        self.role.try_read().is_none() || self.mirror.try_lock().is_none_or(|mirror| mirror.is_some())
     }
 
     /// Takes `role` exclusively, with no append left half done.

@@ -467,9 +467,8 @@ impl ReplicaManager {
         write: impl FnOnce(&Partition) -> Result<(LogAppendInfo, Option<DueSync>), ReplicaError> + Send + 'static,
     ) -> Option<Result<(LogAppendInfo, Option<Syncing>), ReplicaError>> {
         let turn = self.gate.pool_turn(log_dir).await;
-        // The copy for a future log is synced as a part of the write.
-        if !partition.may_be_mirrored()
-            && let Some(slot) = self.gate.inline_slot(log_dir).await
+        if let Some(slot) = self.gate.inline_slot(log_dir).await
+            && !partition.may_sync_in_write()
         {
             let written = write(&partition);
             drop(slot);

@@ -341,7 +341,7 @@ fn records_are_lost_if_any_log_may_win() {
     loses_records_without(Rule::ContinueLastLeader, all_return_after_a_fork);
 }
 
-/// This is the one exception to the promise.
+/// This is an exception to the promise.
 #[test]
 fn fork_wins_if_the_leader_that_acknowledged_the_retry_loses_its_disk() {
     passes(|variant| {

@@ -92,7 +92,7 @@ impl Holders {
     }
 }
 
-/// The one exception to the promise. A record that only a later leader has committed loses against a stale
+/// An exception to the promise. A record that only a later leader has committed loses against a stale
 /// replica's record of an epoch in between, once every log that has gone on from it is destroyed. Disks and
 /// metadata would look the same if that rival had been committed instead.
 fn first_with_stronger_rival(holdings: &[Holding], committed: &CommittedRecords) -> Option<i64> {
