@@ -7,9 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::records::unsent_refusals::UnsentRefusals;
 use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
+use super::unsent_refusals::UnsentRefusals;
 use crate::client::ControllerChannel;
 use crate::client_metrics::ClientMetrics;
 use crate::config::{CurrentConfig, KafkaConfig};

@@ -28,6 +28,7 @@
 //! reply, error_map              what a handler returns; the error codes for the errors of lower layers
 //! context                       what a handler gets: the node's services, the connection, the header
 //! request, topics_in_creation   the decoding of a frame; the topics that are being created on first use
+//! unsent_refusals               the errors of produces whose responses wait behind others
 //! request_error                 why a connection is closed
 //! ```
 
@@ -53,6 +54,7 @@ pub mod table;
 pub(crate) mod topics;
 mod topics_in_creation;
 pub(crate) mod transactions;
+mod unsent_refusals;
 
 // Programs know these modules by their paths without the folder.
 pub use cluster::{

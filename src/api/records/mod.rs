@@ -1,8 +1,7 @@
 //! The requests that write, read and delete records.
 //!
-//! Four files are no handlers: `fetch_response` encodes a response around ranges of files, `current_leader`
-//! tells a client where a partition has gone, `produce_transaction` verifies transactional batches, and
-//! `unsent_refusals` gives the batches that follow a refused one the same error.
+//! Three files are no handlers: `fetch_response` encodes a response around ranges of files, `current_leader`
+//! tells a client where a partition has gone, and `produce_transaction` verifies transactional batches.
 
 pub mod current_leader;
 pub mod delete_records;
@@ -13,4 +12,3 @@ pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 pub(super) mod produce_transaction;
-pub(crate) mod unsent_refusals;

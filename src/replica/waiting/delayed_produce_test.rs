@@ -9,6 +9,7 @@ use crate::io::sim_disk::SimOperation;
 use crate::io::stalling_disk::StallingCall;
 use crate::log::TopicPartition;
 use crate::record::BatchOptions;
+use crate::record::effort::Allowance;
 use crate::replica::PartitionListener;
 use crate::replica::fetcher::{LogChange, LogUpdate};
 use crate::replica::hosting::replica_manager::ReplicaManager;
@@ -645,11 +646,11 @@ async fn append_that_leaves_too_few_records_for_a_sync_is_complete_at_once() {
 fn write_without_sync(fixture: &Fixture) -> (Arc<Partition>, DueSync) {
     fixture.publish(&[topic_config("t", "flush.messages", "1")]);
     let partition = fixture.manager.get_partition(&topic_partition("t")).unwrap();
-    let allowance = crate::record::effort::Allowance::unlimited();
+    let (allowance, now_ms) = (Allowance::unlimited(), fixture.manager.clock.now_ms());
     let batch = partition
         .log()
-        .validate(batch(b"value"), AppendOrigin::Client, 0, &allowance);
-    let written = partition.write_validated(batch, 1, None, 0, &Default::default());
+        .validate(batch(b"value"), AppendOrigin::Client, now_ms, &allowance);
+    let written = partition.write_validated(batch, 1, None, now_ms, &Default::default());
     (partition, written.unwrap().1.unwrap())
 }
 

@@ -2,9 +2,9 @@
 //!
 //! Kafka leaves requests unread while an earlier one waits for replicas, and then handles them in quick
 //! succession. Here they are handled as they come. A batch may thus be refused, and its successor arrive
-//! seconds later, when the cause has gone but the refusal still waits in the queue of responses. The gap would
-//! make librdkafka take a new epoch, and send again what is already in a log. So the successor gets the same
-//! refusal, as it would have from Kafka. Neither error appends anything.
+//! seconds later, when the cause has gone but the refusal still waits in the queue of responses. The gap
+//! would make librdkafka take a new epoch, and send again what is already in a log. So the successor gets the
+//! same refusal, as it would have from Kafka. Neither error appends anything.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::api::error_map::replica_error;
+use super::error_map::replica_error;
 use crate::protocol::ErrorCode;
 use crate::replica::{AppendResult, PartitionKey, TopicIdPartition};
 
@@ -89,38 +89,5 @@ impl Drop for HeldRefusals {
 }
 
 #[cfg(test)]
-mod unsent_refusals_test {
-    use uuid::Uuid;
-
-    use super::*;
-    use crate::log::LogError;
-    use crate::replica::ReplicaError;
-
-    #[test]
-    fn gap_gets_the_refusal_of_its_connection_and_partition_until_that_has_left() {
-        let all = Arc::<UnsentRefusals>::default();
-        let answer = |connection_id, index, error: ReplicaError| {
-            let id = TopicIdPartition::new(Uuid::from_u128(1), "t", index);
-            let mut results = [(id, AppendResult::failed(error))];
-            let held = all.correct(connection_id, &mut results);
-            (replica_error(results[0].1.error.as_ref().unwrap()), held)
-        };
-        let gap = || ReplicaError::Log(LogError::OutOfOrderSequence { reason: "gap".into() });
-        let not_leader = || ReplicaError::NotLeaderOrFollower {
-            partition: "t-0".into(),
-        };
-        let (first, second) = (answer(1, 0, not_leader()), answer(1, 0, not_leader()));
-        for (connection_id, index) in [(2, 0), (1, 1)] {
-            assert_eq!(
-                answer(connection_id, index, gap()).0,
-                ErrorCode::OutOfOrderSequenceNumber
-            );
-        }
-        drop(first);
-        let repeated = answer(1, 0, gap());
-        assert_eq!(repeated.0, ErrorCode::NotLeaderOrFollower);
-        drop(second);
-        assert_eq!(answer(1, 0, gap()).0, ErrorCode::OutOfOrderSequenceNumber);
-        assert!(all.0.lock().is_empty());
-    }
-}
+#[path = "unsent_refusals_test.rs"]
+mod unsent_refusals_test;
