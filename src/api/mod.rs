@@ -25,10 +25,11 @@
 //! table                         every API with its versions, listeners and handler
 //! pipeline/                     what happens to every request around its handler
 //! row                           the type of a row
-//! reply, error_map              what a handler returns; the error codes for the errors of lower layers
+//! reply                         what a handler returns
 //! context                       what a handler gets: the node's services, the connection, the header
 //! request, topics_in_creation   the decoding of a frame; the topics that are being created on first use
 //! unsent_refusals               the errors of produces whose responses wait behind others
+//! error_map                     the error codes for the errors of lower layers
 //! request_error                 why a connection is closed
 //! ```
 
