@@ -1,11 +1,11 @@
 //! One type of quota for all clients (Kafka's `ClientQuotaManager`). Pure.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, BuildHasherDefault, RandomState};
 use std::sync::Arc;
 
 use super::rate::{QuotaWindow, SampledRate, TokenBucket};
 use super::rules::{QuotaClient, QuotaRules};
-use super::sensors::Sensors;
+use super::sensors::{Prehashed, Sensors};
 use crate::metadata::client_quotas as keys;
 
 /// A client with longer names is limited like any other, but it has no metrics.
@@ -61,7 +61,7 @@ pub(super) struct ClientQuota {
     pub rules: QuotaRules,
     window: QuotaWindow,
     /// The key is a hash of the names, so that a look-up allocates nothing and long names take no memory.
-    sensors: Sensors<u64, ClientSensor>,
+    sensors: Sensors<u64, ClientSensor, BuildHasherDefault<Prehashed>>,
     /// Clients cannot aim at another's sensor, because they do not know the hasher's key.
     hasher: RandomState,
 }

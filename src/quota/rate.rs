@@ -92,6 +92,10 @@ impl SampledRate {
     /// Returns the pause after which the rate would be down to `limit`.
     pub(super) fn throttle_time_ms(&self, window: QuotaWindow, now_ms: i64, limit: f64) -> i32 {
         let needed_ms = self.sum(window, now_ms) * 1000.0 / limit;
+        // Most clients are far below their limit, and no rate is measured over a shorter time.
+        if needed_ms <= window.shortest_ms() as f64 {
+            return 0;
+        }
         (needed_ms - self.elapsed_ms(window, now_ms)).max(0.0).round() as i32
     }
 

@@ -3,31 +3,51 @@
 //! It has two generations. A sensor that nobody uses during a whole generation is forgotten.
 
 use std::collections::HashMap;
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 
 /// A generation ends with this many sensors.
 pub(super) const GENERATION_SENSORS_MAX: usize = 25_000;
 /// It also ends after the time for which Kafka keeps an idle sensor.
 const GENERATION_MS: i64 = 3_600_000;
 
+/// The hasher for keys that are secret hashes already.
+#[derive(Debug, Default)]
+pub(super) struct Prehashed(u64);
+
+impl Hasher for Prehashed {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.0 = self.0.rotate_left(8) ^ u64::from(*byte);
+        }
+    }
+
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
 #[derive(Debug)]
-pub(super) struct Sensors<K, V> {
-    current: HashMap<K, V>,
-    previous: HashMap<K, V>,
+pub(super) struct Sensors<K, V, S = RandomState> {
+    current: HashMap<K, V, S>,
+    previous: HashMap<K, V, S>,
     began_ms: i64,
 }
 
-impl<K, V> Default for Sensors<K, V> {
+impl<K, V, S: Default> Default for Sensors<K, V, S> {
     fn default() -> Self {
         Self {
-            current: HashMap::new(),
-            previous: HashMap::new(),
+            current: HashMap::default(),
+            previous: HashMap::default(),
             began_ms: 0,
         }
     }
 }
 
-impl<K: Hash + Eq, V> Sensors<K, V> {
+impl<K: Hash + Eq, V, S: BuildHasher + Default> Sensors<K, V, S> {
     pub(super) fn get_or_create(&mut self, now_ms: i64, key: K, create: impl FnOnce() -> V) -> &mut V {
         self.expire(now_ms);
         let entry = self.current.entry(key);

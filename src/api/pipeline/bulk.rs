@@ -2,6 +2,7 @@
 //! bulk runtime. A produce with long work on its records goes to `disk_gate.rs` instead.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -111,7 +112,7 @@ impl BulkRuntime {
                 true => huge_turn.acquire().await.ok(),
                 false => None,
             };
-            let mut handling = throttling::handle(row, &context, body, request_bytes);
+            let mut handling = pin!(throttling::handle(row, &context, body, request_bytes));
             // The turn ends when the request first waits, because a fetch may wait for minutes.
             poll_fn(|task| {
                 let _turn = turn.take();

@@ -16,27 +16,25 @@ use crate::quota::{QuotaType, Throttle};
 use crate::replica::log_dirs::disk_gate::take_long_work_time;
 
 /// Runs the handler of `row`. `request_bytes` includes the header.
-pub(in crate::api) fn handle<'a>(
+pub(in crate::api) async fn handle(
     row: &ApiRow,
-    context: &'a RequestContext,
+    context: &RequestContext,
     body: Bytes,
     request_bytes: usize,
-) -> Handling<'a> {
+) -> Result<Answer, RequestError> {
     let handling = match request_log::is_on() {
         true => request_log::logged(context, &body, (row.handler)(context, body.clone())),
         false => (row.handler)(context, body),
     };
     if context.broker.quotas.is_empty() {
-        return handling;
+        return handling.await;
     }
-    Box::pin(async move {
-        let (answer, time) = match context.broker.quotas.has(QuotaType::Request) {
-            true => timed(handling).await,
-            false => (handling.await, Duration::ZERO),
-        };
-        let throttle = charge(context, answer.as_ref().ok(), time, request_bytes);
-        answer.map(|answer| throttled(context, answer, throttle))
-    })
+    let (answer, time) = match context.broker.quotas.has(QuotaType::Request) {
+        true => timed(handling).await,
+        false => (handling.await, Duration::ZERO),
+    };
+    let throttle = charge(context, answer.as_ref().ok(), time, request_bytes);
+    answer.map(|answer| throttled(context, answer, throttle))
 }
 
 /// Adds up the time in which the handler or its long jobs run, and leaves out the time in which it waits.

@@ -623,16 +623,21 @@ impl FetchSessionShard {
         let Some(session) = self.sessions.get_mut(&session_id) else {
             return;
         };
-        self.last_used.remove(&(session.last_used_ms, session_id));
+        let before_ms = std::mem::replace(&mut session.last_used_ms, now_ms);
+        let is_new = !self.last_used.remove(&(before_ms, session_id));
+        self.last_used.insert((now_ms, session_id));
+        let [was_old_enough, old_enough] =
+            [before_ms, now_ms].map(|ms| ms - session.created_ms > MIN_EVICTION_MS);
+        // Most requests change nothing by which a session is evictable.
+        if !is_new && old_enough == was_old_enough && session.cached_size == session.partitions.len() {
+            return;
+        }
         self.evictable_by_all.remove(&session.evictable_key());
         self.evictable_by_privileged.remove(&session.evictable_key());
         self.partitions -= session.cached_size;
 
-        session.last_used_ms = now_ms;
         session.cached_size = session.partitions.len();
         self.partitions += session.cached_size;
-        self.last_used.insert((now_ms, session_id));
-        let old_enough = now_ms - session.created_ms > MIN_EVICTION_MS;
         if !session.privileged || old_enough {
             self.evictable_by_privileged.insert(session.evictable_key());
         }

@@ -43,9 +43,15 @@ impl<V: Clone + Default> PrefixTree<V> {
         })
     }
 
-    pub fn get(&self, key: impl Iterator<Item = u8>) -> Option<&V> {
-        self.prefixes(key)
-            .find_map(|(value, is_whole)| is_whole.then_some(value))
+    pub fn get(&self, mut key: impl Iterator<Item = u8>) -> Option<&V> {
+        let mut node = self;
+        while let Some(first) = key.next() {
+            node = &node.children[node.position(first).ok()?].1;
+            if !node.label.iter().skip(1).all(|byte| key.next() == Some(*byte)) {
+                return None;
+            }
+        }
+        node.value.as_ref()
     }
 
     /// Returns the values in the order of their keys.
