@@ -6,17 +6,26 @@
 //!
 //! Waking a second worker for every request would cost more than a small request does. The lookout instead
 //! looks every 10 ms, and sleeps while all workers do.
+//!
+//! It also tells the runtime's [`CalmQueue`] whether one processor is enough, and ends its old rounds.
 
 use std::io;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use super::calm_queue::{CalmQueue, ROUND_MAX};
+
 const INTERVAL: Duration = Duration::from_millis(10);
+/// The kernel adds up the CPU time of running threads only at its ticks, so a shorter measure would be noise.
+const LOAD_INTERVAL: Duration = Duration::from_millis(50);
+/// A process that uses less of one processor is calm.
+const CALM_PERCENT_MAX: u32 = 80;
 
 /// What the workers tell the lookout.
 #[derive(Default)]
@@ -59,12 +68,31 @@ impl Drop for EndSignal {
     }
 }
 
+fn cpu_time_of_process() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
+}
+
+fn is_calm(cpu_time: Duration, elapsed: Duration) -> bool {
+    cpu_time * 100 < elapsed * CALM_PERCENT_MAX
+}
+
 /// Builds a runtime of `workers` threads, and starts its lookout.
 pub(crate) fn watched_runtime(builder: &mut Builder, workers: usize) -> io::Result<Runtime> {
+    watched_runtime_with(builder, workers, CalmQueue::new(ROUND_MAX), cpu_time_of_process)
+}
+
+fn watched_runtime_with(
+    builder: &mut Builder,
+    workers: usize,
+    queue: Arc<CalmQueue>,
+    cpu_time: fn() -> Duration,
+) -> io::Result<Runtime> {
     let activity = Arc::new(Activity::default());
+    let adopting = queue.clone();
     let (parking, unparking) = (activity.clone(), activity.clone());
     let runtime = builder
         .worker_threads(workers)
+        .on_thread_start(move || adopting.clone().adopt_this_thread())
         .on_thread_park(move || parking.on_park())
         .on_thread_unpark(move || unparking.on_unpark())
         .build()?;
@@ -76,28 +104,45 @@ pub(crate) fn watched_runtime(builder: &mut Builder, workers: usize) -> io::Resu
     let handle = runtime.handle().clone();
     thread::Builder::new()
         .name("kavka-lookout".to_owned())
-        .spawn(move || keep_watch(&activity, &handle, workers))?;
+        .spawn(move || keep_watch(&activity, &queue, &handle, workers, cpu_time))?;
     Ok(runtime)
 }
 
-fn keep_watch(activity: &Activity, runtime: &Handle, workers: usize) {
+fn keep_watch(
+    activity: &Activity,
+    queue: &CalmQueue,
+    runtime: &Handle,
+    workers: usize,
+    cpu_time: fn() -> Duration,
+) {
     activity.lookout.get_or_init(thread::current);
     let is_idle = || activity.parked_workers.load(SeqCst) == workers;
+    let (mut measured_at, mut used) = (Instant::now(), cpu_time());
     while !activity.has_runtime_ended.load(SeqCst) {
         let parks = activity.parks.load(SeqCst);
         thread::sleep(INTERVAL);
+        queue.end_old_round();
+        if measured_at.elapsed() >= LOAD_INTERVAL {
+            queue.set_calm(is_calm(cpu_time().saturating_sub(used), measured_at.elapsed()));
+            (measured_at, used) = (Instant::now(), cpu_time());
+        }
         let new_parks = activity.parks.load(SeqCst) - parks;
         if new_parks == 0 && !is_idle() {
             runtime.spawn(async {});
-        } else if new_parks <= 1 {
+        } else if new_parks <= 1 && is_idle() {
+            // No task may wait in the queue while nobody watches it.
+            queue.set_calm(false);
             // The flag comes before the check, so that a worker that wakes meanwhile sees it.
             activity.is_lookout_asleep.store(true, SeqCst);
             if is_idle() {
                 thread::park();
             }
             activity.is_lookout_asleep.store(false, SeqCst);
+            queue.set_calm(true);
+            (measured_at, used) = (Instant::now(), cpu_time());
         }
     }
+    queue.set_calm(false);
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 use std::sync::mpsc;
 
+use tokio::sync::oneshot;
+
 use super::*;
+use crate::io::calm_queue::queued;
 
 #[test]
 fn timers_go_on_when_the_only_worker_that_was_awake_stalls() {
@@ -23,4 +26,33 @@ fn timers_go_on_when_the_only_worker_that_was_awake_stalls() {
         });
         assert_eq!(runtime.block_on(stalled).unwrap(), Ok(()));
     }
+}
+
+/// A task wakes a second one and then stalls until that has run. Nothing else happens in the runtime.
+#[test]
+fn task_that_waits_behind_a_stalled_one_is_run_by_another_worker() {
+    // The wake-up must not find the round old already.
+    let queue = CalmQueue::new(Duration::from_millis(200));
+    let mut builder = Builder::new_multi_thread();
+    let runtime = watched_runtime_with(builder.enable_all(), 3, queue.clone(), Duration::default).unwrap();
+    let stalling = async move {
+        let ((wake, woken), (release, released)) = (oneshot::channel(), mpsc::channel());
+        tokio::spawn(queued(async move { release.send(woken.await) }));
+        // Each timer begins a round, and together they keep the lookout awake.
+        queue.set_calm(true);
+        for _ in 0..30 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        // A task that a worker wakes directly would have to wait for that worker.
+        thread::spawn(|| wake.send(())).join().unwrap().unwrap();
+        released.recv_timeout(Duration::from_secs(20))
+    };
+    let stalled = runtime.spawn(async { queued(stalling).await });
+    assert_eq!(runtime.block_on(stalled).unwrap(), Ok(Ok(())));
+}
+
+#[test]
+fn process_that_nearly_fills_a_processor_is_not_calm() {
+    let in_100_ms = |cpu_ms| is_calm(Duration::from_millis(cpu_ms), Duration::from_millis(100));
+    assert_eq!([0, 79, 80, 400].map(in_100_ms), [true, true, false, false]);
 }

@@ -1,5 +1,6 @@
 //! The clock, the disk, threads and an HTTP server, with simulated ones and a simulated network for tests.
 
+pub(crate) mod calm_queue;
 pub mod clock;
 pub mod disk;
 pub(crate) mod http;

@@ -28,6 +28,7 @@ use super::request_metrics::RequestMetrics;
 use super::{ConnectionLimits, NetworkError, RequestHandler};
 use crate::api::{ConnectionContext, ListenerScope, Principal};
 use crate::config::{Endpoint, KafkaConfig};
+use crate::io::calm_queue;
 use crate::io::clock::Clock;
 use crate::security::tls::ListenerTls;
 
@@ -615,11 +616,11 @@ impl Acceptor {
             usage: slot.usage(),
             shutdown: self.shutdown.clone(),
         };
-        connections.spawn(async move {
+        connections.spawn(calm_queue::queued(async move {
             let end = connection.run().await;
             drop(slot);
             report(&shared, peer, &end);
-        });
+        }));
     }
 
     /// An error means that the peer has gone already.

@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 
 use super::{FetcherAction, FetcherHandle, FollowerPosition, LogChange, LogUpdate};
 use crate::client::{Address, Peer, warn_if_denied};
+use crate::io::calm_queue;
 use crate::log::UnifiedLog;
 use crate::metadata::MetadataVersion;
 use crate::protocol::messages::fetch_response::PartitionData;
@@ -30,15 +31,13 @@ pub(in crate::replica) async fn run_fetchers(manager: &Arc<ReplicaManager>, link
     let mut tasks = JoinSet::new();
     loop {
         for handle in manager.fetchers().all().into_iter().skip(tasks.len()) {
-            tasks.spawn(
-                FetcherTask {
-                    manager: manager.clone(),
-                    links: links.clone(),
-                    handle,
-                    peer: None,
-                }
-                .run(),
-            );
+            let task = FetcherTask {
+                manager: manager.clone(),
+                links: links.clone(),
+                handle,
+                peer: None,
+            };
+            tasks.spawn(calm_queue::queued(task.run()));
         }
         tokio::select! {
             () = manager.fetchers().fetcher_created.notified() => {}
