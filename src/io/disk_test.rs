@@ -72,11 +72,20 @@ fn what_a_read_would_wait_for_is_told_and_not_read() {
     assert!(!file.read_cached(&mut buffer, 99_901), "it ends before");
     file.sync_data().unwrap();
     let advice = rustix::fs::Advice::DontNeed;
-    rustix::fs::fadvise(file.as_file().unwrap(), 0, None, advice).unwrap();
+    let drop_pages = || {
+        // A page that is still being read cannot be dropped.
+        file.read_at(&mut [0], 99_999).unwrap();
+        rustix::fs::fadvise(file.as_file().unwrap(), 0, None, advice).unwrap();
+    };
+    drop_pages();
     // A file system in memory drops nothing, and some know no such question.
     if !file.is_cached_at(99_999) {
         let mut byte = [0];
-        assert!(!file.read_cached(&mut byte, 99_999));
+        // A refused read makes the kernel read ahead, and a quick disk may answer even before the refusal.
+        assert!((0..100).any(|_| {
+            drop_pages();
+            !file.read_cached(&mut byte, 99_999)
+        }));
         file.read_at(&mut byte, 99_999).unwrap();
         assert!(file.is_cached_at(99_999));
     }
