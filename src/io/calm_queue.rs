@@ -6,9 +6,11 @@
 //! this queue, and each is reported when the one before it has been polled. tokio then runs it next on the
 //! same worker, up to four in a row.
 //!
-//! A task is reported at once if the lookout finds the node busy or is asleep. All that wait are reported if
-//! the queue is full, or if the round is older than [`ROUND_MAX`], for instance because a disk stalls. The
-//! next task that wakes notices that, and otherwise the lookout does.
+//! A task is reported at once if the lookout finds the node busy or is asleep, if the queue is full, or if
+//! the round is older than [`ROUND_MAX`], for instance because a disk stalls. All that wait in an old round
+//! are reported when the current poll ends, or by the lookout. A wake-up must not report them: it may come
+//! from the middle of a poll, and tokio keeps the last of them for that worker alone, however long the poll
+//! lasts.
 //!
 //! Invariant: the queue only delays wake-ups. Tasks wait only during a round, and the lookout ends an old
 //! round whatever has become of the task whose turn it is.
@@ -96,9 +98,7 @@ impl CalmQueue {
             if round.began.is_none() {
                 round.began = Some(Instant::now());
                 task.has_turn.store(true, SeqCst);
-            } else if round.waiting.len() == WAITING_MAX || round.is_older_than(self.round_max) {
-                round.end();
-            } else {
+            } else if round.waiting.len() < WAITING_MAX && !round.is_older_than(self.round_max) {
                 return round.waiting.push_back(task.clone());
             }
         }

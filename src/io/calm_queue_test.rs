@@ -95,10 +95,10 @@ fn no_task_of_a_busy_node_waits() {
 }
 
 #[test]
-fn burst_that_fills_the_queue_is_reported_whole() {
+fn task_that_finds_the_queue_full_is_reported_at_once() {
     Node::with(WAITING_MAX + 2, |node| {
         assert_eq!(node.wake(0..=WAITING_MAX), [0]);
-        assert_eq!(node.wake([WAITING_MAX + 1]), Vec::from_iter(1..WAITING_MAX + 2));
+        assert_eq!(node.wake([WAITING_MAX + 1]), [WAITING_MAX + 1]);
     });
 }
 
@@ -115,9 +115,8 @@ fn task_that_ends_or_panics_holds_nobody_up() {
 }
 
 #[test]
-fn old_round_is_ended_by_a_wake_up_by_a_poll_and_by_the_lookout() {
-    let endings: [fn(&mut Node) -> Vec<usize>; 3] = [
-        |node| node.wake([3]),
+fn old_round_is_ended_by_a_poll_and_by_the_lookout_but_not_by_a_wake_up() {
+    let endings: [fn(&mut Node) -> Vec<usize>; 2] = [
         |node| node.poll(0),
         |node| {
             node.queue.end_old_round();
@@ -130,7 +129,8 @@ fn old_round_is_ended_by_a_wake_up_by_a_poll_and_by_the_lookout() {
             node.queue.end_old_round();
             assert!(node.reported().is_empty());
             node.queue.round.lock().began = Instant::now().checked_sub(LONG * 2);
-            assert_eq!(end(node)[..2], [1, 2]);
+            assert_eq!(node.wake([3]), [3]);
+            assert_eq!(end(node), [1, 2]);
         });
     }
 }
