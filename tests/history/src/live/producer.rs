@@ -40,14 +40,23 @@ impl Deliveries {
 }
 
 /// The reports are shared, because the worker reads them after the client is dropped.
-pub struct DeliveryContext(Arc<Deliveries>);
+pub struct DeliveryContext {
+    deliveries: Arc<Deliveries>,
+    epoch_cause: Mutex<Option<String>>,
+}
 
 impl ClientContext for DeliveryContext {
     /// Records can be written twice under a new producer epoch, so the output says why one began. A client that
-    /// is dropped with requests in flight calls that a "message sequence gap".
+    /// is dropped with requests in flight also asks for one, but does not use it.
     fn log(&self, _: RDKafkaLogLevel, facility: &str, line: &str) {
+        let mut cause = self.epoch_cause.lock().unwrap_or_else(PoisonError::into_inner);
         if facility == "ERRSEQ" || facility == "DRAIN" && line.contains("state Assigned") {
-            println!("a producer takes a new epoch: {line}");
+            cause.get_or_insert_with(|| line.to_owned());
+        } else if facility == "NEWPID"
+            && line.contains(" changed ")
+            && let Some(cause) = cause.take()
+        {
+            println!("a producer uses a new epoch: {cause}");
         }
     }
 }
@@ -58,11 +67,15 @@ impl ProducerContext<NoCustomPartitioner> for DeliveryContext {
     fn delivery(&self, result: &DeliveryResult<'_>, value: usize) {
         let offset = result.as_ref().ok().map(Message::offset);
         let delivery = Delivery {
-            at: self.0.workload.recorder.now(),
+            at: self.deliveries.workload.recorder.now(),
             acknowledged: result.is_ok(),
             offset: offset.filter(|offset| *offset >= 0),
         };
-        let mut arrived = self.0.arrived.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut arrived = self
+            .deliveries
+            .arrived
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         arrived.insert(value as Value, delivery);
     }
 }
@@ -104,7 +117,10 @@ impl Writer {
             workload: workload.clone(),
             arrived: Mutex::default(),
         });
-        let context = DeliveryContext(deliveries.clone());
+        let context = DeliveryContext {
+            deliveries: deliveries.clone(),
+            epoch_cause: Mutex::default(),
+        };
         Ok(Writer {
             client: workload.recorder.client(),
             producer: Arc::new(config.create_with_context(context).context("a producer")?),
