@@ -9,7 +9,6 @@ use tokio::sync::watch;
 
 use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
-use super::unsent_refusals::UnsentRefusals;
 use crate::client::ControllerChannel;
 use crate::client_metrics::ClientMetrics;
 use crate::config::{CurrentConfig, KafkaConfig};
@@ -52,7 +51,6 @@ pub struct Broker {
     pub controller_channel: ControllerChannel,
     pub replica_manager: Arc<ReplicaManager>,
     pub producer_ids: Arc<ProducerIdManager>,
-    pub(crate) unsent_refusals: Arc<UnsentRefusals>,
     pub quotas: Arc<ClientQuotas>,
     pub(crate) client_metrics: ClientMetrics,
     pub group_coordinator: Arc<GroupCoordinatorService>,

@@ -28,7 +28,6 @@
 //! reply                         what a handler returns
 //! context                       what a handler gets: the node's services, the connection, the header
 //! request, topics_in_creation   the decoding of a frame; the topics that are being created on first use
-//! unsent_refusals               the errors of produces whose responses wait behind others
 //! error_map                     the error codes for the errors of lower layers
 //! request_error                 why a connection is closed
 //! ```
@@ -55,7 +54,6 @@ pub mod table;
 pub(crate) mod topics;
 mod topics_in_creation;
 pub(crate) mod transactions;
-mod unsent_refusals;
 
 // Programs know these modules by their paths without the folder.
 pub use cluster::{

@@ -106,7 +106,6 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         share_coordinator,
         latest_offsets: LatestOffsets::new(replica_manager.clone(), brokers.clone()),
         producer_ids,
-        unsent_refusals: Default::default(),
         quotas: Arc::new(ClientQuotas::new(config, clock.clone())),
         transaction_verifier: TransactionVerifier::new(
             replica_manager.clone(),

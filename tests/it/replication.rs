@@ -136,12 +136,20 @@ fn first_batch_that_came_before_its_topic_is_not_overtaken() {
     };
     assert!(send(&mut client, 0).is_err());
     topic::create(&mut client, "t", 1, &[]);
-    let results = [1, 0, 1].map(|sequence| send(&mut client, sequence));
-    assert_eq!(results, [Err(OUT_OF_ORDER_SEQUENCE_NUMBER), Ok(0), Ok(1)]);
+    let results = [1, 0, 2, 1].map(|sequence| send(&mut client, sequence));
+    assert_eq!(
+        results,
+        [
+            Err(NOT_LEADER_OR_FOLLOWER),
+            Ok(0),
+            Err(OUT_OF_ORDER_SEQUENCE_NUMBER),
+            Ok(1)
+        ]
+    );
 }
 
 #[test]
-fn batch_behind_a_refusal_that_has_not_left_yet_gets_the_same_error() {
+fn batches_behind_a_refusal_get_the_same_error_before_and_after_it_has_left() {
     let settings = [ENDLESS_FETCHES, &[("broker.session.timeout.ms", "600000")]].concat();
     let mut cluster = Cluster::formatted(ROLES, &settings).started();
     for (name, replicas) in [("slow", &[1, 2][..]), ("t", &[3, 1]), ("handled", &[1])] {
@@ -172,8 +180,8 @@ fn batch_behind_a_refusal_that_has_not_left_yet_gets_the_same_error() {
     let errors = [(); 5]
         .map(|()| client.receive::<ProduceRequest>(PRODUCE).responses[0].partition_responses[0].error_code);
     assert_eq!(errors, [0, NOT_LEADER_OR_FOLLOWER, 0, NOT_LEADER_OR_FOLLOWER, 0]);
-    let results = [1, 0, 1].map(|sequence| topic::produce(&mut client, "t", 0, numbered(sequence)));
-    assert_eq!(results, [Err(OUT_OF_ORDER_SEQUENCE_NUMBER), Ok(2), Ok(3)]);
+    let results = [2, 0, 1].map(|sequence| topic::produce(&mut client, "t", 0, numbered(sequence)));
+    assert_eq!(results, [Err(NOT_LEADER_OR_FOLLOWER), Ok(2), Ok(3)]);
 }
 
 /// Forwards connections to `target`. Once the flag is set, it closes new ones and keeps those that it has.

@@ -71,7 +71,7 @@ pub async fn handle(
         Err(error) => return Err(error),
     };
     let replica_manager = &context.broker.replica_manager;
-    let mut appended = replica_manager
+    let appended = replica_manager
         .append_records(timeout_ms, acks, internal_topics_allowed, entries, &guards)
         .await;
     if acks == 0 {
@@ -79,20 +79,15 @@ pub async fn handle(
     }
     let version = context.api_version;
     let leaders = CurrentLeaders::new(context);
-    let refusals = &context.broker.unsent_refusals;
-    let held = refusals.correct(context.connection.id, appended.results_mut());
-    if appended.is_complete() && held.is_none() {
+    if appended.is_complete() {
         return Ok(Reply::Value(layout.response(
             version,
             appended.into_results(),
             leaders,
         )));
     }
-    // The connection polls this only when all earlier responses are ready.
     Ok(Reply::TwoStage(Box::pin(async move {
-        let results = appended.completed().await;
-        drop(held);
-        layout.response(version, results, leaders)
+        layout.response(version, appended.completed().await, leaders)
     })))
 }
 

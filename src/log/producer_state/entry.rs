@@ -24,6 +24,24 @@ impl BatchMetadata {
     }
 }
 
+/// The place of a batch among those of its producer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct BatchStart {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub sequence: i32,
+}
+
+impl From<&BatchHeader> for BatchStart {
+    fn from(batch: &BatchHeader) -> Self {
+        Self {
+            producer_id: batch.producer_id,
+            producer_epoch: batch.producer_epoch,
+            sequence: batch.base_sequence,
+        }
+    }
+}
+
 /// The last batches of a producer's epoch. Space for older batches is allocated only when there are any,
 /// because a log may know a million producers that each wrote once.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,6 +145,16 @@ impl ProducerStateEntry {
     /// The remembered batches, oldest first.
     pub fn batches(&self) -> impl Iterator<Item = &BatchMetadata> {
         self.batches.iter()
+    }
+
+    /// The oldest remembered batch that has a record at `offset` or later.
+    pub(crate) fn first_batch_from(&self, offset: i64) -> Option<BatchStart> {
+        let batch = self.batches().find(|batch| batch.last_offset >= offset)?;
+        Some(BatchStart {
+            producer_id: self.producer_id,
+            producer_epoch: self.producer_epoch,
+            sequence: batch.first_sequence(),
+        })
     }
 
     pub(super) fn maybe_update_producer_epoch(&mut self, producer_epoch: i16) {

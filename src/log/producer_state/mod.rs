@@ -24,6 +24,7 @@ use super::{
 use crate::record::BatchHeader;
 
 pub use append_info::{MarkerRecord, ProducerAppendInfo};
+pub(crate) use entry::BatchStart;
 pub use entry::{BatchMetadata, ProducerStateEntry};
 
 /// The number of producers that one call of `expire_some` examines.

@@ -69,7 +69,7 @@ use super::dirs::LogDir;
 use super::dirs::partition_files::PartitionFiles;
 use super::error::unless_disk_full;
 use super::leader_epoch_cache::LeaderEpochCache;
-use super::producer_state::ProducerState;
+use super::producer_state::{BatchStart, ProducerState};
 use super::segment::{LogSegment, Segments, floor_segment};
 use super::validator::ValidatorConfig;
 use super::{LogConfig, LogError, LogOffsetMetadata, ProducerStateSummary, Reserve, TopicPartition};
@@ -552,6 +552,20 @@ impl UnifiedLog {
 
     pub fn knows_producer(&self, producer_id: i64) -> bool {
         self.writer.lock().producer_state.entry(producer_id).is_some()
+    }
+
+    /// The first batch of each producer that is not below the high watermark.
+    pub(crate) fn first_uncommitted_batches(&self) -> Vec<BatchStart> {
+        let high_watermark = self.high_watermark();
+        // Most logs have none, and they should not wait for the writer lock.
+        if high_watermark >= self.log_end_offset() {
+            return Vec::new();
+        }
+        let writer = self.writer.lock();
+        let producers = writer.producer_state.entries();
+        producers
+            .filter_map(|entry| entry.first_batch_from(high_watermark))
+            .collect()
     }
 
     pub fn remove_expired_producers(&self, now_ms: i64) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{DueSync, Partition};
+use crate::log::producer_state::BatchStart;
 use crate::log::{
     AppendOrigin, LogAppendInfo, LogError, TransactionCheck, UnifiedLog, ValidatedAppend, VerificationGuard,
     VerificationRequest,
@@ -106,30 +107,27 @@ impl Partition {
         let origin = batch.origin;
         let sequenced = BatchHeader::parse(&batch.records)
             .ok()
-            .filter(|batch| origin == AppendOrigin::Client && batch.producer_id >= 0);
-        let remember_refusal = || {
-            if let Some(batch) = sequenced
-                .as_ref()
-                .filter(|batch| !log.knows_producer(batch.producer_id))
-            {
-                self.refused_batches.lock().remember(batch, now_ms);
-            }
+            .filter(|batch| origin == AppendOrigin::Client && batch.producer_id >= 0)
+            .map(|batch| BatchStart::from(&batch));
+        let refuse = |error| match sequenced {
+            Some(batch) => self.refuse_sequenced(log, batch, error, now_ms),
+            None => error,
         };
         let leader_epoch = self
             .epoch_for_append(required_acks, expected_epoch)
-            .inspect_err(|_| remember_refusal())?;
-        if let Some(batch) = &sequenced {
-            self.check_overtakes_nothing(batch, now_ms)?;
+            .map_err(refuse)?;
+        if let Some(batch) = sequenced {
+            self.check_overtakes_nothing(batch, now_ms)
+                .map_err(|error| refuse(error.into()))?;
         }
         let converted = batch.converted_records();
         let mut info = log
             .append_validated(batch, leader_epoch, now_ms, check)
-            .inspect_err(|error| {
-                self.on_append_failure(error);
-                if error.is_no_space() {
-                    remember_refusal();
-                }
-            })?;
+            .inspect_err(|error| self.on_append_failure(error))
+            .map_err(|error| refuse(error.into()))?;
+        if let Some(batch) = sequenced {
+            self.refused_batches.lock().on_appended(batch);
+        }
         self.list_for_check();
         self.update_mirror()?;
         info.last_leader_epoch = leader_epoch;
@@ -154,8 +152,43 @@ impl Partition {
         Ok(state.leader_epoch())
     }
 
+    /// Returns the error that an idempotent producer gets instead of `error`, which is mostly the same.
+    fn refuse_sequenced(
+        &self,
+        log: &UnifiedLog,
+        batch: BatchStart,
+        error: ReplicaError,
+        now_ms: i64,
+    ) -> ReplicaError {
+        match &error {
+            ReplicaError::Log(LogError::OutOfOrderSequence { .. }) => {
+                self.refused_batches.lock().repeat_for(batch).unwrap_or(error)
+            }
+            // The batch itself is at fault, or the log is gone for good.
+            ReplicaError::Log(cause) if !cause.is_no_space() => error,
+            _ => {
+                let is_first = !log.knows_producer(batch.producer_id);
+                self.refused_batches
+                    .lock()
+                    .remember(batch, is_first, error.clone(), now_ms);
+                error
+            }
+        }
+    }
+
+    /// A leader that resigns may truncate these batches and lead again before their producers hear of it.
+    pub(super) fn refuse_uncommitted_batches(&self) {
+        let batches = self.log().first_uncommitted_batches();
+        // Appends compare this with their own time, which is not the monotonic one.
+        let now_ms = self.context.clock.now_ms();
+        let mut refused = self.refused_batches.lock();
+        for batch in batches {
+            refused.remember(batch, batch.sequence == 0, self.not_leader(), now_ms);
+        }
+    }
+
     /// Once the log knows a producer, the log checks its sequence numbers itself.
-    fn check_overtakes_nothing(&self, batch: &BatchHeader, now_ms: i64) -> Result<(), LogError> {
+    fn check_overtakes_nothing(&self, batch: BatchStart, now_ms: i64) -> Result<(), LogError> {
         let overtaken = self.refused_batches.lock().overtaken_by(batch, now_ms);
         match overtaken {
             Some(expected) if !self.log.load().knows_producer(batch.producer_id) => {
@@ -164,7 +197,7 @@ impl Partition {
                      number), {expected} (seq. number of a refused batch)",
                     batch.producer_id,
                     self.topic_partition(),
-                    batch.base_sequence
+                    batch.sequence
                 );
                 Err(LogError::OutOfOrderSequence { reason })
             }

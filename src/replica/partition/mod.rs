@@ -6,7 +6,7 @@
 //! | --- | --- |
 //! | `leader` | appends, the high watermark, changes of the ISR, DeleteRecords |
 //! | `unsynced_appends` | keeps the high watermark below what `flush.messages` has yet to sync |
-//! | `refused_batches` | keeps the order of a new producer whose first batch was refused |
+//! | `refused_batches` | answers the batches that were in flight behind a refused one |
 //! | `read` | Fetch, for consumers and followers |
 //! | `confirmation` | proves by fresh fetches that this broker still leads |
 //! | `offsets` | ListOffsets and OffsetForLeaderEpoch |
@@ -282,6 +282,10 @@ impl Partition {
     }
 
     fn make_follower(&self, registration: &Arc<PartitionRegistration>, is_new_epoch: bool) {
+        let was_leader = self.state().is_leader();
+        if was_leader {
+            self.refuse_uncommitted_batches();
+        }
         self.state().follow(registration, self.log().high_watermark());
         self.confirmation_changed.notify_waiters();
         if !is_new_epoch {

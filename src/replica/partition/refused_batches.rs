@@ -1,38 +1,48 @@
-//! Keeps a producer's later batches from overtaking its refused first one. Pure.
+//! Decides about the batches that were in flight behind a refused one, if the cause has gone by then. Pure.
 //!
-//! A log accepts any sequence number from a producer that it does not know, because the producer's state may
-//! have expired. So if the first batch gets a retriable error and the cause then goes away, the next batch in
-//! flight would be appended. librdkafka takes that as proof that the first one was written too, and reports
-//! records as delivered that are in no log.
+//! They must not overtake it. A log accepts any sequence number from a producer that it does not know,
+//! because the producer's state may have expired. librdkafka would take the success of the second batch as
+//! proof that the first one was written too, and report records as delivered that are in no log.
+//!
+//! They must not get OUT_OF_ORDER_SEQUENCE_NUMBER either. librdkafka would take a new epoch, and write again
+//! whatever is unconfirmed on any partition. So they get the refusal that they would have got a moment
+//! earlier. That happens only a few times, so a producer that has given up a batch still learns of the gap.
+//!
+//! A batch that is uncommitted when its leader resigns counts as refused too, because it may be truncated.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use uuid::Uuid;
 
+use crate::log::producer_state::BatchStart;
 use crate::record::BatchHeader;
-use crate::replica::TopicIdPartition;
+use crate::replica::{ReplicaError, TopicIdPartition};
 
-const PRODUCERS_MAX: usize = 256;
+const PRODUCERS_MAX: usize = 1_000;
 const EARLY_BATCHES_MAX: usize = 20_000;
 /// No topic has a longer name.
 const TOPIC_LENGTH_MAX: usize = 249;
 /// Only requests that were in flight at the refusal can overtake, and clients give those up sooner than this.
 const REMEMBER_MS: i64 = 120_000;
+/// Four batches can be in flight behind a refused one, and four more on a connection that was given up.
+const REPEATS_MAX: u8 = 8;
 
-struct RefusedBatch {
-    producer_id: i64,
-    producer_epoch: i16,
-    base_sequence: i32,
+/// The earliest refused batch of one producer.
+struct Refusal {
+    batch: BatchStart,
+    /// The log may not know the producer when its next batch comes.
+    is_first: bool,
+    repeats: u8,
     refused_ms: i64,
 }
 
-impl RefusedBatch {
-    fn new(batch: &BatchHeader, now_ms: i64) -> Self {
+impl Refusal {
+    fn new(batch: BatchStart, is_first: bool, now_ms: i64) -> Self {
         Self {
-            producer_id: batch.producer_id,
-            producer_epoch: batch.producer_epoch,
-            base_sequence: batch.base_sequence,
+            batch,
+            is_first,
+            repeats: 0,
             refused_ms: now_ms,
         }
     }
@@ -41,40 +51,91 @@ impl RefusedBatch {
         now_ms - self.refused_ms < REMEMBER_MS
     }
 
-    fn precedes(&self, batch: &BatchHeader) -> bool {
-        (self.producer_id, self.producer_epoch) == (batch.producer_id, batch.producer_epoch)
-            && self.base_sequence < batch.base_sequence
+    fn precedes(&self, batch: BatchStart) -> bool {
+        (self.batch.producer_id, self.batch.producer_epoch) == (batch.producer_id, batch.producer_epoch)
+            && self.batch.sequence < batch.sequence
+    }
+
+    /// Replaces this with a later refusal of the same producer, but keeps the earlier of the two batches.
+    fn renew(&mut self, mut later: Refusal) {
+        if self.precedes(later.batch) {
+            later.batch = self.batch;
+            later.is_first |= self.is_first;
+        }
+        *self = later;
     }
 }
 
-/// The earliest refused batch of each producer.
+/// The recent refusals of one partition, for causes that pass and that would have hit any other batch too.
 #[derive(Default)]
-pub(crate) struct RefusedBatches(VecDeque<RefusedBatch>);
+pub(crate) struct RefusedBatches {
+    refusals: VecDeque<Refusal>,
+    /// Boxed, because most partitions never have one.
+    last_error: Option<Box<ReplicaError>>,
+}
 
 impl RefusedBatches {
-    pub fn remember(&mut self, batch: &BatchHeader, now_ms: i64) {
-        if self.overtaken_by(batch, now_ms).is_some() {
-            return;
-        }
-        self.push(RefusedBatch::new(batch, now_ms));
+    /// `is_first` means that the log has no earlier batch of the producer.
+    pub fn remember(&mut self, batch: BatchStart, is_first: bool, error: ReplicaError, now_ms: i64) {
+        self.forget(|refusal| !refusal.is_recent(now_ms));
+        self.push(Refusal::new(batch, is_first, now_ms));
+        self.last_error = Some(Box::new(error));
     }
 
-    fn push(&mut self, batch: RefusedBatch) {
-        self.0.retain(|refused| refused.producer_id != batch.producer_id);
-        if self.0.len() == PRODUCERS_MAX {
-            self.0.pop_front();
+    /// Remembers a batch that came just before its partition was hosted.
+    pub fn remember_early(&mut self, id: &TopicIdPartition, batch: &BatchHeader, now_ms: i64) {
+        self.remember(batch.into(), true, not_leader(id), now_ms);
+    }
+
+    fn push(&mut self, refusal: Refusal) {
+        let is_of_producer = |other: &&mut Refusal| other.batch.producer_id == refusal.batch.producer_id;
+        if let Some(earlier) = self.refusals.iter_mut().find(is_of_producer) {
+            return earlier.renew(refusal);
         }
-        self.0.push_back(batch);
+        if self.refusals.len() == PRODUCERS_MAX {
+            // A first batch that is overtaken is lost, so those are forgotten last.
+            match self.refusals.iter().position(|other| !other.is_first) {
+                None if !refusal.is_first => return,
+                oldest => self.refusals.remove(oldest.unwrap_or(0)),
+            };
+        }
+        self.refusals.push_back(refusal);
+    }
+
+    fn forget(&mut self, is_over: impl Fn(&Refusal) -> bool) {
+        self.refusals.retain(|refusal| !is_over(refusal));
+        if self.refusals.is_empty() && self.last_error.is_some() {
+            *self = Self::default();
+        }
+    }
+
+    /// The log has `batch` and all before it, so none of those is missing any more.
+    pub fn on_appended(&mut self, batch: BatchStart) {
+        self.forget(|refusal| {
+            let refused = refusal.batch;
+            refused.producer_id == batch.producer_id
+                && (refused.producer_epoch, refused.sequence) <= (batch.producer_epoch, batch.sequence)
+        });
     }
 
     /// Returns the sequence number of a refused batch that has to be appended before `batch`.
-    pub fn overtaken_by(&mut self, batch: &BatchHeader, now_ms: i64) -> Option<i32> {
-        self.0.retain(|refused| refused.is_recent(now_ms));
-        self.0
-            .iter()
-            .find(|refused| refused.precedes(batch))
-            .map(|refused| refused.base_sequence)
+    pub fn overtaken_by(&mut self, batch: BatchStart, now_ms: i64) -> Option<i32> {
+        self.forget(|refusal| !refusal.is_recent(now_ms));
+        let overtaken = self.refusals.iter().find(|refusal| refusal.precedes(batch));
+        overtaken.map(|refusal| refusal.batch.sequence)
     }
+
+    /// Returns the error for a batch that would leave a gap, if a refusal explains the gap.
+    pub fn repeat_for(&mut self, batch: BatchStart) -> Option<ReplicaError> {
+        let explains = |refusal: &&mut Refusal| refusal.precedes(batch) && refusal.repeats < REPEATS_MAX;
+        self.refusals.iter_mut().find(explains)?.repeats += 1;
+        self.last_error.as_deref().cloned()
+    }
+}
+
+fn not_leader(id: &TopicIdPartition) -> ReplicaError {
+    let partition = id.topic_partition.to_string();
+    ReplicaError::NotLeaderOrFollower { partition }
 }
 
 /// A request for an unknown topic has only its id or only its name.
@@ -88,7 +149,7 @@ enum TopicKey {
 #[derive(Default)]
 pub(crate) struct EarlyBatches {
     /// The key is a topic, a partition and a producer id.
-    batches: BTreeMap<(TopicKey, i32, i64), RefusedBatch>,
+    batches: BTreeMap<(TopicKey, i32, i64), Refusal>,
     next_expiry_ms: i64,
 }
 
@@ -107,12 +168,10 @@ impl EarlyBatches {
             false => TopicKey::Id(id.topic_id),
         };
         let key = (topic, name.partition, batch.producer_id);
-        if !self
-            .batches
-            .get(&key)
-            .is_some_and(|refused| refused.precedes(batch))
-        {
-            self.batches.insert(key, RefusedBatch::new(batch, now_ms));
+        let refusal = Refusal::new(batch.into(), true, now_ms);
+        match self.batches.get_mut(&key) {
+            Some(earlier) => earlier.renew(refusal),
+            None => drop(self.batches.insert(key, refusal)),
         }
     }
 
@@ -124,10 +183,17 @@ impl EarlyBatches {
             let keys = Vec::from_iter(self.batches.range(keys).map(|(key, _)| key.clone()));
             taken.extend(keys.iter().filter_map(|key| self.batches.remove(key)));
         }
-        // A producer can have been refused under both keys, and its earliest batch counts.
-        taken.sort_by_key(|batch| (batch.producer_epoch, std::cmp::Reverse(batch.base_sequence)));
-        let mut refused = RefusedBatches::default();
-        taken.into_iter().for_each(|batch| refused.push(batch));
+        // A producer can have been refused under both keys, and its latest epoch counts.
+        taken.sort_by_key(|refusal| refusal.batch.producer_epoch);
+        let mut refused = RefusedBatches {
+            refusals: VecDeque::new(),
+            last_error: (!taken.is_empty()).then(|| Box::new(not_leader(id))),
+        };
+        taken.into_iter().for_each(|refusal| refused.push(refusal));
         refused
     }
 }
+
+#[cfg(test)]
+#[path = "refused_batches_test.rs"]
+mod refused_batches_test;

@@ -184,10 +184,6 @@ impl Appended {
         self.results
     }
 
-    pub(crate) fn results_mut(&mut self) -> &mut [(TopicIdPartition, AppendResult)] {
-        &mut self.results
-    }
-
     /// Waits for the syncs, and then for the replicas or the timeout. Returns the results in the order of the
     /// entries.
     pub async fn completed(mut self) -> Vec<(TopicIdPartition, AppendResult)> {
@@ -374,7 +370,10 @@ impl ReplicaManager {
             false => self.partition_by_key(id.key()),
         };
         match hosted {
-            Some(partition) => partition.refused_batches.lock().remember(&batch, now_ms),
+            Some(partition) => partition
+                .refused_batches
+                .lock()
+                .remember_early(id, &batch, now_ms),
             None => early_batches.remember(id, &batch, now_ms),
         }
     }

@@ -443,42 +443,6 @@ async fn record_that_was_replicated_before_the_leadership_ended_is_acknowledged(
     assert!(only(appended.completed().await).error.is_none());
 }
 
-#[tokio::test(start_paused = true)]
-async fn later_batches_of_a_new_producer_do_not_overtake_its_refused_first_one() {
-    for cause in [change(id(0), None, Some(&[NODE])), change(id(0), Some(2), None)] {
-        let fixture = replicated("2");
-        fixture.fill("t", b"earlier");
-        let send = |producer_id, base_sequence| {
-            let options = BatchOptions {
-                producer_id,
-                producer_epoch: 0,
-                base_sequence,
-                ..BatchOptions::default()
-            };
-            only(
-                fixture
-                    .append("t", -1, batch_of(options, b"value"))
-                    .into_results(),
-            )
-            .error
-        };
-        fixture.publish(&[cause]);
-        assert!(send(7, 0).is_some() && send(7, 1).is_some());
-        fixture.publish(&[change(id(0), Some(NODE), Some(&[NODE, 2]))]);
-        for error in [send(7, 2), send(7, 1)] {
-            assert!(
-                matches!(
-                    error,
-                    Some(ReplicaError::Log(LogError::OutOfOrderSequence { .. }))
-                ),
-                "{error:?}"
-            );
-        }
-        assert!(send(8, 5).is_none(), "a producer whose state has expired goes on");
-        assert!((0..3).all(|sequence| send(7, sequence).is_none()));
-    }
-}
-
 #[test]
 fn first_batch_that_came_before_its_partition_is_not_overtaken() {
     let fixture = Fixture::new();
@@ -494,10 +458,7 @@ fn first_batch_that_came_before_its_partition_is_not_overtaken() {
     assert!(send(0).is_some());
     fixture.publish(&topic("t", id(0), &[NODE], &[NODE]));
     fixture.fill("t", b"of another producer");
-    assert!(matches!(
-        send(1),
-        Some(ReplicaError::Log(LogError::OutOfOrderSequence { .. }))
-    ));
+    assert!(matches!(send(1), Some(ReplicaError::NotLeaderOrFollower { .. })));
     assert!(send(0).is_none() && send(1).is_none());
 }
 
