@@ -231,9 +231,9 @@ public final class RoundTrip {
                             consumer.groupMetadata());
                     }
                 }
+                // Without this, the client may send its EndTxn before the records.
+                producer.flush();
                 if (i % 3 == 1) {
-                    // The client may lose track of what is aborted before it is sent.
-                    producer.flush();
                     producer.abortTransaction();
                 } else {
                     producer.commitTransaction();

@@ -135,12 +135,12 @@ class TransactionTest {
         try (KafkaProducer<String, String> producer = started(unique("tx")); KafkaConsumer<String, String> committed = committedOnly(topic)) {
             for (int i = 0; i < 60; i++) {
                 producer.beginTransaction();
-                Future<RecordMetadata> sent = producer.send(new ProducerRecord<>(topic, 0, "k", String.valueOf(i)));
+                // The record must be on the log before the transaction ends, or the client may send its EndTxn first. That happens
+                // if its network thread, in Sender.maybeSendAndPollTransactionalRequest, asked for incomplete batches before send()
+                // and takes an EndTxn that was queued since. Any broker answers such a commit with INVALID_TXN_STATE. After such an
+                // abort, the next transaction sends the record and commits it.
+                sendAll(producer, topic, 0, i, i + 1);
                 if (i % 3 == 2) {
-                    // On the log before its abort. The client forgets to drop a record that is not yet on its way if its network
-                    // thread, in Sender.maybeSendAndPollTransactionalRequest, asked for incomplete batches before send() and takes
-                    // the EndTxn that abortTransaction() has queued since: the next transaction then sends the record and commits it.
-                    sent.get();
                     producer.abortTransaction();
                 } else {
                     producer.commitTransaction();
