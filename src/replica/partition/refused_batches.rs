@@ -52,18 +52,28 @@ impl Refusal {
     }
 
     fn precedes(&self, batch: BatchStart) -> bool {
-        (self.batch.producer_id, self.batch.producer_epoch) == (batch.producer_id, batch.producer_epoch)
-            && self.batch.sequence < batch.sequence
+        comes_before(self.batch, batch)
     }
 
     /// Replaces this with a later refusal of the same producer, but keeps the earlier of the two batches.
     fn renew(&mut self, mut later: Refusal) {
+        // The producer has given up the older epoch, and only batches of the newer one can still be lost.
+        if later.batch.producer_epoch < self.batch.producer_epoch {
+            return;
+        }
         if self.precedes(later.batch) {
             later.batch = self.batch;
             later.is_first |= self.is_first;
         }
         *self = later;
     }
+}
+
+/// Compares batches of one producer and epoch. After `i32::MAX`, sequence numbers go on with 0.
+fn comes_before(first: BatchStart, second: BatchStart) -> bool {
+    let distance = second.sequence.wrapping_sub(first.sequence) & i32::MAX;
+    (first.producer_id, first.producer_epoch) == (second.producer_id, second.producer_epoch)
+        && (1..=i32::MAX / 2).contains(&distance)
 }
 
 /// The recent refusals of one partition, for causes that pass and that would have hit any other batch too.
@@ -82,7 +92,7 @@ impl RefusedBatches {
         self.last_error = Some(Box::new(error));
     }
 
-    /// Remembers a batch that came just before its partition was hosted.
+    /// Remembers a batch that came just before its partition was hosted or led here.
     pub fn remember_early(&mut self, id: &TopicIdPartition, batch: &BatchHeader, now_ms: i64) {
         self.remember(batch.into(), true, not_leader(id), now_ms);
     }
@@ -114,7 +124,8 @@ impl RefusedBatches {
         self.forget(|refusal| {
             let refused = refusal.batch;
             refused.producer_id == batch.producer_id
-                && (refused.producer_epoch, refused.sequence) <= (batch.producer_epoch, batch.sequence)
+                && refused.producer_epoch <= batch.producer_epoch
+                && !comes_before(batch, refused)
         });
     }
 

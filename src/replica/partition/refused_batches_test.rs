@@ -168,6 +168,40 @@ async fn refusals_of_known_producers_do_not_displace_that_of_a_first_batch() {
     assert_eq!(send(&fixture, PRODUCER, 1), Err(ErrorCode::NotEnoughReplicas));
 }
 
+fn start(producer_epoch: i16, sequence: i32) -> BatchStart {
+    BatchStart {
+        producer_id: PRODUCER,
+        producer_epoch,
+        sequence,
+    }
+}
+
+fn refused(batches: &[BatchStart]) -> RefusedBatches {
+    let mut refused = RefusedBatches::default();
+    for batch in batches {
+        refused.remember(*batch, true, ReplicaError::RequestTimedOut, 0);
+    }
+    refused
+}
+
+#[test]
+fn refusal_of_the_newer_epoch_counts_in_either_order() {
+    for epochs in [[0, 1], [1, 0]] {
+        let mut refused = refused(&epochs.map(|epoch| start(epoch, 0)));
+        refused.on_appended(start(0, 1));
+        assert_eq!(refused.overtaken_by(start(1, 1), 0), Some(0));
+    }
+}
+
+#[test]
+fn refusal_holds_where_sequence_numbers_wrap_around() {
+    let mut refused = refused(&[start(0, i32::MAX), start(0, 0)]);
+    refused.on_appended(start(0, i32::MAX - 1));
+    assert_eq!(refused.overtaken_by(start(0, 1), 0), Some(i32::MAX));
+    refused.on_appended(start(0, 0));
+    assert_eq!(refused.overtaken_by(start(0, 1), 0), None);
+}
+
 /// Like librdkafka, the producer waits for all answers after an error, and then repeats what is unconfirmed.
 /// Requests, answers and the changes of the partition come in any order.
 fn produce_amid_refusals(seed: u64) {
