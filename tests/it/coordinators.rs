@@ -14,7 +14,7 @@ use kavka::protocol::messages::txn_offset_commit_request::{
 };
 use kavka::protocol::messages::{
     AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest,
-    EndTxnRequest, InitProducerIdRequest, JoinGroupResponse, OffsetFetchRequest, ProducerId,
+    EndTxnRequest, InitProducerIdRequest, JoinGroupResponse, OffsetFetchRequest, ProduceRequest, ProducerId,
     SyncGroupRequest, TransactionalId, TxnOffsetCommitRequest,
 };
 use kavka::record::{BatchBuilder, BatchOptions};
@@ -67,7 +67,6 @@ fn ask_coordinator(cluster: &Cluster, topic: &str, call: impl FnMut(&mut Client)
     assert_eq!(ask_leader(cluster, topic, 0, call), ErrorCode::None);
 }
 
-/// Writes at most one record to a partition in each epoch.
 struct TransactionalProducer {
     name: TransactionalId,
     id: ProducerId,
@@ -88,17 +87,34 @@ impl TransactionalProducer {
         Self { name, id, epoch }
     }
 
-    fn produce(&self, cluster: &Cluster, version: i16, partition: i32) -> ErrorCode {
+    fn add_first_partition(&self, cluster: &Cluster) {
+        let added = AddPartitionsToTxnTopic::default()
+            .with_name(topic::name(TOPIC))
+            .with_partitions(vec![0]);
+        let add = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(self.name.clone())
+            .with_v3_and_below_producer_id(self.id)
+            .with_v3_and_below_producer_epoch(self.epoch)
+            .with_v3_and_below_topics(vec![added]);
+        cluster.client(1).call(3, &add);
+    }
+
+    fn request(&self, partition: i32, base_sequence: i32) -> ProduceRequest {
         let mut batch = BatchBuilder::new(BatchOptions {
             producer_id: self.id.0,
             producer_epoch: self.epoch,
-            base_sequence: 0,
+            base_sequence,
             is_transactional: true,
             ..Default::default()
         });
         batch.append(topic::now_ms(), None, Some(b"value"), &[]);
-        let request = topic::produce_request(TOPIC, partition, -1, batch.build().unwrap())
-            .with_transactional_id(Some(self.name.clone()));
+        topic::produce_request(TOPIC, partition, -1, batch.build().unwrap())
+            .with_transactional_id(Some(self.name.clone()))
+    }
+
+    /// Writes the first record of this epoch to a partition.
+    fn produce(&self, cluster: &Cluster, version: i16, partition: i32) -> ErrorCode {
+        let request = self.request(partition, 0);
         ask_leader(cluster, TOPIC, partition, |client| {
             client.call(version, &request).responses[0].partition_responses[0].error_code
         })
@@ -254,19 +270,40 @@ fn coordinator_on_another_broker_verifies_partitions_and_fences_producers() {
     let producer = TransactionalProducer::start(cluster, "producer");
     assert_eq!(producer.produce(cluster, 10, 0), ErrorCode::InvalidTxnState);
     assert_eq!(producer.produce(cluster, 11, 0), ErrorCode::TransactionAbortable);
-    let added = AddPartitionsToTxnTopic::default()
-        .with_name(topic::name(TOPIC))
-        .with_partitions(vec![0]);
-    let add = AddPartitionsToTxnRequest::default()
-        .with_v3_and_below_transactional_id(producer.name.clone())
-        .with_v3_and_below_producer_id(producer.id)
-        .with_v3_and_below_producer_epoch(producer.epoch)
-        .with_v3_and_below_topics(vec![added]);
-    cluster.client(1).call(3, &add);
+    producer.add_first_partition(cluster);
     assert_eq!(producer.produce(cluster, 11, 0), ErrorCode::None);
     TransactionalProducer::start(cluster, "producer");
     assert_eq!(aborted_once_stable(cluster, 0, 2), 1);
     assert_eq!(producer.produce(cluster, 11, 1), ErrorCode::InvalidProducerEpoch);
+}
+
+#[test]
+fn first_batch_of_a_transaction_that_came_before_the_leadership_is_not_overtaken() {
+    // Broker 2 follows, and broker 3 does not host the partition yet.
+    for next_leader in [2, 3] {
+        let cluster = &cluster(&[&[1, 2]], &[]);
+        let producer = TransactionalProducer::start(cluster, "producer");
+        producer.add_first_partition(cluster);
+        let send = |client: &mut Client, sequence| {
+            let response = client.call(11, &producer.request(0, sequence));
+            response.responses[0].partition_responses[0].error_code
+        };
+        cluster.wait_for_isr(TOPIC, 0, &[1, 2]);
+        let early = send(&mut cluster.client(next_leader), 0);
+        assert_eq!(early, ErrorCode::NotLeaderOrFollower.code());
+        cluster.reassign(TOPIC, 0, &[next_leader]);
+        cluster.wait_for_isr(TOPIC, 0, &[next_leader]);
+        let results =
+            [1, 0, 1].map(|sequence| ask_leader(cluster, TOPIC, 0, |client| send(client, sequence)));
+        assert_eq!(
+            results,
+            [
+                ErrorCode::OutOfOrderSequenceNumber,
+                ErrorCode::None,
+                ErrorCode::None
+            ]
+        );
+    }
 }
 
 #[test]

@@ -355,8 +355,8 @@ impl ReplicaManager {
         appended
     }
 
-    /// Notes a batch that is refused because its partition is unknown here, so that no later batch of its
-    /// producer overtakes it. `id` needs only the topic's id or only its name.
+    /// Notes a batch that is refused because its partition is unknown or not led here, so that no later batch
+    /// of its producer overtakes it. `id` needs only the topic's id or only its name.
     pub(crate) fn remember_early_batch(&self, id: &TopicIdPartition, records: &[u8]) {
         let Some(batch) = BatchHeader::parse(records)
             .ok()
