@@ -96,7 +96,10 @@ impl TransactionalProducer {
             .with_v3_and_below_producer_id(self.id)
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![added]);
-        cluster.client(1).call(3, &add);
+        ask_coordinator(cluster, TRANSACTION_STATE_TOPIC, |client| {
+            let response = client.call(3, &add);
+            response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        });
     }
 
     fn request(&self, partition: i32, base_sequence: i32) -> ProduceRequest {

@@ -64,7 +64,7 @@ pub async fn handle(
     let (mut layout, mut entries) = split_request(context, request, &context.broker.metadata.image());
     let guards = match produce_transaction::verify(context, transactional_id, &entries).await {
         Ok((guards, refusals)) => {
-            layout.refuse(context, &mut entries, refusals);
+            layout.refuse(&mut entries, refusals);
             guards
         }
         Err(_) if acks == 0 => return Ok(Reply::CloseConnection),
@@ -307,12 +307,7 @@ fn check_transactional(request: &ProduceRequest, may_use: impl Fn(&str) -> bool)
 impl ResponseLayout {
     /// Removes the refused partitions from `entries`, which has one item for each
     /// `PartitionOutcome::Appended`, in the same order.
-    fn refuse(
-        &mut self,
-        context: &RequestContext,
-        entries: &mut Vec<(TopicIdPartition, Bytes)>,
-        refusals: Refusals,
-    ) {
+    fn refuse(&mut self, entries: &mut Vec<(TopicIdPartition, Bytes)>, refusals: Refusals) {
         if refusals.is_empty() {
             return;
         }
@@ -327,11 +322,6 @@ impl ResponseLayout {
             let partition = &entry.0.topic_partition;
             match refusals.get(partition) {
                 Some((error, message)) => {
-                    // With a coordinator's error, the verification has noted the sequence number already.
-                    if *error == ErrorCode::NotLeaderOrFollower {
-                        let replica_manager = &context.broker.replica_manager;
-                        replica_manager.remember_early_batch(&entry.0, &entry.1);
-                    }
                     *outcome = PartitionOutcome::Refused(partition.partition, *error, (*message).clone());
                 }
                 None => kept.push(entry),

@@ -1,5 +1,7 @@
 //! The part of Produce that asks the transaction coordinator whether transactional batches may be appended.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 
 use crate::api::RequestContext;
@@ -33,7 +35,28 @@ pub(in crate::api) async fn verify(
         let (error, message) = error_for_producer(error, operation);
         (partition, error, message)
     });
-    Ok((verified.guards, refused.collect()))
+    let refusals: Refusals = refused.collect();
+    remember_early_batches(context, entries, &refusals);
+    Ok((verified.guards, refusals))
+}
+
+/// A batch that came before the leadership must not be overtaken by its successor. With a coordinator's
+/// error, the verification has noted the sequence number already.
+fn remember_early_batches(
+    context: &RequestContext,
+    entries: &[(TopicIdPartition, Bytes)],
+    refusals: &Refusals,
+) {
+    let not_led: HashSet<&TopicPartition> = refusals
+        .iter()
+        .filter(|(_, error, _)| *error == ErrorCode::NotLeaderOrFollower)
+        .map(|(partition, ..)| partition)
+        .collect();
+    for (id, records) in entries {
+        if not_led.contains(&id.topic_partition) {
+            context.broker.replica_manager.remember_early_batch(id, records);
+        }
+    }
 }
 
 /// The partition and the base sequence of each transactional batch.
