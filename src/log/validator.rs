@@ -12,13 +12,14 @@ use bytes::{Bytes, BytesMut};
 
 pub use crate::log::AppendOrigin;
 use crate::log::TopicPartition;
+use crate::record::checksum::batch_crc;
 use crate::record::decompress::InflatedReader;
 use crate::record::effort::{Allowance, Meter};
 use crate::record::reader::RecordReader;
 use crate::record::record::{RecordShape, record_timestamp, walk_inflated, walk_payload};
 use crate::record::record_batch::{
-    ATTRIBUTES_OFFSET, COMPRESSION_CODEC_MASK, CONTROL_MASK, CRC_OFFSET, DELETE_HORIZON_MASK,
-    TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK,
+    COMPRESSION_CODEC_MASK, CONTROL_MASK, CRC_OFFSET, DELETE_HORIZON_MASK, TIMESTAMP_TYPE_MASK,
+    TRANSACTIONAL_MASK,
 };
 use crate::record::writer::{BatchWriter, Written};
 use crate::record::{
@@ -520,7 +521,7 @@ fn assign(
 fn with_header(batch: Bytes, header: &mut BatchHeader) -> Bytes {
     let mut batch = BytesMut::from(batch);
     batch[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
-    header.crc = crc32c::crc32c(&batch[ATTRIBUTES_OFFSET..]);
+    header.crc = batch_crc(&batch);
     batch[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&header.crc.to_be_bytes());
     batch.freeze()
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::*;
 use crate::record::decompress::kept_size;
+use crate::record::record_batch::ATTRIBUTES_OFFSET;
 use crate::record::record_batch::{BASE_TIMESTAMP_OFFSET, MAX_TIMESTAMP_OFFSET};
 use crate::record::{BatchBuilder, Record, records_of, test_support};
 

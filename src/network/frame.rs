@@ -4,10 +4,12 @@
 //! is read straight into a buffer of the same size, so that one call usually gets all of it.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Buf, Bytes, BytesMut};
+use tokio::io::ReadBuf;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::buffer_pool::{BufferPool, POOLED_FROM, SLACK};
@@ -204,9 +206,10 @@ impl FrameBuffer {
                 }
                 return result;
             }
-            let mut small = [0; SMALL_READ];
-            let count = stream.try_read(&mut small)?;
-            self.ahead.extend_from_slice(&small[..count]);
+            let mut room = [MaybeUninit::uninit(); SMALL_READ];
+            let mut small = ReadBuf::uninit(&mut room);
+            let count = stream.try_read_uncleared(&mut small)?;
+            self.ahead.extend_from_slice(small.filled());
             return Ok(count);
         };
         let missing = partial.size - partial.buffer.len();

@@ -109,6 +109,9 @@ async fn write_plaintext(
     bytes_moved: &AtomicU64,
 ) -> io::Result<()> {
     let socket = CountingSocket { stream, bytes_moved };
+    if let [ResponsePart::Bytes(bytes)] = &frame.parts[..] {
+        return send_all(socket, bytes, false).await;
+    }
     if let Some(bytes) = gathered(&frame.parts) {
         return send_all(socket, &bytes, false).await;
     }

@@ -5,9 +5,10 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::record::checksum::batch_crc;
 use crate::record::compression::compress;
 use crate::record::record_batch::{
-    ATTRIBUTES_OFFSET, CONTROL_MASK, CRC_OFFSET, DELETE_HORIZON_MASK, TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK,
+    CONTROL_MASK, CRC_OFFSET, DELETE_HORIZON_MASK, TIMESTAMP_TYPE_MASK, TRANSACTIONAL_MASK,
 };
 use crate::record::varint::{put_varint, put_varlong, size_of_varint, size_of_varlong};
 use crate::record::{
@@ -140,7 +141,7 @@ pub(crate) fn finish(mut header: BatchHeader, mut batch: BytesMut) -> Result<Byt
     let length = i32::try_from(batch.len() - LOG_OVERHEAD);
     header.batch_length = length.map_err(|_| RecordError::InvalidBatch("it would be larger than 2 GiB"))?;
     batch[..RECORD_BATCH_OVERHEAD].copy_from_slice(&header.encode());
-    let crc = crc32c::crc32c(&batch[ATTRIBUTES_OFFSET..]);
+    let crc = batch_crc(&batch);
     batch[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&crc.to_be_bytes());
     Ok(batch.freeze())
 }

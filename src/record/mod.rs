@@ -7,6 +7,7 @@
 //! `writer`, which work in bounded memory. `effort` tells it when a batch is too much work for its thread.
 
 pub mod batch_builder;
+pub(crate) mod checksum;
 pub mod compression;
 pub mod control_record;
 pub(crate) mod decompress;

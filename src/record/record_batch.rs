@@ -14,6 +14,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use crate::record::checksum::batch_crc;
 use crate::record::{Compression, RecordError, legacy};
 
 /// The size of the base offset and the batch length, which the length itself does not count.
@@ -280,7 +281,7 @@ pub fn crc_is_valid(batch: &[u8]) -> bool {
 pub fn check_crc(batch: &[u8]) -> Result<(), RecordError> {
     let (header, batch) = first_batch(batch)?;
     let computed = if header.magic >= 2 {
-        crc32c::crc32c(&batch[ATTRIBUTES_OFFSET..])
+        batch_crc(batch)
     } else {
         legacy::compute_crc(batch)
     };

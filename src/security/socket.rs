@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::{Buf, BufMut, BytesMut};
-use tokio::io::{AsyncWriteExt, Interest};
+use tokio::io::{AsyncWriteExt, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::tls::{RecordWriter, TlsSession};
@@ -55,6 +55,16 @@ impl Socket {
             None => self.read_noting_end(buffer.len(), || self.tcp.try_read(buffer)),
             Some(session) => session.try_read(&self.tcp, buffer),
         }
+    }
+
+    /// Like [`Self::try_read`]. Without TLS, only the part of the buffer that is filled is touched.
+    pub(crate) fn try_read_uncleared(&self, buffer: &mut ReadBuf<'_>) -> io::Result<usize> {
+        let Some(session) = &self.session else {
+            return self.read_noting_end(buffer.remaining(), || self.tcp.try_read_buf(buffer));
+        };
+        let count = session.try_read(&self.tcp, buffer.initialize_unfilled())?;
+        buffer.advance(count);
+        Ok(count)
     }
 
     /// Appends at most `limit` bytes to `buffer`, which must have spare room.

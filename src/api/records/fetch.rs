@@ -201,9 +201,10 @@ fn requested_partitions(
             all.push((partition, fetch_partition(requested)));
         }
     }
-    // Within a session, most requests name one partition.
-    match count {
-        ..=1 => all,
+    // Within a session, most requests name one partition or two.
+    match &all[..] {
+        [] | [_] => all,
+        [(first, _), (second, _)] if first != second => all,
         _ => IndexMap::<_, _>::from_iter(all).into_iter().collect(),
     }
 }

@@ -44,16 +44,18 @@ impl ClientSession {
         let mut request = FetchRequest::default();
         request.session_id = self.id;
         request.session_epoch = self.epoch;
-        let mut keys = Vec::from_iter(std::mem::take(&mut self.changed));
+        let mut all = Vec::new();
         if self.epoch == INITIAL_EPOCH {
             self.sent.clear();
-            keys = self.wanted.keys().copied().collect();
+            self.changed.clear();
+            all = self.wanted.keys().copied().collect();
             // If the leader grants no session, the first partitions could fill every response.
-            let first = self.full_requests % keys.len().max(1);
-            keys.rotate_left(first);
+            let first = self.full_requests % all.len().max(1);
+            all.rotate_left(first);
             self.full_requests += 1;
         }
-        for key in keys {
+        let changed = std::iter::from_fn(|| self.changed.pop_first());
+        for key in all.into_iter().chain(changed) {
             if let Some(&fetch) = self.wanted.get(&key) {
                 if self.sent.insert(key, fetch) != Some(fetch) {
                     add_fetched(&mut request.topics, key, &fetch);

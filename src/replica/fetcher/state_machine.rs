@@ -244,7 +244,9 @@ impl ReplicaFetcher {
             self.queue_update(key, LogChange::Start);
         }
         if !self.updates.is_empty() {
-            return FetcherAction::UpdateLogs(std::mem::take(&mut self.updates).into_values().collect());
+            // Popping leaves the map its last node, so that the next response allocates none.
+            let updates = std::iter::from_fn(|| self.updates.pop_first());
+            return FetcherAction::UpdateLogs(updates.map(|(_, update)| update).collect());
         }
         if now_ms < self.no_request_before_ms {
             return FetcherAction::Wait {

@@ -33,6 +33,9 @@ const NAME_MAX: usize = 249;
 /// A partition's place in the order of its session. No two partitions of a session ever get the same.
 pub(in crate::replica) type Turn = u64;
 
+/// The broker chooses the keys of such a map, so a quick hash is safe. A client's keys need the default one.
+pub(super) type OwnKeyMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
+
 /// Session id and epoch of a request (`FetchMetadata`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchMetadata {
@@ -182,7 +185,7 @@ impl CachedPartition {
 #[derive(Debug, Default)]
 struct OrderedPartitions {
     active: BTreeMap<Turn, CachedPartition>,
-    parked: HashMap<Turn, CachedPartition>,
+    parked: OwnKeyMap<Turn, CachedPartition>,
     /// The turns of both kinds.
     turns: HashMap<SessionKey, Turn>,
     next_turn: Turn,
@@ -195,10 +198,6 @@ impl OrderedPartitions {
 
     fn get(&self, key: &SessionKey) -> Option<&CachedPartition> {
         self.active.get(self.turns.get(key)?)
-    }
-
-    fn get_mut(&mut self, key: &SessionKey) -> Option<&mut CachedPartition> {
-        self.active.get_mut(self.turns.get(key)?)
     }
 
     fn push(&mut self, cached: CachedPartition) {
@@ -293,7 +292,7 @@ pub struct FetchSessionShard {
     slots: usize,
     first_id: i32,
     id_range: i32,
-    sessions: HashMap<i32, FetchSession>,
+    sessions: OwnKeyMap<i32, FetchSession>,
     last_used: BTreeSet<(i64, i32)>,
     evictable_by_all: BTreeSet<EvictableKey>,
     evictable_by_privileged: BTreeSet<EvictableKey>,
@@ -315,7 +314,7 @@ impl FetchSessionShard {
             slots: slots / SHARDS as usize,
             first_id: (number * id_range).max(1),
             id_range: id_range - i32::from(number == 0),
-            sessions: HashMap::new(),
+            sessions: OwnKeyMap::default(),
             last_used: BTreeSet::new(),
             evictable_by_all: BTreeSet::new(),
             evictable_by_privileged: BTreeSet::new(),
@@ -467,8 +466,16 @@ impl FetchSessionShard {
             return Err(SessionError::InvalidEpoch);
         }
         answers.retain(|answer| {
-            let key = answer.partition.key();
-            let Some(cached) = session.partitions.get_mut(&key) else {
+            let OrderedPartitions {
+                active,
+                turns,
+                next_turn,
+                ..
+            } = &mut session.partitions;
+            let Some(turn) = turns.get_mut(&answer.partition.key()) else {
+                return true;
+            };
+            let Some(cached) = active.get_mut(turn) else {
                 return true;
             };
             let must_respond = cached.update_and_check(&answer.data);
@@ -476,9 +483,11 @@ impl FetchSessionShard {
                 quiet.push(answer.clone());
             }
             if !answer.data.records.is_empty()
-                && let Some(cached) = session.partitions.remove(&key)
+                && let Some(cached) = active.remove(turn)
             {
-                session.partitions.push(cached);
+                *turn = *next_turn;
+                *next_turn += 1;
+                active.insert(*turn, cached);
             }
             must_respond
         });

@@ -17,7 +17,7 @@
 //! The lock of the parked partitions is taken before that of the session's shard, and is held from the look
 //! at the session's epoch to the end of a step. So a request that another has overtaken changes nothing.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ use uuid::Uuid;
 
 use crate::metadata::{BrokerRegistration, MetadataImage};
 use crate::replica::sessions::fetch_session::{
-    FetchContext, FetchMetadata, INITIAL_EPOCH, SessionError, SessionPartition, SessionResponse, Turn,
+    FetchContext, FetchMetadata, INITIAL_EPOCH, OwnKeyMap, SessionError, SessionPartition, SessionResponse,
+    Turn,
 };
 use crate::replica::sessions::idle_fetches::{IdleFetchesGuard, LastRequestTime};
 use crate::replica::waiting::purgatory::{ChangedPartitions, ForwardingGuard, Waiter, WatchGuard};
@@ -88,7 +89,7 @@ struct ParkedPartition {
 
 #[derive(Debug)]
 struct ParkedPartitions {
-    by_turn: HashMap<Turn, ParkedPartition>,
+    by_turn: OwnKeyMap<Turn, ParkedPartition>,
     /// The epoch that the session's newest request has given it, and the sender of that request.
     epoch: i32,
     reader: SessionReader,
@@ -114,7 +115,7 @@ pub struct IdlePartitions {
 impl IdlePartitions {
     pub(in crate::replica) fn new(session_id: i32, params: &FetchParams) -> Self {
         let parked = ParkedPartitions {
-            by_turn: HashMap::new(),
+            by_turn: OwnKeyMap::default(),
             epoch: INITIAL_EPOCH,
             reader: SessionReader {
                 params: params.clone(),
