@@ -182,7 +182,10 @@ def image_mib(system: System) -> float:
     if system.kind == "kavka":
         linked = subprocess.run(["ldd", servers.kavka_binary()], capture_output=True, text=True).stdout
         libraries = {Path(path) for path in re.findall(r"/\S+", linked)}
-        return binary_mib(system) + sum(library.stat().st_size for library in libraries) / 2**20
+        # The image holds the program without its symbols.
+        stripped = system.directory / "stripped"
+        subprocess.run(["strip", "-o", stripped, servers.kavka_binary()], check=True)
+        return sum(path.stat().st_size for path in (stripped, *libraries)) / 2**20
     settings = subprocess.run(
         ["java", "-XshowSettings:properties", "-version"], capture_output=True, text=True
     ).stderr
