@@ -1,6 +1,6 @@
 //! Starts the work that may block: threads, and jobs on the blocking pool.
 //!
-//! Every part of a node starts such work here, so that the simulation can run it on its one thread
+//! Each simulated part of a node starts such work here, so that the simulation can run it on its one thread
 //! (`sim_threads`). Asynchronous tasks need no such door, because a simulated process has its own runtime.
 
 use std::io;
