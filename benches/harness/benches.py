@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import servers
-from harness import peers
+from harness import free_pages, peers
 from harness.figures import Figures
 from harness.systems import Report, System, Template, build_franz_go, generator_command, run_generator
 from harness.warm_up import until_steady
@@ -124,6 +124,7 @@ def produce(
         megabytes, warm_up = megabytes / peers.SHARE_OF_BYTES, 0
     if warm_up:
         round.warm_up("run", topic=topic, bytes=round.bytes(warm_up), **options)
+    free_pages.touch(round.bytes(megabytes))
     done = system.load("run", topic=topic, bytes=round.bytes(megabytes), **options)
     size = done["produced_bytes"]
     round.lower(f"produce {label}: CPU", "s/GB", done["broker_cpu_seconds"] / (size / GB))

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import servers
 from cluster import Cluster, wait_for
-from harness import warm_up
+from harness import free_pages, warm_up
 from harness.benches import GB, MB, Round, bench
 from harness.clusters import SAMPLES, create_replicated, running_cluster
 from harness.systems import Report, System, generator_command, run_generator, wait_until_it_listens
@@ -122,6 +122,7 @@ def full_speed(round: Round, new_topic: NewTopic, pids: Sequence[int], label: st
 
     warm_up.until_steady(round.system.kind, pids, step, round.scale)
     for _ in range(SAMPLES):
+        free_pages.touch(NODES * round.bytes(megabytes))
         done = step()
         size = done["produced_bytes"]
         round.lower(f"{label}: CPU", "s/GB", done["broker_cpu_seconds"] / (size / GB))

@@ -31,7 +31,7 @@ import tiering_plugin
 import tiering_stores
 import wire
 from cluster import wait_for
-from harness import warm_up
+from harness import free_pages, warm_up
 from harness.benches import GB, LATENCY_RATE, MB, Round, bench
 from harness.systems import Report, System
 from tiering import EARLIEST_LOCAL, TOPIC_RESOURCE
@@ -233,6 +233,7 @@ def upload(round: Round, system: System, label: str, **batches: object) -> Topic
     """The topic is four times as large as the cache, so that a reader who begins again is still cold."""
     topic = Topic(system, scaled(round, SEGMENT_BYTES)).fill(int(8 * max(1, round.scale)), **batches)
     os.sync()
+    free_pages.touch(topic.stored_bytes)
     before = system.cpu_seconds()
     topic.tier().wait_until_remote_only()
     seconds = system.cpu_seconds() - before
@@ -292,6 +293,7 @@ def produce_beside_writes(
     growing = Topic(system, scaled(round, SEGMENT_BYTES // 4))
     if is_tiered:
         growing.tier()
+    free_pages.touch(growing.segment_bytes)
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         producing = pool.submit(produce_steadily, system, topic, seconds)
         system.load("run", topic=growing.name, producers=1, rate=scaled(round, UPLOAD_RATE), seconds=seconds)
