@@ -1,14 +1,20 @@
 //! Runs a seeded test for many seeds, and says how to replay the seed that fails.
 //!
 //! `KAVKA_SEEDS` chooses the seeds of every such test: a count (`1000`) or a range (`17..18`). If it is set,
-//! all processors are used.
+//! all processors are used. With `KAVKA_KEEP_GOING=1` a failure does not end the test, which then lists all
+//! seeds that have failed.
 
+use std::collections::BTreeMap;
+use std::io::Write;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+
 const VARIABLE: &str = "KAVKA_SEEDS";
+const KEEP_GOING_VARIABLE: &str = "KAVKA_KEEP_GOING";
+const HEADLINE_CHARS_MAX: usize = 240;
 
 pub fn run_seeds(default_count: u64, run: impl Fn(u64) + Sync) {
     let (seeds, threads) = match std::env::var(VARIABLE) {
@@ -18,17 +24,25 @@ pub fn run_seeds(default_count: u64, run: impl Fn(u64) + Sync) {
         ),
         Err(_) => (0..default_count, 1),
     };
+    let keeps_going = std::env::var_os(KEEP_GOING_VARIABLE).is_some();
+    let test = std::thread::current().name().unwrap_or_default().to_owned();
     let next_seed = AtomicU64::new(seeds.start);
-    let failure = OnceLock::new();
+    let failures = Mutex::new(BTreeMap::new());
     let work = || {
-        while failure.get().is_none() {
+        while keeps_going || failures.lock().is_empty() {
             let seed = next_seed.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
                 break;
             }
-            if let Some(message) = failure_of(|| run(seed)) {
-                failure.get_or_init(|| (seed, message));
+            let Some(mut message) = failure_of(|| run(seed)) else {
+                continue;
+            };
+            if keeps_going {
+                message = format!("seed {seed}: {}", headline(&message));
+                // Unlike `eprintln`, this is not held back until the test ends.
+                let _ = writeln!(std::io::stderr(), "{test}, {message}");
             }
+            failures.lock().insert(seed, message);
         }
     };
     std::thread::scope(|scope| {
@@ -36,11 +50,25 @@ pub fn run_seeds(default_count: u64, run: impl Fn(u64) + Sync) {
             scope.spawn(work);
         }
     });
-    if let Some((seed, message)) = failure.get() {
-        let (end, thread) = (seed + 1, std::thread::current());
-        let test = thread.name().unwrap_or_default();
-        panic!("{message}\nReplay it: {VARIABLE}={seed}..{end} cargo test --lib {test}");
+    let failures = failures.into_inner();
+    if let Some(seed) = failures.keys().next().copied() {
+        let shown = if keeps_going { failures.len() } else { 1 };
+        let messages = Vec::from_iter(failures.into_values().take(shown)).join("\n");
+        panic!(
+            "{messages}\nReplay it: {VARIABLE}={seed}..{} cargo test --lib {test}",
+            seed + 1
+        );
     }
+}
+
+/// The line that says what went wrong. The failure of an isolated run has its whole history before that.
+fn headline(message: &str) -> String {
+    let mut from_panic = message.lines().skip_while(|line| !line.contains(" panicked at "));
+    let line = from_panic.nth(1).or(message.lines().next());
+    line.unwrap_or_default()
+        .chars()
+        .take(HEADLINE_CHARS_MAX)
+        .collect()
 }
 
 fn parse(text: &str) -> Range<u64> {

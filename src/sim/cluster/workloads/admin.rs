@@ -1,13 +1,16 @@
-//! The administrator, who creates topics, moves partitions and deletes old records.
+//! The administrator, who creates topics, changes configs, moves partitions and deletes old records.
 
 use super::super::setup::{Setup, TIERED_RETENTION_BYTES, pick, shuffled};
-use super::client::{Client, pause, topic_of};
+use super::client::{Client, pause, text, topic_of};
 use super::producers::PLAIN;
 use crate::controller::test_support::{broker_ids, create_request, reassignment, topic, with_config};
 use crate::log::TopicPartition;
+use crate::metadata::ConfigResource;
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use crate::protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use crate::protocol::messages::{DeleteRecordsRequest, DeleteTopicsRequest};
+use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use crate::protocol::messages::{DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest};
 use crate::sim::isolation::note;
 
 #[derive(Debug, Clone, Copy)]
@@ -108,6 +111,45 @@ impl Client {
                     .await;
                 pause(20..100).await;
             }
+        }
+    }
+
+    /// Sets these configs in one request. An attempt without a response may take effect much later.
+    pub async fn alter_configs(
+        &mut self,
+        resource: &ConfigResource,
+        configs: &[(&str, &str)],
+    ) -> Result<(), ErrorCode> {
+        note(format_args!("the configs of {:?} get {configs:?}", resource.name));
+        let config = |(key, value): &(&str, &str)| {
+            AlterableConfig::default()
+                .with_name(text(key))
+                .with_value(Some(text(value)))
+        };
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(resource.resource_type.id())
+            .with_resource_name(text(&resource.name))
+            .with_configs(configs.iter().map(config).collect());
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let response = self.send_to(pick(&self.setup.brokers), 1, request).await?;
+        match ErrorCode::from_code(response.responses[0].error_code) {
+            ErrorCode::None => Ok(()),
+            error => Err(error),
+        }
+    }
+
+    /// Retries until the committed metadata has these configs.
+    pub async fn alter_configs_until_set(&mut self, resource: &ConfigResource, configs: &[(&str, &str)]) {
+        let are_set = |client: &Self| {
+            let found = client.invariants.borrow().metadata.configs.get(resource).cloned();
+            let found = found.unwrap_or_default();
+            let mut configs = configs.iter();
+            configs.all(|(key, value)| found.get(*key).is_some_and(|found| found == value))
+        };
+        while !are_set(self) {
+            let result = self.alter_configs(resource, configs).await;
+            assert_ne!(result, Err(ErrorCode::InvalidConfig), "{configs:?}");
+            pause(20..100).await;
         }
     }
 
