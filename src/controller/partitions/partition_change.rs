@@ -139,7 +139,45 @@ impl<'a> PartitionChangeBuilder<'a> {
         if self.target_leader_recovery_state != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.target_leader_recovery_state.value();
         }
+        self.assert_sound(&record);
         (!is_no_op(&record)).then(|| (record, self.context.metadata_version.partition_record_version()))
+    }
+
+    /// It checks only what the record itself sets, because another controller may have written the rest.
+    fn assert_sound(&self, record: &PartitionChangeRecord) {
+        let old = self.partition;
+        let isr = record.isr.as_ref().unwrap_or(&old.isr);
+        let check = |holds: bool, rule: &str| assert!(holds, "{rule}, but {record:?} changes {old:?}");
+        if record.leader >= 0 && record.leader != old.leader {
+            let leader = record.leader;
+            check(
+                (self.context.is_acceptable_leader)(leader),
+                "a new leader must be able to serve",
+            );
+            check(isr.contains(&leader), "a new leader must be in the ISR");
+            let elr = record.eligible_leader_replicas.as_ref().unwrap_or(&old.elr);
+            check(
+                self.target_isr.contains(&leader) || isr.len() == 1 && elr.is_empty(),
+                "after an unclean election only the leader may count as complete",
+            );
+        }
+        if let Some(elr) = &record.eligible_leader_replicas {
+            check(
+                !elr.iter().any(|id| isr.contains(id)),
+                "the ISR and the ELR must be disjoint",
+            );
+        }
+        if let Some(directories) = &record.directories {
+            let replicas = record.replicas.as_ref().unwrap_or(&old.replicas);
+            check(
+                directories.len() == replicas.len(),
+                "each replica must have one directory",
+            );
+        }
+        check(
+            self.context.elr_enabled || !record.isr.as_ref().is_some_and(Vec::is_empty),
+            "without the ELR feature the last member must stay in the ISR",
+        );
     }
 
     /// If this is true, even a member that is left in the ISR may lack records.

@@ -1,6 +1,6 @@
 use uuid::Uuid;
 
-use super::{Election, PartitionChangeBuilder, PartitionChangeContext};
+use super::{Election, LogVerdict, PartitionChangeBuilder, PartitionChangeContext};
 use crate::metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
 use crate::protocol::records::metadata::PartitionChangeRecord;
 
@@ -242,4 +242,16 @@ fn full_isr_clears_the_elr() {
             record.eligible_leader_replicas = Some(vec![]);
         })
     );
+}
+
+#[test]
+#[should_panic(expected = "a new leader must be able to serve")]
+fn election_of_a_dead_broker_never_becomes_a_record() {
+    let verdict = LogVerdict {
+        winner: Some(2),
+        best_present: None,
+    };
+    Case::alive(&[1]).build(&partition(&[1, 2], &[], -1), |builder| {
+        builder.log_verdict(Some(verdict))
+    });
 }

@@ -313,6 +313,10 @@ impl ControllerWorker {
         };
         tracing::info!(epoch, "controller: this node is the active controller");
         let now_ms = self.clock.monotonic_ms();
+        assert!(
+            !self.state.has_uncommitted_records() && self.deferred.is_empty(),
+            "records or responses of an earlier leadership are left"
+        );
         self.state.activate(now_ms);
         self.epoch = Some(epoch);
         self.timers = [
@@ -437,6 +441,10 @@ impl ControllerWorker {
         let appended = self.log.append(epoch, records.to_vec());
         let base_offset =
             appended.map_err(|error| self.handle_append_error(&error))? + 1 - records.len() as i64;
+        assert!(
+            base_offset > self.state.latest_offset(),
+            "offset {base_offset} of the metadata log is used twice"
+        );
         if base_offset != expected_offset {
             // A control record came in between. Whether records apply does not depend on their offsets.
             prepared = prepare(&self.state, base_offset)?;
