@@ -19,6 +19,7 @@ import time
 
 import jvm
 import servers
+from gaps import gaps_and_a_hole
 from results import check, finish
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -207,6 +208,8 @@ def main():
         client.close()
         if not os.environ.get("KAVKA_COMPAT_KEEP"):
             shutil.rmtree(directory, ignore_errors=True)
+    if OTHER == "kavka":
+        check("round trip", "gaps that Apache Kafka has made, and a hole", gaps_and_a_hole)
     finish()
 
 

@@ -12,6 +12,8 @@ pub(crate) enum Rule {
     ContinueLastLeader,
     /// The comparison waits for all replicas, unless the last leader is intact.
     AwaitAllReplicas,
+    /// A start tells a hole in a compacted log from a gap that compaction has made.
+    TellHolesFromGaps,
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use super::log_manager_test::{TestClock, batch, config_with, open_manager};
 use super::*;
 use crate::io::disk::{Disk, SystemDisk};
 use crate::io::sim_disk::{SimDisk, SimOperation};
+use crate::log::dirs::gap_mark::gap_mark_name;
 use crate::record::control_record::{ControlRecordType, EndTransactionMarker, control_batch};
 use crate::record::{BatchBuilder, BatchOptions, Batches, records_of};
 
@@ -333,7 +334,9 @@ fn index_that_a_start_on_a_full_disk_could_not_build_is_built_by_the_next_one() 
     assert_eq!(node.log.recovery_point(), 0);
     node.disk.set_capacity(None);
     let left = node.disk.list(Path::new("/d/t-0")).unwrap();
-    let is_cleaners = |(name, _): &(PathBuf, bool)| name.to_string_lossy().ends_with(".cleaned");
+    let is_cleaners = |(name, _): &(PathBuf, bool)| {
+        name.to_string_lossy().ends_with(".cleaned") && !name.ends_with(gap_mark_name())
+    };
     assert!(!left.iter().any(is_cleaners), "{left:?}");
     // What an append owes comes before it.
     node.append(&batch(1, 60, NOW), 0).unwrap();

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::dirs::gap_mark::gap_mark_name;
 use super::log_manager_test::{TestClock, batch, config_with};
 use crate::config::tiering::TierPolicy;
 use crate::io::clock::Clock;
@@ -294,8 +295,9 @@ fn power_loss_leaves_a_prefix_of_the_log() {
 }
 
 #[test]
-fn hole_between_the_segments_of_a_log_that_was_compacted_is_reported_and_skipped() {
+fn hole_in_a_log_that_another_program_has_compacted_is_reported_and_skipped() {
     let node = TestNode::with_three_segments();
+    node.log.files().remove_gap_mark().unwrap();
     let first = node.disk.read(&file(0, "log")).unwrap();
     node.disk
         .replace(&file(0, "log"), &first[first.len() / 2..])
@@ -313,8 +315,7 @@ fn hole_between_the_segments_of_a_log_that_was_compacted_is_reported_and_skipped
 #[test]
 fn truncation_into_a_reported_gap_ends_the_log_before_it() {
     for offset in 5..10 {
-        let checkpoint = Path::new("/d/cleaner-offset-checkpoint");
-        let node = assert_gap_is_only_reported(|disk| disk.replace(checkpoint, b"0\n1\nt 0 7\n"));
+        let node = assert_gap_is_only_reported(clean_as_another_program);
         node.log.truncate_to(offset).unwrap();
         assert_eq!(
             (node.log.log_end_offset(), node.log.first_damaged_offset()),
@@ -341,6 +342,11 @@ fn follower_that_rolls_at_a_gap_keeps_its_records_after_a_kill() {
     );
 }
 
+fn clean_as_another_program(disk: &SimDisk) -> io::Result<()> {
+    disk.remove_file(&Path::new("/d/t-0").join(gap_mark_name()))?;
+    disk.replace(Path::new("/d/cleaner-offset-checkpoint"), b"0\n1\nt 0 7\n")
+}
+
 /// Kills a node that lacks the offsets 5 to 9, and expects it to keep all later records.
 fn assert_gap_is_only_reported(change_checkpoints: impl FnOnce(&SimDisk) -> io::Result<()>) -> TestNode {
     let node = TestNode::with_three_segments();
@@ -357,12 +363,9 @@ fn assert_gap_is_only_reported(change_checkpoints: impl FnOnce(&SimDisk) -> io::
 
 #[test]
 fn gap_that_begins_below_a_checkpoint_does_not_end_the_log() {
-    for path in [
-        "/d/recovery-point-offset-checkpoint",
-        "/d/cleaner-offset-checkpoint",
-    ] {
-        assert_gap_is_only_reported(|disk| disk.replace(Path::new(path), b"0\n1\nt 0 7\n"));
-    }
+    let path = Path::new("/d/recovery-point-offset-checkpoint");
+    assert_gap_is_only_reported(|disk| disk.replace(path, b"0\n1\nt 0 7\n"));
+    assert_gap_is_only_reported(clean_as_another_program);
 }
 
 #[test]

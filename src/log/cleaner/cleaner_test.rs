@@ -13,6 +13,7 @@ use crate::io::clock::Clock;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::{SimDisk, SimOperation};
 use crate::log::cleaner::throttle::THROTTLE_PIECE;
+use crate::log::dirs::gap_mark::gap_mark_name;
 use crate::log::log_manager_test::{TestClock, config_with, open_manager};
 use crate::log::{AppendOrigin, FetchIsolation, LogConfig, UnifiedLog};
 use crate::record::{BatchBuilder, BatchOptions, Batches, Compression, records_of};
@@ -87,7 +88,7 @@ impl Fixture {
         let mut names: Vec<String> = names
             .into_iter()
             .map(|(name, _)| name.to_string_lossy().into_owned())
-            .filter(|name| name.ends_with(suffix))
+            .filter(|name| name.ends_with(suffix) && *name != gap_mark_name())
             .collect();
         names.sort();
         names
@@ -555,6 +556,8 @@ fn full_disk_ends_the_cleaning_and_nothing_else() {
     let fixture = fixture_at(NOW, &[]);
     fixture.append(&[("a", Some("1")), ("a", Some("2"))]);
     fixture.log.roll().unwrap();
+    // The first write must be the cleaner's own.
+    fixture.log.flush().unwrap();
     fixture
         .disk
         .fail_nth(SimOperation::Write, 0, io::ErrorKind::StorageFull);

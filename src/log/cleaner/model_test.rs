@@ -17,6 +17,7 @@ use super::*;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::{SimDisk, SimOperation};
 use crate::log::cleaner::manager::first_dirty_offset_of;
+use crate::log::dirs::gap_mark::gap_mark_name;
 use crate::log::log_manager_test::{TestClock, open_manager};
 use crate::log::{AppendOrigin, FetchIsolation, UnifiedLog};
 use crate::record::control_record::{
@@ -351,7 +352,9 @@ impl Model {
             let names = self.disk.list(std::path::Path::new("/d/t-0")).unwrap();
             let left: Vec<_> = names
                 .iter()
-                .filter(|(name, _)| name.to_string_lossy().ends_with(suffix))
+                .filter(|(name, _)| {
+                    name.to_string_lossy().ends_with(suffix) && !name.ends_with(gap_mark_name())
+                })
                 .collect();
             assert!(left.is_empty(), "{left:?}");
         }

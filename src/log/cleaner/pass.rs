@@ -112,7 +112,7 @@ impl<'a> CleanerPass<'a> {
     pub fn run(&mut self) -> Result<i64, CleanError> {
         let target = self.target;
         let map = self.build_offset_map()?;
-        self.make_markers_durable()?;
+        self.make_mapped_records_durable()?;
         let end_offset = map.latest_offset() + 1;
         let legacy_delete_horizon_ms = self.legacy_delete_horizon_ms()?;
         let last_records = self.find_last_records()?;
@@ -163,17 +163,22 @@ impl<'a> CleanerPass<'a> {
         Ok(found)
     }
 
-    /// A transaction's records replace older ones only by its commit marker, which can lie in the active
-    /// segment. If a power loss took the marker after the cleaning, those keys would have no value at all.
-    fn make_markers_durable(&self) -> Result<(), CleanError> {
-        if !self.has_mapped_transaction {
-            return Ok(());
-        }
-        self.target.log.flush().map_err(|error| match error {
+    /// If a power loss took a newer value after the cleaning, its key would have no value at all. The records
+    /// of a transaction replace older ones only by its commit marker, which can lie in the active segment.
+    fn make_mapped_records_durable(&self) -> Result<(), CleanError> {
+        let flushed = match self.has_mapped_transaction {
+            true => self.target.log.flush(),
+            false => self.target.log.flush_rolled_segments(),
+        };
+        flushed.map_err(|error| self.log_failed(error))
+    }
+
+    fn log_failed(&self, error: LogError) -> CleanError {
+        match error {
             _ if self.target.is_outdated() => CleanError::Aborted,
             _ if error.is_no_space() => CleanError::NoSpace(io::ErrorKind::StorageFull.into()),
             _ => CleanError::Failed(error),
-        })
+        }
     }
 
     /// For `map_err`: decides what an error while reading or writing `segment` means for the cleaning.
@@ -390,7 +395,7 @@ impl<'a> CleanerPass<'a> {
             target
                 .log
                 .replace_segments(&cleaned, old, target.truncations)
-                .map_err(CleanError::Failed)
+                .map_err(|error| self.log_failed(error))
         };
         let result = match copy() {
             Ok(true) => return Ok(()),

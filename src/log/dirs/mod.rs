@@ -8,6 +8,7 @@ mod cleaner_checkpoint;
 pub(super) mod context;
 pub(super) mod deferred;
 pub(super) mod folder;
+pub(super) mod gap_mark;
 pub(super) mod open_file_cache;
 pub(super) mod partition_files;
 pub(super) mod reserve;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use crate::io::disk::{Disk, OpenMode};
 use crate::log::LogError;
+use crate::log::dirs::gap_mark::GAP_MARK;
 use crate::log::dirs::partition_files::{
     CLEANED_SUFFIX, DELETED_SUFFIX, FileKind, PartitionFiles, REBUILT_SUFFIX, SWAP_SUFFIX, file_name,
 };
@@ -32,7 +33,7 @@ fn parse_file_name(name: &str) -> Option<(i64, FileKind)> {
     Some((digits.parse().ok().filter(|offset| *offset >= 0)?, kind))
 }
 
-/// Returns the files of the log. Afterwards no file with a temporary suffix is left.
+/// Returns the files of the log. Afterwards only the gap mark has a temporary suffix.
 pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles, LogError> {
     let folder = files.dir.path();
     let entries = files.disk().list(&folder);
@@ -42,7 +43,10 @@ pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles,
         .filter_map(|(name, is_directory)| name.to_str().filter(|_| !is_directory));
     let with_suffix = |suffix: &str| -> SegmentFiles {
         let stems = names.clone().filter_map(|name| name.strip_suffix(suffix));
-        stems.filter_map(parse_file_name).collect()
+        stems
+            .filter_map(parse_file_name)
+            .filter(|file| *file != GAP_MARK)
+            .collect()
     };
     let path = |(offset, kind), suffix| files.path(&(file_name(offset, kind) + suffix));
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::{CheckpointedOffsets, LogLoader};
 use crate::io::disk::is_inaccessible;
+use crate::io::switches::{Rule, is_off};
 use crate::log::LogError;
 use crate::log::error::unless_disk_full;
 use crate::log::producer_state::ProducerState;
@@ -43,6 +44,7 @@ impl LogLoader {
 
     /// A power loss can take whole batches from the end of one segment and spare the next segment. Leader
     /// epochs do not reveal such a hole, so a replica would keep it for ever. The log therefore ends there.
+    /// In a compacted log only the gap mark shows that a gap is such a hole.
     fn handle_hole(&mut self, index: usize, offsets: Range<i64>) -> Result<(), LogError> {
         let cleaned_to = self.files.log_dir.cleaned_to(&self.topic_partition)?;
         let CheckpointedOffsets {
@@ -55,15 +57,25 @@ impl LogLoader {
         {
             return Ok(());
         }
+        let mark = self
+            .files
+            .read_gap_mark()?
+            .filter(|_| !is_off(Rule::TellHolesFromGaps));
+        if mark.is_some_and(|mark| offsets.end <= mark) {
+            return Ok(());
+        }
         let segment = &self.segments[index];
         let was_compacted = self.config.is_compacted() || self.has_seen_gaps || cleaned_to.is_some();
-        let may_be_flushed = offsets.start < recovery_point || self.checkpointed.is_recovery_point_lost;
-        if !was_compacted {
+        let may_be_compaction = mark.is_none() && was_compacted;
+        let may_be_too_wide = mark.is_none() && !segment.fits(offsets.end);
+        let first_lost = offsets.start.max(mark.unwrap_or(0));
+        let may_be_flushed = first_lost < recovery_point || self.checkpointed.is_recovery_point_lost;
+        if !may_be_compaction {
             self.give_up_intactness()
                 .map_err(self.files.failed("recovering", segment))?;
         }
         // A gap that may have another cause than a power loss is only reported, for another replica to fill.
-        if was_compacted || may_be_flushed || !segment.fits(offsets.end) {
+        if may_be_compaction || may_be_too_wide || may_be_flushed {
             let bytes = segment.size()..segment.size();
             segment.report_damage(DamagedRange { bytes, offsets });
             return Ok(());

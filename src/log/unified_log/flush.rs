@@ -74,18 +74,27 @@ impl UnifiedLog {
         Ok(())
     }
 
-    fn flush_segment(&self, segment: &LogSegment, next: Option<&Arc<LogSegment>>) -> Result<(), LogError> {
-        // The files of a segment that was deleted meanwhile may be gone, which is no fault of the disk.
+    pub(super) fn sync_records(&self, segment: &LogSegment) -> Result<(), LogError> {
+        self.unless_deleted(segment, segment.flush_log())
+            .map_err(self.files.failed("flushing", segment))
+    }
+
+    /// The files of a segment that was deleted meanwhile may be gone, which is no fault of the disk.
+    fn unless_deleted(&self, segment: &LogSegment, result: io::Result<()>) -> io::Result<()> {
         let is_deleted =
             || self.is_closed() || self.end_offset_of(segment).is_none() || segment.is_named_as_deleted();
-        let unless_deleted = |result: io::Result<()>| match result {
+        match result {
             Err(error) if error.kind() == io::ErrorKind::NotFound && is_deleted() => Ok(()),
             result => result,
-        };
+        }
+    }
+
+    fn flush_segment(&self, segment: &LogSegment, next: Option<&Arc<LogSegment>>) -> Result<(), LogError> {
         let files = &self.files;
-        unless_deleted(segment.flush_log()).map_err(files.failed("flushing", segment))?;
+        self.sync_records(segment)?;
         if let Some(next) = next {
-            unless_deleted(segment.flush_indexes()).map_err(files.write_failed("flushing", segment))?;
+            self.unless_deleted(segment, segment.flush_indexes())
+                .map_err(files.write_failed("flushing", segment))?;
             files.sync_file(&files.path_of(next.base_offset(), FileKind::ProducerSnapshot))?;
         }
         Ok(())

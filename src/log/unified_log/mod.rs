@@ -28,6 +28,7 @@
 //! | 2 `removal` | retention, cleaner's swap, index rebuild, truncation, close | no segment leaves the list |
 //! | 3 `reading` | reads (shared), truncation (exclusive) | no read sees half of a truncation |
 //! | 4 `writer` | every change of offsets, segments, producers or epochs | one change at a time |
+//! | 5 `marking` | roll, cleaner's swap | the gap mark stays as it was read |
 //!
 //! The log directory's checkpoint locks come after these. `epochs` and the `Published` values are locked
 //! only for a moment, never during I/O. Reads therefore wait for truncations only, and may see a log that
@@ -42,6 +43,7 @@ pub(super) mod copy;
 mod duplicates;
 pub(super) mod epochs;
 mod flush;
+mod gaps;
 mod published;
 mod read;
 mod replace;
@@ -169,6 +171,7 @@ pub struct UnifiedLog {
     removal: Mutex<()>,
     reading: RwLock<()>,
     writer: Mutex<WriterState>,
+    marking: Mutex<()>,
     weak: Weak<UnifiedLog>,
 }
 
@@ -229,6 +232,7 @@ impl UnifiedLog {
                 is_truncating: false,
                 offset_listener: None,
             }),
+            marking: Mutex::new(()),
             weak: Weak::clone(weak),
         });
         // A full disk must not keep the node from serving what it has.

@@ -59,6 +59,9 @@ impl UnifiedLog {
         }
         self.log_dir().check_online()?;
         let files = &self.files;
+        if let Some(end_offset) = old.last().and_then(|last| self.end_offset_of(last)) {
+            self.mark_before_swap(cleaned, end_offset)?;
+        }
         files.sync_folder()?;
         files.rename_segment(cleaned, SWAP_SUFFIX)?;
         {

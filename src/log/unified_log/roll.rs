@@ -42,6 +42,7 @@ impl UnifiedLog {
         if self.number_of_segments() == 1 && self.recovery_point() <= active.base_offset() {
             files.sync_folder()?;
         }
+        self.mark_before_roll(&active, base_offset)?;
         let segment = files.create_segment(base_offset, &self.config())?;
         // A snapshot at a segment's base offset lets a recovery begin there.
         writer.producer_state.update_map_end_offset(base_offset);

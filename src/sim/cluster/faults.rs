@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 
 use super::bucket::Mood;
+use super::holes::has_unflushed_roll;
 use super::invariants::registration;
 use super::log_files;
 use super::setup::{pick, shuffled};
@@ -19,6 +20,7 @@ use crate::sim::isolation::{note, now_ms};
 use crate::sim::scheduler::Scheduler;
 
 const FAULT_PHASE_MS: i64 = 12_000;
+const ROLL_WAIT_MS: i64 = 600;
 /// The checksum of a batch covers its bytes from here on.
 const CHECKSUM_POSITION: usize = 17;
 
@@ -30,6 +32,7 @@ enum Fault {
     StopAll,
     PowerLoss,
     PowerLossOfAll,
+    PowerLossAfterRoll,
     NewDisk,
     RemovedFolder,
     FlippedBit,
@@ -46,13 +49,14 @@ enum Fault {
 }
 
 /// Each fault with its weight.
-const FAULTS: [(Fault, usize); 18] = [
+const FAULTS: [(Fault, usize); 19] = [
     (Fault::Kill, 6),
     (Fault::KillAll, 1),
     (Fault::Stop, 3),
     (Fault::StopAll, 1),
     (Fault::PowerLoss, 6),
     (Fault::PowerLossOfAll, 1),
+    (Fault::PowerLossAfterRoll, 3),
     (Fault::NewDisk, 2),
     (Fault::RemovedFolder, 2),
     (Fault::FlippedBit, 2),
@@ -146,6 +150,7 @@ impl Injector<'_> {
             Fault::StopAll => nodes.into_iter().for_each(|id| self.stop(id)),
             Fault::PowerLoss => self.cut_power(id),
             Fault::PowerLossOfAll => nodes.into_iter().for_each(|id| self.cut_power(id)),
+            Fault::PowerLossAfterRoll => self.cut_power_after_roll(),
             Fault::NewDisk if !self.may_destroy(id) => self.kill(id),
             Fault::NewDisk => {
                 self.world.replace_disk(id);
@@ -246,6 +251,20 @@ impl Injector<'_> {
         self.world.restart_after(id, duration_ms);
         self.sequels
             .after(fastrand::i64(0..=duration_ms), Sequel::PowerOn(id));
+    }
+
+    /// A rolled segment is flushed at once, so chance alone would hardly ever leave a hole.
+    fn cut_power_after_roll(&mut self) {
+        let brokers = shuffled(&self.world.setup.brokers);
+        for id in &brokers {
+            self.world.stall_thread(*id, "log-background", ROLL_WAIT_MS);
+        }
+        for _ in 0..ROLL_WAIT_MS / 20 {
+            self.run_for(20);
+            if let Some(id) = brokers.iter().find(|id| has_unflushed_roll(self.world, **id)) {
+                return self.cut_power(*id);
+            }
+        }
     }
 
     fn remove_folder(&mut self, id: HostId, partition: &TopicPartition) {

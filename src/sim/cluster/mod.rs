@@ -17,6 +17,7 @@
 
 mod bucket;
 mod faults;
+mod holes;
 mod invariants;
 mod log_files;
 mod machine;

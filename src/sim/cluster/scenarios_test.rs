@@ -26,8 +26,8 @@ use crate::protocol::messages::{AlterPartitionRequest, ResponseHeader};
 use crate::protocol::{ApiKey, Encodable, ErrorCode};
 use crate::sim::isolation::Isolated;
 
-const A: i32 = 1;
-const B: i32 = 2;
+pub(super) const A: i32 = 1;
+pub(super) const B: i32 = 2;
 const C: i32 = 3;
 const CONTROLLER: i32 = 5;
 const SESSION_MS: i64 = 2000;
@@ -38,18 +38,18 @@ const TOPIC: Topic = Topic {
     partitions: 1,
     is_compacted: false,
 };
-const VARIANTS: u64 = 4;
+pub(super) const VARIANTS: u64 = 4;
 const WITH_ELR_AND_FAST_FAILOVER: u64 = 3;
 
-struct Scene {
-    world: World,
+pub(super) struct Scene {
+    pub world: World,
     name: TopicPartition,
     /// The next record of the producer of x.
     producer: Sequence,
 }
 
 impl Scene {
-    fn new(variant: u64, replicas: &[i32]) -> Self {
+    pub fn new(variant: u64, replicas: &[i32]) -> Self {
         Self::with(variant, replicas, |_| {})
     }
 
@@ -103,19 +103,19 @@ impl Scene {
         self.world.run_for(100);
     }
 
-    fn kill_until_fenced(&mut self, id: i32) {
+    pub fn kill_until_fenced(&mut self, id: i32) {
         self.world.kill(id);
         self.world
             .run_until("it is fenced", |world| !world.metadata().cluster.is_active(id));
     }
 
-    fn stop_until_ended(&mut self, id: i32) {
+    pub fn stop_until_ended(&mut self, id: i32) {
         self.world.stop(id);
         self.world
             .run_until("it has stopped", |world| world.machines[&id].node.is_none());
     }
 
-    fn restart_until_unfenced(&mut self, id: i32) {
+    pub fn restart_until_unfenced(&mut self, id: i32) {
         let epoch = self.world.metadata().cluster.broker_epoch(id);
         self.world.restart_after(id, 0);
         self.world.run_until("it is unfenced", |world| {
@@ -151,7 +151,7 @@ impl Scene {
     }
 
     /// Starts all nodes, and returns the number of committed records that are left.
-    fn recover(&mut self) -> i64 {
+    pub fn recover(&mut self) -> i64 {
         for id in self.world.setup.nodes() {
             self.world.restart_after(id, 0);
         }
@@ -168,7 +168,7 @@ impl Scene {
     }
 }
 
-fn passes(scenario: fn(u64)) {
+pub(super) fn passes(scenario: fn(u64)) {
     let simulation = Isolated::new(scenario);
     (0..VARIANTS).for_each(|variant| simulation.expect_success(variant));
 }
@@ -341,7 +341,7 @@ fn records_are_lost_if_any_log_may_win() {
     loses_records_without(Rule::ContinueLastLeader, all_return_after_a_fork);
 }
 
-/// This is an exception to the promise.
+/// This is the exception to the promise.
 #[test]
 fn fork_wins_if_the_leader_that_acknowledged_the_retry_loses_its_disk() {
     passes(|variant| {

@@ -1,19 +1,20 @@
 //! Finds out which committed records a fault has cost: those that no replica holds any more.
 //!
 //! A replica holds a record if its log reaches that far without a hole. The bytes behind a hole that a power
-//! loss has torn do not count, because no recovery can trust them.
+//! loss has torn do not count, because no recovery can trust them. So a recovered log must end at its hole,
+//! compacted or not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::log_files::{self, StoredBatch};
 use super::super::machine::Machine;
 use super::committed_records::CommittedRecords;
-use crate::log::TopicPartition;
+use crate::log::{TopicPartition, UnifiedLog};
 
 #[derive(Default)]
 pub struct Holders {
-    /// The offset of the first hole in each replica that has not been recovered since.
-    holes: BTreeMap<i32, i64>,
+    /// The offsets of the destroyed batches of each replica that has not been recovered since.
+    holes: BTreeMap<i32, BTreeSet<i64>>,
     pub has_seen_destruction: bool,
 }
 
@@ -29,15 +30,19 @@ impl Holders {
         let survivors = after.iter().filter(|batch| batch.is_intact());
         let survivors = BTreeSet::from_iter(survivors.map(StoredBatch::id));
         let is_destroyed = |batch: &&StoredBatch| batch.is_intact() && !survivors.contains(&batch.id());
-        if let Some(first) = before.iter().find(is_destroyed) {
-            let hole = self.holes.entry(id).or_insert(i64::MAX);
-            *hole = first.header.base_offset.min(*hole);
+        for batch in before.iter().filter(is_destroyed) {
+            self.holes.entry(id).or_default().insert(batch.header.base_offset);
             self.has_seen_destruction = true;
         }
     }
 
-    pub fn observe_recovery(&mut self, id: i32) {
-        self.holes.remove(&id);
+    pub fn observe_recovery(&mut self, id: i32, log: &UnifiedLog) {
+        let destroyed = self.holes.remove(&id).unwrap_or_default();
+        let offsets = log.local_log_start_offset()..log.log_end_offset();
+        if let Some(offset) = destroyed.iter().find(|offset| offsets.contains(offset)) {
+            let name = log.topic_partition();
+            panic!("{name} on broker {id} goes on behind a hole at offset {offset}: it has {offsets:?}");
+        }
     }
 
     pub fn excuse_losses(
@@ -70,7 +75,8 @@ impl Holders {
     }
 
     fn holding(&self, machine: &Machine, name: &TopicPartition, committed: &CommittedRecords) -> Holding {
-        let hole = self.holes.get(&machine.host).copied().unwrap_or(i64::MAX);
+        let first_destroyed = self.holes.get(&machine.host).and_then(BTreeSet::first);
+        let hole = first_destroyed.copied().unwrap_or(i64::MAX);
         let (mut end_offset, mut last_epoch, mut has_forked) = (0, -1, false);
         for segment in log_files::segments(&machine.disk, name) {
             // Deletion and compaction have removed what is missing below the segment.
@@ -92,7 +98,7 @@ impl Holders {
     }
 }
 
-/// An exception to the promise. A record that only a later leader has committed loses against a stale
+/// The exception to the promise. A record that only a later leader has committed loses against a stale
 /// replica's record of an epoch in between, once every log that has gone on from it is destroyed. Disks and
 /// metadata would look the same if that rival had been committed instead.
 fn first_with_stronger_rival(holdings: &[Holding], committed: &CommittedRecords) -> Option<i64> {

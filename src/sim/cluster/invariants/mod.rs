@@ -157,7 +157,7 @@ impl Invariants {
             if (is_due || known.is_none_or(|(_, known)| *known != state))
                 && let Some(partition) = self.partitions.get_mut(name)
             {
-                partition.holders.observe_recovery(id);
+                partition.holders.observe_recovery(id, &log);
                 if let Ok(replica) = services.replica_manager.get_partition(name) {
                     partition.observe_replica(id, replica);
                     eligible_replicas::check(partition, &self.metadata);

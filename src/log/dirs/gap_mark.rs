@@ -1,0 +1,48 @@
+//! The *gap mark*, by which a start tells a hole that a power loss has left from a gap that compaction made.
+//!
+//! The mark is a file in the partition's folder that holds one offset. Each segment that begins above this
+//! offset was written right behind the one before it, so a gap there is a hole. The segments that end at or
+//! below it are durable, so a gap there is no loss.
+//!
+//! ```text
+//!  [ 0 .. 7 ]  gap  [ 10 .. 19 ][ 20 .. 24 ]  hole  [ 30 .. 33 ]
+//!                   ^ the mark
+//! ```
+//!
+//! Apache Kafka and older versions of kavka make gaps without raising the mark. So the file is named like the
+//! remains of an interrupted cleaning, which their starts remove. Its offset is above that of any `.swap`
+//! file, because they would take such a file for a part of that cleaning.
+
+use super::partition_files::{CLEANED_SUFFIX, FileKind, PartitionFiles, file_name};
+use crate::log::LogError;
+
+/// The offset and the kind in the file's name.
+pub(crate) const GAP_MARK: (i64, FileKind) = (i64::MAX, FileKind::ProducerSnapshot);
+const TEXT_BEFORE_OFFSET: &str = "kavka has left no gap between segments above offset ";
+
+pub(crate) fn gap_mark_name() -> String {
+    file_name(GAP_MARK.0, GAP_MARK.1) + CLEANED_SUFFIX
+}
+
+impl PartitionFiles {
+    /// A damaged mark counts as none.
+    pub fn read_gap_mark(&self) -> Result<Option<i64>, LogError> {
+        let text = self.log_dir.read_text(&self.path(&gap_mark_name()))?;
+        let parse = |text: String| {
+            let offset = text.strip_prefix(TEXT_BEFORE_OFFSET)?.strip_suffix('\n')?;
+            offset.parse().ok()
+        };
+        Ok(text.and_then(parse))
+    }
+
+    /// The mark is durable when this returns.
+    pub fn write_gap_mark(&self, offset: i64) -> Result<(), LogError> {
+        let text = format!("{TEXT_BEFORE_OFFSET}{offset}\n");
+        self.log_dir.write_text(&self.path(&gap_mark_name()), &text)
+    }
+
+    pub fn remove_gap_mark(&self) -> Result<(), LogError> {
+        self.remove(&self.path(&gap_mark_name()))?;
+        self.sync_folder()
+    }
+}

@@ -1,0 +1,63 @@
+//! Keeps the gap mark true (`dirs/gap_mark.rs`) while the log rolls and is cleaned.
+//!
+//! The mark changes before the segments do. Most logs write it once, at their first roll. A truncation leaves
+//! it alone, because it can only become wrong with the next roll.
+
+use crate::log::error::unless_disk_full;
+use crate::log::segment::{LogSegment, floor_segment};
+use crate::log::{LogError, UnifiedLog};
+use crate::protocol::internal_topics::CLUSTER_METADATA_TOPIC;
+
+fn ends_at(segment: &LogSegment, offset: i64) -> bool {
+    segment.read_next_offset().is_ok_and(|end| end == offset)
+}
+
+impl UnifiedLog {
+    /// Must come before a segment is created at `base_offset`. The caller holds the `writer` lock.
+    pub(super) fn mark_before_roll(&self, active: &LogSegment, base_offset: i64) -> Result<(), LogError> {
+        // It is never compacted, so each gap in it is a hole.
+        if &*self.topic_partition.topic == CLUSTER_METADATA_TOPIC {
+            return Ok(());
+        }
+        let _marking = self.marking.lock();
+        let offset = match self.files.read_gap_mark()? {
+            // A follower can be truncated into a gap, or be sent one that is too wide for a segment.
+            _ if !ends_at(active, base_offset) => base_offset,
+            Some(mark) if mark < base_offset => return Ok(()),
+            _ => active.base_offset(),
+        };
+        self.sync_segments_below(offset)?;
+        if unless_disk_full(self.files.write_gap_mark(offset))? {
+            return Ok(());
+        }
+        // Retention rolls in order to free space. A log needs no mark while its closed segments are durable.
+        self.sync_segments_below(base_offset)?;
+        self.files.remove_gap_mark()
+    }
+
+    /// Must come before `cleaned` replaces the segments up to `end_offset`, which must be durable. A log
+    /// without a mark gets none here, because another program may have left gaps further on.
+    pub(super) fn mark_before_swap(&self, cleaned: &LogSegment, end_offset: i64) -> Result<(), LogError> {
+        if ends_at(cleaned, end_offset) {
+            return Ok(());
+        }
+        let _marking = self.marking.lock();
+        match self.files.read_gap_mark()? {
+            Some(mark) if mark < end_offset => self.files.write_gap_mark(end_offset),
+            _ => Ok(()),
+        }
+    }
+
+    fn sync_segments_below(&self, offset: i64) -> Result<(), LogError> {
+        let segments = self.segments();
+        let unflushed = &segments[floor_segment(&segments, self.recovery_point()).unwrap_or(0)..];
+        for segment in unflushed.iter().filter(|segment| segment.base_offset() < offset) {
+            self.sync_records(segment)?;
+        }
+        self.files.sync_folder()
+    }
+}
+
+#[cfg(test)]
+#[path = "gaps_test.rs"]
+mod gaps_test;
