@@ -14,6 +14,8 @@ pub(crate) enum Rule {
     AwaitAllReplicas,
     /// A start tells a hole in a compacted log from a gap that compaction has made.
     TellHolesFromGaps,
+    /// A broker that has handed over lets the new leaders check its uncommitted records before it stops.
+    MatchBeforeShutdown,
 }
 
 #[cfg(test)]

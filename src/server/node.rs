@@ -373,6 +373,9 @@ impl Node {
                 tracing::warn!("the controlled shutdown timed out, so the broker stops without it");
             }
             lifecycle.shutdown().await;
+            if lifecycle.is_shutdown_granted() {
+                self.broker.replica_manager.await_matched_logs().await;
+            }
         }
         if let Some(controller) = &self.plane.controller {
             controller.stop_watching_brokers();

@@ -92,6 +92,8 @@ pub struct BrokerLifecycle {
     reported_offline_dirs: usize,
     must_register_again: bool,
     must_register_as_unclean: bool,
+    /// The controller has taken all leaderships from this broker, and lets it stop.
+    pub(super) is_shutdown_granted: bool,
 }
 
 impl BrokerLifecycle {
@@ -115,6 +117,7 @@ impl BrokerLifecycle {
             reported_offline_dirs: 0,
             must_register_again: false,
             must_register_as_unclean: false,
+            is_shutdown_granted: false,
         }
     }
 
@@ -246,6 +249,7 @@ impl BrokerLifecycle {
                 self.schedule(now_ms, interval_ms);
             }
             BrokerState::PendingControlledShutdown if answer.should_shut_down => {
+                self.is_shutdown_granted = true;
                 self.state = BrokerState::ShuttingDown;
             }
             BrokerState::PendingControlledShutdown => {

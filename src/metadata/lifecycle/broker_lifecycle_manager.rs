@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -69,6 +70,7 @@ pub struct BrokerLifecycleManager {
     orders: mpsc::Sender<Order>,
     status: watch::Receiver<BrokerLifecycleStatus>,
     cordoned_log_dirs: Arc<Mutex<Vec<Uuid>>>,
+    is_shutdown_granted: Arc<AtomicBool>,
 }
 
 // The released type has these traits. The locked list is only ever replaced whole, so a panic cannot tear it.
@@ -88,7 +90,9 @@ impl BrokerLifecycleManager {
         let lifecycle = BrokerLifecycle::new(config, clock.monotonic_ms());
         let (status_sender, status) = watch::channel(status_of(&lifecycle, false));
         let cordoned_log_dirs = Arc::<Mutex<Vec<Uuid>>>::default();
+        let is_shutdown_granted = Arc::<AtomicBool>::default();
         let task = Task {
+            is_shutdown_granted: is_shutdown_granted.clone(),
             cordoned_log_dirs: cordoned_log_dirs.clone(),
             lifecycle,
             channel,
@@ -103,6 +107,7 @@ impl BrokerLifecycleManager {
             orders,
             status,
             cordoned_log_dirs,
+            is_shutdown_granted,
         }
     }
 
@@ -181,6 +186,11 @@ impl BrokerLifecycleManager {
         }
     }
 
+    /// False if the controlled shutdown has ended without the controller's consent.
+    pub(crate) fn is_shutdown_granted(&self) -> bool {
+        self.is_shutdown_granted.load(Ordering::Acquire)
+    }
+
     /// Stops the heartbeats without telling the controller.
     pub async fn shutdown(&self) {
         let _ = self.orders.send(Order::Shutdown).await;
@@ -215,6 +225,7 @@ struct Task {
     status: watch::Sender<BrokerLifecycleStatus>,
     log_reports: Arc<LogReportBoard>,
     cordoned_log_dirs: Arc<Mutex<Vec<Uuid>>>,
+    is_shutdown_granted: Arc<AtomicBool>,
     has_given_up: bool,
 }
 
@@ -285,6 +296,8 @@ impl Task {
     }
 
     fn publish_status(&self) {
+        self.is_shutdown_granted
+            .store(self.lifecycle.is_shutdown_granted, Ordering::Release);
         let status = status_of(&self.lifecycle, self.has_given_up);
         self.status.send_if_modified(|current| {
             let changed = *current != status;

@@ -74,6 +74,21 @@ impl Partition {
         Ok(self.position(&self.growing_log(&following)))
     }
 
+    /// True if the log has or can get uncommitted records that the next leader lacks. This never waits.
+    pub(crate) fn may_have_unmatched_tail(&self) -> bool {
+        if self.is_leader() {
+            return !self.is_only_replica();
+        }
+        let log = self.log.load();
+        if log.high_watermark() >= log.log_end_offset() || !self.state().registration().has_leader() {
+            return false;
+        }
+        let leader_epoch = Some(self.leader_epoch());
+        self.updating
+            .try_lock()
+            .is_none_or(|following| following.matched_epoch != leader_epoch)
+    }
+
     fn position(&self, log: &UnifiedLog) -> Option<FollowerPosition> {
         let is_throttled = self.is_throttled_as_follower.load(Ordering::Relaxed)
             && !self.state().isr().contains(&self.context.node_id);

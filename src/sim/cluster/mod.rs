@@ -22,6 +22,7 @@ mod invariants;
 mod log_files;
 mod machine;
 mod process;
+mod rolls_test;
 mod scenarios_test;
 mod setup;
 mod workloads;

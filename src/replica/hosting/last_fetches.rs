@@ -1,0 +1,37 @@
+//! Lets a broker that has handed over its partitions finish the change of leaders before it stops.
+//!
+//! A leader appends until it hears of its successor, which never gets the last of those records. While the
+//! broker runs, it knows that they are not committed, and cuts them like any follower. After a restart it
+//! could not rule out an unclean election in between, so it would set them aside and log an error.
+
+use std::time::Duration;
+
+use crate::io::switches::{Rule, is_off};
+use crate::replica::ReplicaManager;
+
+/// A healthy leader answers much sooner, and another one must not hold up the shutdown for long.
+const PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
+impl ReplicaManager {
+    /// Waits until the new leaders have compared all uncommitted records with their logs. The controller
+    /// must have granted the shutdown, so that this broker is about to lead nothing.
+    pub(crate) async fn await_matched_logs(&self) {
+        let mut unmatched = self.online_partitions();
+        let all_matched = async {
+            loop {
+                unmatched.retain(|partition| partition.may_have_unmatched_tail());
+                if unmatched.is_empty() || is_off(Rule::MatchBeforeShutdown) {
+                    return;
+                }
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        };
+        if tokio::time::timeout(PATIENCE, all_matched).await.is_err() {
+            tracing::warn!(
+                partitions = unmatched.len(),
+                "the broker stops before all leaders have checked its uncommitted records"
+            );
+        }
+    }
+}
