@@ -86,6 +86,8 @@ struct SimFileSystem {
     locked: BTreeSet<PathBuf>,
     denied: BTreeSet<Inode>,
     failures: Vec<PlannedFailure>,
+    /// The directories that fail, each with true if it can still be read.
+    broken: BTreeMap<PathBuf, bool>,
     failed_write_backs: Vec<Inode>,
     now_ms: i64,
     writes: u64,
@@ -111,9 +113,14 @@ fn not_found(path: &Path) -> io::Error {
 impl SimFileSystem {
     /// Counts a call. If it must fail, this returns the error and the percentage of a write that gets
     /// through.
-    fn count_call(&mut self, operation: SimOperation) -> Result<(), (io::Error, usize)> {
+    fn count_call(&mut self, operation: SimOperation, path: &Path) -> Result<(), (io::Error, usize)> {
         let is_change = !matches!(operation, SimOperation::Open | SimOperation::Read);
         self.changes += u64::from(is_change);
+        for (directory, can_be_read) in &self.broken {
+            if path.starts_with(directory) && !(*can_be_read && operation == SimOperation::Read) {
+                return Err((io::Error::other("simulated failure of a device"), 0));
+            }
+        }
         for index in 0..self.failures.len() {
             let failure = &mut self.failures[index];
             let hit =
@@ -135,8 +142,8 @@ impl SimFileSystem {
         Ok(())
     }
 
-    fn check(&mut self, operation: SimOperation) -> io::Result<()> {
-        self.count_call(operation).map_err(|(error, _)| error)
+    fn check(&mut self, operation: SimOperation, path: &Path) -> io::Result<()> {
+        self.count_call(operation, path).map_err(|(error, _)| error)
     }
 
     fn inode(&self, path: &Path) -> io::Result<Inode> {
@@ -193,18 +200,15 @@ impl SimFileSystem {
     }
 
     fn sync_names_of(&mut self, directory: &Path) {
-        self.durable_names
-            .retain(|path, _| path.parent() != Some(directory));
-        for (path, inode) in &self.names {
-            if path.parent() == Some(directory) {
-                self.durable_names.insert(path.clone(), *inode);
-            }
+        let removed = files_in(&self.durable_names, directory).filter(|path| !self.names.contains_key(*path));
+        for path in Vec::from_iter(removed.cloned()) {
+            self.durable_names.remove(&path);
         }
-        for child in &self.directories {
-            if child.parent() == Some(directory) {
-                self.durable_directories.insert(child.clone());
-            }
+        for path in files_in(&self.names, directory) {
+            self.durable_names.insert(path.clone(), self.names[path]);
         }
+        let children = children_of(directory, self.directories.range(directory.to_path_buf()..));
+        self.durable_directories.extend(children.cloned());
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
@@ -280,6 +284,25 @@ impl SimFileSystem {
     }
 }
 
+/// `sorted` begins at `directory`, and all that is within a directory follows it without a gap.
+fn children_of<'a>(
+    directory: &'a Path,
+    sorted: impl Iterator<Item = &'a PathBuf>,
+) -> impl Iterator<Item = &'a PathBuf> {
+    let within = sorted.take_while(move |path| path.starts_with(directory));
+    within.filter(move |path| path.parent() == Some(directory))
+}
+
+fn files_in<'a>(
+    names: &'a BTreeMap<PathBuf, Inode>,
+    directory: &'a Path,
+) -> impl Iterator<Item = &'a PathBuf> {
+    children_of(
+        directory,
+        names.range(directory.to_path_buf()..).map(|(path, _)| path),
+    )
+}
+
 fn join(base: &Path, rest: &Path) -> PathBuf {
     if rest.as_os_str().is_empty() {
         base.to_path_buf()
@@ -306,6 +329,12 @@ impl SimDisk {
     /// Lets `n` more writes succeed, and makes the next one fail after `percent` of its bytes.
     pub fn tear_write(&self, n: u64, percent: usize, kind: io::ErrorKind) {
         self.push_failure(SimOperation::Write, n, false, kind, percent.min(100));
+    }
+
+    /// Makes the calls within these directories fail. Reads still work in one whose value is true.
+    #[cfg(test)]
+    pub(crate) fn set_broken(&self, directories: BTreeMap<PathBuf, bool>) {
+        self.state.lock().broken = directories;
     }
 
     /// Limits the total size of all files. `None` removes the limit.
@@ -477,7 +506,7 @@ impl Disk for SimDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Open)?;
+        state.check(SimOperation::Open, path)?;
         let inode = match (state.names.get(path).copied(), mode) {
             (Some(inode), _) if state.denied.contains(&inode) => {
                 return Err(io::ErrorKind::PermissionDenied.into());
@@ -493,6 +522,7 @@ impl Disk for SimDisk {
         Ok(Arc::new(SimFile {
             earlier_failures: state.failed_write_backs.len(),
             disk: self.clone(),
+            path: path.to_path_buf(),
             inode,
             writable: mode != OpenMode::Read,
         }))
@@ -500,7 +530,7 @@ impl Disk for SimDisk {
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Read)?;
+        state.check(SimOperation::Read, path)?;
         let inode = state.inode(path)?;
         Ok(state.content(inode).bytes.clone())
     }
@@ -529,13 +559,13 @@ impl Disk for SimDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Rename)?;
+        state.check(SimOperation::Rename, from)?;
         state.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Remove)?;
+        state.check(SimOperation::Remove, path)?;
         state
             .names
             .remove(path)
@@ -545,7 +575,7 @@ impl Disk for SimDisk {
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Remove)?;
+        state.check(SimOperation::Remove, path)?;
         if !state.directories.contains(path) {
             return Err(not_found(path));
         }
@@ -558,7 +588,7 @@ impl Disk for SimDisk {
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::AnyChange)?;
+        state.check(SimOperation::AnyChange, path)?;
         for ancestor in path.ancestors() {
             state.directories.insert(ancestor.to_path_buf());
         }
@@ -571,26 +601,16 @@ impl Disk for SimDisk {
 
     fn list(&self, path: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Read)?;
+        state.check(SimOperation::Read, path)?;
         if !state.directories.contains(path) {
             return Err(not_found(path));
         }
-        let name_in = |child: &Path| {
-            (child.parent() == Some(path))
-                .then(|| child.file_name().map(PathBuf::from))
-                .flatten()
-        };
-        let files = state
-            .names
-            .keys()
-            .filter_map(|child| name_in(child))
-            .map(|name| (name, false));
-        let directories = state
-            .directories
-            .iter()
-            .filter_map(|child| name_in(child))
-            .map(|name| (name, true));
-        Ok(files.chain(directories).collect())
+        let files = files_in(&state.names, path).map(|child| (child, false));
+        let directories = children_of(path, state.directories.range(path.to_path_buf()..));
+        let children = files.chain(directories.map(|child| (child, true)));
+        Ok(children
+            .filter_map(|(child, is_folder)| Some((PathBuf::from(child.file_name()?), is_folder)))
+            .collect())
     }
 
     fn exists(&self, path: &Path) -> bool {
@@ -600,14 +620,14 @@ impl Disk for SimDisk {
 
     fn file_len(&self, path: &Path) -> io::Result<u64> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Open)?;
+        state.check(SimOperation::Open, path)?;
         let inode = state.inode(path)?;
         Ok(state.content(inode).bytes.len() as u64)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
-        state.check(SimOperation::Sync)?;
+        state.check(SimOperation::Sync, path)?;
         if !state.directories.contains(path) {
             return Err(not_found(path));
         }
@@ -650,7 +670,7 @@ struct SimLock {
 impl DiskLock for SimLock {
     fn sync_file_system(&self) -> io::Result<bool> {
         let mut state = self.disk.state.lock();
-        state.check(SimOperation::Sync)?;
+        state.check(SimOperation::Sync, &self.path)?;
         if state.failed_write_backs.len() > self.earlier_failures {
             return Err(io::Error::other("simulated failure of a write-back"));
         }
@@ -673,6 +693,8 @@ struct SimFile {
     /// The number of write-backs that had failed before. They are not reported through this file.
     earlier_failures: usize,
     disk: SimDisk,
+    /// The name by which it was opened.
+    path: PathBuf,
     inode: Inode,
     writable: bool,
 }
@@ -690,7 +712,7 @@ impl SimFile {
 impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut state = self.disk.state.lock();
-        state.check(SimOperation::Read)?;
+        state.check(SimOperation::Read, &self.path)?;
         let bytes = &state.content(self.inode).bytes;
         let start = usize::try_from(position).unwrap_or(usize::MAX).min(bytes.len());
         let count = buffer.len().min(bytes.len() - start);
@@ -707,7 +729,7 @@ impl DiskFile for SimFile {
         let mut state = self.disk.state.lock();
         state.writes += 1;
         let position = position as usize;
-        if let Err((error, torn_percent)) = state.count_call(SimOperation::Write) {
+        if let Err((error, torn_percent)) = state.count_call(SimOperation::Write, &self.path) {
             let written = data.len() * torn_percent / 100;
             state.write(self.inode, &data[..written], position);
             return Err(error);
@@ -731,14 +753,14 @@ impl DiskFile for SimFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.changeable()?;
         let mut state = self.disk.state.lock();
-        state.check(SimOperation::SetLen)?;
+        state.check(SimOperation::SetLen, &self.path)?;
         state.content(self.inode).bytes.resize(len as usize, 0);
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.disk.state.lock();
-        state.check(SimOperation::Sync)?;
+        state.check(SimOperation::Sync, &self.path)?;
         state.syncs += 1;
         if state.failed_write_backs[self.earlier_failures..].contains(&self.inode) {
             return Err(io::Error::other("simulated failure of a write-back"));

@@ -78,6 +78,15 @@ pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Res
     Ok(Thread::System(thread))
 }
 
+/// How many threads may share a piece of work for which `wanted` are configured.
+pub(crate) fn parallelism(wanted: usize) -> usize {
+    #[cfg(test)]
+    if SimThreads::current().is_some() {
+        return 1;
+    }
+    wanted
+}
+
 /// Waits for a signal from a thread that [`spawn`] has started. It may return early.
 pub(crate) fn wait_until<T>(signal: &Condvar, guard: &mut MutexGuard<'_, T>, deadline: Instant) {
     #[cfg(test)]

@@ -158,7 +158,6 @@ fn nodes_start_blocking_work_through_one_door() {
         "src/io/",
         "src/metrics/",
         "src/network/",
-        "src/replica/log_dirs/alter_log_dirs.rs",
         "src/security/",
         "src/sim/",
     ];

@@ -37,7 +37,7 @@ use super::dirs::context::LogContext;
 use super::{LogConfig, LogError, Reserve, TopicPartition, UnifiedLog, checkpoint};
 use crate::io::clock::Clock;
 use crate::io::disk::{Disk, DiskLock, is_no_space};
-use crate::io::threads::Thread;
+use crate::io::threads::{Thread, parallelism};
 use crate::shared_map::SharedMap;
 
 /// Is called once when a log directory goes offline, on the thread that met the error. It must not block.
@@ -517,7 +517,7 @@ fn in_parallel<T: Sync>(
         }
     };
     thread::scope(|scope| {
-        for _ in 1..threads.min(items.len()) {
+        for _ in 1..parallelism(threads).min(items.len()) {
             scope.spawn(run);
         }
         run();

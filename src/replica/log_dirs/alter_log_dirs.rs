@@ -21,6 +21,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use uuid::Uuid;
 
+use crate::io::threads::{self, Worker};
 use crate::log::{LogError, LogManager, TopicPartition, UnifiedLog};
 
 use crate::replica::hosting::hosted_partitions::HostedPartition;
@@ -94,6 +95,8 @@ struct MoveQueue {
     moves: HashMap<TopicPartition, Arc<Move>>,
     queue: VecDeque<Arc<Move>>,
     threads: usize,
+    /// The number of threads that are in the middle of a step.
+    steps: usize,
     is_stopping: bool,
     /// The monotonic time at which the bytes copied so far would have passed at the allowed rate.
     throttled_until_ms: f64,
@@ -105,7 +108,7 @@ struct MoveQueue {
 #[derive(Default)]
 pub(crate) struct Moves {
     state: Mutex<MoveQueue>,
-    thread_ended: Condvar,
+    step_ended: Condvar,
 }
 
 impl Moves {
@@ -113,8 +116,8 @@ impl Moves {
     pub fn stop(&self) {
         let mut state = self.state.lock();
         state.is_stopping = true;
-        self.thread_ended
-            .wait_while_for(&mut state, |state| state.threads > 0, STOP_MAX);
+        self.step_ended
+            .wait_while_for(&mut state, |state| state.steps > 0, STOP_MAX);
     }
 
     fn is_stopping(&self) -> bool {
@@ -232,11 +235,11 @@ impl ReplicaManager {
         state.moves.insert(topic_partition, Arc::clone(&started));
         state.queue.push_back(started);
         if state.threads < self.config.alter_log_dirs_threads.max(1) {
-            let manager = self.weak.clone();
-            let spawned = std::thread::Builder::new()
-                .name("alter-log-dirs".into())
-                .spawn(move || run(&manager));
-            match spawned {
+            let mover = Mover {
+                manager: self.weak.clone(),
+                pause: None,
+            };
+            match threads::spawn_worker("alter-log-dirs", mover) {
                 Ok(_) => state.threads += 1,
                 Err(error) => tracing::error!(%error, "could not start a thread to move replicas"),
             }
@@ -436,54 +439,85 @@ impl ReplicaManager {
     }
 }
 
-/// Takes one step of each move in turn, until no move is left.
-fn run(manager: &Weak<ReplicaManager>) {
-    loop {
-        let Some(manager) = manager.upgrade() else {
-            return;
-        };
-        let next = {
-            let mut state = manager.moves.state.lock();
-            let next = if state.is_stopping {
-                None
-            } else {
-                state.queue.pop_front()
-            };
-            if next.is_none() {
-                state.threads -= 1;
-                manager.moves.thread_ended.notify_all();
-            }
-            next
-        };
-        let Some(moving) = next else {
-            return;
-        };
-        let rate = manager.rate_of_moves();
-        match manager.step(&moving) {
-            MoveStep::Done => manager.finish_move(&moving),
-            MoveStep::Again(pause) => {
-                wait(&manager, &moving, pause, rate);
-                manager.moves.state.lock().queue.push_back(moving);
-            }
-            MoveStep::Finishing(pause) => {
-                wait(&manager, &moving, pause, rate);
-                manager.moves.state.lock().queue.push_front(moving);
-            }
-        }
+/// A thread that takes one step of each move in turn, until no move is left.
+struct Mover {
+    manager: Weak<ReplicaManager>,
+    pause: Option<Pause>,
+}
+
+/// The time after a step, in which its move is not in the queue.
+struct Pause {
+    moving: Arc<Move>,
+    left: Duration,
+    /// The rate that was in force before the step.
+    rate: Option<u64>,
+    is_finishing: bool,
+}
+
+impl Pause {
+    fn goes_on(&self, manager: &ReplicaManager) -> bool {
+        !self.left.is_zero()
+            && !manager.moves.is_stopping()
+            && !self.moving.is_cancelled.load(Ordering::Acquire)
+            && manager.rate_of_moves() == self.rate
     }
 }
 
-/// `rate` is the one that was in force before the step that asks for this pause.
-fn wait(manager: &ReplicaManager, moving: &Move, pause: Duration, rate: Option<u64>) {
-    let mut left = pause;
-    while !left.is_zero()
-        && !manager.moves.is_stopping()
-        && !moving.is_cancelled.load(Ordering::Acquire)
-        && manager.rate_of_moves() == rate
-    {
-        let piece = left.min(PAUSE_MAX);
-        std::thread::sleep(piece);
-        left -= piece;
+impl Moves {
+    /// Returns `None` if the calling thread has to end.
+    fn begin_step(&self, ended: Option<Pause>) -> Option<Arc<Move>> {
+        let mut state = self.state.lock();
+        match ended {
+            Some(pause) if pause.is_finishing => state.queue.push_front(pause.moving),
+            Some(pause) => state.queue.push_back(pause.moving),
+            None => {}
+        }
+        let next = match state.is_stopping {
+            true => None,
+            false => state.queue.pop_front(),
+        };
+        match next {
+            Some(_) => state.steps += 1,
+            None => state.threads -= 1,
+        }
+        next
+    }
+
+    fn end_step(&self) {
+        self.state.lock().steps -= 1;
+        self.step_ended.notify_all();
+    }
+}
+
+impl Worker for Mover {
+    fn turn(&mut self) -> Option<Duration> {
+        let manager = self.manager.upgrade()?;
+        if let Some(pause) = self.pause.as_mut().filter(|pause| pause.goes_on(&manager)) {
+            let piece = pause.left.min(PAUSE_MAX);
+            pause.left -= piece;
+            return Some(piece);
+        }
+        let moving = manager.moves.begin_step(self.pause.take())?;
+        let rate = manager.rate_of_moves();
+        let step = manager.step(&moving);
+        match step {
+            MoveStep::Done => manager.finish_move(&moving),
+            MoveStep::Again(left) | MoveStep::Finishing(left) => {
+                self.pause = Some(Pause {
+                    moving,
+                    left,
+                    rate,
+                    is_finishing: matches!(step, MoveStep::Finishing(_)),
+                });
+            }
+        }
+        manager.moves.end_step();
+        Some(Duration::ZERO)
+    }
+
+    fn wait(&mut self, timeout: Duration) -> bool {
+        std::thread::sleep(timeout);
+        false
     }
 }
 

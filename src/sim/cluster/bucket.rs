@@ -7,9 +7,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use uuid::Uuid;
 
 use super::log_files::StoredBatch;
 use crate::log::TopicPartition;
@@ -50,13 +53,20 @@ impl SimBucket {
     }
 
     /// The batches within `offsets` of the segments that have all their objects, by offset and leader epoch.
-    pub fn batches(&self, name: &TopicPartition, offsets: Range<i64>) -> BTreeMap<(i64, i32), StoredBatch> {
+    pub fn batches(
+        &self,
+        name: &TopicPartition,
+        topic_id: Uuid,
+        offsets: Range<i64>,
+    ) -> BTreeMap<(i64, i32), StoredBatch> {
+        let topic_id = URL_SAFE_NO_PAD.encode(topic_id.as_bytes());
         let state = self.0.lock();
         let has = |key: &String, suffix| state.objects.contains_key(&format!("{key}.{suffix}"));
         let is_within =
             |batch: &&StoredBatch| batch.header.next_offset() > offsets.start && batch.id().0 < offsets.end;
         let segments = state.batches.iter().filter(|(key, (of, batches))| {
             of == name
+                && key.contains(&topic_id)
                 && batches.iter().any(|batch| is_within(&batch))
                 && ["log", "indexes", "rsm-manifest"]
                     .into_iter()

@@ -1,5 +1,6 @@
 //! Injects faults at random. They overlap freely, and each one ends by itself after a while.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -8,14 +9,14 @@ use parking_lot::Mutex;
 use super::bucket::Mood;
 use super::holes::has_unflushed_roll;
 use super::invariants::registration;
-use super::log_files;
 use super::setup::{pick, shuffled};
 use super::workloads::producers::PLAIN;
 use super::world::{CLIENTS, World};
 use crate::io::sim_network::{Delays, HostId};
 use crate::log::TopicPartition;
+use crate::metadata::ConfigResource;
 use crate::protocol::ApiKey;
-use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use crate::protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
 use crate::sim::isolation::{note, now_ms};
 use crate::sim::scheduler::Scheduler;
 
@@ -46,6 +47,10 @@ enum Fault {
     Reassignment,
     DeletedRecords,
     BadStore,
+    ChangedConfig,
+    FailedLogDir,
+    NewLogDir,
+    Move,
 }
 
 /// Each fault with its weight.
@@ -71,6 +76,19 @@ const FAULTS: [(Fault, usize); 19] = [
     (Fault::DeletedRecords, 1),
 ];
 
+/// These need several log directories.
+const FAULTS_OF_LOG_DIRS: [(Fault, usize); 3] =
+    [(Fault::Move, 12), (Fault::FailedLogDir, 4), (Fault::NewLogDir, 2)];
+/// A move is over so soon that a fault has to be aimed at it.
+const FAULTS_AMID_MOVES: [Fault; 6] = [
+    Fault::Kill,
+    Fault::Stop,
+    Fault::PowerLoss,
+    Fault::FailedLogDir,
+    Fault::NewLogDir,
+    Fault::Move,
+];
+
 /// What happens some time after a fault.
 enum Sequel {
     Mend(Vec<(HostId, HostId)>),
@@ -81,6 +99,9 @@ enum Sequel {
     KillIfStopping(HostId),
     /// An operator removes a folder once the node has stopped.
     RemoveFolderIfStopped(HostId, TopicPartition),
+    /// An operator repairs a log directory, and restarts the node.
+    MendLogDir(HostId, PathBuf),
+    Strike(Fault, HostId, TopicPartition),
 }
 
 struct Injector<'a> {
@@ -88,6 +109,7 @@ struct Injector<'a> {
     /// A careful run destroys much, but never the last copy of a record. In the other runs much is lost, and
     /// what clients saw cannot be judged.
     is_careful: bool,
+    min_isr_max: usize,
     sequels: Scheduler<Sequel>,
     /// The leaders that have just missed the response to a change of an ISR.
     uninformed_leaders: Arc<Mutex<Vec<HostId>>>,
@@ -99,10 +121,19 @@ pub fn inject(world: &mut World) {
     let mut kinds = Vec::from_iter(FAULTS.into_iter().filter(|_| fastrand::u8(..3) > 0));
     kinds.push((Fault::Kill, 1));
     kinds.extend(world.setup.tiers.map(|_| (Fault::BadStore, 8)));
+    kinds.extend((fastrand::u8(..3) == 0).then_some((Fault::ChangedConfig, 6)));
+    match world.setup.log_dir_count {
+        1 => kinds.extend((fastrand::u8(..4) == 0).then_some((Fault::FailedLogDir, 2))),
+        _ => kinds.extend(FAULTS_OF_LOG_DIRS.into_iter().filter(|_| fastrand::u8(..5) > 0)),
+    }
+    // The ISR must remain able to do without a replica that is repaired.
+    let spare_replicas = usize::from(kinds.iter().any(|(fault, _)| *fault == Fault::FlippedBit));
+    let min_isr_max = world.setup.min_isr.max(world.setup.replicas - spare_replicas);
     let faults = Vec::from_iter(kinds.iter().flat_map(|(fault, weight)| vec![*fault; *weight]));
     let mut injector = Injector {
         world,
         is_careful: fastrand::u8(..3) > 0,
+        min_isr_max,
         sequels: Scheduler::new(),
         uninformed_leaders: Arc::default(),
     };
@@ -114,7 +145,8 @@ pub fn inject(world: &mut World) {
     while now_ms() < end_ms {
         // Faults come in bursts, because the short moments after a fault are the dangerous ones.
         injector.run_for(fastrand::i64(1..pick(&[30, pause_ms_max, pause_ms_max])));
-        injector.strike(pick(&faults));
+        let (id, partition) = injector.choose_victim();
+        injector.strike(pick(&faults), id, partition);
     }
     injector.heal();
 }
@@ -140,9 +172,8 @@ impl Injector<'_> {
         }
     }
 
-    fn strike(&mut self, fault: Fault) {
+    fn strike(&mut self, fault: Fault, id: HostId, partition: TopicPartition) {
         let nodes = shuffled(&self.world.setup.nodes());
-        let (id, partition) = self.choose_victim();
         match fault {
             Fault::Kill => self.kill(id),
             Fault::KillAll => nodes.into_iter().for_each(|id| self.kill(id)),
@@ -172,15 +203,7 @@ impl Injector<'_> {
                 let name = pick(&["metadata-loader", "metadata-loader", "raft", "log-background"]);
                 self.world.stall_thread(id, name, duration_ms());
             }
-            Fault::ClockJump => {
-                let offset_ms = pick(&[-1, 1]) * pick(&[1000, 20_000, 7_200_000]);
-                note(format_args!("the clock of node {id} is wrong by {offset_ms} ms"));
-                self.world
-                    .machine(id)
-                    .wall_offset_ms
-                    .store(offset_ms, Ordering::Relaxed);
-                self.sequels.after(2 * duration_ms(), Sequel::SetClock(id));
-            }
+            Fault::ClockJump => self.move_clock(id),
             Fault::Cut => self.cut_off(id, nodes),
             Fault::Reset => {
                 note(format_args!("connections of node {id} are reset"));
@@ -199,6 +222,15 @@ impl Injector<'_> {
             }
             Fault::DeletedRecords => {}
             Fault::BadStore => self.upset_store(),
+            Fault::ChangedConfig => self.change_config(partition),
+            Fault::FailedLogDir => self.break_log_dir(id),
+            Fault::NewLogDir if !self.may_destroy(id) => self.kill(id),
+            Fault::NewLogDir => {
+                self.world
+                    .replace_log_dir(id, pick(self.world.setup.log_dirs()).as_ref());
+                self.world.restart_after(id, duration_ms());
+            }
+            Fault::Move => self.move_replica(id, partition),
         }
     }
 
@@ -283,7 +315,7 @@ impl Injector<'_> {
         let Some(log) = partition.log(id).filter(|_| partition.damaged.is_empty()) else {
             return;
         };
-        let segments = log_files::segments(disk, name);
+        let segments = partition.segments_on(disk);
         let end_offset = log.recovery_point().min(log.high_watermark());
         let closed = segments
             .windows(2)
@@ -306,6 +338,62 @@ impl Injector<'_> {
         disk.flip_bit(&segment.path, 8 * position as u64 + fastrand::u64(..8))
             .unwrap();
         partition.damaged.insert(id);
+    }
+
+    fn move_clock(&mut self, id: HostId) {
+        let offset_ms = pick(&[-1, 1]) * pick(&[1000, 20_000, 7_200_000]);
+        note(format_args!("the clock of node {id} is wrong by {offset_ms} ms"));
+        self.world
+            .machine(id)
+            .wall_offset_ms
+            .store(offset_ms, Ordering::Relaxed);
+        self.sequels.after(2 * duration_ms(), Sequel::SetClock(id));
+    }
+
+    fn change_config(&mut self, partition: TopicPartition) {
+        // The batches of a coordinator must fit into a segment.
+        let (key, value) = match is_internal(&partition.topic) || fastrand::u8(..3) > 0 {
+            true => ("min.insync.replicas", fastrand::usize(1..=self.min_isr_max)),
+            false => ("internal.segment.bytes", pick(&[500, 1000, 2500])),
+        };
+        if *partition.topic != *REMOTE_LOG_METADATA_TOPIC {
+            self.world.spawn(async move |mut admin| {
+                let topic = ConfigResource::topic(&partition.topic);
+                admin.alter_configs(&topic, &[(key, &value.to_string())]).await
+            });
+        }
+    }
+
+    fn break_log_dir(&mut self, id: HostId) {
+        if !self.world.setup.brokers.contains(&id) {
+            return;
+        }
+        let (dir, can_be_read) = (pick(self.world.setup.log_dirs()), fastrand::bool());
+        note(format_args!(
+            "node {id}: {dir} fails, and can be read: {can_be_read}"
+        ));
+        let machine = self.world.machine(id);
+        machine.broken_dirs.insert(dir.into(), can_be_read);
+        machine.may_fail = true;
+        self.sequels
+            .after(2 * duration_ms(), Sequel::MendLogDir(id, dir.into()));
+    }
+
+    fn move_replica(&mut self, id: HostId, partition: TopicPartition) {
+        if !self.world.setup.brokers.contains(&id) {
+            return;
+        }
+        if fastrand::bool() {
+            let sequel = Sequel::Strike(pick(&FAULTS_AMID_MOVES), id, partition.clone());
+            self.sequels.after(fastrand::i64(0..pick(&[40, 40, 600])), sequel);
+        }
+        let dir = pick(self.world.setup.log_dirs());
+        note(format_args!("node {id} is told to move {partition} to {dir}"));
+        self.world.spawn(async move |mut admin| {
+            admin
+                .move_to_dir(id, &partition.topic, vec![partition.partition], dir)
+                .await;
+        });
     }
 
     fn fill_disk(&mut self, id: HostId) {
@@ -393,6 +481,15 @@ impl Injector<'_> {
                     self.remove_folder(id, &partition);
                 }
             }
+            Sequel::MendLogDir(id, dir) => {
+                note(format_args!("node {id}: {} is mended", dir.display()));
+                self.world.machine(id).broken_dirs.remove(&dir);
+                match fastrand::bool() {
+                    true => self.stop(id),
+                    false => self.kill(id),
+                }
+            }
+            Sequel::Strike(fault, id, partition) => self.strike(fault, id, partition),
         }
     }
 
@@ -405,7 +502,7 @@ impl Injector<'_> {
         while let Some(sequel) = self.sequels.next_until(i64::MAX) {
             if !matches!(
                 sequel,
-                Sequel::KillIfStopping(_) | Sequel::RemoveFolderIfStopped(..)
+                Sequel::KillIfStopping(_) | Sequel::RemoveFolderIfStopped(..) | Sequel::Strike(..)
             ) {
                 self.follow_up(sequel);
             }

@@ -3,11 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use uuid::Uuid;
 
-use super::setup::DATA_DIR;
+use super::setup::DATA_DIRS;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
-use crate::log::TopicPartition;
+use crate::log::checkpoint::parse_partition_metadata;
+use crate::log::{Folder, FolderKind, TopicPartition};
 use crate::record::{BatchHeader, Batches, crc_is_valid};
 
 pub struct SegmentFile {
@@ -39,13 +41,62 @@ impl StoredBatch {
     }
 }
 
-pub fn folder_of(partition: &TopicPartition) -> PathBuf {
-    Path::new(DATA_DIR).join(format!("{}-{}", partition.topic, partition.partition))
+/// A move that was interrupted, or a former topic of the same name, can leave more than one.
+pub fn folders_of(disk: &SimDisk, partition: &TopicPartition) -> Vec<PathBuf> {
+    let folders = DATA_DIRS.map(|dir| Path::new(dir).join(partition.to_string()));
+    folders.into_iter().filter(|folder| disk.exists(folder)).collect()
 }
 
+/// The folders of all partitions in one log directory.
+pub fn folders_in(disk: &SimDisk, dir: &str) -> Vec<Folder> {
+    let names = disk.list(Path::new(dir)).unwrap_or_default().into_iter();
+    let folders = names.filter(|(_, is_folder)| *is_folder);
+    folders
+        .filter_map(|(name, _)| Folder::parse(name.to_str()?))
+        .collect()
+}
+
+/// The batches of the copies that moves to other log directories are making.
+pub fn future_batches(disk: &SimDisk, partition: &TopicPartition) -> Vec<StoredBatch> {
+    let mut batches = Vec::new();
+    for dir in DATA_DIRS {
+        for folder in folders_in(disk, dir) {
+            if folder.kind == FolderKind::Future && folder.topic_partition == *partition {
+                batches.extend(batches_of(segments_in(disk, &Path::new(dir).join(folder.name))));
+            }
+        }
+    }
+    batches
+}
+
+/// The segments of the longest log with this name.
 pub fn segments(disk: &SimDisk, partition: &TopicPartition) -> Vec<SegmentFile> {
-    let folder = folder_of(partition);
-    let mut names = disk.list(&folder).unwrap_or_default();
+    longest(disk, folders_of(disk, partition))
+}
+
+/// Like [`segments`], but without the folders that name another topic id.
+pub fn segments_of_topic(disk: &SimDisk, partition: &TopicPartition, topic_id: Uuid) -> Vec<SegmentFile> {
+    let id_in = |folder: &PathBuf| {
+        let bytes = disk.read(&folder.join("partition.metadata")).ok()?;
+        parse_partition_metadata(str::from_utf8(&bytes).ok()?).ok()?
+    };
+    let mut folders = folders_of(disk, partition);
+    folders.retain(|folder| id_in(folder).is_none_or(|id| id == topic_id));
+    longest(disk, folders)
+}
+
+fn longest(disk: &SimDisk, folders: Vec<PathBuf>) -> Vec<SegmentFile> {
+    let end_of = |segment: &SegmentFile| {
+        let last = segment.batches.last();
+        last.map_or(segment.base_offset, |batch| batch.header.next_offset())
+    };
+    let logs = folders.iter().map(|folder| segments_in(disk, folder));
+    logs.max_by_key(|segments| segments.last().map(end_of))
+        .unwrap_or_default()
+}
+
+pub fn segments_in(disk: &SimDisk, folder: &Path) -> Vec<SegmentFile> {
+    let mut names = disk.list(folder).unwrap_or_default();
     names.sort();
     let segment = |(name, _): (PathBuf, bool)| {
         let base_offset = name.to_str()?.strip_suffix(".log")?.parse().ok()?;
@@ -59,7 +110,6 @@ pub fn segments(disk: &SimDisk, partition: &TopicPartition) -> Vec<SegmentFile> 
     names.into_iter().filter_map(segment).collect()
 }
 
-pub fn batches(disk: &SimDisk, partition: &TopicPartition) -> Vec<StoredBatch> {
-    let segments = segments(disk, partition).into_iter();
-    segments.flat_map(|segment| segment.batches).collect()
+pub fn batches_of(segments: Vec<SegmentFile>) -> Vec<StoredBatch> {
+    segments.into_iter().flat_map(|segment| segment.batches).collect()
 }

@@ -1,6 +1,8 @@
 //! A machine with its disk and its clock, and the node that may run on it.
 
 use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -28,6 +30,8 @@ pub struct Machine {
     pub starts_at_ms: i64,
     /// True if the node has a reason to end with an error, such as a full disk.
     pub may_fail: bool,
+    /// The log directories that fail, each with true if it can still be read. Only the node notices that.
+    pub broken_dirs: BTreeMap<PathBuf, bool>,
 }
 
 pub struct RunningNode {
@@ -72,6 +76,7 @@ impl Machine {
             node: None,
             starts_at_ms: 0,
             may_fail: false,
+            broken_dirs: BTreeMap::new(),
         }
     }
 
@@ -105,7 +110,9 @@ impl Machine {
             Some(node) if has_packets || node.process.is_behind() => {
                 let offset_ms = self.wall_offset_ms.load(Ordering::Relaxed);
                 self.disk.set_now_ms(WALL_CLOCK_START_MS + now_ms() + offset_ms);
+                self.disk.set_broken(self.broken_dirs.clone());
                 node.process.run();
+                self.disk.set_broken(BTreeMap::new());
                 return true;
             }
             _ => {}

@@ -56,6 +56,7 @@ fn run(setup: Setup) {
             admin.create_topic(topic, || shuffled(&brokers)).await;
         });
     }
+    workloads::log_dirs::prepare(&mut world);
     for workload in &workloads {
         workload.start(&world, &mut activities);
     }

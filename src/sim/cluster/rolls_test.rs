@@ -7,7 +7,7 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 use super::invariants::progress;
-use super::setup::{DATA_DIR, Setup, pick, shuffled};
+use super::setup::{Setup, pick, shuffled};
 use super::workloads::client::{Client, pause, topic_of};
 use super::workloads::producers::PLAIN;
 use super::workloads::{Activities, Activity};
@@ -95,7 +95,8 @@ fn roll(seed: u64) {
     activities.finish(&mut world);
     progress::await_equal_replicas(&mut world);
     for machine in world.machines.values() {
-        let folders = machine.disk.list(Path::new(DATA_DIR)).unwrap();
+        let list = |dir: &&str| machine.disk.list(Path::new(dir)).unwrap();
+        let folders = Vec::from_iter(world.setup.log_dirs().iter().flat_map(list));
         let is_stray = |name: &Path| name.to_string_lossy().ends_with("-stray");
         assert!(!folders.iter().any(|(name, _)| is_stray(name)), "{folders:?}");
     }

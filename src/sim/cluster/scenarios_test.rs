@@ -68,6 +68,7 @@ impl Scene {
             replica_lag_ms: 30_000,
             segment_bytes: 100_000,
             syncs_appends: false,
+            log_dir_count: 1,
             tiers: None,
         };
         change(&mut setup);

@@ -17,6 +17,8 @@ use crate::raft::Endpoint;
 use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 
 pub const DATA_DIR: &str = "/data";
+/// A cluster uses the first few of these.
+pub const DATA_DIRS: [&str; 3] = [DATA_DIR, "/data-2", "/data-3"];
 pub const METADATA_DIR: &str = "/metadata";
 pub const BROKER_PORT: u16 = 1;
 const CONTROLLER_PORT: u16 = 2;
@@ -26,7 +28,6 @@ const OLD_METADATA_VERSION: i16 = 21;
 
 /// Timeouts are short and files are small, so that a run of seconds sees much of both.
 const SETTINGS: &[(&str, &str)] = &[
-    ("log.dirs", DATA_DIR),
     ("metadata.log.dir", METADATA_DIR),
     ("controller.listener.names", "CONTROLLER"),
     ("auto.create.topics.enable", "false"),
@@ -38,6 +39,13 @@ const SETTINGS: &[(&str, &str)] = &[
     ("group.share.min.record.lock.duration.ms", "1000"),
     ("group.share.record.lock.duration.ms", "1000"),
     ("group.share.partition.max.record.locks", "100"),
+    ("group.min.session.timeout.ms", "1000"),
+    ("group.initial.rebalance.delay.ms", "100"),
+    ("group.consumer.min.session.timeout.ms", "1000"),
+    ("group.consumer.session.timeout.ms", "1500"),
+    ("group.consumer.min.heartbeat.interval.ms", "100"),
+    ("group.consumer.heartbeat.interval.ms", "200"),
+    ("group.consumer.assignment.interval.ms", "200"),
     ("controller.quorum.election.backoff.max.ms", "300"),
     ("controller.quorum.election.timeout.ms", "300"),
     ("controller.quorum.fetch.timeout.ms", "1200"),
@@ -76,8 +84,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("log.cleaner.dedupe.buffer.size", "2097152"),
     ("log.cleaner.min.cleanable.ratio", "0.1"),
     ("kavka.log.scrub.interval.ms", "3000"),
-    // More threads, or a throttle, would wait in real time.
-    ("num.recovery.threads.per.data.dir", "1"),
+    // A throttle would wait in real time.
     ("kavka.log.scrub.io.max.bytes.per.second", "9000000000000000000"),
 ];
 
@@ -119,6 +126,7 @@ pub struct Setup {
     pub segment_bytes: i32,
     /// A leader then syncs while its followers copy.
     pub syncs_appends: bool,
+    pub log_dir_count: usize,
     pub tiers: Option<Tiers>,
 }
 
@@ -140,6 +148,7 @@ impl Setup {
             replica_lag_ms: pick(&[800, 800, 3000]),
             segment_bytes: pick(&[1000, 2500, 100_000]),
             syncs_appends: fastrand::u8(..6) == 0,
+            log_dir_count: pick(&[1, 1, 1, 1, 2, 3]),
             tiers: None,
         }
     }
@@ -163,6 +172,10 @@ impl Setup {
         self.brokers.iter().chain(controllers).copied().collect()
     }
 
+    pub fn log_dirs(&self) -> &'static [&'static str] {
+        &DATA_DIRS[..self.log_dir_count]
+    }
+
     /// `host` is the machine on which the node runs.
     pub fn config(&self, id: i32, host: i32) -> KafkaConfig {
         let (mut roles, mut listeners) = (Vec::new(), Vec::new());
@@ -184,6 +197,7 @@ impl Setup {
         };
         let own = [
             ("node.id", id.to_string()),
+            ("log.dirs", self.log_dirs().join(",")),
             ("process.roles", roles.join(",")),
             ("listeners", listeners.join(",")),
             (quorum_key, Vec::from_iter(voters).join(",")),
@@ -217,7 +231,7 @@ impl Setup {
 
     /// Formats the directories of this node that are not formatted.
     pub fn format(&self, id: i32, disk: &SimDisk, is_new_cluster: bool) {
-        for dir in [DATA_DIR, METADATA_DIR].map(Path::new) {
+        for dir in self.log_dirs().iter().chain(&[METADATA_DIR]).map(Path::new) {
             if disk.exists(&dir.join(META_PROPERTIES_NAME)) {
                 continue;
             }
@@ -258,6 +272,7 @@ impl Setup {
         let levels = [
             ("metadata.version", metadata_version),
             ("eligible.leader.replicas.version", self.has_elr.into()),
+            ("group.version", 1),
             ("share.version", 2),
             ("transaction.version", 2 * i16::from(self.has_transactions_v2)),
         ];

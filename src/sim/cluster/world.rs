@@ -12,7 +12,7 @@ use super::invariants::Invariants;
 use super::log_files;
 use super::machine::{Machine, NEVER, RunningNode};
 use super::process::Process;
-use super::setup::{DATA_DIR, METADATA_DIR, Setup};
+use super::setup::{METADATA_DIR, Setup};
 use super::workloads::client::Client;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
@@ -232,7 +232,9 @@ impl World {
                 && setup.voters.len() == 3
                 && *self.lost_voter.get_or_insert(id) == id;
         self.destroy(id, "gets a new disk", |disk| {
-            disk.remove_dir_all(Path::new(DATA_DIR)).unwrap();
+            for dir in setup.log_dirs() {
+                disk.remove_dir_all(Path::new(dir)).unwrap();
+            }
             if loses_metadata {
                 disk.remove_dir_all(Path::new(METADATA_DIR)).unwrap();
             }
@@ -241,8 +243,23 @@ impl World {
         });
     }
 
+    pub fn replace_log_dir(&mut self, id: HostId, dir: &Path) {
+        let setup = self.setup.clone();
+        self.destroy(id, &format!("gets a new disk for {}", dir.display()), |disk| {
+            disk.remove_dir_all(dir).unwrap();
+            let capacity = disk.space(dir).ok().map(|space| space.total_bytes);
+            disk.set_capacity(None);
+            setup.format(id, disk, false);
+            disk.set_capacity(capacity);
+        });
+    }
+
     pub fn remove_folder(&mut self, id: HostId, partition: &TopicPartition) {
-        let remove = |disk: &SimDisk| drop(disk.remove_dir_all(&log_files::folder_of(partition)));
+        let remove = |disk: &SimDisk| {
+            for folder in log_files::folders_of(disk, partition) {
+                disk.remove_dir_all(&folder).unwrap();
+            }
+        };
         self.destroy(id, &format!("loses the folder of {partition}"), remove);
     }
 

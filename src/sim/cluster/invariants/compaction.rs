@@ -50,9 +50,22 @@ impl Table {
     }
 }
 
-pub fn check_final_log(id: i32, name: &TopicPartition, committed: &CommittedRecords, log: &[StoredBatch]) {
-    let expected = Table::of(committed.batches.values().map(|committed| &committed.batch));
-    let found = Table::of(log.iter());
+pub fn check_final_log(
+    id: i32,
+    name: &TopicPartition,
+    committed: &CommittedRecords,
+    deleted_below: i64,
+    log: &[StoredBatch],
+) {
+    let is_kept = |batch: &&StoredBatch| batch.header.next_offset() > deleted_below;
+    let expected = Table::of(
+        committed
+            .batches
+            .values()
+            .map(|committed| &committed.batch)
+            .filter(is_kept),
+    );
+    let found = Table::of(log.iter().filter(is_kept));
     for key in expected.last.keys().chain(found.last.keys()) {
         let (found, expected) = (found.last.get(key), expected.last.get(key));
         let lost = expected.zip(committed.lost_keys.get(key));

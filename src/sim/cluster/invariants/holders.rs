@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use uuid::Uuid;
+
 use super::super::log_files::{self, StoredBatch};
 use super::super::machine::Machine;
 use super::committed_records::CommittedRecords;
@@ -13,6 +15,7 @@ use crate::log::{TopicPartition, UnifiedLog};
 
 #[derive(Default)]
 pub struct Holders {
+    topic_id: Uuid,
     /// The offsets of the destroyed batches of each replica that has not been recovered since.
     holes: BTreeMap<i32, BTreeSet<i64>>,
     pub has_seen_destruction: bool,
@@ -26,6 +29,13 @@ struct Holding {
 }
 
 impl Holders {
+    pub fn new(topic_id: Uuid) -> Self {
+        Self {
+            topic_id,
+            ..Self::default()
+        }
+    }
+
     pub fn observe_destruction(&mut self, id: i32, before: &[StoredBatch], after: &[StoredBatch]) {
         let survivors = after.iter().filter(|batch| batch.is_intact());
         let survivors = BTreeSet::from_iter(survivors.map(StoredBatch::id));
@@ -78,7 +88,7 @@ impl Holders {
         let first_destroyed = self.holes.get(&machine.host).and_then(BTreeSet::first);
         let hole = first_destroyed.copied().unwrap_or(i64::MAX);
         let (mut end_offset, mut last_epoch, mut has_forked) = (0, -1, false);
-        for segment in log_files::segments(&machine.disk, name) {
+        for segment in log_files::segments_of_topic(&machine.disk, name, self.topic_id) {
             // Deletion and compaction have removed what is missing below the segment.
             if !has_forked {
                 end_offset = segment.base_offset.max(end_offset);

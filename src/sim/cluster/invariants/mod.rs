@@ -2,6 +2,8 @@
 
 mod committed_records;
 mod compaction;
+pub mod configs;
+pub mod directories;
 mod eligible_replicas;
 mod exactly_once;
 mod holders;
@@ -14,10 +16,13 @@ pub mod tiers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use uuid::Uuid;
+
 use super::bucket::SimBucket;
-use super::log_files::{self, StoredBatch};
+use super::log_files::{self, SegmentFile, StoredBatch};
 use super::machine::Machine;
 use super::setup::Setup;
+use super::workloads::recreated_topic;
 use crate::api::Broker;
 use crate::io::sim_disk::SimDisk;
 use crate::log::{FetchIsolation, TopicPartition, UnifiedLog};
@@ -54,6 +59,9 @@ pub struct SeenProcess {
 
 pub struct PartitionInvariants {
     name: TopicPartition,
+    /// A topic that is made anew gets new invariants.
+    pub topic_id: Uuid,
+    configs: configs::ConfigHistory,
     pub committed: CommittedRecords,
     holders: holders::Holders,
     matching: log_matching::BatchesByEpoch,
@@ -62,7 +70,7 @@ pub struct PartitionInvariants {
     replicas: BTreeMap<i32, SeenReplica>,
     /// The newest epoch in which a broker has acted as the leader.
     leader_epoch: i32,
-    /// A client has asked to delete the records below this offset, or the retention of both tiers has.
+    /// A client has asked to delete the records below this offset, or the retention has.
     pub deleted_below: i64,
     /// The brokers in whose log a bit was flipped.
     pub damaged: BTreeSet<i32>,
@@ -92,7 +100,7 @@ impl Invariants {
         self.partitions.get_mut(name).unwrap()
     }
 
-    /// The topic is about to be deleted, so nothing of it is judged any more.
+    /// The records of this topic are not judged, because it is about to be deleted or stays empty.
     pub fn forget_topic(&mut self, topic: &'static str) {
         self.partitions.retain(|name, _| *name.topic != *topic);
         self.forgotten_topics.push(topic);
@@ -109,6 +117,7 @@ impl Invariants {
         let Some(node) = &machines[&id].node else { return };
         let Some(services) = node.services() else { return };
         let mut seen = self.processes.remove(&id).unwrap_or_default();
+        let known_offset = seen.metadata_offsets[0];
         let decided = services
             .controller
             .as_ref()
@@ -122,12 +131,34 @@ impl Invariants {
                 self.observe_metadata(image, machines);
             }
         }
-        node.process
-            .inspect(|| self.observe_logs(id, services, &mut seen));
+        node.process.inspect(|| {
+            self.observe_lost_replicas(&machines[&id].disk, services, &seen);
+            self.observe_logs(id, services, &mut seen, known_offset);
+        });
         self.processes.insert(id, seen);
     }
 
-    fn observe_logs(&mut self, id: i32, services: &Broker, seen: &mut SeenProcess) {
+    /// In one turn a leader can commit records and lose its replica, to a reassignment or a failing disk.
+    fn observe_lost_replicas(&mut self, disk: &SimDisk, services: &Broker, seen: &SeenProcess) {
+        let manager = &services.replica_manager;
+        for (log, (high_watermark, ..)) in &seen.logs {
+            if log.high_watermark() > *high_watermark
+                && let Some(partition) = self.partitions.get_mut(log.topic_partition())
+                && log.topic_id() == Some(partition.topic_id)
+            {
+                if !manager.log_manager().is_log_dir_online(&log.parent_dir()) {
+                    let batches = log_files::batches_of(log_files::segments_in(disk, &log.dir()));
+                    partition.observe_lost_replica(log, batches);
+                } else if manager.get_partition(&partition.name).is_err() {
+                    let batches = partition.read_committed(log, partition.committed.end_offset);
+                    partition.observe_lost_replica(log, batches);
+                }
+            }
+        }
+    }
+
+    /// `known_offset` is that of the broker's metadata before its turn.
+    fn observe_logs(&mut self, id: i32, services: &Broker, seen: &mut SeenProcess, known_offset: i64) {
         let is_due = now_ms() >= seen.checked_ms + CHECK_INTERVAL_MS;
         if is_due {
             seen.checked_ms = now_ms();
@@ -138,27 +169,23 @@ impl Invariants {
             }
         }
         let before = std::mem::take(&mut seen.logs);
-        // In one turn a leader can commit records and then lose its replica to a reassignment.
-        for (log, (high_watermark, ..)) in &before {
-            if log.high_watermark() > *high_watermark
-                && let Some(partition) = self.partitions.get_mut(log.topic_partition())
-                && services.replica_manager.get_partition(&partition.name).is_err()
-            {
-                partition.observe_removed_replica(log);
-            }
-        }
-        for log in services.replica_manager.log_manager().all_logs() {
+        let logs = services.replica_manager.log_manager();
+        for (name, partition) in &mut self.partitions {
+            let Some(log) = logs
+                .get(name)
+                .filter(|log| log.topic_id() == Some(partition.topic_id))
+            else {
+                continue;
+            };
             let starts = [log.log_start_offset(), log.local_log_start_offset()];
-            let (name, state) = (
-                log.topic_partition(),
-                (log.high_watermark(), log.latest_epoch(), starts),
-            );
+            let state = (log.high_watermark(), log.latest_epoch(), starts);
             let known = before.iter().find(|(known, _)| Arc::ptr_eq(known, &log));
-            if (is_due || known.is_none_or(|(_, known)| *known != state))
-                && let Some(partition) = self.partitions.get_mut(name)
-            {
+            if is_due || known.is_none_or(|(_, known)| *known != state) {
                 partition.holders.observe_recovery(id, &log);
-                if let Ok(replica) = services.replica_manager.get_partition(name) {
+                partition.observe_retention(id, &log, known_offset);
+                if let Ok(replica) = services.replica_manager.get_partition(name)
+                    && logs.is_log_dir_online(&log.parent_dir())
+                {
                     partition.observe_replica(id, replica);
                     eligible_replicas::check(partition, &self.metadata);
                 }
@@ -183,23 +210,28 @@ impl Invariants {
                 note(format_args!("  broker {id}: epoch {epoch}, active {is_active}"));
             }
         }
+        self.partitions
+            .retain(|_, partition| image.topics.by_id(partition.topic_id).is_some());
         for (topic, index, now) in image.topics.partitions() {
             let before = previous.topics.partition(topic.id, index);
             if before.is_some_and(|before| **before == *now)
-                || self.forgotten_topics.iter().any(|it| **it == *topic.name)
+                || self.forgotten_topics.iter().any(|name| **name == *topic.name)
             {
                 continue;
             }
             let name = TopicPartition::new(topic.name.clone(), index);
             let partition = self.partitions.entry(name);
             let partition = partition.or_insert_with_key(|name| {
-                PartitionInvariants::new(name, self.has_unclean_elections, self.bucket.clone())
+                PartitionInvariants::new(name, topic.id, self.has_unclean_elections, self.bucket.clone())
             });
             partition.note_change(now);
             // A move can take the last copy away from the replicas that have just lost theirs.
             if before.is_some_and(|before| before.replicas != now.replicas) {
                 partition.excuse_losses(now, machines);
             }
+        }
+        for (name, partition) in &mut self.partitions {
+            partition.configs.observe(image, &name.topic);
         }
     }
 
@@ -233,10 +265,16 @@ impl Invariants {
         destroy: impl FnOnce(&SimDisk),
     ) {
         let disk = &machines[&id].disk;
-        let before = Vec::from_iter(self.partitions.keys().map(|name| log_files::batches(disk, name)));
+        let batches = |partition: &PartitionInvariants| log_files::batches_of(partition.segments_on(disk));
+        let before = Vec::from_iter(self.partitions.values().map(batches));
         destroy(disk);
         for (partition, before) in self.partitions.values_mut().zip(before) {
-            let after = log_files::batches(disk, &partition.name);
+            let mut after = batches(partition);
+            // If the log is gone, a start may or may not take the copy of a move in its place.
+            if after.is_empty() && !before.is_empty() && partition.segments_on(disk).is_empty() {
+                partition.holders.has_seen_destruction = true;
+                after = log_files::future_batches(disk, &partition.name);
+            }
             partition.holders.observe_destruction(id, &before, &after);
             if let Some(registration) = registration(&self.metadata, &partition.name) {
                 partition.excuse_losses(registration, machines);
@@ -253,11 +291,13 @@ impl Invariants {
 }
 
 impl PartitionInvariants {
-    fn new(name: &TopicPartition, has_unclean_elections: bool, bucket: SimBucket) -> Self {
+    fn new(name: &TopicPartition, topic_id: Uuid, has_unclean_elections: bool, bucket: SimBucket) -> Self {
         Self {
             name: name.clone(),
             committed: CommittedRecords::new(name.clone(), has_unclean_elections),
-            holders: Default::default(),
+            topic_id,
+            configs: Default::default(),
+            holders: holders::Holders::new(topic_id),
             matching: Default::default(),
             latest_offset: Default::default(),
             replicas: BTreeMap::new(),
@@ -277,6 +317,10 @@ impl PartitionInvariants {
     /// The log of a broker that runs and has loaded it.
     pub fn log(&self, id: i32) -> Option<Arc<UnifiedLog>> {
         Some(self.replicas.get(&id)?.partition.log())
+    }
+
+    pub fn segments_on(&self, disk: &SimDisk) -> Vec<SegmentFile> {
+        log_files::segments_of_topic(disk, &self.name, self.topic_id)
     }
 
     fn observe_replica(&mut self, id: i32, partition: Arc<Partition>) {
@@ -299,7 +343,8 @@ impl PartitionInvariants {
         self.read_remote(&log, self.replicas.get(&id).map_or(0, |seen| seen.local_start));
         let before = self.replicas.get(&id).map_or(0, |seen| seen.checked_below);
         if !self.damaged.contains(&id) {
-            for batch in read_committed(&log, before) {
+            for batch in self.read_committed(&log, before) {
+                recreated_topic::check_origin(&self.name, self.topic_id, &batch);
                 self.matching.check(&self.name, &batch);
                 self.committed.check_readable(id, &batch);
             }
@@ -316,13 +361,17 @@ impl PartitionInvariants {
     }
 
     fn read_both_tiers(&self, log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {
-        [self.read_remote(log, from), read_committed(log, from)].concat()
+        [self.read_remote(log, from), self.read_committed(log, from)].concat()
     }
 
-    fn observe_removed_replica(&mut self, log: &UnifiedLog) {
-        let high_watermark = log.high_watermark();
-        if !self.committed.has_lost && high_watermark > self.committed.end_offset {
-            let batches = read_committed(log, self.committed.end_offset);
+    fn read_committed(&self, log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {
+        read_committed(log, from, self.configs.was_compacted)
+    }
+
+    fn observe_lost_replica(&mut self, log: &UnifiedLog, mut batches: Vec<StoredBatch>) {
+        let (end_offset, high_watermark) = (self.committed.end_offset, log.high_watermark());
+        if !self.committed.has_lost && high_watermark > end_offset {
+            batches.retain(|batch| (end_offset..high_watermark).contains(&batch.header.base_offset));
             let epoch = log.latest_epoch().unwrap();
             self.committed.extend(batches, high_watermark, epoch);
         }
@@ -366,9 +415,8 @@ pub fn registration<'a>(
 }
 
 /// The local batches between `from` and the high watermark. Only compaction may leave a gap.
-fn read_committed(log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {
-    let (name, high_watermark, may_have_gaps) =
-        (log.topic_partition(), log.high_watermark(), is_compacted(log));
+fn read_committed(log: &UnifiedLog, from: i64, may_have_gaps: bool) -> Vec<StoredBatch> {
+    let (name, high_watermark) = (log.topic_partition(), log.high_watermark());
     let (mut offset, mut batches) = (from.max(log.local_log_start_offset()), Vec::new());
     while offset < high_watermark {
         let bytes = log
@@ -393,8 +441,4 @@ fn read_committed(log: &UnifiedLog, from: i64) -> Vec<StoredBatch> {
         }
     }
     batches
-}
-
-fn is_compacted(log: &UnifiedLog) -> bool {
-    log.config().is_compacted()
 }

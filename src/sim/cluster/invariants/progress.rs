@@ -3,7 +3,7 @@
 
 use super::super::log_files::{self, StoredBatch};
 use super::super::world::World;
-use super::{PartitionInvariants, compaction, exactly_once, is_compacted, registration};
+use super::{PartitionInvariants, compaction, configs, directories, exactly_once, registration};
 use crate::sim::isolation::note;
 
 pub fn is_fully_replicated(world: &World) -> bool {
@@ -28,6 +28,8 @@ pub fn await_recovery(world: &mut World) {
 
 /// The clients must have ended.
 pub fn await_equal_replicas(world: &mut World) {
+    world.run_until_none("the log directories are tidy", 100, directories::disorder);
+    world.run_until_none("each log has its topic's configs", 100, configs::outdated_log);
     let names = Vec::from_iter(world.invariants.borrow().partitions.keys().cloned());
     for name in names {
         let is_settled = |world: &World| has_settled(world, &world.invariants.borrow().partitions[&name]);
@@ -49,7 +51,7 @@ fn has_settled(world: &World, partition: &PartitionInvariants) -> bool {
             .then_some((end_offset, end_offset))
     };
     let is_repaired = |id: &i32| {
-        let batches = log_files::batches(&world.machines[id].disk, &partition.name);
+        let batches = log_files::batches_of(partition.segments_on(&world.machines[id].disk));
         let start_offset = partition.log(*id).map_or(i64::MAX, |log| log.log_start_offset());
         batches
             .iter()
@@ -67,10 +69,10 @@ fn check_final_logs(world: &World, partition: &PartitionInvariants) {
         let log = replica.partition.log();
         let process = &world.machines[id].node.as_ref().unwrap().process;
         let batches = process.inspect(|| partition.read_both_tiers(&log, 0));
-        if !is_compacted(&log) {
+        if !partition.configs.was_compacted {
             committed.check_final_log(*id, partition.deleted_below, &batches);
         } else if !world.setup.has_unclean_elections {
-            compaction::check_final_log(*id, name, committed, &batches);
+            compaction::check_final_log(*id, name, committed, partition.deleted_below, &batches);
         }
     }
     if !committed.has_lost {

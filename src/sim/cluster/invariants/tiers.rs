@@ -44,7 +44,11 @@ impl PartitionInvariants {
         if offset >= local_start {
             return Vec::new();
         }
-        let (stored, mut batches) = (self.bucket.batches(&self.name, offset..local_start), Vec::new());
+        let (stored, mut batches) = (
+            self.bucket
+                .batches(&self.name, self.topic_id, offset..local_start),
+            Vec::new(),
+        );
         while offset < local_start {
             let epoch = log.epoch_for_offset(offset);
             let mut before = stored.range(..=(offset, i32::MAX)).rev().map(|(_, batch)| batch);
@@ -81,7 +85,10 @@ fn garbage_in_bucket(world: &World) -> Option<String> {
     let mut strays = world.bucket.keys();
     for (_, log) in catalog.logs() {
         for segment in log.segments() {
-            let partition = &invariants.partitions[&segment.partition];
+            let partition = invariants.partitions.get(&segment.partition);
+            let Some(partition) = partition.filter(|partition| partition.topic_id == segment.topic_id) else {
+                return Some(format!("{segment:?} has outlived its topic"));
+            };
             let logs = || partition.replicas.values().map(|replica| replica.partition.log());
             let is_due = match segment.state {
                 SegmentState::CopyFinished => logs().all(|log| segment.offsets.end <= log.log_start_offset()),

@@ -1,16 +1,22 @@
-//! The administrator, who creates topics, changes configs, moves partitions and deletes old records.
+//! The administrator, who creates topics, changes configs, moves replicas and deletes old records.
 
 use super::super::setup::{Setup, TIERED_RETENTION_BYTES, pick, shuffled};
-use super::client::{Client, pause, text, topic_of};
+use super::client::{Client, NO_RESPONSE, pause, text, topic_of};
 use super::producers::PLAIN;
 use crate::controller::test_support::{broker_ids, create_request, reassignment, topic, with_config};
 use crate::log::TopicPartition;
 use crate::metadata::ConfigResource;
 use crate::protocol::ErrorCode;
+use crate::protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use crate::protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use crate::protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use crate::protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::protocol::messages::{DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest};
+use crate::protocol::messages::{
+    AlterReplicaLogDirsRequest, DeleteRecordsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest,
+    TopicName,
+};
 use crate::sim::isolation::note;
 
 #[derive(Debug, Clone, Copy)]
@@ -162,8 +168,22 @@ impl Client {
         let _ = self.send_to(pick(&brokers), 0, request).await;
     }
 
-    /// Deletes all records but the last few, so that followers fall out of range. It makes one attempt.
-    pub async fn delete_records(&mut self, partition: TopicPartition) {
+    /// Makes one attempt. A broker that has no such replicas yet will create them in that directory.
+    pub async fn move_to_dir(&mut self, id: i32, topic: &str, partitions: Vec<i32>, dir: &str) {
+        let topic = AlterReplicaLogDirTopic::default()
+            .with_name(TopicName(text(topic)))
+            .with_partitions(partitions);
+        let dir = AlterReplicaLogDir::default()
+            .with_path(text(dir))
+            .with_topics(vec![topic]);
+        let _ = self
+            .send_to(id, 2, AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]))
+            .await;
+    }
+
+    /// Deletes all records but the last few, so that followers fall out of range. It makes one attempt, and
+    /// returns false if that may still be on its way.
+    pub async fn delete_records(&mut self, partition: TopicPartition) -> bool {
         let offset = {
             let mut invariants = self.invariants.borrow_mut();
             let seen = invariants.partition(&partition);
@@ -179,8 +199,9 @@ impl Client {
             .with_name(topic_of(&partition))
             .with_partitions(vec![below]);
         let request = DeleteRecordsRequest::default().with_topics(vec![topic]);
-        let _ = self
+        let response = self
             .send(&partition, 2, request.with_timeout_ms(500), |_| 0)
             .await;
+        response.err() != Some(NO_RESPONSE)
     }
 }

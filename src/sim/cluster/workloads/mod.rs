@@ -3,11 +3,17 @@
 //! Every partition, whoever writes it, is also judged by `invariants`.
 
 pub mod admin;
+mod changing_topic;
 pub mod client;
 mod cold_reads;
+mod group_lives;
+mod group_members;
+mod group_protocols;
+pub mod log_dirs;
 mod offsets;
 pub mod producers;
 mod reading;
+pub mod recreated_topic;
 mod share_groups;
 mod transactions;
 
@@ -28,6 +34,14 @@ pub trait Workload {
 
 /// Each run has some of the workloads, which keeps it cheap.
 pub fn choose(has_tiers: bool) -> Vec<Box<dyn Workload>> {
+    let mut chosen = choose_with_lasting_topics(has_tiers);
+    if fastrand::u8(..4) == 0 {
+        chosen.push(Box::new(recreated_topic::RecreatedTopic));
+    }
+    chosen
+}
+
+fn choose_with_lasting_topics(has_tiers: bool) -> Vec<Box<dyn Workload>> {
     if has_tiers {
         let mut some: Vec<Box<dyn Workload>> = vec![Box::new(cold_reads::ColdReads)];
         match fastrand::u8(..4) {
@@ -40,7 +54,9 @@ pub fn choose(has_tiers: bool) -> Vec<Box<dyn Workload>> {
     let mut all: Vec<Box<dyn Workload>> = vec![
         Box::new(producers::Plain),
         Box::new(producers::Compacted),
+        Box::new(changing_topic::ChangingTopic),
         Box::new(offsets::OffsetCommits),
+        Box::new(group_members::GroupMembers),
         Box::new(share_groups::ShareGroup::default()),
         Box::new(transactions::Transactions::default()),
     ];

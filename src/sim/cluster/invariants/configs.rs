@@ -1,0 +1,106 @@
+//! A log follows its topic's configs. Its start rises only as far as a client asks, or a retention that its
+//! broker can believe to be in force. In the end each log has the newest configs.
+//!
+//! The start of a topic that is or was tiered is the subject of `tiers`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::super::world::World;
+use super::PartitionInvariants;
+use crate::log::{LogConfig, UnifiedLog};
+use crate::metadata::{ConfigResource, MetadataImage};
+use crate::protocol::internal_topics::{REMOTE_LOG_METADATA_TOPIC, is_internal};
+use crate::sim::isolation::note;
+
+/// Retention also counts the records that are not committed yet.
+const UNCOMMITTED_BYTES_MAX: usize = 1000;
+
+type Overrides = Arc<BTreeMap<String, String>>;
+
+#[derive(Default)]
+pub struct ConfigHistory {
+    /// The configs that the topic has had, each with the offset of the metadata in which it was first seen.
+    changes: Vec<(i64, Overrides)>,
+    pub was_compacted: bool,
+    was_tiered: bool,
+}
+
+impl ConfigHistory {
+    pub(super) fn observe(&mut self, image: &MetadataImage, topic: &str) {
+        let Some(now) = image.configs.get(&ConfigResource::topic(topic)) else {
+            return;
+        };
+        if self.changes.last().is_none_or(|(_, last)| last != now) {
+            self.changes.push((image.offset(), now.clone()));
+            self.was_compacted |= now
+                .get("cleanup.policy")
+                .is_some_and(|policy| policy.contains("compact"));
+            self.was_tiered |= now.contains_key("remote.storage.enable");
+        }
+    }
+
+    /// The least that any retention has kept from this offset of the metadata on. `None` means all.
+    fn kept_bytes_since(&self, offset: i64) -> Option<usize> {
+        let first = self.changes.partition_point(|(from, _)| *from <= offset);
+        let kept_bytes = |(_, overrides): &(i64, Overrides)| {
+            let limit = |key: &str| overrides.get(key)?.parse::<usize>().ok();
+            overrides
+                .get("cleanup.policy")
+                .filter(|policy| policy.contains("delete"))?;
+            // A clock that is ahead makes every record old.
+            limit("retention.ms").map(|_| 0).or(limit("retention.bytes"))
+        };
+        self.changes[first.saturating_sub(1)..]
+            .iter()
+            .filter_map(kept_bytes)
+            .min()
+    }
+}
+
+impl PartitionInvariants {
+    /// `known_offset` is that of the broker's metadata before its turn.
+    pub(super) fn observe_retention(&mut self, id: i32, log: &UnifiedLog, known_offset: i64) {
+        let (name, start) = (&self.name, log.log_start_offset());
+        if start <= self.deleted_below || self.configs.was_tiered || is_internal(&name.topic) {
+            return;
+        }
+        let kept = self.committed.batches.range(start..);
+        let kept_bytes: usize = kept.map(|(_, committed)| committed.batch.bytes.len()).sum();
+        let retention = self.configs.kept_bytes_since(known_offset);
+        assert!(
+            self.committed.has_lost
+                || retention.is_some_and(|bytes| kept_bytes + UNCOMMITTED_BYTES_MAX >= bytes),
+            "broker {id} starts {name} at {start}, not {}, which leaves {kept_bytes} bytes of {retention:?}",
+            self.deleted_below
+        );
+        if self.configs.kept_bytes_since(0).is_some() {
+            note(format_args!("  broker {id} starts {name} at {start}"));
+            self.deleted_below = start;
+            // Records that one turn has both committed and deleted cannot be compared with what clients saw.
+            self.committed.has_lost |= start > self.committed.end_offset;
+        }
+    }
+}
+
+/// Describes a log whose configs differ from its topic's.
+pub(super) fn outdated_log(world: &World) -> Option<String> {
+    let invariants = world.invariants.borrow();
+    for (name, partition) in &invariants.partitions {
+        // Brokers overrule the configs that would endanger this topic.
+        if *name.topic == *REMOTE_LOG_METADATA_TOPIC {
+            continue;
+        }
+        let overrides = invariants.metadata.configs.topic_overrides(&name.topic);
+        for (id, replica) in &partition.replicas {
+            let expected = LogConfig::from_overrides(&world.machines[id].config, &overrides).unwrap();
+            let found = replica.partition.log().config();
+            if *found != expected {
+                return Some(format!(
+                    "broker {id} has {name} with {found:?}, not {overrides:?}"
+                ));
+            }
+        }
+    }
+    None
+}

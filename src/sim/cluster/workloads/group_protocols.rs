@@ -1,0 +1,273 @@
+//! The requests by which one member stays in its group, with the classic or with the consumer protocol.
+//!
+//! A classic member is eager: it gives up all its partitions whenever it joins.
+
+use bytes::{BufMut, Bytes};
+
+use super::admin::Topic;
+use super::client::{Client, text};
+use super::offsets::OFFSETS;
+use super::producers::new_value;
+use crate::coordinator::group::migration::embedded_protocol;
+use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use crate::protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use crate::protocol::messages::join_group_response::JoinGroupResponseMember;
+use crate::protocol::messages::leave_group_request::MemberIdentity;
+use crate::protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use crate::protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use crate::protocol::messages::{
+    ConsumerGroupHeartbeatRequest, GroupId, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    OffsetCommitRequest, SyncGroupRequest, TopicName,
+};
+use crate::protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
+use crate::protocol::records::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use crate::protocol::{Encodable, ErrorCode, Request, StrBytes};
+
+pub const GROUP: &str = "members";
+pub const ASSIGNED: Topic = Topic {
+    name: "assigned",
+    partitions: 4,
+    is_compacted: false,
+};
+const SESSION_TIMEOUT_MS: i32 = 1500;
+const REBALANCE_TIMEOUT_MS: i32 = 2000;
+/// The errors by which the right coordinator tells a member to join.
+const REFUSALS: [ErrorCode; 7] = [
+    ErrorCode::MemberIdRequired,
+    ErrorCode::UnknownMemberId,
+    ErrorCode::RebalanceInProgress,
+    ErrorCode::IllegalGeneration,
+    ErrorCode::FencedMemberEpoch,
+    ErrorCode::StaleMemberEpoch,
+    ErrorCode::GroupIdNotFound,
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    Classic,
+    Consumer,
+}
+
+pub struct Membership {
+    pub protocol: Protocol,
+    pub member_id: StrBytes,
+    /// The classic protocol calls it the generation.
+    pub epoch: i32,
+    /// The next `poll` gives up all partitions.
+    pub must_join: bool,
+    owned: Vec<i32>,
+    /// False while a response of the consumer protocol may have been lost, or is still to be confirmed.
+    is_in_step: bool,
+}
+
+impl Membership {
+    pub fn new(protocol: Protocol) -> Self {
+        Self {
+            protocol,
+            member_id: match protocol {
+                Protocol::Classic => StrBytes::new(),
+                Protocol::Consumer => text(&format!("member-{}", new_value())),
+            },
+            epoch: 0,
+            must_join: true,
+            owned: Vec::new(),
+            is_in_step: false,
+        }
+    }
+
+    /// Joins or sends a heartbeat. Returns the member's partitions if the coordinator has named them.
+    pub async fn poll(&mut self, client: &mut Client) -> Option<Vec<i32>> {
+        match self.protocol {
+            Protocol::Consumer => self.consumer_heartbeat(client).await,
+            Protocol::Classic if self.must_join => {
+                let members = self.join(client).await?;
+                self.sync(client, &members).await
+            }
+            Protocol::Classic => {
+                let request = HeartbeatRequest::default()
+                    .with_group_id(group_id())
+                    .with_member_id(self.member_id.clone())
+                    .with_generation_id(self.epoch);
+                self.must_join = ask(client, 4, request, |response| response.error_code)
+                    .await?
+                    .error_code
+                    != 0;
+                None
+            }
+        }
+    }
+
+    /// Returns the members, which only the leader is told.
+    async fn join(&mut self, client: &mut Client) -> Option<Vec<JoinGroupResponseMember>> {
+        let subscription = ConsumerProtocolSubscription {
+            topics: vec![text(ASSIGNED.name)],
+            ..Default::default()
+        };
+        let protocol = JoinGroupRequestProtocol::default()
+            .with_name(text("range"))
+            .with_metadata(embed(&subscription));
+        let request = JoinGroupRequest::default()
+            .with_group_id(group_id())
+            .with_member_id(self.member_id.clone())
+            .with_session_timeout_ms(SESSION_TIMEOUT_MS)
+            .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
+            .with_protocol_type(text("consumer"))
+            .with_protocols(vec![protocol]);
+        let response = ask(client, 9, request, |response| response.error_code).await?;
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => {
+                self.epoch = response.generation_id;
+                return Some(response.members);
+            }
+            ErrorCode::MemberIdRequired => self.member_id = response.member_id,
+            ErrorCode::UnknownMemberId => self.member_id = StrBytes::new(),
+            _ => {}
+        }
+        None
+    }
+
+    async fn sync(&mut self, client: &mut Client, members: &[JoinGroupResponseMember]) -> Option<Vec<i32>> {
+        // Each generation has other owners, so that a stale assignment stands out.
+        let shift = self.epoch as usize;
+        let assign = |(position, member): (usize, &JoinGroupResponseMember)| {
+            let is_its = |index: &i32| (*index as usize + shift) % members.len() == position;
+            let assignment = ConsumerProtocolAssignment {
+                assigned_partitions: vec![TopicPartition {
+                    topic: text(ASSIGNED.name),
+                    partitions: (0..ASSIGNED.partitions).filter(is_its).collect(),
+                }],
+                user_data: None,
+            };
+            SyncGroupRequestAssignment::default()
+                .with_member_id(member.member_id.clone())
+                .with_assignment(embed(&assignment))
+        };
+        let request = SyncGroupRequest::default()
+            .with_group_id(group_id())
+            .with_member_id(self.member_id.clone())
+            .with_generation_id(self.epoch)
+            .with_assignments(members.iter().enumerate().map(assign).collect());
+        let response = ask(client, 4, request, |response| response.error_code).await?;
+        if response.error_code != 0 {
+            return None;
+        }
+        self.must_join = false;
+        let topics = embedded_protocol::assignment(&response.assignment)
+            .unwrap()
+            .assigned_partitions;
+        Some(topics.into_iter().flat_map(|topic| topic.partitions).collect())
+    }
+
+    async fn consumer_heartbeat(&mut self, client: &mut Client) -> Option<Vec<i32>> {
+        if self.must_join {
+            (self.epoch, self.owned, self.is_in_step) = (0, Vec::new(), false);
+        }
+        let mut request = self.consumer_request(self.epoch);
+        // A late request can take a new assignment away with its response, so the member asks now and then.
+        if !std::mem::take(&mut self.is_in_step) || fastrand::u8(..4) == 0 {
+            let topic_id = client
+                .invariants
+                .borrow()
+                .metadata
+                .topics
+                .id_of(ASSIGNED.name)
+                .unwrap();
+            let owned = TopicPartitions::default()
+                .with_topic_id(topic_id)
+                .with_partitions(self.owned.clone());
+            request = request
+                .with_rebalance_timeout_ms(REBALANCE_TIMEOUT_MS)
+                .with_subscribed_topic_names(Some(vec![TopicName(text(ASSIGNED.name))]))
+                .with_topic_partitions(Some(Vec::from_iter((!self.owned.is_empty()).then_some(owned))));
+        }
+        let response = ask(client, 1, request, |response| response.error_code).await?;
+        self.must_join = response.error_code != 0;
+        if self.must_join {
+            return None;
+        }
+        (self.epoch, self.is_in_step) = (response.member_epoch, true);
+        let topics = response.assignment?.topic_partitions.into_iter();
+        let assigned = Vec::from_iter(topics.flat_map(|topic| topic.partitions));
+        self.is_in_step = assigned == self.owned;
+        self.owned.clone_from(&assigned);
+        Some(assigned)
+    }
+
+    fn consumer_request(&self, epoch: i32) -> ConsumerGroupHeartbeatRequest {
+        ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(group_id())
+            .with_member_id(self.member_id.clone())
+            .with_member_epoch(epoch)
+    }
+
+    /// Makes one attempt.
+    pub async fn leave(&self, client: &mut Client) {
+        if self.protocol == Protocol::Consumer {
+            ask(client, 1, self.consumer_request(-1), |response| {
+                response.error_code
+            })
+            .await;
+        } else {
+            let member = MemberIdentity::default().with_member_id(self.member_id.clone());
+            let request = LeaveGroupRequest::default()
+                .with_group_id(group_id())
+                .with_members(vec![member]);
+            ask(client, 5, request, |response| response.error_code).await;
+        }
+    }
+
+    /// Returns whether the commit was accepted, or `None` if that is unknown.
+    pub async fn commit(&self, client: &mut Client, partitions: &[i32], offset: i64) -> Option<bool> {
+        let partition = |index: &i32| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(*index)
+                .with_committed_offset(offset)
+        };
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(TopicName(text(ASSIGNED.name)))
+            .with_partitions(partitions.iter().map(partition).collect());
+        let request = OffsetCommitRequest::default()
+            .with_group_id(group_id())
+            .with_member_id(self.member_id.clone())
+            .with_generation_id_or_member_epoch(self.epoch)
+            .with_topics(vec![topic]);
+        let response = ask(client, 9, request, |response| {
+            response.topics[0].partitions[0].error_code
+        })
+        .await?;
+        Some(response.topics[0].partitions[0].error_code == 0)
+    }
+}
+
+/// Makes one attempt at the coordinator. A response has no error, or one of `REFUSALS`.
+async fn ask<R: Request>(
+    client: &mut Client,
+    version: i16,
+    request: R,
+    error_of: fn(&R::Response) -> i16,
+) -> Option<R::Response> {
+    let failure_of = |response: &R::Response| match ErrorCode::from_code(error_of(response)) {
+        error if REFUSALS.contains(&error) => 0,
+        error => error.code(),
+    };
+    let response = client
+        .send(&OFFSETS.partition(0), version, request, failure_of)
+        .await;
+    response
+        .inspect_err(|error| assert!(error.is_retriable(), "API key {} gets {error}", R::KEY))
+        .ok()
+}
+
+fn group_id() -> GroupId {
+    GroupId(text(GROUP))
+}
+
+/// Writes a subscription or an assignment in version 0.
+fn embed(message: &impl Encodable) -> Bytes {
+    let mut bytes = Vec::new();
+    bytes.put_i16(0);
+    message.encode(&mut bytes, 0).unwrap();
+    bytes.into()
+}

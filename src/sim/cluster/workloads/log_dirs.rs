@@ -1,0 +1,47 @@
+//! Prepares the log directories of some runs: it crowds them with idle logs, or slows the moves down.
+
+use super::super::setup::{DATA_DIR, shuffled};
+use super::super::world::World;
+use super::admin::Topic;
+use crate::metadata::ConfigResource;
+use crate::sim::isolation::note;
+
+/// A directory with more than 64 logs saves writes of its checkpoints.
+const IDLE: Topic = Topic {
+    name: "idle",
+    partitions: 65,
+    // This keeps it out of tiered storage.
+    is_compacted: true,
+};
+
+/// The other topics must exist, because new logs avoid a crowded directory.
+pub fn prepare(world: &mut World) {
+    if world.setup.log_dir_count > 1 && fastrand::bool() {
+        world.complete("moves are throttled", async |mut admin| {
+            let rate = [("replica.alter.log.dirs.io.max.bytes.per.second", "5000")];
+            admin
+                .alter_configs_until_set(&ConfigResource::broker_default(), &rate)
+                .await;
+        });
+    }
+    if fastrand::u8(..12) == 0 {
+        crowd(world);
+    }
+}
+
+fn crowd(world: &mut World) {
+    let brokers = shuffled(&world.setup.brokers);
+    note(format_args!(
+        "the brokers {:?} get many logs",
+        &brokers[..world.setup.replicas]
+    ));
+    world.invariants.borrow_mut().forget_topic(IDLE.name);
+    world.complete("the idle logs are created", async move |mut admin| {
+        for id in &brokers {
+            admin
+                .move_to_dir(*id, IDLE.name, (0..IDLE.partitions).collect(), DATA_DIR)
+                .await;
+        }
+        admin.create_topic(IDLE, || brokers.clone()).await;
+    });
+}

@@ -1,0 +1,205 @@
+//! A topic that is deleted and made anew under the same name, again and again, while clients use it.
+//!
+//! The clients name the topic by its id, and each value begins with that id. So a record of a former topic is
+//! recognised wherever it turns up.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use uuid::Uuid;
+
+use super::super::log_files::StoredBatch;
+use super::super::process::WALL_CLOCK_START_MS;
+use super::super::setup::{pick, shuffled};
+use super::super::world::World;
+use super::admin::Topic;
+use super::client::{Client, pause};
+use super::producers::new_value;
+use super::{Activities, Activity, Workload};
+use crate::log::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::delete_topics_request::DeleteTopicState;
+use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use crate::protocol::messages::{DeleteTopicsRequest, FetchRequest, ProduceRequest};
+use crate::record::{BatchBuilder, BatchOptions, records_of};
+use crate::sim::isolation::{note, now_ms};
+
+const RECREATED: Topic = Topic {
+    name: "recreated",
+    partitions: 1,
+    is_compacted: false,
+};
+
+/// The id that the clients use. It can be that of a topic which is gone.
+type KnownId = Rc<Cell<Uuid>>;
+
+pub struct RecreatedTopic;
+
+impl Workload for RecreatedTopic {
+    fn topics(&self) -> Vec<Topic> {
+        vec![RECREATED]
+    }
+
+    fn start(&self, world: &World, activities: &mut Activities) {
+        let known = Rc::new(Cell::new(world.metadata().topics.id_of(RECREATED.name).unwrap()));
+        let (of_producer, of_consumer) = (known.clone(), known.clone());
+        activities.spawn(
+            world,
+            "a producer of a recreated topic",
+            async |client, activity| {
+                keep_producing(client, activity, of_producer).await;
+            },
+        );
+        activities.spawn(
+            world,
+            "a consumer of a recreated topic",
+            async |client, activity| {
+                keep_fetching(client, activity, of_consumer).await;
+            },
+        );
+        activities.spawn(world, "a recreator of a topic", async |client, activity| {
+            keep_recreating(client, activity, known).await;
+        });
+    }
+}
+
+/// `batch` can be read from the topic with this id.
+pub fn check_origin(name: &TopicPartition, topic_id: Uuid, batch: &StoredBatch) {
+    if *name.topic == *RECREATED.name && batch.header.records_count > 0 {
+        let value = records_of(&batch.bytes).unwrap().next().unwrap().unwrap().value;
+        assert!(
+            value.unwrap().starts_with(topic_id.as_bytes()),
+            "{name} has a record of a former topic at offset {}",
+            batch.header.base_offset
+        );
+    }
+}
+
+async fn keep_recreating(mut admin: Client, activity: &Activity, known: KnownId) {
+    let name = RECREATED.partition(0);
+    // DeleteRecords names the topic, so a late request can hit a later topic.
+    let mut may_be_deleted_below = 0;
+    loop {
+        pause(200..pick(&[1500, 5000])).await;
+        activity.count_success();
+        if !activity.goes_on() {
+            return;
+        }
+        // The next topic must not inherit the start of the log.
+        if fastrand::bool() && !admin.delete_records(name.clone()).await {
+            may_be_deleted_below = admin.invariants.borrow().partitions[&name].deleted_below;
+        }
+        admin.delete_topic_with_id(known.get()).await;
+        pause(0..pick(&[2, 500])).await;
+        let topic = Topic {
+            is_compacted: fastrand::u8(..4) == 0,
+            ..RECREATED
+        };
+        let brokers = admin.setup.brokers.clone();
+        admin.create_topic(topic, || shuffled(&brokers)).await;
+        let mut invariants = admin.invariants.borrow_mut();
+        let partition = invariants.partition(&name);
+        partition.deleted_below = may_be_deleted_below;
+        known.set(partition.topic_id);
+        note(format_args!("{topic:?} is made anew as {}", partition.topic_id));
+    }
+}
+
+async fn keep_producing(mut client: Client, activity: &Activity, known: KnownId) {
+    let mut broker = pick(&client.setup.brokers);
+    while activity.goes_on() {
+        let topic_id = known.get();
+        let value = [topic_id.as_bytes(), &new_value().to_be_bytes()[..]].concat();
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.append(
+            WALL_CLOCK_START_MS + now_ms(),
+            Some(&[fastrand::u8(..9)]),
+            Some(&value),
+            &[],
+        );
+        let data = PartitionProduceData::default().with_records(Some(batch.build().unwrap()));
+        let topic = TopicProduceData::default()
+            .with_topic_id(topic_id)
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_acks(-1)
+            .with_timeout_ms(3000)
+            .with_topic_data(vec![topic]);
+        let response = client.send_to(broker, 13, request).await;
+        let answer = response.map(|response| response.responses[0].partition_responses[0].clone());
+        match answer.map(|answer| (ErrorCode::from_code(answer.error_code), answer.base_offset)) {
+            Ok((ErrorCode::None, offset)) => {
+                let invariants = client.invariants.borrow();
+                let partition = invariants.partitions.get(&RECREATED.partition(0));
+                if let Some(partition) = partition.filter(|partition| partition.topic_id == topic_id) {
+                    partition.committed.check_acknowledgement(offset, Some(&value));
+                    activity.count_success();
+                }
+            }
+            Ok((error, _)) | Err(error) => {
+                assert_ne!(error, ErrorCode::UnknownServerError, "broker {broker}");
+                broker = client.guess_leader_of(topic_id);
+            }
+        }
+        pause(10..150).await;
+    }
+}
+
+async fn keep_fetching(mut client: Client, activity: &Activity, known: KnownId) {
+    let name = RECREATED.partition(0);
+    while activity.goes_on() {
+        pause(50..400).await;
+        let topic_id = known.get();
+        let end_offset = client
+            .invariants
+            .borrow()
+            .partitions
+            .get(&name)
+            .map_or(0, |seen| seen.committed.end_offset);
+        let wanted = FetchPartition::default()
+            .with_fetch_offset(fastrand::i64(0..=end_offset))
+            .with_partition_max_bytes(1500);
+        let topic = FetchTopic::default()
+            .with_topic_id(topic_id)
+            .with_partitions(vec![wanted]);
+        let request = FetchRequest::default().with_topics(vec![topic]);
+        let Ok(response) = client
+            .send_to(client.guess_leader_of(topic_id), 13, request)
+            .await
+        else {
+            continue;
+        };
+        let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
+        for records in partitions.filter_map(|partition| partition.records) {
+            for batch in StoredBatch::all_in(&records).filter(StoredBatch::is_intact) {
+                check_origin(&name, topic_id, &batch);
+                activity.count_success();
+            }
+        }
+    }
+}
+
+impl Client {
+    async fn delete_topic_with_id(&mut self, topic_id: Uuid) {
+        note(format_args!("the topic {topic_id} is deleted"));
+        while self.invariants.borrow().metadata.topics.by_id(topic_id).is_some() {
+            let topic = DeleteTopicState::default().with_topic_id(topic_id);
+            let request = DeleteTopicsRequest::default()
+                .with_topics(vec![topic])
+                .with_timeout_ms(500);
+            let response = self.send_to(pick(&self.setup.brokers), 6, request).await;
+            if !response.is_ok_and(|response| response.responses[0].error_code == 0) {
+                pause(20..100).await;
+            }
+        }
+    }
+
+    fn guess_leader_of(&self, topic_id: Uuid) -> i32 {
+        let exists = self.invariants.borrow().metadata.topics.by_id(topic_id).is_some();
+        match exists {
+            true => self.guess_leader(&RECREATED.partition(0)),
+            false => pick(&self.setup.brokers),
+        }
+    }
+}
