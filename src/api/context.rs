@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::request::RequestHead;
 use super::topics_in_creation::AutoTopicCreation;
+use super::unsent::UnsentDeliveries;
 use crate::client::ControllerChannel;
 use crate::client_metrics::ClientMetrics;
 use crate::config::{CurrentConfig, KafkaConfig};
@@ -159,6 +160,8 @@ pub struct RequestContext {
     /// The wall clock when the request arrived.
     pub now_ms: i64,
     pub(super) charges: Charges,
+    /// With `None`, the records of a share fetch count as delivered when its handler returns.
+    pub(super) unsent: Option<UnsentDeliveries>,
 }
 
 impl RequestContext {
@@ -181,6 +184,7 @@ impl RequestContext {
             is_forwarded: false,
             now_ms: broker.clock.now_ms(),
             charges: Charges::default(),
+            unsent: None,
         }
     }
 

@@ -28,6 +28,7 @@
 //! reply                         what a handler returns
 //! context                       what a handler gets: the node's services, the connection, the header
 //! request, topics_in_creation   the decoding of a frame; the topics that are being created on first use
+//! unsent                        the records that a share fetch has acquired, until its answer is written
 //! error_map                     the error codes for the errors of lower layers
 //! request_error                 why a connection is closed
 //! ```
@@ -54,6 +55,7 @@ pub mod table;
 pub(crate) mod topics;
 mod topics_in_creation;
 pub(crate) mod transactions;
+mod unsent;
 
 // Programs know these modules by their paths without the folder.
 pub use cluster::{
@@ -94,6 +96,7 @@ pub use in_process::InProcessController;
 pub use reply::{Answer, ErrorResponse, Reply, ResponseFrame, ResponsePart};
 #[doc(no_inline)]
 pub use router::{RequestError, Router};
+pub(crate) use unsent::UnsentDeliveries;
 
 #[cfg(test)]
 mod test_support;

@@ -15,6 +15,7 @@ use super::reply::Answer;
 pub use super::request::{RequestHead, decode};
 pub use super::request_error::RequestError;
 use super::table;
+use super::unsent::UnsentDeliveries;
 use crate::protocol::ApiKey;
 
 /// Returns the row and the version of the body. A too new ApiVersions is served as version 0 (KIP-511).
@@ -65,12 +66,23 @@ impl Router {
     pub async fn handle(
         &self,
         connection: &Arc<ConnectionContext>,
+        frame: Bytes,
+    ) -> Result<Answer, RequestError> {
+        self.handle_with(connection, frame, None).await
+    }
+
+    /// Like [`Self::handle`]. A share fetch leaves what it has acquired in `unsent`.
+    pub(crate) async fn handle_with(
+        &self,
+        connection: &Arc<ConnectionContext>,
         mut frame: Bytes,
+        unsent: Option<UnsentDeliveries>,
     ) -> Result<Answer, RequestError> {
         let size = frame.len();
         let head = RequestHead::decode(&mut frame)?;
         let (row, api_version) = route(&head, connection.scope)?;
-        let context = RequestContext::new(&self.broker, connection, head, api_version);
+        let mut context = RequestContext::new(&self.broker, connection, head, api_version);
+        context.unsent = unsent;
         match bulk::is_bulky(&context, &frame) {
             true => Box::pin(self.bulk.handle(row, context, frame, size)).await,
             false => throttling::handle(row, &context, frame, size).await,

@@ -241,6 +241,7 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.log.min.free.bytes",
     "kavka.log.scrub.interval.ms",
     "kavka.log.scrub.io.max.bytes.per.second",
+    "kavka.max.in.flight.requests.per.connection",
     "kavka.metadata.log.reserve.bytes",
     "kavka.metrics.listener",
     "kavka.quorum.auto.found.enable",

@@ -33,6 +33,9 @@ type EndId = u64;
 /// Sees each request with its response, and may replace the response. `None` loses it.
 pub(crate) type ResponseFilter = Box<dyn FnMut(HostId, &Bytes, Bytes) -> Option<Bytes> + Send>;
 
+/// Sees each response that a server sends while its end is open, after the last request that it has read.
+pub(crate) type ResponseObserver = Box<dyn FnMut(&Bytes, &Bytes) + Send>;
+
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Delays {
     /// Every packet takes 1 ms and a random part of this.
@@ -94,6 +97,7 @@ struct NetworkState {
     /// The packets that met a cut or a machine without power.
     held: Vec<(Arrival, Packet)>,
     filter: Option<ResponseFilter>,
+    observers: Vec<ResponseObserver>,
 }
 
 impl NetworkState {
@@ -228,6 +232,10 @@ impl SimNetwork {
 
     pub(crate) fn set_response_filter(&self, filter: Option<ResponseFilter>) {
         self.0.lock().filter = filter;
+    }
+
+    pub(crate) fn observe_responses(&self, observer: ResponseObserver) {
+        self.0.lock().observers.push(observer);
     }
 
     pub(crate) fn cut(&self, links: &[(HostId, HostId)]) {
@@ -412,6 +420,15 @@ impl SimStream {
                 None => return state.close(self.id),
             }
         }
+        if let Some(end) = state
+            .ends
+            .get(&self.id)
+            .filter(|end| self.id & 1 == 1 && !end.is_closed)
+        {
+            for observer in &mut state.observers {
+                observer(&end.last_received, &frame);
+            }
+        }
         state.send(self.id, Payload::Frame(frame));
     }
 
@@ -433,6 +450,20 @@ impl SimStream {
 
     pub(crate) async fn readable(&self) {
         self.wait_for(|end| end.received.front().map(drop)).await;
+    }
+
+    /// True if the end of the connection has arrived, even behind frames that are unread.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.network
+            .0
+            .lock()
+            .ends
+            .get(&self.id)
+            .is_none_or(|end| end.is_closed)
+    }
+
+    pub(crate) async fn closed(&self) {
+        self.wait_for(|_| None::<()>).await;
     }
 
     async fn wait_for<T>(&self, mut found: impl FnMut(&mut End) -> Option<T>) -> Option<T> {

@@ -16,6 +16,8 @@ pub(crate) enum Rule {
     TellHolesFromGaps,
     /// A broker that has handed over lets the new leaders check its uncommitted records before it stops.
     MatchBeforeShutdown,
+    /// A share fetch ends with its connection, and its records count only once its answer is written.
+    WatchPeer,
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Serves one connection: it reads requests and writes their answers in the same order.
 //!
 //! Requests are handled one after the other, as in Kafka. But a produce has two stages, append and
-//! replication, and the next request starts after the first stage. Small answers are held back while requests
-//! that have already arrived are handled, and then leave by one write.
+//! replication, and the next request starts after the first stage, as far as `pending` allows. Small answers
+//! are held back while requests that have already arrived are handled, and then leave by one write.
 //!
 //! A client that does not read its answers is not read from either. An idle connection holds no buffer.
 
@@ -23,25 +23,22 @@ use super::connection_metrics::CountedConnection;
 use super::connection_quota::{RequestBytes, Usage};
 use super::frame::{Frame, FrameError, FrameReader};
 use super::login::{ExpiringSession, ListenerLogin};
+use super::peer_watch::PeerWatch;
+use super::pending::{InFlightLimits, PendingAnswers};
 use super::request_metrics::{RequestMetrics, TimedRequest};
 use super::sendfile::write_frame;
 use super::{Handling, RequestHandler};
-use crate::api::reply::{BoxFuture, EncodeError};
+use crate::api::reply::EncodeError;
 use crate::api::{Answer, ConnectionContext, RequestError, ResponseFrame};
 use crate::quota::Mute;
 use crate::security::Socket;
 use crate::security::tls::{HandshakeError, ListenerTls};
 
-/// While this many answers are pending, no further request is read.
+/// The highest value of `kavka.max.in.flight.requests.per.connection`.
 pub const PENDING_ANSWERS_MAX: usize = 128;
 
-/// How many small answers are held back to be sent by one call. Producers keep five requests in flight; if
-/// all five were answered at once, client and broker would take turns at being idle.
-const ANSWERS_TOGETHER_MAX: usize = 3;
 /// Small answers are held back for at most this many bytes of further requests.
 const REQUEST_BYTES_TOGETHER_MAX: usize = 512 * 1024;
-/// A larger answer leaves at once.
-const SMALL_ANSWER_MAX: usize = 4096;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionEnd {
@@ -99,21 +96,6 @@ impl ConnectionEnd {
     }
 }
 
-enum PendingAnswer {
-    Ready(ResponseFrame),
-    Later(BoxFuture<Result<ResponseFrame, EncodeError>>),
-}
-
-impl PendingAnswer {
-    fn is_ready(&self) -> bool {
-        matches!(self, Self::Ready(_))
-    }
-
-    fn is_large(&self) -> bool {
-        matches!(self, Self::Ready(frame) if frame.len() > SMALL_ANSWER_MAX)
-    }
-}
-
 pub struct ServedConnection {
     pub context: Arc<ConnectionContext>,
     pub stream: Socket,
@@ -135,6 +117,9 @@ pub struct ServedConnection {
     pub usage: Option<Arc<Usage>>,
     /// Turns true when the node shuts down.
     pub shutdown: watch::Receiver<bool>,
+    pub(super) in_flight: InFlightLimits,
+    /// A request has ended with the peer. Those that it had sent behind are handled, but get no answers.
+    pub(super) has_lost_answer: bool,
 }
 
 impl ServedConnection {
@@ -151,7 +136,7 @@ impl ServedConnection {
         // Eviction and the idle timeout interrupt every wait, even a write to a peer that does not read.
         let max_idle = self.max_idle;
         let activity = Activity::new(self.bytes_moved.clone(), usage.clone());
-        let mut pending = VecDeque::new();
+        let mut pending = PendingAnswers::new(self.in_flight);
         let end = tokio::select! {
             biased;
             end = self.serve_and_finish(&activity, &mut pending) => end,
@@ -164,11 +149,7 @@ impl ServedConnection {
         end
     }
 
-    async fn serve_and_finish(
-        &mut self,
-        activity: &Activity,
-        pending: &mut VecDeque<PendingAnswer>,
-    ) -> ConnectionEnd {
+    async fn serve_and_finish(&mut self, activity: &Activity, pending: &mut PendingAnswers) -> ConnectionEnd {
         let end = match self.serve(activity, pending).await {
             Ok(()) => ConnectionEnd::PeerClosed,
             Err(end) => end,
@@ -185,7 +166,7 @@ impl ServedConnection {
     async fn serve(
         &mut self,
         activity: &Activity,
-        pending: &mut VecDeque<PendingAnswer>,
+        pending: &mut PendingAnswers,
     ) -> Result<(), ConnectionEnd> {
         if let Some(tls) = self.tls.take() {
             Box::pin(self.handshake(&tls)).await?;
@@ -200,16 +181,16 @@ impl ServedConnection {
         loop {
             self.handle_arrived_requests(pending, activity.last()).await?;
             self.write_ready(pending).await?;
-            let may_read = pending.len() < PENDING_ANSWERS_MAX;
+            let (may_read, is_timely) = (pending.has_room(), pending.timeliness());
             tokio::select! {
                 biased;
                 _ = &mut stopped => return Err(ConnectionEnd::Shutdown),
-                ready = front_ready(pending) => {
+                ready = pending.front_ready() => {
                     ready?;
                     activity.touch();
                     self.write_ready(pending).await?;
                 }
-                frame = self.reader.next(&self.stream, &mut self.request_bytes), if may_read => {
+                frame = self.reader.next_if(is_timely, &self.stream, &mut self.request_bytes), if may_read => {
                     let Some(frame) = frame.map_err(ConnectionEnd::Frame)? else {
                         return Ok(());
                     };
@@ -225,7 +206,7 @@ impl ServedConnection {
     async fn handle(
         &mut self,
         frame: Frame,
-        pending: &mut VecDeque<PendingAnswer>,
+        pending: &mut PendingAnswers,
         arrived: Instant,
     ) -> Result<(), ConnectionEnd> {
         let Frame { bytes, memory } = frame;
@@ -240,13 +221,19 @@ impl ServedConnection {
         let mut timed = self.metrics.as_ref().map(|_| TimedRequest::new(&bytes, arrived));
         let handler = self.handler.clone();
         let context = self.context.clone();
-        let answer = {
-            let mut handling = pin!(run_handler(handler.handle(&context, bytes), timed.as_mut()));
+        let watch = PeerWatch::of(&context, &bytes);
+        let mut answer = {
+            let mut handling = pin!(run_handler(
+                watch.start(&*handler, &context, bytes),
+                timed.as_mut()
+            ));
             loop {
                 tokio::select! {
                     biased;
-                    answer = &mut handling => break answer?,
-                    ready = front_ready(pending) => {
+                    answer = watch.unless_closed(handling.as_mut(), self.stream.closed()) => {
+                        break answer.transpose()?;
+                    }
+                    ready = pending.front_ready() => {
                         ready?;
                         self.write_ready(pending).await?;
                     }
@@ -256,14 +243,23 @@ impl ServedConnection {
         drop(memory);
         self.request_bytes.release();
         let mute = context.mute.lock().take();
+        let has_deliveries = watch.has_deliveries();
+        if has_deliveries || answer.is_none() {
+            self.finish(pending).await?;
+            answer = answer.filter(|_| !self.stream.is_closed());
+        }
+        let Some(answer) = answer else {
+            self.has_lost_answer = true;
+            return Ok(());
+        };
         if let Some(mut timed) = timed {
             timed.throttle = mute.as_ref().map(|mute| mute.duration).unwrap_or_default();
             self.note_handled(timed, &answer);
         }
-        match answer {
-            Answer::Ready(frame) => pending.push_back(PendingAnswer::Ready(frame)),
-            Answer::Later(later) => pending.push_back(PendingAnswer::Later(later)),
-            Answer::Nothing => {}
+        pending.push(answer);
+        if has_deliveries {
+            self.write_ready(pending).await?;
+            watch.confirm();
         }
         match mute {
             Some(mute) => Box::pin(self.stay_muted(mute, pending)).await,
@@ -288,11 +284,7 @@ impl ServedConnection {
     }
 
     /// Sends the pending answers, but reads nothing until the throttle time is over.
-    async fn stay_muted(
-        &mut self,
-        mute: Mute,
-        pending: &mut VecDeque<PendingAnswer>,
-    ) -> Result<(), ConnectionEnd> {
+    async fn stay_muted(&mut self, mute: Mute, pending: &mut PendingAnswers) -> Result<(), ConnectionEnd> {
         let over = sleep(mute.duration);
         self.finish(pending).await?;
         tokio::select! {
@@ -305,15 +297,11 @@ impl ServedConnection {
     /// ready.
     async fn handle_arrived_requests(
         &mut self,
-        pending: &mut VecDeque<PendingAnswer>,
+        pending: &mut PendingAnswers,
         now: Instant,
     ) -> Result<(), ConnectionEnd> {
         let mut bytes = 0;
-        while bytes < REQUEST_BYTES_TOGETHER_MAX
-            && pending.len() < ANSWERS_TOGETHER_MAX
-            && pending.front().is_some_and(PendingAnswer::is_ready)
-            && pending.back().is_some_and(|answer| !answer.is_large())
-        {
+        while bytes < REQUEST_BYTES_TOGETHER_MAX && pending.may_be_held_back() {
             let Some(frame) = self.reader.next_if_arrived(&self.stream, &mut self.request_bytes) else {
                 break;
             };
@@ -324,18 +312,17 @@ impl ServedConnection {
     }
 
     /// Writes the ready answers at the front of the queue together.
-    async fn write_ready(&mut self, pending: &mut VecDeque<PendingAnswer>) -> Result<(), ConnectionEnd> {
+    async fn write_ready(&mut self, pending: &mut PendingAnswers) -> Result<(), ConnectionEnd> {
         let mut together = ResponseFrame::default();
         let mut count = 0;
-        while let Some(PendingAnswer::Ready(frame)) = pending.front_mut() {
+        while let Some(mut frame) = pending.pop_ready() {
             if let (Some(metrics), Some(request)) = (&self.metrics, self.unanswered.get(count)) {
-                metrics.count_errors(request, frame);
+                metrics.count_errors(request, &frame);
             }
             match count {
-                0 => together = std::mem::take(frame),
+                0 => together = frame,
                 _ => together.parts.append(&mut frame.parts),
             }
-            pending.pop_front();
             count += 1;
         }
         if count == 0 {
@@ -345,7 +332,10 @@ impl ServedConnection {
             counted.set_responses_in_writing(count);
             Instant::now()
         });
-        let written = write_frame(&self.stream, together, &self.bytes_moved).await;
+        let written = match self.has_lost_answer {
+            true => Ok(()),
+            false => write_frame(&self.stream, together, &self.bytes_moved).await,
+        };
         if let (Some(metrics), Some(counted), Some(writing)) = (&self.metrics, &mut self.counted, writing) {
             counted.set_responses_in_writing(0);
             let (is_follower, now) = (self.context.is_follower.load(Ordering::Relaxed), Instant::now());
@@ -357,9 +347,9 @@ impl ServedConnection {
     }
 
     /// Waits for all that is pending and writes it.
-    async fn finish(&mut self, pending: &mut VecDeque<PendingAnswer>) -> Result<(), ConnectionEnd> {
+    async fn finish(&mut self, pending: &mut PendingAnswers) -> Result<(), ConnectionEnd> {
         while !pending.is_empty() {
-            front_ready(pending).await?;
+            pending.front_ready().await?;
             self.write_ready(pending).await?;
         }
         Ok(())
@@ -444,26 +434,6 @@ async fn run_handler(
         match polled {
             Ok(polled) => polled.map_err(ConnectionEnd::Request),
             Err(_) => Poll::Ready(Err(ConnectionEnd::Panicked)),
-        }
-    })
-    .await
-}
-
-/// Waits until the first pending answer is ready. The answers that follow it are polled too, because one rise
-/// of the high watermark often completes several produces, which can then leave by one call. Cancel-safe.
-async fn front_ready(pending: &mut VecDeque<PendingAnswer>) -> Result<(), EncodeError> {
-    poll_fn(|context| {
-        for answer in pending.iter_mut() {
-            if let PendingAnswer::Later(later) = answer {
-                let Poll::Ready(frame) = later.as_mut().poll(context)? else {
-                    break;
-                };
-                *answer = PendingAnswer::Ready(frame);
-            }
-        }
-        match pending.front().is_some_and(PendingAnswer::is_ready) {
-            true => Poll::Ready(Ok(())),
-            false => Poll::Pending,
         }
     })
     .await

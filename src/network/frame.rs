@@ -249,8 +249,22 @@ impl FrameReader {
         stream: &Socket,
         held: &mut RequestBytes,
     ) -> Result<Option<Frame>, FrameError> {
+        self.next_if(|| true, stream, held).await
+    }
+
+    /// Like [`Self::next`], but never returns if `may_begin` is false when the frame's size has arrived. Such
+    /// a frame reserves no memory, which the followers' fetches may need.
+    pub(super) async fn next_if(
+        &mut self,
+        may_begin: impl Fn() -> bool,
+        stream: &Socket,
+        held: &mut RequestBytes,
+    ) -> Result<Option<Frame>, FrameError> {
         loop {
             if let Some(size) = self.buffer.next_size()? {
+                if !may_begin() {
+                    return std::future::pending().await;
+                }
                 let memory = self.memory.reserve(size).await;
                 self.buffer.begin(size, memory);
             }

@@ -8,6 +8,8 @@
 //!     tls_handshake   comes first on a listener with TLS
 //!     login           authenticates the client by SASL
 //!     frame           reads a request (with `buffer_pool`)
+//!     peer_watch      ends a request that waits when its peer closes the connection
+//!     pending         keeps the answers in order, and limits the requests that wait for replicas
 //!     sendfile        writes a response (with `cold_read`)
 //! ```
 //!
@@ -25,6 +27,8 @@ pub mod frame;
 pub mod host_name;
 pub mod login;
 pub mod memory;
+mod peer_watch;
+mod pending;
 pub mod request_metrics;
 pub mod sendfile;
 #[cfg(test)]
@@ -43,6 +47,7 @@ use crate::telemetry::log_limiter;
 #[doc(no_inline)]
 pub use crate::api::table::Handling;
 pub use connection_limits::ConnectionLimits;
+pub(crate) use pending::InFlightLimits;
 pub(crate) use socket_server::ServedListeners;
 pub use socket_server::{BoundListener, NetworkConfig, SocketServer};
 
@@ -71,7 +76,7 @@ pub trait RequestHandler: Send + Sync + 'static {
 
 impl RequestHandler for Router {
     fn handle<'a>(&'a self, connection: &'a Arc<ConnectionContext>, frame: Bytes) -> Handling<'a> {
-        Box::pin(Router::handle(self, connection, frame))
+        Box::pin(self.handle_with(connection, frame, None))
     }
 
     fn router(&self) -> Option<&Router> {

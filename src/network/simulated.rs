@@ -1,15 +1,18 @@
 //! Serves a listener of the simulated network, in place of the accept loop and `connection`.
 //!
-//! Its clients have one request in flight, so a connection simply takes one request after the other.
+//! It shares the rules of `pending` and `peer_watch` with the real connections.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{RequestHandler, wait_for_signal};
-use crate::api::{Answer, ConnectionContext, ListenerScope, Principal, RequestError, ResponsePart};
+use super::peer_watch::PeerWatch;
+use super::pending::PendingAnswers;
+use super::{InFlightLimits, RequestHandler, wait_for_signal};
+use crate::api::{ConnectionContext, ListenerScope, Principal, RequestError, ResponsePart};
 use crate::io::sim_network::{SimListener, SimStream};
 
 const SIZE_PREFIX_BYTES: usize = 4;
@@ -17,6 +20,7 @@ const SIZE_PREFIX_BYTES: usize = 4;
 pub(super) struct SimAcceptor {
     pub listener: SimListener,
     pub handler: Arc<dyn RequestHandler>,
+    pub in_flight: InFlightLimits,
     pub listener_name: Arc<str>,
     pub scope: ListenerScope,
     pub is_privileged: bool,
@@ -47,8 +51,11 @@ impl SimAcceptor {
                 is_follower: Default::default(),
             });
             let (handler, shutdown) = (self.handler.clone(), self.shutdown.clone());
+            let pending = PendingAnswers::new(self.in_flight);
             connections.spawn(async move {
-                serve(stream, context.clone(), handler.clone(), shutdown).await;
+                SimConnection { stream, pending }
+                    .serve(&context, &*handler, shutdown)
+                    .await;
                 if let Some(router) = handler.router() {
                     router.on_connection_closed(&context);
                 }
@@ -59,26 +66,97 @@ impl SimAcceptor {
     }
 }
 
-async fn serve(
+/// Its methods return `None` if the connection must close at once. A closed stream drops what is sent.
+struct SimConnection {
     stream: SimStream,
-    context: Arc<ConnectionContext>,
-    handler: Arc<dyn RequestHandler>,
-    mut shutdown: watch::Receiver<bool>,
-) -> Option<()> {
-    loop {
-        let request = tokio::select! {
-            biased;
-            () = wait_for_signal(&mut shutdown) => None,
-            request = stream.receive() => request,
-        }?;
-        let response = match handler.handle(&context, request.slice(SIZE_PREFIX_BYTES..)).await {
-            Ok(Answer::Ready(frame)) => frame,
-            Ok(Answer::Later(frame)) => frame.await.expect("the response can be encoded"),
-            Ok(Answer::Nothing) => continue,
-            Err(RequestError::Unanswered(_)) => return None,
-            Err(error) => panic!("a request of {} was not understood: {error}", stream.peer),
+    pending: PendingAnswers,
+}
+
+impl SimConnection {
+    async fn serve(
+        mut self,
+        context: &Arc<ConnectionContext>,
+        handler: &dyn RequestHandler,
+        mut shutdown: watch::Receiver<bool>,
+    ) -> Option<()> {
+        loop {
+            let (may_read, is_timely) = (self.pending.has_room(), self.pending.timeliness());
+            let next = async {
+                self.stream.readable().await;
+                match is_timely() {
+                    true => self.stream.receive().await,
+                    false => std::future::pending().await,
+                }
+            };
+            let request = tokio::select! {
+                biased;
+                () = wait_for_signal(&mut shutdown) => None,
+                ready = self.pending.front_ready() => {
+                    ready.expect("the response can be encoded");
+                    self.write_ready()?;
+                    continue;
+                }
+                request = next, if may_read => request,
+            };
+            match request {
+                Some(request) => {
+                    self.handle(context, handler, request.slice(SIZE_PREFIX_BYTES..))
+                        .await?
+                }
+                None => return self.finish().await,
+            }
+        }
+    }
+
+    async fn handle(
+        &mut self,
+        context: &Arc<ConnectionContext>,
+        handler: &dyn RequestHandler,
+        request: Bytes,
+    ) -> Option<()> {
+        let watch = PeerWatch::of(context, &request);
+        let mut handling = pin!(watch.start(handler, context, request));
+        let answer = loop {
+            tokio::select! {
+                biased;
+                answer = watch.unless_closed(handling.as_mut(), self.stream.closed()) => break answer,
+                ready = self.pending.front_ready() => {
+                    ready.expect("the response can be encoded");
+                    self.write_ready()?;
+                }
+            }
         };
-        stream.send(read_parts(&response.parts)?);
+        match answer {
+            None => {}
+            Some(Ok(answer)) => self.pending.push(answer),
+            Some(Err(RequestError::Unanswered(_))) => return self.finish().await.and(None),
+            Some(Err(error)) => panic!("a request of {} was not understood: {error}", self.stream.peer),
+        }
+        if watch.has_deliveries() {
+            self.finish().await?;
+            if !self.stream.is_closed() {
+                watch.confirm();
+            }
+        }
+        self.write_ready()
+    }
+
+    fn write_ready(&mut self) -> Option<()> {
+        while let Some(response) = self.pending.pop_ready() {
+            self.stream.send(read_parts(&response.parts)?);
+        }
+        Some(())
+    }
+
+    async fn finish(&mut self) -> Option<()> {
+        while !self.pending.is_empty() {
+            self.pending
+                .front_ready()
+                .await
+                .expect("the response can be encoded");
+            self.write_ready()?;
+        }
+        Some(())
     }
 }
 

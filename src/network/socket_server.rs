@@ -25,7 +25,7 @@ use super::frame::{FrameReader, RequestMemory};
 use super::log_limiter::LogLimiter;
 use super::login::ListenerLogin;
 use super::request_metrics::RequestMetrics;
-use super::{ConnectionLimits, NetworkError, RequestHandler};
+use super::{ConnectionLimits, InFlightLimits, NetworkError, RequestHandler};
 use crate::api::{ConnectionContext, ListenerScope, Principal};
 use crate::config::{Endpoint, KafkaConfig};
 use crate::io::calm_queue;
@@ -247,6 +247,7 @@ struct AcceptorContext {
     limiter: LogLimiter,
     metrics: OnceLock<Arc<RequestMetrics>>,
     next_connection_id: AtomicU64,
+    in_flight: InFlightLimits,
 }
 
 /// What the listeners of one role share.
@@ -306,6 +307,15 @@ impl SocketServer {
         handler: Arc<dyn RequestHandler>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, NetworkError> {
+        Self::with_limits(config, InFlightLimits::default(), handler, clock)
+    }
+
+    pub(crate) fn with_limits(
+        config: NetworkConfig,
+        in_flight: InFlightLimits,
+        handler: Arc<dyn RequestHandler>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, NetworkError> {
         let of_controllers = config.open_connections_max / CONTROLLERS_SHARE;
         let of_brokers = config.open_connections_max - of_controllers;
         let shared = Arc::new(AcceptorContext {
@@ -317,6 +327,7 @@ impl SocketServer {
             limiter: LogLimiter::default(),
             metrics: OnceLock::new(),
             next_connection_id: AtomicU64::new(0),
+            in_flight,
         });
         let served = Arc::new(ServedListeners {
             shared: shared.clone(),
@@ -411,6 +422,7 @@ impl ServedListeners {
                     let acceptor = super::simulated::SimAcceptor {
                         listener,
                         handler: self.shared.handler.clone(),
+                        in_flight: self.shared.in_flight,
                         listener_name: Arc::from(bound.endpoint.listener_name.as_str()),
                         scope: bound.scope,
                         is_privileged,
@@ -615,6 +627,8 @@ impl Acceptor {
             session: None,
             usage: slot.usage(),
             shutdown: self.shutdown.clone(),
+            in_flight: shared.in_flight,
+            has_lost_answer: false,
         };
         connections.spawn(calm_queue::queued(async move {
             let end = connection.run().await;

@@ -158,7 +158,13 @@ impl Node {
         let puppet = Arc::new(puppet);
         let bound = BoundListener::bind(&endpoint("127.0.0.1", 0), ListenerScope::Broker, &config).unwrap();
         let address = bound.local_address();
-        let mut server = SocketServer::new(config, puppet.clone(), Arc::new(SystemClock::new())).unwrap();
+        // On a busy machine, any request could seem late.
+        let limits = InFlightLimits {
+            patience_min: Duration::from_secs(3600),
+            ..InFlightLimits::default()
+        };
+        let clock = Arc::new(SystemClock::new());
+        let mut server = SocketServer::with_limits(config, limits, puppet.clone(), clock).unwrap();
         server.start(vec![bound], runtime.handle()).unwrap();
         Self {
             puppet,
@@ -333,7 +339,7 @@ fn later_answers_let_the_next_request_start_and_keep_their_order() {
 fn later_answers_beyond_the_bound_stop_the_reading() {
     let node = Node::start(config(), Puppet::default());
     let mut stream = node.connect();
-    let bound = crate::network::connection::PENDING_ANSWERS_MAX;
+    let bound = 5;
     for _ in 0..bound + 1 {
         send(&mut stream, b"l");
     }

@@ -31,7 +31,7 @@ use crate::config::authorizer_config;
 use crate::metadata::lifecycle::heartbeat_channel::HeartbeatChannel;
 use crate::metadata::lifecycle::incarnation;
 use crate::metadata::{BrokerLifecycleManager, MetadataCache, MetadataPublisher};
-use crate::network::{NetworkConfig, SocketServer};
+use crate::network::{InFlightLimits, NetworkConfig, SocketServer};
 use crate::replica::ClusterLinks;
 
 /// At shutdown, connections get this long to finish their current request.
@@ -82,7 +82,8 @@ impl Node {
             open_connections_max: environment.descriptors.connections,
             ..config.into()
         };
-        let sockets = SocketServer::new(network, router, environment.clock.clone())?;
+        let in_flight = InFlightLimits::of(config);
+        let sockets = SocketServer::with_limits(network, in_flight, router, environment.clock.clone())?;
         Ok(Self {
             broker_listeners: Arc::new(BrokerListeners::new(&environment, sockets.served_listeners())),
             sockets,

@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
@@ -15,8 +16,8 @@ use super::log_reader::LogBatch;
 use super::service::SharePartitionService;
 use super::sessions::Session;
 use super::settings::GroupSettings;
-use super::share_partition::SharePartition;
-use super::window::{AcquiredRange, Acquisition, Holder};
+use super::share_partition::{SharePartition, UnsentRange};
+use super::window::{AcquiredRange, Acquisition};
 use crate::io::disk::FileSlice;
 use crate::log::FetchIsolation;
 use crate::protocol::ErrorCode;
@@ -38,7 +39,8 @@ pub(crate) enum RecordsPart {
     Excerpt(Bytes),
 }
 
-/// What a fetch has acquired of one partition.
+/// What a fetch has acquired of one partition. If it is dropped before it counts as sent, its records are
+/// available again, as if they had never been acquired.
 pub(crate) struct Delivery {
     pub acquired: Vec<AcquiredRange>,
     pub records: Vec<RecordsPart>,
@@ -46,21 +48,30 @@ pub(crate) struct Delivery {
     /// The turn ended before the search did, for example in a long aborted transaction.
     pub(super) is_cut_short: bool,
     source: Arc<SharePartition>,
-    holder: Holder,
+    number: u64,
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        // A window that has failed an assertion would fail it again, and a second panic ends the process.
+        if !self.acquired.is_empty() && !std::thread::panicking() {
+            self.source
+                .state
+                .lock()
+                .take_back(|unsent| unsent.delivery == self.number);
+        }
+    }
 }
 
 impl Delivery {
-    pub(crate) fn count_as_sent(&self) {
+    pub(crate) fn count_as_sent(mut self) {
         self.source.partition.record_bytes_out(self.bytes);
-    }
-
-    /// Makes the records available again, as if they had never been acquired.
-    pub(crate) fn withhold(self) {
-        let mut state = self.source.state.lock();
-        if let Some(window) = state.open_window() {
-            window.take_back(self.holder, &self.acquired);
-            state.wake_longest_waiter();
-        }
+        self.acquired.clear();
+        self.source
+            .state
+            .lock()
+            .unsent
+            .retain(|unsent| unsent.delivery != self.number);
     }
 
     fn add(&mut self, part: RecordsPart, follows_last: bool) {
@@ -143,13 +154,14 @@ impl Turn {
             limits.batch_size,
             limits.is_record_limit,
         );
+        acquisition.follows_other_records = !self.is_response_empty;
         let mut delivery = Delivery {
             acquired: Vec::new(),
             records: Vec::new(),
             bytes: 0,
             is_cut_short: true,
             source: self.source.clone(),
-            holder,
+            number: self.service.deliveries.fetch_add(1, Ordering::Relaxed),
         };
         for _ in 0..READS_MAX {
             match self.read_and_acquire(&mut acquisition, &mut delivery) {
@@ -188,7 +200,8 @@ impl Turn {
         let (known, now_ms) = (acquisition.ranges.len(), self.service.parts.clock.monotonic_ms());
         {
             let mut state = source.state.lock();
-            let is_before_alarm = now_ms + i64::from(rules.lock_duration_ms) < state.alarm_ms;
+            let lock_deadline_ms = now_ms + i64::from(rules.lock_duration_ms);
+            let is_before_alarm = lock_deadline_ms < state.alarm_ms;
             // The end of a session is marked before its records are released, so none is left behind.
             let Some(window) = state.open_window().filter(|_| !self.session.is_over()) else {
                 return Ok(false);
@@ -197,6 +210,14 @@ impl Turn {
             if is_before_alarm || acquisition.ranges.len() == known && window.has_write() {
                 source.wake_keeper.notify_one();
             }
+            state
+                .unsent
+                .extend(acquisition.ranges[known..].iter().map(|range| UnsentRange {
+                    delivery: delivery.number,
+                    holder: self.session.holder,
+                    lock_deadline_ms,
+                    range: range.clone(),
+                }));
         }
         self.add_records(&batches, &acquisition.ranges[known..], delivery);
         Ok(!batches.is_empty())

@@ -1,7 +1,7 @@
 //! A share fetch over several partitions: it acquires what is available, or waits for it.
 //!
 //! A fetch joins the wait lists of its partitions when it has found nothing, and then looks once more, so no
-//! wake-up is lost. It leaves all lists when it ends, also if its connection is closed.
+//! wake-up is lost. It leaves all lists when it ends or is dropped, as it is when its connection closes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -190,6 +190,11 @@ impl ShareFetch<'_> {
                         .map(|range| range.offsets.end - range.offsets.start);
                     left.max_records -= lengths.sum::<i64>();
                     left.max_bytes = left.max_bytes.saturating_sub(delivery.bytes);
+                    let limit = self.settings.rules.delivery_count_limit;
+                    // A last delivery goes out alone, so the other partitions add nothing.
+                    if delivery.acquired[0].delivery_count >= limit {
+                        left.max_records = 0;
+                    }
                     verdict = Verdict::Answer;
                 }
                 // The client can do nothing about this error, and would only ask again at once.

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::dead_letters;
 use super::log_reader::error_code;
+use super::rewind::StateReader;
 use super::service::SharePartitionService;
 use super::share_partition::{Outcome, SharePartition};
 use super::window::{Window, Write};
@@ -125,8 +126,11 @@ impl Keeper {
 
     async fn read_window(&mut self, latest: Option<i64>) -> Result<Window, ApiError> {
         let (parts, key) = (&self.service.parts, &self.shared.key);
-        let stored = parts.persister.read_state(key, self.shared.leader_epoch).await;
-        let stored = stored.map_err(for_client)?;
+        let reader = StateReader {
+            service: &self.service,
+            source: &self.shared,
+        };
+        let stored = reader.read().await.map_err(for_client)?;
         self.state_epoch = stored.state_epoch;
         let settings = self.service.settings_of(&key.group_id);
         if stored.start_offset >= 0 {
@@ -194,7 +198,10 @@ impl Keeper {
 
     async fn serve(&self) -> Outcome {
         loop {
-            match self.next_step() {
+            let step = self.next_step();
+            // This comes before the write, so that a crash leaves no record given up without its line.
+            self.log_given_up();
+            match step {
                 Step::Write(write, unconfirmed, is_last) => {
                     let outcome = match self.verify().await {
                         Ok(()) => self.write(write).await,
@@ -228,9 +235,24 @@ impl Keeper {
         }
     }
 
+    fn log_given_up(&self) {
+        let given_up = self
+            .shared
+            .state
+            .lock()
+            .window
+            .as_mut()
+            .map(Window::take_given_up);
+        for records in given_up.iter().flatten() {
+            let now_ms = self.service.parts.clock.monotonic_ms();
+            self.service.give_up_log.write(&self.shared, records, now_ms);
+        }
+    }
+
     fn next_step(&self) -> Step {
         let now_ms = self.service.parts.clock.monotonic_ms();
         let state = &mut *self.shared.state.lock();
+        state.take_back(|unsent| unsent.lock_deadline_ms <= now_ms);
         let Some(window) = &mut state.window else {
             return Step::End;
         };

@@ -12,15 +12,19 @@
 //! | `window/` | the rules for each record |
 //! | `delivery`, `log_reader` | acquire by the headers of batches, and choose the bytes to send |
 //! | `keeper` | the task that loads a window, writes its changes and lets its locks expire |
+//! | `rewind` | takes the stored state back if the log has lost records |
+//! | `give_up_log` | names the records that are given up in the broker's log |
 //! | `dead_letters` | writes a letter for each record that is given up (KIP-1191) |
 //! | `settings`, `metrics` | the configs of a group, and the numbers under Kafka's names |
 
 mod dead_letters;
 mod delivery;
 mod fetch;
+mod give_up_log;
 mod keeper;
 mod log_reader;
 mod metrics;
+mod rewind;
 mod service;
 mod sessions;
 mod settings;

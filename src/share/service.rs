@@ -6,14 +6,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use super::delivery::INFLATED_BYTES_MAX;
+use super::give_up_log::GiveUpLog;
 use super::keeper;
 use super::log_reader::error_code;
 use super::metrics::Meters;
@@ -72,6 +74,11 @@ pub(crate) struct SharePartitionService {
     pub(super) table: Mutex<Table>,
     /// Numbers the fetches that wait, in the order of their arrival.
     pub(super) waits: AtomicU64,
+    /// Numbers the deliveries.
+    pub(super) deliveries: AtomicU64,
+    session_ended: Notify,
+    pub(super) has_served_reset: AtomicBool,
+    pub(super) give_up_log: GiveUpLog,
     /// The bytes that all share partitions together may keep of inflated batches.
     pub(super) inflated_bytes: Arc<Semaphore>,
     pub(super) meters: Meters,
@@ -84,6 +91,10 @@ impl SharePartitionService {
             parts,
             table: Mutex::default(),
             waits: AtomicU64::new(0),
+            deliveries: AtomicU64::new(0),
+            session_ended: Notify::new(),
+            has_served_reset: AtomicBool::new(false),
+            give_up_log: GiveUpLog::new(),
             inflated_bytes: Arc::new(Semaphore::new(INFLATED_BYTES_MAX)),
             meters: Meters::default(),
         })
@@ -93,8 +104,30 @@ impl SharePartitionService {
         self.defaults.of_group(&self.parts.metadata.load(), group_id)
     }
 
-    /// `member` is the group id and the member id.
-    pub(crate) fn open_session(
+    /// This broker is about to reset the offsets of a group.
+    pub(crate) fn note_reset(&self) {
+        self.has_served_reset.store(true, Ordering::Release);
+    }
+
+    /// `member` is the group id and the member id. At the limit of sessions, this waits for a place until the
+    /// deadline.
+    pub(crate) async fn open_session(
+        &self,
+        member: &(StrBytes, StrBytes),
+        connection_id: u64,
+        deadline: Instant,
+    ) -> Result<Arc<Session>, ErrorCode> {
+        loop {
+            let ended = self.session_ended.notified();
+            let opened = self.try_open_session(member, connection_id);
+            if opened.is_ok() || Instant::now() >= deadline {
+                return opened;
+            }
+            let _ = timeout_at(deadline, ended).await;
+        }
+    }
+
+    fn try_open_session(
         &self,
         member: &(StrBytes, StrBytes),
         connection_id: u64,
@@ -131,6 +164,7 @@ impl SharePartitionService {
         for partition in table.partitions_of(&session.group_id) {
             partition.release_all(session.holder, &rules, was_last);
         }
+        self.session_ended.notify_waiters();
     }
 
     pub(crate) fn on_connection_closed(&self, connection_id: u64) {

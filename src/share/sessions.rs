@@ -121,6 +121,11 @@ impl Sessions {
         });
         self.by_origin.insert(session.origin, session.clone());
         self.by_member.insert(key, session.clone());
+        assert_eq!(
+            self.by_member.len(),
+            self.by_origin.len(),
+            "a share session is half open"
+        );
         Ok(session)
     }
 

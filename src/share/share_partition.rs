@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::delivery::KeptBatch;
 use super::log_reader::error_code;
 use super::metrics::{GroupMeters, Meter};
-use super::window::{Acknowledgement, Holder, Rules, Window};
+use super::window::{Acknowledgement, AcquiredRange, Holder, Rules, Window};
 use crate::coordinator::share::SharePartitionKey;
 use crate::log::TopicPartition;
 use crate::protocol::{ApiError, ErrorCode};
@@ -51,6 +51,15 @@ pub(super) struct WaitingFetch {
     pub has_min_bytes: bool,
 }
 
+/// Records that are acquired for an answer that is not written yet.
+pub(super) struct UnsentRange {
+    /// The number of their delivery.
+    pub delivery: u64,
+    pub holder: Holder,
+    pub lock_deadline_ms: i64,
+    pub range: AcquiredRange,
+}
+
 #[derive(Default)]
 pub(super) struct State {
     /// It is `None` until the stored state is loaded.
@@ -68,6 +77,7 @@ pub(super) struct State {
     pub is_writing_letters: bool,
     /// The fetches, by the order of their arrival.
     pub waiting: BTreeMap<u64, WaitingFetch>,
+    pub unsent: Vec<UnsentRange>,
 }
 
 impl State {
@@ -82,6 +92,20 @@ impl State {
 
     pub(super) fn wake_all(&self) {
         self.waiting.values().for_each(|fetch| fetch.wake.notify_one());
+    }
+
+    /// Makes unsent records available again, as if they had never been acquired. This must come before any
+    /// release of their locks, which would count the delivery.
+    pub(super) fn take_back(&mut self, is_chosen: impl Fn(&UnsentRange) -> bool) {
+        let mut chosen = Vec::from_iter(self.unsent.extract_if(.., |unsent| is_chosen(unsent)));
+        if let Some(window) = self.open_window().filter(|_| !chosen.is_empty()) {
+            chosen.sort_by_key(|unsent| unsent.delivery);
+            for delivery in chosen.chunk_by(|one, next| one.delivery == next.delivery) {
+                let ranges = Vec::from_iter(delivery.iter().map(|unsent| unsent.range.clone()));
+                window.take_back(delivery[0].holder, &ranges);
+            }
+            self.wake_longest_waiter();
+        }
     }
 
     /// Returns `None` while the window is loading, and after it is closed.
@@ -181,6 +205,7 @@ impl SharePartition {
 
     pub(super) fn release_all(&self, holder: Holder, rules: &Rules, retires: bool) {
         let mut state = self.state.lock();
+        state.take_back(|unsent| unsent.holder == holder);
         if let Some(window) = state.open_window() {
             window.release_all(holder, rules);
         }

@@ -46,3 +46,4 @@ mod takeover;
 mod tidy;
 mod tiered_topics;
 mod tls;
+mod waiting_requests;

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::metrics::{page, value};
 use super::support::client::Client;
 use super::support::cluster::Cluster;
-use super::support::node::{Node, wait_until};
+use super::support::node::{Node, PATIENCE, wait_until};
 use super::support::ports::Port;
 use super::support::topic;
 
@@ -102,6 +102,32 @@ impl Queue {
         self.node.kill();
         self.node.start_again();
         self.admin = Client::connect(self.node.address());
+    }
+
+    /// Adds partition 1, with one record.
+    fn add_partition(&mut self) {
+        let grown = create_partitions_request::CreatePartitionsTopic::default()
+            .with_name(topic::name(TOPIC))
+            .with_count(2)
+            .with_assignments(None);
+        let request = CreatePartitionsRequest::default()
+            .with_topics(vec![grown])
+            .with_timeout_ms(30_000);
+        assert_eq!(self.admin.call(3, &request).results[0].error_code, 0);
+        wait_until("the partition takes a record", || {
+            topic::produce(&mut self.admin, TOPIC, 1, topic::batch(None, &["x".to_owned()])).is_ok()
+        });
+        initialize(&mut self.admin, 2);
+    }
+
+    fn reset(&mut self, start_offset: i64) -> bool {
+        let partition = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(start_offset);
+        let reset = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic::name(TOPIC));
+        let request = AlterShareGroupOffsetsRequest::default()
+            .with_group_id(GroupId(text(GROUP)))
+            .with_topics(vec![reset.with_partitions(vec![partition])]);
+        let response = self.admin.call(0, &request);
+        response.error_code == 0 && response.responses[0].partitions[0].error_code == 0
     }
 
     fn wait_for_lag(&mut self, lag: i64) {
@@ -282,6 +308,130 @@ fn waiting_fetches_get_new_and_released_records_at_once() {
 }
 
 #[test]
+fn fetches_of_closed_connections_use_up_no_delivery() {
+    let mut queue = Queue::start(&[], &[]);
+    let (mut survivor, mut busy) = (queue.member("survivor"), queue.member("busy"));
+    let mut idle = Vec::from_iter((0..6).map(|number| queue.member(&number.to_string())));
+    queue.produce(1);
+    assert_eq!(busy.fetch(), [(0, 0, 1)]);
+    idle.iter_mut().for_each(|member| member.send_fetch(FOR_EVER_MS));
+    drop(idle);
+    queue.produce(1);
+    assert_eq!(survivor.fetch_within(FOR_EVER_MS), [(1, 1, 1)]);
+    drop(busy);
+    assert_eq!(survivor.fetch_within(FOR_EVER_MS), [(0, 0, 2)]);
+}
+
+/// The answer is larger than the buffers of the sockets.
+#[test]
+fn answer_that_is_not_written_to_its_end_is_no_delivery() {
+    let mut queue = Queue::start(&[], &[]);
+    let (mut a, mut b) = (queue.member("a"), queue.member("b"));
+    let batch = topic::large_batch(1_000_000);
+    for _ in 0..20 {
+        topic::produce(&mut queue.admin, TOPIC, 0, batch.clone()).unwrap();
+    }
+    a.send_fetch(0);
+    a.client.stream().peek(&mut [0]).unwrap();
+    drop(a);
+    b.request.max_records = 1;
+    assert_eq!(b.fetch_within(FOR_EVER_MS), [(0, 0, 1)]);
+}
+
+#[test]
+fn fetch_at_the_limit_of_sessions_gets_the_place_that_becomes_free() {
+    let bounds = [
+        ("group.share.max.share.sessions", "1"),
+        ("group.share.max.size", "1"),
+    ];
+    let mut queue = Queue::start(&bounds, &[]);
+    let mut a = queue.member("a");
+    let mut b = Member::new(queue.node.address(), queue.topic_id, "b");
+    b.send_fetch(FOR_EVER_MS);
+    queue.produce(1);
+    a.request.min_bytes = 1_000_000;
+    a.send_fetch(FOR_EVER_MS);
+    drop(a);
+    assert_eq!(acquired(&b.receive_partition()), [(0, 0, 1)]);
+}
+
+#[test]
+fn last_delivery_is_alone_in_its_response_and_its_failure_is_logged() {
+    let mut queue = Queue::start(&[], &[("share.delivery.count.limit", "2")]);
+    let mut a = queue.member("a");
+    queue.produce(2);
+    queue.add_partition();
+    a.request.topics[0].partitions.push(Default::default());
+    a.request.topics[0].partitions[1].partition_index = 1;
+    let (mut deliveries, began) = (Vec::new(), Instant::now());
+    // Each member dies with its first records.
+    while deliveries.len() < 6 {
+        assert!(began.elapsed() < PATIENCE, "{deliveries:?}");
+        a.send_fetch(100);
+        let partitions = a
+            .receive()
+            .responses
+            .into_iter()
+            .flat_map(|topic| topic.partitions);
+        let ranges = partitions.flat_map(|partition| acquired(&partition));
+        let counts =
+            Vec::from_iter(ranges.flat_map(|(first, last, count)| (first..=last).map(move |_| count)));
+        assert!(counts == [2] || !counts.contains(&2), "{counts:?}");
+        deliveries.extend(counts);
+        let request = a.request.clone().with_share_session_epoch(0);
+        let member_id = text(&Uuid::from_u128(began.elapsed().as_nanos()).to_string());
+        a.client = Client::connect(queue.node.address());
+        a.request = request.with_member_id(Some(member_id));
+    }
+    wait_until("the log names the records", || {
+        let output = queue.node.output();
+        let mut lines = output
+            .lines()
+            .filter(|line| line.contains("session ended at the delivery limit"));
+        lines.clone().count() == 3 && lines.any(|line| line.contains("jobs-0 first_offset=1 last_offset=1"))
+    });
+}
+
+#[test]
+fn group_gets_the_records_that_reuse_the_offsets_of_lost_ones() {
+    let mut queue = Queue::start(&[], &[]);
+    let mut a = queue.member("a");
+    let segment = queue.node.data().join("jobs-0/00000000000000000000.log");
+    queue.produce(4);
+    let synced_bytes = segment.metadata().unwrap().len();
+    queue.produce(6);
+    assert_eq!(a.fetch(), [(0, 9, 1)]);
+    a.acknowledge(&[(0, 1, &[ACCEPT]), (3, 9, &[ACCEPT])]);
+    // The log grows beyond its old end before the group is back, after the first leader epoch and another.
+    for expected in [&[(2, 2, 1), (4, 23, 1)][..], &[(4, 23, 1)]] {
+        queue.node.kill();
+        let file = std::fs::File::options().write(true).open(&segment).unwrap();
+        file.set_len(synced_bytes).unwrap();
+        std::fs::remove_file(queue.node.data().join(".kavka_boot")).unwrap();
+        queue.node.start_again();
+        queue.admin = Client::connect(queue.node.address());
+        let batch = topic::batch(None, &vec!["new".to_owned(); 20]);
+        wait_until("the partition has a leader", || {
+            topic::produce(&mut queue.admin, TOPIC, 0, batch.clone()) == Ok(4)
+        });
+        a = Member::new(queue.node.address(), queue.topic_id, "a");
+        assert_eq!(a.fetch_within(FOR_EVER_MS), expected);
+        a.acknowledge(&[(2, 2, &[ACCEPT]), (4, 23, &[ACCEPT])]);
+    }
+}
+
+#[test]
+fn reset_in_a_later_leader_epoch_is_not_taken_for_a_loss_of_records() {
+    let mut queue = Queue::start(&[], &[]);
+    queue.produce(5);
+    queue.restart();
+    queue.produce(5);
+    wait_until("the group is reset", || queue.reset(8));
+    let mut a = Member::new(queue.node.address(), queue.topic_id, "a");
+    assert_eq!(a.fetch_within(FOR_EVER_MS), [(8, 9, 1)]);
+}
+
+#[test]
 fn fetch_waits_for_its_min_bytes_and_holds_up_no_other() {
     let mut queue = Queue::start(&[], &[]);
     let (mut a, mut b) = (queue.member("a"), queue.member("b"));
@@ -454,18 +604,7 @@ fn start_and_acknowledgements_survive_a_crash() {
 #[test]
 fn new_partition_starts_at_its_first_record() {
     let mut queue = Queue::start(&[], &[]);
-    let grown = create_partitions_request::CreatePartitionsTopic::default()
-        .with_name(topic::name(TOPIC))
-        .with_count(2)
-        .with_assignments(None);
-    let request = CreatePartitionsRequest::default()
-        .with_topics(vec![grown])
-        .with_timeout_ms(30_000);
-    assert_eq!(queue.admin.call(3, &request).results[0].error_code, 0);
-    wait_until("the partition takes a record", || {
-        topic::produce(&mut queue.admin, TOPIC, 1, topic::batch(None, &["x".to_owned()])).is_ok()
-    });
-    initialize(&mut queue.admin, 2);
+    queue.add_partition();
     let mut a = Member::new(queue.node.address(), queue.topic_id, "a");
     a.request.topics[0].partitions[0].partition_index = 1;
     assert_eq!(a.fetch_within(FOR_EVER_MS), [(0, 0, 1)]);
@@ -479,15 +618,7 @@ fn group_reads_again_after_a_reset_and_starts_anew_after_its_deletion() {
     assert_eq!(a.fetch(), [(0, 9, 1)]);
     a.acknowledge(&[(0, 9, &[ACCEPT])]);
     a.close();
-    let partition = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(4);
-    let reset = AlterShareGroupOffsetsRequestTopic::default().with_topic_name(topic::name(TOPIC));
-    let request = AlterShareGroupOffsetsRequest::default()
-        .with_group_id(GroupId(text(GROUP)))
-        .with_topics(vec![reset.with_partitions(vec![partition])]);
-    assert_eq!(
-        queue.admin.call(0, &request).responses[0].partitions[0].error_code,
-        0
-    );
+    assert!(queue.reset(4));
     let mut a = Member::new(queue.node.address(), queue.topic_id, "a");
     assert_eq!(a.fetch_within(FOR_EVER_MS), [(4, 9, 1)]);
     a.close();

@@ -13,8 +13,8 @@
 //! | 13 | topic ids (KIP-516) |
 //!
 //! Two stages: once the records are appended their order is fixed, and the connection's next request may
-//! start while this one waits for replicas. With acks=0 there is no response, so an error closes the
-//! connection to make the client refresh its metadata.
+//! start while this one waits for replicas, within the limits of `network/pending.rs`. With acks=0 there is
+//! no response, so an error closes the connection to make the client refresh its metadata.
 //!
 //! The first transactional batch for a partition is appended once its transaction coordinator has said that
 //! it may (`produce_transaction`).

@@ -37,6 +37,7 @@ pub async fn handle(
             .map(|asked| (asked.partition_index, asked.start_offset));
         (topic.topic_name.0.clone(), partitions.collect())
     });
+    context.broker.share_partitions.note_reset();
     let (coordinator, persister) = (&context.broker.group_coordinator, &context.broker.share_persister);
     let altered =
         coordinator.alter_share_group_offsets(persister, &request.group_id, start_offsets.collect());

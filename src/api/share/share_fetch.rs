@@ -10,6 +10,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::acknowledgements::{PartitionResolver, PendingAcknowledgements, check_member, current_leader};
 use super::share_fetch_response::{PartitionAnswer, ShareFetchBody};
 use crate::api::records::current_leader::CurrentLeaders;
@@ -17,10 +19,14 @@ use crate::api::{ApiError, ErrorResponse, Reply, RequestContext, ResponsePart};
 use crate::protocol::messages::{ShareFetchRequest, ShareFetchResponse};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::replica::PartitionKey;
-use crate::share::{Acknowledgement, FINAL_EPOCH, FetchLimits, GroupSettings, INITIAL_EPOCH, Session};
+use crate::share::{
+    Acknowledgement, Delivery, FINAL_EPOCH, FetchLimits, GroupSettings, INITIAL_EPOCH, Session,
+};
 
 const BATCH_OPTIMIZED: i8 = 0;
 const RECORD_LIMIT: i8 = 1;
+/// A request can overtake the end of the connection whose session it needs the place of.
+const PLACE_WAIT_MIN: Duration = Duration::from_millis(100);
 
 type Answers = BTreeMap<PartitionKey, PartitionAnswer>;
 
@@ -40,7 +46,7 @@ pub(crate) async fn handle(
     }
     let requested = take_partitions(&mut request);
     let has_acknowledgements = requested.values().any(|batches| !batches.is_empty());
-    let session = find_session(context, &request, &member, has_acknowledgements).await?;
+    let session = find_session(context, &mut request, &member, has_acknowledgements).await?;
     let service = &context.broker.share_partitions;
     let settings = service.settings_of(&member.0);
     let partitions = update_partitions(context, &request, &session, requested.keys().copied());
@@ -62,32 +68,29 @@ pub(crate) async fn handle(
     let outcomes = match tokio::time::timeout(patience, &mut stored).await {
         Ok(outcomes) => outcomes,
         Err(_) => {
-            withhold(&mut answers);
+            answers.clear();
             stored.await
         }
     };
 
     if context.throttle_fetch(|| encode(context, &settings, &answers)) {
-        withhold(&mut answers);
+        answers.clear();
     }
     answers
         .retain(|key, answer| session.must_list(*key, answer.error.is_error()) || answer.delivery.is_some());
-    let deliveries = answers.values().filter_map(|answer| answer.delivery.as_ref());
-    deliveries.for_each(|delivery| delivery.count_as_sent());
     for (key, outcome) in outcomes {
         let answer = answers
             .entry(key)
             .or_insert_with(|| PartitionAnswer::of(Ok(None)));
         answer.acknowledged = outcome;
     }
-    Ok(Reply::Encoded(encode(context, &settings, &answers)))
-}
-
-fn withhold(answers: &mut Answers) {
-    let deliveries = std::mem::take(answers)
-        .into_values()
-        .filter_map(|answer| answer.delivery);
-    deliveries.for_each(|delivery| delivery.withhold());
+    let response = encode(context, &settings, &answers);
+    let deliveries = answers.into_values().filter_map(|answer| answer.delivery);
+    match &context.unsent {
+        Some(unsent) => unsent.add(deliveries),
+        None => deliveries.for_each(Delivery::count_as_sent),
+    }
+    Ok(Reply::Encoded(response))
 }
 
 fn take_partitions(request: &mut ShareFetchRequest) -> BTreeMap<PartitionKey, Vec<Acknowledgement>> {
@@ -114,21 +117,21 @@ fn max_wait(request: &ShareFetchRequest) -> Duration {
 
 async fn find_session(
     context: &RequestContext,
-    request: &ShareFetchRequest,
+    request: &mut ShareFetchRequest,
     member: &(StrBytes, StrBytes),
     has_acknowledgements: bool,
 ) -> Result<Arc<Session>, ErrorCode> {
     let service = &context.broker.share_partitions;
-    let session = match request.share_session_epoch {
+    match request.share_session_epoch {
         INITIAL_EPOCH if has_acknowledgements => Err(ErrorCode::InvalidRequest),
-        INITIAL_EPOCH => open_session(context, member).await,
+        INITIAL_EPOCH => {
+            let (began, wait) = (Instant::now(), max_wait(request));
+            let session = open_session(context, member, began + wait.max(PLACE_WAIT_MIN)).await;
+            request.max_wait_ms = wait.as_millis().saturating_sub(began.elapsed().as_millis()) as i32;
+            session
+        }
         epoch => service.resume_session(member, epoch),
-    };
-    if let Err(ErrorCode::ShareSessionLimitReached) = session {
-        // The client would ask again at once.
-        tokio::time::sleep(max_wait(request)).await;
     }
-    session
 }
 
 /// Closes a session unless it is taken out first.
@@ -147,11 +150,12 @@ impl Drop for Unclaimed<'_> {
 async fn open_session(
     context: &RequestContext,
     member: &(StrBytes, StrBytes),
+    deadline: Instant,
 ) -> Result<Arc<Session>, ErrorCode> {
-    let session = context
-        .broker
-        .share_partitions
-        .open_session(member, context.connection.id)?;
+    let service = &context.broker.share_partitions;
+    let session = service
+        .open_session(member, context.connection.id, deadline)
+        .await?;
     let mut unclaimed = Unclaimed(context, Some(session.clone()));
     tokio::task::yield_now().await;
     unclaimed.1.take();

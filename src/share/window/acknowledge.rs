@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::runs::{Lock, RecordState, Run, Storage};
-use super::{Cause, Holder, Rules, Window};
+use super::{Cause, GiveUpReason, Holder, Rules, Window};
 use crate::protocol::{ApiError, ErrorCode};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,6 +99,16 @@ impl Window {
         let awaits_write = parts.iter().any(|(_, kind)| *kind != AcknowledgeType::Renew)
             || acknowledgements.iter().any(is_unstored);
         let deadline_ms = now_ms.saturating_add(rules.lock_duration_ms.into());
+        for (offsets, kind) in &parts {
+            let (reason, count_min) = match kind {
+                AcknowledgeType::Reject => (GiveUpReason::Rejected, 0),
+                AcknowledgeType::Release => (GiveUpReason::Released, rules.delivery_count_limit),
+                _ => continue,
+            };
+            self.note_given_up(offsets.clone(), reason, |status| {
+                status.delivery_count >= count_min
+            });
+        }
         self.runs.change(parts, |status, kind| {
             let lock = status.lock();
             status.state = match kind {

@@ -35,6 +35,8 @@ pub(in crate::share) struct Acquisition {
     failing_count: Option<i16>,
     /// Nothing below this offset is taken any more, so the ranges ascend.
     cursor: i64,
+    /// The response already has records of another partition.
+    pub follows_other_records: bool,
     pub ranges: Vec<AcquiredRange>,
 }
 
@@ -51,6 +53,7 @@ impl Acquisition {
             },
             failing_count: None,
             cursor: 0,
+            follows_other_records: false,
             ranges: Vec::new(),
         }
     }
@@ -60,16 +63,16 @@ impl Acquisition {
     }
 
     /// A record that keeps failing may take others with it. So after half of the deliveries the portion is
-    /// halved each time, and the last delivery is of one record.
+    /// halved each time, and the last delivery is the only record of its response.
     fn admits(&mut self, status: &Status, rules: &Rules, is_first: bool) -> bool {
         let (count, limit) = (status.delivery_count, rules.delivery_count_limit);
-        let threshold = ((limit + 1) / 2).max(2);
+        let (threshold, is_last) = ((limit + 1) / 2, count >= limit - 1);
         match self.failing_count {
             Some(failing_count) => failing_count == count,
             None if count < threshold => true,
-            None if !is_first => false,
+            None if !is_first || is_last && self.follows_other_records => false,
             None => {
-                let portion = match count >= limit - 1 {
+                let portion = match is_last {
                     true => 1,
                     false => status.first_portion >> (count - threshold + 1).min(62),
                 };
@@ -130,6 +133,7 @@ impl Window {
         };
         let changes = ranges.iter().map(|range| (range.offsets.clone(), range));
         self.runs.change(changes, |status, range| {
+            assert!(status.is_available(), "{range:?} is acquired, but is {status:?}");
             if status.delivery_count == 0 {
                 status.first_portion = length_of(&range.offsets);
             }

@@ -18,6 +18,7 @@
 
 mod acknowledge;
 mod acquire;
+mod given_up;
 mod runs;
 mod writes;
 
@@ -26,7 +27,8 @@ use std::ops::Range;
 pub(crate) use acknowledge::{AcknowledgeType, Acknowledgement};
 pub(crate) use acquire::AcquiredRange;
 pub(super) use acquire::{Acquisition, BatchSpan};
-use runs::{RecordState, Runs, Storage};
+pub(super) use given_up::{GiveUpReason, GivenUp};
+use runs::{Lock, RecordState, Runs, Storage};
 use writes::Progress;
 pub(super) use writes::Write;
 
@@ -68,6 +70,7 @@ pub(super) struct Window {
     sent: Option<Progress>,
     /// An acknowledgement waits for the next write, even if that carries no batch.
     is_write_awaited: bool,
+    given_up: Vec<GivenUp>,
 }
 
 impl Window {
@@ -87,6 +90,9 @@ impl Window {
 
     /// Releases the records whose locks have run out, and returns their number.
     pub(super) fn expire(&mut self, now_ms: i64, rules: &Rules) -> i64 {
+        self.note_last_deliveries(GiveUpReason::LockExpired, rules, |lock| {
+            lock.deadline_ms <= now_ms
+        });
         let mut expired = 0;
         self.runs.change_all(|length, status| {
             if status.lock().is_some_and(|lock| lock.deadline_ms <= now_ms) {
@@ -100,6 +106,7 @@ impl Window {
 
     /// Releases all records of a member whose session has ended.
     pub(super) fn release_all(&mut self, holder: Holder, rules: &Rules) {
+        self.note_last_deliveries(GiveUpReason::SessionEnded, rules, |lock| lock.holder == holder);
         self.runs.change_all(|_, status| {
             if status.lock().is_some_and(|lock| lock.holder == holder) {
                 status.state = RecordState::released(status.delivery_count, rules);
@@ -113,6 +120,12 @@ impl Window {
         });
     }
 
+    fn note_last_deliveries(&mut self, reason: GiveUpReason, rules: &Rules, ends: impl Fn(Lock) -> bool) {
+        self.note_given_up(self.runs.start()..self.runs.end(), reason, |status| {
+            status.delivery_count >= rules.delivery_count_limit && status.lock().is_some_and(&ends)
+        });
+    }
+
     /// Gives up the available records that the log no longer has. A member may still reject a held one.
     pub(super) fn skip_below(&mut self, log_start_offset: i64) {
         if log_start_offset <= self.runs.start() {
@@ -120,6 +133,9 @@ impl Window {
         }
         self.runs.extend_to(log_start_offset);
         let deleted = self.runs.start()..log_start_offset;
+        self.note_given_up(deleted.clone(), GiveUpReason::Deleted, |status| {
+            status.is_available()
+        });
         self.runs.change([(deleted, ())], |status, ()| {
             if status.is_available() {
                 status.state = RecordState::Archived;

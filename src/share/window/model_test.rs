@@ -129,7 +129,7 @@ impl Model {
         let offsets = Vec::from_iter(acquisition.ranges.iter().flat_map(|range| range.offsets.clone()));
         assert!(offsets.is_sorted() && (!is_exact || offsets.len() as i64 <= max_records));
         let limit = self.rules.delivery_count_limit;
-        let is_last_try = |range: &AcquiredRange| range.delivery_count == limit && limit > 2;
+        let is_last_try = |range: &AcquiredRange| range.delivery_count == limit;
         assert!(offsets.len() == 1 || !acquisition.ranges.iter().any(is_last_try));
         // The lowest record that can be had comes first.
         let end = offsets.first().copied().unwrap_or(OFFSETS);

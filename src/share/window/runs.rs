@@ -182,5 +182,20 @@ impl Runs {
         if let Some(last) = self.runs.drain(..done).next_back() {
             self.start = last.end;
         }
+        self.assert_sound();
+    }
+
+    /// A hole would skip records, and a write must never carry a record that a member holds.
+    fn assert_sound(&self) {
+        let mut next = self.start;
+        for run in &self.runs {
+            let status = &run.status;
+            let may_be_held = status.storage == Storage::Settled && status.delivery_count > 0;
+            assert!(
+                run.first == next && run.first < run.end && (may_be_held || status.lock().is_none()),
+                "a share window has {run:?} at offset {next}"
+            );
+            next = run.end;
+        }
     }
 }

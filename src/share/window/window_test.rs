@@ -123,6 +123,48 @@ fn records_that_keep_failing_go_out_in_smaller_portions() {
 }
 
 #[test]
+fn last_delivery_is_alone_with_every_limit() {
+    for limit in 2..=25 {
+        let mut it = Fixture::with_batches_of(20, 1);
+        it.rules.delivery_count_limit = limit;
+        for count in 1..limit {
+            assert_eq!(it.fetch(A, 500, false)[0].2, count);
+            it.window.release_all(A, &it.rules);
+            it.store();
+        }
+        assert_eq!(it.fetch(A, 500, false), [(0, 0, limit)]);
+    }
+}
+
+#[test]
+fn records_that_are_given_up_are_noted_with_their_reasons() {
+    let mut it = Fixture::with_batches_of(10, 1);
+    it.rules.delivery_count_limit = 2;
+    it.fetch(A, 500, false);
+    it.acknowledge(A, &[(0, 1, &[REJECT]), (2, 9, &[RELEASE])])
+        .unwrap();
+    it.store();
+    for holder in [A, B, A] {
+        it.fetch(holder, 500, false);
+    }
+    it.acknowledge(A, &[(2, 2, &[RELEASE])]).unwrap();
+    it.window.release_all(B, &it.rules);
+    it.window.expire(100, &it.rules);
+    it.window.skip_below(8);
+    let noted = it.window.take_given_up().into_iter();
+    assert_eq!(
+        Vec::from_iter(noted.map(|records| (records.offsets, records.reason))),
+        [
+            (0..2, GiveUpReason::Rejected),
+            (2..3, GiveUpReason::Released),
+            (3..4, GiveUpReason::SessionEnded),
+            (4..5, GiveUpReason::LockExpired),
+            (5..8, GiveUpReason::Deleted),
+        ]
+    );
+}
+
+#[test]
 fn one_held_record_stops_delivery_at_the_end_of_the_window() {
     let mut it = Fixture::with_batches_of(1, 300);
     assert_eq!(it.fetch(A, 500, false).len(), 100);

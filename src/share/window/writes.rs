@@ -38,6 +38,7 @@ impl Window {
             },
             sent: None,
             is_write_awaited: false,
+            given_up: Vec::new(),
         }
     }
 
@@ -114,6 +115,11 @@ impl Window {
             return None;
         }
         let progress = self.progress();
+        assert!(
+            progress.start_offset >= self.stored.start_offset,
+            "a share window goes back from {:?} to {progress:?}",
+            self.stored
+        );
         let mut batches: Vec<StateBatch> = Vec::new();
         let above = self.runs.overlapping(progress.start_offset..i64::MAX);
         for run in above.filter(|run| matches!(run.status.storage, Storage::Due(_))) {
@@ -154,6 +160,10 @@ impl Window {
 
     /// A write that is not confirmed may still have been applied.
     pub(in crate::share) fn end_write(&mut self, is_confirmed: bool) {
+        assert!(
+            self.sent.is_some(),
+            "a write of a share window ends that has not begun"
+        );
         self.stored = self.sent.take().filter(|_| is_confirmed).unwrap_or(self.stored);
         self.runs.change_all(|_, status| match status.storage {
             Storage::Sent(_) if is_confirmed => status.storage = Storage::Settled,

@@ -8,10 +8,12 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use super::super::invariants::{Invariants, registration};
 use super::super::setup::{BROKER_PORT, Setup, pick};
-use crate::client::{Address, Connector, Peer};
-use crate::io::sim_network::SimHost;
+use crate::client::{Address, Connector, Peer, decode_response, encode_request};
+use crate::io::sim_network::{SimHost, SimStream};
 use crate::log::TopicPartition;
 use crate::protocol::messages::TopicName;
 use crate::protocol::{ErrorCode, Request, StrBytes};
@@ -110,6 +112,32 @@ impl Client {
             true => registration.leader,
             false => pick(&registration.replicas),
         }
+    }
+}
+
+/// A connection that can carry several requests at once. Dropping it closes it.
+pub struct OpenConnection(SimStream);
+
+impl OpenConnection {
+    pub async fn to(id: i32) -> Option<Self> {
+        let (host, ip) = (SimHost::current().unwrap(), SimHost::ip_of(id).to_string());
+        let stream = timeout(REQUEST_TIMEOUT, host.connect(&ip, BROKER_PORT)).await;
+        stream.ok()?.ok().map(Self)
+    }
+
+    pub fn send<R: Request>(&self, version: i16, correlation_id: i32, request: &R) {
+        let body = encode_request(request, version, correlation_id, None).unwrap();
+        self.0.send(
+            [&(body.len() as i32).to_be_bytes()[..], &body[..]]
+                .concat()
+                .into(),
+        );
+    }
+
+    /// Panics if the responses are out of order.
+    pub async fn receive<R: Request>(&self, version: i16, correlation_id: i32) -> Option<R::Response> {
+        let frame = timeout(REQUEST_TIMEOUT, self.0.receive()).await.ok()??;
+        Some(decode_response::<R>(frame.slice(4..), version, correlation_id).unwrap())
     }
 }
 

@@ -16,6 +16,7 @@ mod reading;
 pub mod recreated_topic;
 mod share_groups;
 mod transactions;
+mod workers;
 
 use std::cell::Cell;
 use std::rc::Rc;

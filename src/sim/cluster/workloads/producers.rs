@@ -8,7 +8,7 @@ use super::super::process::WALL_CLOCK_START_MS;
 use super::super::setup::pick;
 use super::super::world::World;
 use super::admin::Topic;
-use super::client::{Client, pause, text, topic_of};
+use super::client::{Client, OpenConnection, pause, text, topic_of};
 use super::{Activities, Activity, Workload};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
@@ -53,6 +53,45 @@ pub struct Sequence {
     pub next: i32,
 }
 
+fn bytes_of(value: Option<u64>) -> Option<Bytes> {
+    value.map(|value| Bytes::from(value.to_string()))
+}
+
+fn produce_request(
+    partition: &TopicPartition,
+    transactional_id: Option<&str>,
+    sequence: &Sequence,
+    records: &[NewRecord],
+) -> ProduceRequest {
+    let mut batch = BatchBuilder::new(BatchOptions {
+        producer_id: sequence.producer_id,
+        producer_epoch: sequence.epoch,
+        base_sequence: sequence.next,
+        is_transactional: transactional_id.is_some(),
+        ..BatchOptions::default()
+    });
+    for (key, value) in records {
+        let key = key.as_ref().map(std::slice::from_ref);
+        batch.append(
+            WALL_CLOCK_START_MS + now_ms(),
+            key,
+            bytes_of(*value).as_deref(),
+            &[],
+        );
+    }
+    let data = PartitionProduceData::default()
+        .with_index(partition.partition)
+        .with_records(Some(batch.build().unwrap()));
+    let topic = TopicProduceData::default()
+        .with_name(topic_of(partition))
+        .with_partition_data(vec![data]);
+    ProduceRequest::default()
+        .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
+        .with_acks(-1)
+        .with_timeout_ms(3000)
+        .with_topic_data(vec![topic])
+}
+
 impl Client {
     pub async fn new_producer(&mut self) -> Sequence {
         loop {
@@ -78,34 +117,7 @@ impl Client {
         sequence: &mut Sequence,
         records: &[NewRecord],
     ) -> Result<i64, ErrorCode> {
-        let bytes_of = |value: Option<u64>| value.map(|value| Bytes::from(value.to_string()));
-        let mut batch = BatchBuilder::new(BatchOptions {
-            producer_id: sequence.producer_id,
-            producer_epoch: sequence.epoch,
-            base_sequence: sequence.next,
-            is_transactional: transactional_id.is_some(),
-            ..BatchOptions::default()
-        });
-        for (key, value) in records {
-            let key = key.as_ref().map(std::slice::from_ref);
-            batch.append(
-                WALL_CLOCK_START_MS + now_ms(),
-                key,
-                bytes_of(*value).as_deref(),
-                &[],
-            );
-        }
-        let data = PartitionProduceData::default()
-            .with_index(partition.partition)
-            .with_records(Some(batch.build().unwrap()));
-        let topic = TopicProduceData::default()
-            .with_name(topic_of(partition))
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
-            .with_acks(-1)
-            .with_timeout_ms(3000)
-            .with_topic_data(vec![topic]);
+        let request = produce_request(partition, transactional_id, sequence, records);
         let version = if self.setup.has_transactions_v2 { 12 } else { 11 };
         let error_of = |response: &ProduceResponse| response.responses[0].partition_responses[0].error_code;
         let response = self.send(partition, version, request, error_of).await?;
@@ -118,6 +130,42 @@ impl Client {
         }
         sequence.next += records.len() as i32;
         Ok(offset)
+    }
+
+    /// Makes one attempt with a request for each record, without waiting for the responses in between.
+    /// Returns how many of the first records were acknowledged.
+    async fn produce_together(
+        &self,
+        partition: &TopicPartition,
+        sequence: &mut Sequence,
+        records: &[NewRecord],
+    ) -> usize {
+        let Some(connection) = OpenConnection::to(self.guess_leader(partition)).await else {
+            return 0;
+        };
+        let gap_ms_max = pick(&[1, 1, 20]);
+        for (number, record) in (0..).zip(records) {
+            let own = Sequence {
+                next: sequence.next + number,
+                ..*sequence
+            };
+            connection.send(11, number, &produce_request(partition, None, &own, &[*record]));
+            pause(0..gap_ms_max).await;
+        }
+        for (number, (_, value)) in records.iter().enumerate() {
+            let response = connection.receive::<ProduceRequest>(11, number as i32).await;
+            let answer = response
+                .as_ref()
+                .map(|response| &response.responses[0].partition_responses[0]);
+            let Some(answer) = answer.filter(|answer| answer.error_code == 0) else {
+                return number;
+            };
+            let mut invariants = self.invariants.borrow_mut();
+            let committed = &invariants.partition(partition).committed;
+            committed.check_acknowledgement(answer.base_offset, bytes_of(*value).as_deref());
+            sequence.next += 1;
+        }
+        records.len()
     }
 
     /// Retries until the records are acknowledged. Only a loss of records may break a producer's sequence.
@@ -175,6 +223,26 @@ pub async fn keep_producing(
     }
 }
 
+/// A broker recognizes the retries of a producer's last five batches, so no more may be in flight.
+async fn keep_several_in_flight(mut client: Client, activity: &Activity, name: TopicPartition) {
+    let mut sequence = client.new_producer().await;
+    while activity.goes_on() {
+        let records = Vec::from_iter((0..fastrand::u8(2..=5)).map(|_| (None, Some(new_value()))));
+        // A broker takes any batch of a producer that it does not know for the first.
+        let acknowledged = match sequence.next {
+            0 => 0,
+            _ => client.produce_together(&name, &mut sequence, &records).await,
+        };
+        for record in &records[acknowledged..] {
+            client
+                .produce_until_acknowledged(&name, &mut sequence, &[*record])
+                .await;
+        }
+        activity.count_success();
+        pause(1..500).await;
+    }
+}
+
 pub struct Plain;
 
 impl Workload for Plain {
@@ -191,6 +259,13 @@ impl Workload for Plain {
                 .await;
             });
         }
+        activities.spawn(
+            world,
+            "a producer with several requests in flight",
+            async |client, activity| {
+                keep_several_in_flight(client, activity, PLAIN.partition(1)).await;
+            },
+        );
     }
 }
 

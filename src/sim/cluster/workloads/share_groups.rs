@@ -17,6 +17,7 @@ use super::admin::Topic;
 use super::client::{Client, pause, text};
 use super::offsets::OFFSETS;
 use super::producers::{PLAIN, keep_producing, new_value};
+use super::workers::{SentRecords, live_and_die};
 use super::{Activities, Activity, Workload};
 use crate::metadata::{ConfigResource, ConfigResourceType};
 use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
@@ -46,7 +47,7 @@ const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
 
 /// A partition's index and an offset.
-type RecordId = (i32, i64);
+pub type RecordId = (i32, i64);
 
 /// What all members have seen.
 #[derive(Default)]
@@ -56,6 +57,7 @@ struct Ledger {
     accepted: BTreeSet<RecordId>,
     /// The confirmed acceptances, numbered in their order.
     confirmed: BTreeMap<RecordId, usize>,
+    sent: SentRecords,
 }
 
 #[derive(Default)]
@@ -89,9 +91,24 @@ impl Workload for ShareGroup {
                 },
             );
         }
+        self.0.borrow().sent.observe(world);
+        let ledger = self.0.clone();
+        activities.spawn(world, "a process that dies", async move |client, activity| {
+            while activity.goes_on() {
+                // The members first give the group its dead-letter topic.
+                if !ledger.borrow().delivered.is_empty() {
+                    live_and_die(&client).await;
+                }
+                activity.count_success();
+                pause(300..1500).await;
+            }
+        });
     }
 
     fn judge(&self, world: &mut World) {
+        for (id, delivery_count) in dead_letters(&mut world.invariants.borrow_mut()) {
+            self.0.borrow().sent.check(id, delivery_count);
+        }
         for index in 0..PLAIN.partitions {
             let ledger = self.0.clone();
             world.complete(
@@ -108,7 +125,8 @@ fn has_lost(invariants: &Invariants) -> bool {
     TOPICS.iter().any(|topic| invariants.has_lost(topic.name))
 }
 
-fn dead_letters(invariants: &mut Invariants) -> BTreeSet<RecordId> {
+/// Each has its delivery count.
+fn dead_letters(invariants: &mut Invariants) -> BTreeMap<RecordId, i16> {
     let batches = invariants
         .partition(&LETTERS.partition(0))
         .committed
@@ -116,15 +134,37 @@ fn dead_letters(invariants: &mut Invariants) -> BTreeSet<RecordId> {
         .values();
     let letters =
         batches.flat_map(|committed| records_of(&committed.batch.bytes).unwrap().map(Result::unwrap));
-    let id_of = |letter: crate::record::Record| {
+    let entry_of = |letter: crate::record::Record| {
         let number = |index: usize| {
             str::from_utf8(letter.headers[index].1.as_ref().unwrap())
                 .unwrap()
                 .parse::<i64>()
         };
-        (number(1).unwrap() as i32, number(2).unwrap())
+        let id = (number(1).unwrap() as i32, number(2).unwrap());
+        (id, number(4).unwrap() as i16)
     };
-    letters.map(id_of).collect()
+    letters.map(entry_of).collect()
+}
+
+/// The request opens a session, unless it gets another epoch.
+pub fn fetch_request(client: &Client, member: &str, index: i32, chosen: &[(i64, i8)]) -> ShareFetchRequest {
+    let batch = |(offset, kind): &(i64, i8)| {
+        let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![*kind]);
+        batch.with_first_offset(*offset).with_last_offset(*offset)
+    };
+    let partition = FetchPartition::default()
+        .with_partition_index(index)
+        .with_acknowledgement_batches(chosen.iter().map(batch).collect());
+    let topic_id: Option<Uuid> = client.invariants.borrow().metadata.topics.id_of(PLAIN.name);
+    let topic = FetchTopic::default().with_topic_id(topic_id.unwrap());
+    ShareFetchRequest::default()
+        .with_group_id(Some(GroupId(text(GROUP))))
+        .with_member_id(Some(text(member)))
+        .with_max_wait_ms(150)
+        .with_min_bytes(pick(&[1, 1, 200]))
+        .with_max_records(pick(&[2, 20]))
+        .with_share_acquire_mode(pick(&[0, 1]))
+        .with_topics(vec![topic.with_partitions(vec![partition])])
 }
 
 /// A member reads one partition at a time.
@@ -207,7 +247,7 @@ impl Member {
         let partition = invariants.partition(&PLAIN.partition(index));
         let mut ids = (partition.deleted_below.max(*first)..partition.committed.end_offset)
             .map(|offset| (index, offset));
-        ids.any(|id| !ledger.accepted.contains(&id) && !letters.contains(&id)) && !has_lost(&invariants)
+        ids.any(|id| !ledger.accepted.contains(&id) && !letters.contains_key(&id)) && !has_lost(&invariants)
     }
 
     async fn configure(&mut self, kind: ConfigResourceType, name: &str, key: &str, value: &str) {
@@ -298,10 +338,9 @@ impl Member {
             true => self.ledger.borrow().confirmed.len(),
             false => 0,
         };
-        let response = self
-            .client
-            .send_to(session.broker, 2, self.request(&session, &chosen))
-            .await;
+        let request = fetch_request(&self.client, self.name, session.index, &chosen);
+        let request = request.with_share_session_epoch(session.epoch);
+        let response = self.client.send_to(session.broker, 2, request).await;
         let Some(response) = response.ok().filter(|response| response.error_code == 0) else {
             pause(20..200).await;
             return 0;
@@ -333,27 +372,6 @@ impl Member {
             _ => pause(20..200).await,
         }
         confirmed.len()
-    }
-
-    fn request(&self, session: &Session, chosen: &[(i64, i8)]) -> ShareFetchRequest {
-        let batch = |(offset, kind): &(i64, i8)| {
-            let batch = AcknowledgementBatch::default().with_acknowledge_types(vec![*kind]);
-            batch.with_first_offset(*offset).with_last_offset(*offset)
-        };
-        let partition = FetchPartition::default()
-            .with_partition_index(session.index)
-            .with_acknowledgement_batches(chosen.iter().map(batch).collect());
-        let topic_id: Option<Uuid> = self.client.invariants.borrow().metadata.topics.id_of(PLAIN.name);
-        let topic = FetchTopic::default().with_topic_id(topic_id.unwrap());
-        ShareFetchRequest::default()
-            .with_group_id(Some(GroupId(text(GROUP))))
-            .with_member_id(Some(text(self.name)))
-            .with_share_session_epoch(session.epoch)
-            .with_max_wait_ms(150)
-            .with_min_bytes(pick(&[1, 1, 200]))
-            .with_max_records(pick(&[2, 20]))
-            .with_share_acquire_mode(pick(&[0, 1]))
-            .with_topics(vec![topic.with_partitions(vec![partition])])
     }
 
     /// Returns the acquired offsets. The first `confirmed_before` acceptances must be known to the broker.

@@ -1,0 +1,25 @@
+//! Carries what a share fetch has acquired from its handler to the connection that writes the answer.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::share::Delivery;
+
+/// Clones share the deliveries. Those that the last clone drops do not count.
+#[derive(Clone, Default)]
+pub(crate) struct UnsentDeliveries(Arc<Mutex<Vec<Delivery>>>);
+
+impl UnsentDeliveries {
+    pub(super) fn add(&self, deliveries: impl Iterator<Item = Delivery>) {
+        self.0.lock().extend(deliveries);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    pub(crate) fn confirm(&self) {
+        self.0.lock().drain(..).for_each(Delivery::count_as_sent);
+    }
+}

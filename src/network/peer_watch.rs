@@ -1,0 +1,86 @@
+//! Ends a request that waits for others when its peer closes the connection.
+//!
+//! Such a request could wait for minutes, and a share fetch would then acquire records that nobody gets. The
+//! records of a share fetch count as delivered only once its answer is written to an open connection.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::Bytes;
+
+use super::{Handling, RequestHandler};
+use crate::api::{ConnectionContext, ListenerScope, UnsentDeliveries};
+use crate::io::switches::{Rule, is_off};
+use crate::protocol::ApiKey;
+
+/// Any other request runs to its end, because it is worth doing even if nobody hears the answer.
+const WATCHED: [ApiKey; 4] = [
+    ApiKey::Fetch,
+    ApiKey::ShareFetch,
+    ApiKey::JoinGroup,
+    ApiKey::SyncGroup,
+];
+
+/// It belongs to one request. If it is dropped unconfirmed, the acquired records are available again.
+pub(super) struct PeerWatch {
+    is_on: bool,
+    unsent: Option<UnsentDeliveries>,
+}
+
+impl PeerWatch {
+    /// `frame` is a request without its size prefix.
+    pub(super) fn of(connection: &ConnectionContext, frame: &[u8]) -> Self {
+        let has_key = |key: ApiKey| frame.starts_with(&key.code().to_be_bytes());
+        let is_on = connection.scope == ListenerScope::Broker
+            && WATCHED.into_iter().any(has_key)
+            && !is_off(Rule::WatchPeer);
+        Self {
+            is_on,
+            unsent: (is_on && has_key(ApiKey::ShareFetch)).then(UnsentDeliveries::default),
+        }
+    }
+
+    pub(super) fn start<'a>(
+        &self,
+        handler: &'a dyn RequestHandler,
+        connection: &'a Arc<ConnectionContext>,
+        frame: Bytes,
+    ) -> Handling<'a> {
+        match (handler.router(), self.unsent.clone()) {
+            (Some(router), unsent @ Some(_)) => Box::pin(router.handle_with(connection, frame, unsent)),
+            _ => handler.handle(connection, frame),
+        }
+    }
+
+    /// Returns `None` if the request is watched and `closed` comes first. The handler always gets its first
+    /// turn, in which a share fetch applies its acknowledgements. Cancel-safe.
+    pub(super) async fn unless_closed<Handler: Future>(
+        &self,
+        mut handling: Pin<&mut Handler>,
+        closed: impl Future<Output = ()>,
+    ) -> Option<Handler::Output> {
+        let (mut closed, mut is_first_turn) = (pin!(closed), true);
+        poll_fn(|context| {
+            let is_first = std::mem::take(&mut is_first_turn);
+            if self.is_on && !is_first && closed.as_mut().poll(context).is_ready() {
+                return Poll::Ready(None);
+            }
+            match handling.as_mut().poll(context) {
+                Poll::Pending if self.is_on && is_first => closed.as_mut().poll(context).map(|()| None),
+                polled => polled.map(Some),
+            }
+        })
+        .await
+    }
+
+    pub(super) fn has_deliveries(&self) -> bool {
+        self.unsent.as_ref().is_some_and(|unsent| !unsent.is_empty())
+    }
+
+    /// The answer is written.
+    pub(super) fn confirm(self) {
+        self.unsent.iter().for_each(UnsentDeliveries::confirm);
+    }
+}

@@ -1,0 +1,157 @@
+//! The answers that a connection owes, in the order of its requests, and how far it may work ahead of them.
+//!
+//! A produce that is appended but not answered may survive its leader and be sent again. So only a few wait
+//! at a time. And when one has waited unusually long, a leader change has become likely, so no request is
+//! begun behind it.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::api::reply::{BoxFuture, EncodeError};
+use crate::api::{Answer, ResponseFrame};
+use crate::config::KafkaConfig;
+
+/// How many small answers are held back to be sent by one call. Producers keep five requests in flight; if
+/// all five were answered at once, client and broker would take turns at being idle.
+const ANSWERS_TOGETHER_MAX: usize = 3;
+/// A larger answer leaves at once.
+const SMALL_ANSWER_MAX: usize = 4096;
+/// A request is late when it has waited this many times as long as is usual on its connection.
+const LATE_FACTOR: u32 = 4;
+const PATIENCE_MAX: Duration = Duration::from_millis(500);
+/// Each wait makes up one of so many parts of the usual wait.
+const AVERAGED_WAITS: u32 = 8;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct InFlightLimits {
+    /// While this many answers are pending, no further request is read.
+    pub(super) requests_max: usize,
+    /// No request is late before it has waited this long.
+    pub(super) patience_min: Duration,
+}
+
+impl Default for InFlightLimits {
+    fn default() -> Self {
+        Self {
+            requests_max: 5,
+            patience_min: Duration::from_millis(10),
+        }
+    }
+}
+
+impl InFlightLimits {
+    pub(crate) fn of(config: &KafkaConfig) -> Self {
+        let configured = config.get::<i32>("kavka.max.in.flight.requests.per.connection");
+        let default = Self::default();
+        Self {
+            requests_max: configured.map_or(default.requests_max, |count| count as usize),
+            ..default
+        }
+    }
+
+    fn patience(&self, usual_wait: Duration) -> Duration {
+        (usual_wait * LATE_FACTOR)
+            .min(PATIENCE_MAX)
+            .max(self.patience_min)
+    }
+}
+
+enum PendingAnswer {
+    Ready(ResponseFrame),
+    /// It has waited since this time.
+    Later(Instant, BoxFuture<Result<ResponseFrame, EncodeError>>),
+}
+
+pub(super) struct PendingAnswers {
+    queue: VecDeque<PendingAnswer>,
+    limits: InFlightLimits,
+    usual_wait: Duration,
+}
+
+impl PendingAnswers {
+    pub(super) fn new(limits: InFlightLimits) -> Self {
+        Self {
+            queue: VecDeque::new(),
+            limits,
+            usual_wait: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    pub(super) fn push(&mut self, answer: Answer) {
+        match answer {
+            Answer::Ready(frame) => self.queue.push_back(PendingAnswer::Ready(frame)),
+            Answer::Later(later) => self.queue.push_back(PendingAnswer::Later(Instant::now(), later)),
+            Answer::Nothing => {}
+        }
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.queue.len() < self.limits.requests_max
+    }
+
+    /// Returns a test that fails once the oldest request that is waiting now has become late.
+    pub(super) fn timeliness(&self) -> impl Fn() -> bool + use<> {
+        let late_at = self.queue.iter().find_map(|answer| match answer {
+            PendingAnswer::Ready(_) => None,
+            PendingAnswer::Later(since, _) => Some(*since + self.limits.patience(self.usual_wait)),
+        });
+        move || late_at.is_none_or(|late_at| Instant::now() < late_at)
+    }
+
+    /// True if the answers that are ready may wait for that of a request which has already arrived.
+    pub(super) fn may_be_held_back(&self) -> bool {
+        self.queue.len() < ANSWERS_TOGETHER_MAX
+            && self.has_room()
+            && self.is_front_ready()
+            && !matches!(self.queue.back(), Some(PendingAnswer::Ready(frame)) if frame.len() > SMALL_ANSWER_MAX)
+            && self.timeliness()()
+    }
+
+    fn is_front_ready(&self) -> bool {
+        matches!(self.queue.front(), Some(PendingAnswer::Ready(_)))
+    }
+
+    pub(super) fn pop_ready(&mut self) -> Option<ResponseFrame> {
+        let PendingAnswer::Ready(frame) = self.queue.front_mut()? else {
+            return None;
+        };
+        let frame = std::mem::take(frame);
+        self.queue.pop_front();
+        Some(frame)
+    }
+
+    /// Waits until the first answer is ready. The answers that follow it are polled too, because one rise of
+    /// the high watermark often completes several produces, which can then leave by one call. Cancel-safe.
+    pub(super) async fn front_ready(&mut self) -> Result<(), EncodeError> {
+        poll_fn(|context| {
+            for answer in &mut self.queue {
+                if let PendingAnswer::Later(since, later) = answer {
+                    let Poll::Ready(frame) = later.as_mut().poll(context)? else {
+                        break;
+                    };
+                    // One stall must not make stalls look usual.
+                    let wait = since.elapsed().min(self.limits.patience(self.usual_wait));
+                    self.usual_wait = (self.usual_wait * (AVERAGED_WAITS - 1) + wait) / AVERAGED_WAITS;
+                    *answer = PendingAnswer::Ready(frame);
+                }
+            }
+            match self.is_front_ready() {
+                true => Poll::Ready(Ok(())),
+                false => Poll::Pending,
+            }
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+#[path = "pending_test.rs"]
+mod pending_test;

@@ -1,0 +1,134 @@
+//! Reads a share partition's stored state, and first takes it back if the log has lost records.
+//!
+//! After a power loss or an unclean election, new records get offsets that the group has finished. What
+//! earlier leaders have stored must end where this leader's epoch began. For example, a group has finished
+//! 100 records, and the new epoch begins at 40. Its start then goes back to 40, however far the log has grown
+//! since.
+//!
+//! The stored leader epoch tells whether the state is from earlier leaders. But a reset stores the epoch 0,
+//! and may name any offset. So state with that epoch is compared only with the log's end, unless this broker
+//! can rule a reset out.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::log_reader::error_code;
+use super::service::SharePartitionService;
+use super::share_partition::SharePartition;
+use crate::coordinator::share::{StateAnswer, StateBatch, StateOperation, StateUpdate, StoredState};
+use crate::protocol::{ApiError, ErrorCode};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The offset after the last one that the state speaks of.
+fn end_of(stored: &StoredState) -> i64 {
+    let ends = stored
+        .batches
+        .iter()
+        .map(|batch| batch.last_offset.saturating_add(1));
+    ends.fold(stored.start_offset, i64::max)
+}
+
+pub(super) struct StateReader<'a> {
+    pub service: &'a SharePartitionService,
+    pub source: &'a SharePartition,
+}
+
+impl StateReader<'_> {
+    /// Fences the leaders of lower epochs.
+    pub(super) async fn read(&self) -> Result<StoredState, ApiError> {
+        let epoch = self.source.leader_epoch;
+        if epoch == 0 {
+            return self.read_as(epoch).await;
+        }
+        // The read in this epoch comes last, because it replaces the stored epoch.
+        if let Some((earlier_epoch, stored)) = self.read_of_earlier_leader().await?
+            && end_of(&stored) > self.end_of_epoch(epoch - 1)?
+        {
+            self.rewind(&stored, self.end_of_epoch(earlier_epoch)?).await?;
+        }
+        let stored = self.read_as(epoch).await?;
+        if end_of(&stored) <= self.source.leader_offsets()?.log_end_offset {
+            return Ok(stored);
+        }
+        self.rewind(&stored, self.end_of_epoch(epoch - 1)?).await?;
+        self.read_as(epoch).await
+    }
+
+    /// Returns the state and its leader's epoch, if it cannot have changed in the present epoch.
+    async fn read_of_earlier_leader(&self) -> Result<Option<(i32, StoredState)>, ApiError> {
+        let summary = self.execute(StateOperation::ReadSummary).await?;
+        let epoch = match summary.leader_epoch {
+            _ if summary.start_offset < 0 => return Ok(None),
+            epoch if (1..self.source.leader_epoch).contains(&epoch) => epoch,
+            0 if self.rules_out_a_reset() => self.source.leader_epoch - 1,
+            _ => return Ok(None),
+        };
+        match self.read_as(epoch).await {
+            Err(error) if error.code == ErrorCode::FencedLeaderEpoch => Ok(None),
+            read => Ok(Some((epoch, read?))),
+        }
+    }
+
+    /// The only broker of a cluster has served every reset that was made in its leader epoch.
+    fn rules_out_a_reset(&self) -> bool {
+        self.service.parts.metadata.load().cluster.brokers.len() == 1
+            && !self.service.has_served_reset.load(Ordering::Acquire)
+    }
+
+    fn end_of_epoch(&self, epoch: i32) -> Result<i64, ErrorCode> {
+        let (partition, present_epoch) = (&self.source.partition, Some(self.source.leader_epoch));
+        match partition.last_offset_for_leader_epoch(present_epoch, epoch) {
+            Ok(Some((_, end_offset))) => Ok(end_offset),
+            Ok(None) => Ok(self.source.leader_offsets()?.log_end_offset),
+            Err(error) => Err(error_code(&error)),
+        }
+    }
+
+    /// Forgets all offsets from `end_offset` on. Only an initialization can, and it also forgets the batches
+    /// below. If this fails before they are written again, their records are delivered once more.
+    async fn rewind(&self, stored: &StoredState, end_offset: i64) -> Result<(), ApiError> {
+        tracing::warn!(
+            group = &*self.source.key.group_id, partition = %self.source.partition.topic_partition(),
+            from = end_of(stored), to = end_offset,
+            "a share group goes back, because the log has lost records and uses their offsets again"
+        );
+        let (state_epoch, start_offset) = (stored.state_epoch, stored.start_offset.min(end_offset));
+        self.execute(StateOperation::Initialize {
+            state_epoch,
+            start_offset,
+        })
+        .await?;
+        let kept = stored
+            .batches
+            .iter()
+            .filter(|batch| batch.first_offset < end_offset);
+        let batches = Vec::from_iter(kept.map(|batch| StateBatch {
+            last_offset: batch.last_offset.min(end_offset - 1),
+            ..*batch
+        }));
+        if !batches.is_empty() {
+            self.execute(StateOperation::Write(StateUpdate {
+                state_epoch,
+                leader_epoch: self.source.leader_epoch,
+                start_offset,
+                delivery_complete_count: -1,
+                batches,
+            }))
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn read_as(&self, leader_epoch: i32) -> Result<StoredState, ApiError> {
+        let persister = &self.service.parts.persister;
+        persister.read_state(&self.source.key, leader_epoch).await
+    }
+
+    async fn execute(&self, operation: StateOperation) -> Result<StateAnswer, ApiError> {
+        let (persister, deadline) = (&self.service.parts.persister, Instant::now() + TIMEOUT);
+        persister.execute(&self.source.key, operation, deadline).await
+    }
+}

@@ -1,0 +1,47 @@
+//! Notes the records that a group gives up although no member has accepted them, for the log. Pure.
+
+use std::ops::Range;
+
+use super::Window;
+use super::runs::Status;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::share) enum GiveUpReason {
+    Rejected,
+    /// This and the next two are the ways in which the last allowed delivery can fail.
+    Released,
+    LockExpired,
+    SessionEnded,
+    Deleted,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::share) struct GivenUp {
+    pub offsets: Range<i64>,
+    pub delivery_count: i16,
+    pub reason: GiveUpReason,
+}
+
+impl Window {
+    /// Notes the records among `offsets` that the next change gives up.
+    pub(super) fn note_given_up(
+        &mut self,
+        offsets: Range<i64>,
+        reason: GiveUpReason,
+        is_given_up: impl Fn(&Status) -> bool,
+    ) {
+        for run in self.runs.overlapping(offsets.clone()) {
+            if is_given_up(&run.status) {
+                self.given_up.push(GivenUp {
+                    offsets: run.first.max(offsets.start)..run.end.min(offsets.end),
+                    delivery_count: run.status.delivery_count,
+                    reason,
+                });
+            }
+        }
+    }
+
+    pub(in crate::share) fn take_given_up(&mut self) -> Vec<GivenUp> {
+        std::mem::take(&mut self.given_up)
+    }
+}
