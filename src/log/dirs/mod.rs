@@ -13,6 +13,7 @@ pub(super) mod open_file_cache;
 pub(super) mod partition_files;
 pub(super) mod reserve;
 mod space;
+mod topic_ids;
 mod unsynced;
 
 use std::path::Path;
@@ -26,6 +27,7 @@ use self::boot_marker::BootMarker;
 use self::cleaner_checkpoint::CleanerCheckpoint;
 use self::deferred::DeferredWork;
 use self::space::SpaceGate;
+use self::topic_ids::TopicIds;
 use self::unsynced::Unsynced;
 use super::checkpoint::{PartitionOffsets, format_offsets, parse_offsets};
 use super::segment::batch_scanner::ScanError;
@@ -54,6 +56,8 @@ pub(crate) struct LogDir {
     space: SpaceGate,
     /// Read at its first use. The lock is held while the file is written.
     cleaner_checkpoint: Mutex<Option<CleanerCheckpoint>>,
+    /// Read at its first use, too.
+    topic_ids: Mutex<Option<TopicIds>>,
     pub deferred: DeferredWork,
     pub boot_marker: BootMarker,
 }
@@ -77,6 +81,7 @@ impl LogDir {
             unsynced_deletions: Unsynced::default(),
             space: SpaceGate::default(),
             cleaner_checkpoint: Mutex::default(),
+            topic_ids: Mutex::default(),
             deferred: DeferredWork::default(),
         })
     }

@@ -13,7 +13,7 @@ use super::strays::LogStanding;
 use super::{Logs, ManagedDir, in_parallel};
 use crate::log::checkpoint::{
     CLEAN_SHUTDOWN, CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT,
-    PartitionOffsets, RECOVERY_POINT_CHECKPOINT, parse_offsets,
+    PARTITION_METADATA, PartitionOffsets, RECOVERY_POINT_CHECKPOINT, parse_offsets,
 };
 use crate::log::dirs::context::TierPolicies;
 use crate::log::dirs::deferred::Deletion;
@@ -278,6 +278,9 @@ impl LogManager {
         is_new: bool,
     ) -> Result<Arc<UnifiedLog>, LogError> {
         let path = dir.path().join(folder);
+        if let Some(topic_id) = topic_id.filter(|_| is_new) {
+            self.note_topic_id(dir, &topic_partition.topic, topic_id)?;
+        }
         // A folder that already exists is recovered as after a crash.
         let is_new = is_new && !self.disk().exists(&path);
         if !self.disk().exists(&path) {
@@ -292,6 +295,20 @@ impl LogManager {
             log.assign_topic_id(topic_id)?;
         }
         Ok(log)
+    }
+
+    /// The caller is about to create a log of this topic.
+    fn note_topic_id(&self, dir: &ManagedDir, topic: &str, topic_id: Uuid) -> Result<(), LogError> {
+        let logs_of = |topic: &str| self.logs_of(topic).into_iter().filter(|log| dir.holds(log));
+        if dir.dir.noted_topic_id(topic)? != Some(topic_id) {
+            // The logs of a former topic that still wait for their deletion must keep their own id.
+            for log in logs_of(topic).filter(|log| log.topic_id() != Some(topic_id)) {
+                log.files().sync_file(&log.files().path(PARTITION_METADATA))?;
+                log.files().sync_folder()?;
+            }
+        }
+        let has_logs = |topic: &str| logs_of(topic).next().is_some();
+        dir.dir.note_topic_id(topic, topic_id, has_logs)
     }
 
     fn files_at(&self, dir: &ManagedDir, folder: PathBuf) -> PartitionFiles {

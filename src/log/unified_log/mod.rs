@@ -277,13 +277,14 @@ impl UnifiedLog {
         }
     }
 
-    /// True if `partition.metadata` is missing, or if what a crash left of it matches this topic id.
+    /// True if neither the log directory nor what a crash left of `partition.metadata` names another id.
     pub fn could_have_topic_id(&self, topic_id: Uuid) -> bool {
         let matches =
             |left: String| format_partition_metadata(topic_id).starts_with(left.trim_end_matches('\0'));
-        self.log_dir()
-            .read_text(&self.files.path(PARTITION_METADATA))
-            .is_ok_and(|left| left.is_none_or(matches))
+        let noted = self.log_dir().noted_topic_id(&self.topic_partition.topic);
+        let left = self.log_dir().read_text(&self.files.path(PARTITION_METADATA));
+        noted.is_ok_and(|noted| noted.is_none_or(|id| id == topic_id))
+            && left.is_ok_and(|left| left.is_none_or(matches))
     }
 
     pub(super) fn files(&self) -> &PartitionFiles {

@@ -158,6 +158,10 @@ fn log_that_lost_its_topic_id_is_not_taken_for_a_later_topics() {
             .find(|path| disk.read(path).is_ok());
         let file = disk.open(&file.unwrap(), OpenMode::CreateTruncate).unwrap();
         file.write_all_at(&left, 0).unwrap();
+        // Earlier versions did not write this file.
+        for dir in dirs {
+            let _ = disk.remove_file(&Path::new(dir).join(".kavka_topic_ids"));
+        }
         let fixture = Fixture::on_dirs(disk, clock, dirs);
         fixture.publish(&of_epoch(later, leader_epochs.1));
         offset_of(latest(&fixture, "t"))
@@ -168,6 +172,19 @@ fn log_that_lost_its_topic_id_is_not_taken_for_a_later_topics() {
     assert_eq!(start_again((5, 4), Vec::new(), &one), Some(0));
     // Its directory is not known yet: it may be the other one.
     assert_eq!(start_again((5, 5), Vec::new(), &["/a", "/b"]), Some(0));
+}
+
+#[test]
+fn log_of_a_former_topic_is_recognised_without_any_trace_of_its_topic_id() {
+    let fixture = Fixture::new();
+    fixture.publish(&topic("t", id(0), &[NODE], &[NODE]));
+    fixture.fill("t", b"value");
+    let (disk, clock) = fixture.stopped();
+    disk.remove_file(Path::new("/data/t-0/partition.metadata"))
+        .unwrap();
+    let fixture = Fixture::on(disk, clock);
+    fixture.publish(&topic("t", id(1), &[NODE], &[NODE]));
+    assert_eq!(offset_of(latest(&fixture, "t")), Some(0));
 }
 
 #[test]

@@ -1,0 +1,135 @@
+//! `.kavka_topic_ids`, which says for each topic name to which topic the logs of a log directory belong.
+//!
+//! A new log's `partition.metadata` is not synced, so a power loss can take it and spare the records. If the
+//! topic is then made anew while the node is down, only this file shows that the log is the former topic's.
+//! It costs one sync for each topic, where `partition.metadata` would cost two for each partition.
+//!
+//! Each line has a name and an id, and the last line of a name counts.
+
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+use super::LogDir;
+use crate::io::disk::OpenMode;
+use crate::log::LogError;
+
+const TOPIC_IDS: &str = ".kavka_topic_ids";
+/// The file is rewritten without its outdated lines when it has doubled, and grown by this many bytes.
+const GROWTH_MIN: u64 = 4096;
+
+#[derive(Debug, Default)]
+pub(super) struct TopicIds {
+    ids: BTreeMap<String, Uuid>,
+    /// It is `None` until this process has written the file. What a killed one wrote may not be durable.
+    length: Option<u64>,
+    rewrite_at: u64,
+}
+
+impl TopicIds {
+    fn parse(text: &str) -> Self {
+        let entry = |line: &str| {
+            let (topic, id) = line.split_once(' ')?;
+            Some((topic.to_owned(), Uuid::try_parse(id).ok()?))
+        };
+        Self {
+            ids: text.lines().filter_map(entry).collect(),
+            ..Self::default()
+        }
+    }
+}
+
+fn line_of(topic: &str, id: Uuid) -> String {
+    format!("{topic} {id}\n")
+}
+
+impl LogDir {
+    /// The id of the logs of this name that have lost their own. It is `None` if another program made them.
+    pub fn noted_topic_id(&self, topic: &str) -> Result<Option<Uuid>, LogError> {
+        self.with_topic_ids(|noted| Ok(noted.ids.get(topic).copied()))
+    }
+
+    /// Must precede the creation of a log. `has_logs` says whether this directory has logs of a topic.
+    pub fn note_topic_id(
+        &self,
+        topic: &str,
+        id: Uuid,
+        has_logs: impl Fn(&str) -> bool,
+    ) -> Result<(), LogError> {
+        self.with_topic_ids(|noted| {
+            if noted.length.is_some() && noted.ids.get(topic) == Some(&id) {
+                return Ok(());
+            }
+            self.sync_deletions()?;
+            let line = line_of(topic, id);
+            // After a failure the length stays unknown, so the next attempt rewrites the file.
+            let start = match noted.length.take().filter(|length| *length < noted.rewrite_at) {
+                Some(length) => self.append_topic_id(&line, length).map(|()| length)?,
+                None => {
+                    noted.ids.retain(|name, _| has_logs(name));
+                    let kept = String::from_iter(noted.ids.iter().map(|(name, id)| line_of(name, *id)));
+                    self.write_text(&self.path.join(TOPIC_IDS), &format!("{kept}{line}"))?;
+                    noted.rewrite_at = 2 * kept.len() as u64 + GROWTH_MIN;
+                    kept.len() as u64
+                }
+            };
+            noted.length = Some(start + line.len() as u64);
+            noted.ids.insert(topic.to_owned(), id);
+            Ok(())
+        })
+    }
+
+    fn append_topic_id(&self, line: &str, position: u64) -> Result<(), LogError> {
+        let path = self.path.join(TOPIC_IDS);
+        let opened = self.disk.open(&path, OpenMode::Create);
+        let file = opened
+            .and_then(|file| file.write_all_at(line.as_bytes(), position).map(|()| file))
+            .map_err(|error| self.write_failed(&path, "writing", error))?;
+        file.sync_data()
+            .map_err(|error| self.fail(&path, "flushing", error))
+    }
+
+    fn with_topic_ids<T>(
+        &self,
+        work: impl FnOnce(&mut TopicIds) -> Result<T, LogError>,
+    ) -> Result<T, LogError> {
+        let mut cached = self.topic_ids.lock();
+        let noted = match cached.take() {
+            Some(noted) => noted,
+            None => TopicIds::parse(&self.read_text(&self.path.join(TOPIC_IDS))?.unwrap_or_default()),
+        };
+        work(cached.insert(noted))
+    }
+}
+
+#[cfg(test)]
+mod topic_ids_test {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::io::disk::Disk;
+    use crate::io::sim_disk::SimDisk;
+
+    #[test]
+    fn newest_id_of_each_topic_survives_a_power_loss_and_the_file_stays_small() {
+        let (disk, path) = (SimDisk::default(), Path::new("/data"));
+        disk.create_dir_all(path).unwrap();
+        disk.sync_dir(Path::new("/")).unwrap();
+        let open = || LogDir::new(path, Arc::new(disk.clone()), Arc::new(|_, _| {}));
+        let (dir, has_logs) = (open(), |topic: &str| !topic.starts_with("gone"));
+        dir.note_topic_id("lasting", Uuid::max(), has_logs).unwrap();
+        for round in 0..200 {
+            let id = Uuid::from_u128(round);
+            dir.note_topic_id(&format!("gone-{round}"), id, has_logs).unwrap();
+            dir.note_topic_id("anew", id, has_logs).unwrap();
+            let syncs = disk.syncs();
+            dir.note_topic_id("anew", id, has_logs).unwrap();
+            assert_eq!(disk.syncs(), syncs);
+            disk.lose_power(round as u64);
+            assert_eq!(open().noted_topic_id("anew").unwrap(), Some(id));
+        }
+        assert_eq!(open().noted_topic_id("lasting").unwrap(), Some(Uuid::max()));
+        assert!(disk.file_len(&path.join(TOPIC_IDS)).unwrap() < 2 * GROWTH_MIN);
+    }
+}
