@@ -144,7 +144,7 @@ impl Invariants {
         for (log, (high_watermark, ..)) in &seen.logs {
             if log.high_watermark() > *high_watermark
                 && let Some(partition) = self.partitions.get_mut(log.topic_partition())
-                && log.topic_id() == Some(partition.topic_id)
+                && log.topic_id().is_none_or(|id| id == partition.topic_id)
             {
                 if !manager.log_manager().is_log_dir_online(&log.parent_dir()) {
                     let batches = log_files::batches_of(log_files::segments_in(disk, &log.dir()));
@@ -171,9 +171,11 @@ impl Invariants {
         let before = std::mem::take(&mut seen.logs);
         let logs = services.replica_manager.log_manager();
         for (name, partition) in &mut self.partitions {
+            // A full disk can keep a log from getting its lost topic id back.
+            let id_of_replica = || Some(services.replica_manager.get_partition(name).ok()?.id().topic_id);
             let Some(log) = logs
                 .get(name)
-                .filter(|log| log.topic_id() == Some(partition.topic_id))
+                .filter(|log| log.topic_id().or_else(id_of_replica) == Some(partition.topic_id))
             else {
                 continue;
             };

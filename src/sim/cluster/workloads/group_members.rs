@@ -77,7 +77,7 @@ impl Workload for GroupMembers {
             activities.spawn(world, "a member of a group", async move |client, activity| {
                 let member = Member {
                     client,
-                    membership: Membership::new(pick(&protocols)),
+                    membership: Membership::new(protocols),
                     grants: BTreeMap::new(),
                     group,
                 };
@@ -119,7 +119,7 @@ impl Member {
             if !activity.goes_on() {
                 self.report_share(index, is_accepted);
             } else if is_accepted && fastrand::u8(..25) == 0 {
-                self.drop_out(pick(&protocols)).await;
+                self.drop_out(protocols).await;
             }
             pause(30..300).await;
         }
@@ -127,7 +127,7 @@ impl Member {
 
     /// The member leaves, freezes for longer than its session, or dies. In the first two cases it then tries
     /// to commit.
-    async fn drop_out(&mut self, next_protocol: Protocol) {
+    async fn drop_out(&mut self, protocols: [Protocol; 2]) {
         let fate = pick(&["leaves", "freezes", "freezes", "dies"]);
         note(format_args!("the member {} {fate}", self.membership.member_id));
         match fate {
@@ -140,7 +140,7 @@ impl Member {
             pause(10..300).await;
         }
         if fate != "freezes" {
-            self.membership = Membership::new(next_protocol);
+            self.membership = Membership::new(protocols);
         }
     }
 

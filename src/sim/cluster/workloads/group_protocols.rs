@@ -4,6 +4,7 @@
 
 use bytes::{BufMut, Bytes};
 
+use super::super::setup::pick;
 use super::admin::Topic;
 use super::client::{Client, text};
 use super::offsets::OFFSETS;
@@ -57,15 +58,20 @@ pub struct Membership {
     pub epoch: i32,
     /// The next `poll` gives up all partitions.
     pub must_join: bool,
+    /// The group can have members of both protocols.
+    is_mixed: bool,
     owned: Vec<i32>,
     /// False while a response of the consumer protocol may have been lost, or is still to be confirmed.
     is_in_step: bool,
 }
 
 impl Membership {
-    pub fn new(protocol: Protocol) -> Self {
+    /// The member has one of the group's protocols.
+    pub fn new(protocols: [Protocol; 2]) -> Self {
+        let protocol = pick(&protocols);
         Self {
             protocol,
+            is_mixed: protocols[0] != protocols[1],
             member_id: match protocol {
                 Protocol::Classic => StrBytes::new(),
                 Protocol::Consumer => text(&format!("member-{}", new_value())),
@@ -182,7 +188,15 @@ impl Membership {
                 .with_subscribed_topic_names(Some(vec![TopicName(text(ASSIGNED.name))]))
                 .with_topic_partitions(Some(Vec::from_iter((!self.owned.is_empty()).then_some(owned))));
         }
-        let response = ask(client, 1, request, |response| response.error_code).await?;
+        // As in Kafka, the upgrade of a classic group that has had no generation yet fails with this error.
+        let may_upgrade = self.is_mixed && self.must_join;
+        let response = ask(client, 1, request, |response| {
+            match ErrorCode::from_code(response.error_code) {
+                ErrorCode::UnknownServerError if may_upgrade => 0,
+                error => error.code(),
+            }
+        })
+        .await?;
         self.must_join = response.error_code != 0;
         if self.must_join {
             return None;
@@ -246,7 +260,7 @@ async fn ask<R: Request>(
     client: &mut Client,
     version: i16,
     request: R,
-    error_of: fn(&R::Response) -> i16,
+    error_of: impl Fn(&R::Response) -> i16,
 ) -> Option<R::Response> {
     let failure_of = |response: &R::Response| match ErrorCode::from_code(error_of(response)) {
         error if REFUSALS.contains(&error) => 0,
