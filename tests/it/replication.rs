@@ -162,24 +162,27 @@ fn batches_behind_a_refusal_get_the_same_error_before_and_after_it_has_left() {
     let numbered = |sequence| topic::batch(Some(Producer { sequence, ..producer }), &values);
     let plain = || topic::batch(None, &values);
     cluster.node(2).pause();
-    client.send(PRODUCE, &topic::produce_request("slow", 0, -1, plain()));
-    for sequence in 0..2 {
-        client.send(PRODUCE, &topic::produce_request("t", 0, -1, numbered(sequence)));
-        client.send(PRODUCE, &topic::produce_request("handled", 0, -1, plain()));
-        wait_until("both requests were handled", || {
-            cluster.values("handled", 0).len() == 2 + sequence as usize
-        });
-        if sequence == 0 {
-            cluster.reassign("t", 0, &[1]);
-            wait_until("broker 1 leads", || {
-                topic::produce(&mut cluster.client(1), "t", 0, plain()).is_ok()
-            });
-        }
+    // The refusal cannot leave while another partition of its request waits for the paused follower.
+    let mut request = topic::produce_request("t", 0, -1, numbered(0));
+    for name in ["slow", "handled"] {
+        request
+            .topic_data
+            .extend(topic::produce_request(name, 0, -1, plain()).topic_data);
     }
+    client.send(PRODUCE, &request);
+    wait_until("the request was handled", || {
+        cluster.values("handled", 0).len() == 2
+    });
+    cluster.reassign("t", 0, &[1]);
+    wait_until("broker 1 leads", || {
+        topic::produce(&mut cluster.client(1), "t", 0, plain()).is_ok()
+    });
+    let behind = topic::produce(&mut cluster.client(1), "t", 0, numbered(1));
+    assert_eq!(behind, Err(NOT_LEADER_OR_FOLLOWER));
     cluster.node(2).resume();
-    let errors = [(); 5]
-        .map(|()| client.receive::<ProduceRequest>(PRODUCE).responses[0].partition_responses[0].error_code);
-    assert_eq!(errors, [0, NOT_LEADER_OR_FOLLOWER, 0, NOT_LEADER_OR_FOLLOWER, 0]);
+    let topics = client.receive::<ProduceRequest>(PRODUCE).responses;
+    let errors = Vec::from_iter(topics.iter().map(|topic| topic.partition_responses[0].error_code));
+    assert_eq!(errors, [NOT_LEADER_OR_FOLLOWER, 0, 0]);
     let results = [2, 0, 1].map(|sequence| topic::produce(&mut client, "t", 0, numbered(sequence)));
     assert_eq!(results, [Err(NOT_LEADER_OR_FOLLOWER), Ok(2), Ok(3)]);
 }
