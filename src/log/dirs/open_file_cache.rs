@@ -258,7 +258,15 @@ impl OpenFileCache {
             let _ = surplus.sync_written();
             surplus.open.store(None);
         }
-        self.ring.lock().push_back(Arc::downgrade(opened));
+        let mut ring = self.ring.lock();
+        // The entry of a deleted segment keeps its handle's memory, and the cache may never become full.
+        if ring.len() == ring.capacity() {
+            ring.retain(|handle| handle.strong_count() > 0);
+            // With this much room, the search takes constant time for each file on average.
+            let kept = ring.len();
+            ring.reserve(kept);
+        }
+        ring.push_back(Arc::downgrade(opened));
     }
 
     /// Picks a file to close if the cache is full. A file that was used lately gets a second chance.

@@ -34,6 +34,21 @@ fn open_more_files_than_the_bound_closes_those_not_used() {
 }
 
 #[test]
+fn dropped_handles_leave_a_cache_that_is_not_full() {
+    let (disk, dir) = folder();
+    let cache = OpenFileCache::new(Arc::new(disk), 10_000);
+    let kept = FileHandle::new(&cache, &dir, 0, FileKind::Log);
+    kept.create().unwrap();
+    for base in 1..1000 {
+        let dropped = FileHandle::new(&cache, &dir, base, FileKind::Log);
+        dropped.create().unwrap();
+    }
+    let ring = cache.ring.lock();
+    assert!(ring.len() <= 16, "{} entries", ring.len());
+    assert!(ring[0].ptr_eq(&Arc::downgrade(&kept)));
+}
+
+#[test]
 fn rename_of_file_and_folder_leaves_it_openable() {
     let (disk, dir) = folder();
     let cache = OpenFileCache::new(Arc::new(disk.clone()), 10);
