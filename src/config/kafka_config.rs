@@ -132,6 +132,7 @@ typed_fields! {
     kavka_log_scrub_io_max_bytes_per_second: i64,
     kavka_metadata_log_reserve_bytes: i64,
     kavka_metrics_listener: Option<String>,
+    kavka_quota_expiration_ms: i64,
     kavka_unserved_features_allowed: bool,
     leader_imbalance_check_interval_seconds: i64,
     log_cleaner_backoff_ms: i64,

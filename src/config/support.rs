@@ -245,6 +245,7 @@ pub const ACTED_ON: &[&str] = &[
     "kavka.metadata.log.reserve.bytes",
     "kavka.metrics.listener",
     "kavka.quorum.auto.found.enable",
+    "kavka.quota.expiration.ms",
     "kavka.stored.sasl.settings.enable",
     "kavka.unserved.features.allowed",
     "kavka.unserved.metric.reporters.allowed",

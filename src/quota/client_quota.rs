@@ -67,11 +67,11 @@ pub(super) struct ClientQuota {
 }
 
 impl ClientQuota {
-    pub(super) fn new(window: QuotaWindow, hasher: RandomState) -> Self {
+    pub(super) fn new(window: QuotaWindow, expiration_ms: i64, hasher: RandomState) -> Self {
         Self {
             rules: QuotaRules::default(),
             window,
-            sensors: Sensors::default(),
+            sensors: Sensors::new(expiration_ms),
             hasher,
         }
     }

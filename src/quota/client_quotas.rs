@@ -67,11 +67,17 @@ impl ClientQuotas {
             ),
             _ => window,
         };
+        let expiration_ms = config.kavka_quota_expiration_ms;
         Self {
             types_in_use: AtomicU8::new(0),
             in_force: Mutex::default(),
-            quotas: QuotaType::ALL
-                .map(|kind| Mutex::new(ClientQuota::new(window_of(kind), RandomState::new()))),
+            quotas: QuotaType::ALL.map(|kind| {
+                Mutex::new(ClientQuota::new(
+                    window_of(kind),
+                    expiration_ms,
+                    RandomState::new(),
+                ))
+            }),
             muted: Default::default(),
             exempt_time: Mutex::default(),
             window,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::client_quota::ClientQuota;
 use super::rate::SampledRate;
-use super::sensors::GENERATION_SENSORS_MAX;
+use super::sensors::{GENERATION_MS, GENERATION_SENSORS_MAX};
 use super::*;
 use crate::metadata::client_quotas::{CLIENT_ID, ClientQuotasImage, PRODUCER_BYTE_RATE, USER};
 
@@ -26,7 +26,7 @@ fn quota(limits: &[(&str, &str, f64)]) -> ClientQuota {
         let values = BTreeMap::from([(PRODUCER_BYTE_RATE.to_owned(), limit)]);
         image.by_entity.insert(entity.collect(), Arc::new(values));
     }
-    let mut quota = ClientQuota::new(QuotaWindow::default(), RandomState::new());
+    let mut quota = ClientQuota::new(QuotaWindow::default(), GENERATION_MS, RandomState::new());
     for (entity, limit) in image.limits(PRODUCER_BYTE_RATE) {
         quota.rules.set(entity, Some(limit));
     }
@@ -108,6 +108,15 @@ fn invented_ids_take_bounded_memory_and_an_active_client_stays_known() {
         10_000
     );
     assert!(quota.readings(7_200_000).is_empty());
+}
+
+#[test]
+fn idle_client_is_forgotten_after_one_to_two_expiration_times() {
+    let mut brief = ClientQuota::new(QuotaWindow::default(), 20_000, RandomState::new());
+    brief.rules = quota(&[("", "*", 100.0)]).rules;
+    brief.record(0, APP, 1.0);
+    assert_eq!(brief.readings(20_000).len(), 1);
+    assert!(brief.readings(40_000).is_empty());
 }
 
 #[test]

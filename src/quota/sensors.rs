@@ -7,8 +7,8 @@ use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 
 /// A generation ends with this many sensors.
 pub(super) const GENERATION_SENSORS_MAX: usize = 25_000;
-/// It also ends after the time for which Kafka keeps an idle sensor.
-const GENERATION_MS: i64 = 3_600_000;
+/// By default it also ends after the time for which Kafka keeps an idle sensor.
+pub(super) const GENERATION_MS: i64 = 3_600_000;
 
 /// The hasher for keys that are secret hashes already.
 #[derive(Debug, Default)]
@@ -35,14 +35,22 @@ pub(super) struct Sensors<K, V, S = RandomState> {
     current: HashMap<K, V, S>,
     previous: HashMap<K, V, S>,
     began_ms: i64,
+    generation_ms: i64,
 }
 
 impl<K, V, S: Default> Default for Sensors<K, V, S> {
     fn default() -> Self {
+        Self::new(GENERATION_MS)
+    }
+}
+
+impl<K, V, S: Default> Sensors<K, V, S> {
+    pub(super) fn new(generation_ms: i64) -> Self {
         Self {
             current: HashMap::default(),
             previous: HashMap::default(),
             began_ms: 0,
+            generation_ms,
         }
     }
 }
@@ -60,7 +68,7 @@ impl<K: Hash + Eq, V, S: BuildHasher + Default> Sensors<K, V, S> {
     }
 
     fn expire(&mut self, now_ms: i64) {
-        if self.current.len() >= GENERATION_SENSORS_MAX || now_ms - self.began_ms >= GENERATION_MS {
+        if self.current.len() >= GENERATION_SENSORS_MAX || now_ms - self.began_ms >= self.generation_ms {
             self.previous = std::mem::take(&mut self.current);
             self.began_ms = now_ms;
         }
