@@ -6,13 +6,14 @@ from typing import Any
 from cluster import Cluster, Node, Struct, wait_for
 
 
-def _errors(value: object) -> Iterator[object]:
+def errors_in(value: object) -> Iterator[object]:
+    """The error codes at all levels of an answer."""
     if isinstance(value, dict):
         yield from (code for key, code in value.items() if key.endswith("rrorCode") and code)
         value = list(value.values())
     if isinstance(value, list):
         for each in value:
-            yield from _errors(each)
+            yield from errors_in(each)
 
 
 def ask_any(nodes: list[Node], api: str, version: int, /, **fields: Any) -> Struct:
@@ -22,7 +23,7 @@ def ask_any(nodes: list[Node], api: str, version: int, /, **fields: Any) -> Stru
         answers = []
         for node in nodes:
             answers.append(node.ask(api, version, **fields))
-            if not any(_errors(answers[-1])):
+            if not any(errors_in(answers[-1])):
                 return answers[-1]
         raise OSError(answers)
 
