@@ -5,6 +5,7 @@ pub mod clock;
 pub mod disk;
 pub(crate) mod http;
 pub(crate) mod lookout;
+pub(crate) mod memory;
 pub mod sim_disk;
 #[cfg(test)]
 pub(crate) mod sim_network;

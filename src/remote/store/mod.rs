@@ -33,6 +33,7 @@ use super::RemoteSegment;
 use crate::config::store_settings::StoreSettings;
 use crate::config::{ConfigError, KafkaConfig};
 use crate::io::disk::FileSlice;
+use crate::io::memory::usable_bytes;
 use crate::log::leader_epoch_cache::EpochEntry;
 use crate::log::{AbortedTxn, SegmentIndexes, TimestampAndOffset};
 
@@ -48,6 +49,13 @@ pub(crate) enum StoreError {
     /// The local segment could not be read to its end.
     #[error("{0}")]
     Source(String),
+}
+
+impl StoreError {
+    /// True if asking again is not likely to help.
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Damaged(_))
+    }
 }
 
 pub(crate) type StoreResult<T> = Result<T, StoreError>;
@@ -125,6 +133,12 @@ fn interrupted() -> StoreError {
     StoreError::Unavailable("the work on the remote store was interrupted".to_owned())
 }
 
+/// The default must leave a small container room for the rest of the node.
+fn cache_bytes_within(usable: u64, default: usize) -> usize {
+    const CACHE_BYTES_MIN: u64 = 16 << 20;
+    (usable / 4).max(CACHE_BYTES_MIN).min(default as u64) as usize
+}
+
 /// Reads and writes segments in the format of Aiven's plug-in.
 pub(crate) struct SegmentStore {
     objects: Arc<Objects>,
@@ -139,7 +153,10 @@ impl SegmentStore {
         bucket: Option<Arc<dyn Bucket>>,
         runtime: Handle,
     ) -> Result<Self, ConfigError> {
-        let settings = StoreSettings::of(config)?;
+        let mut settings = StoreSettings::of(config)?;
+        if config.original("kavka.remote.cache.bytes").is_none() {
+            settings.cache_bytes = cache_bytes_within(usable_bytes(), settings.cache_bytes);
+        }
         let bucket = bucket.map_or_else(|| buckets::open(&settings, &runtime), Ok)?;
         let objects = Arc::new(Objects::new(bucket, settings)?);
         Ok(Self {

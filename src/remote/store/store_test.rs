@@ -428,3 +428,9 @@ async fn upload_keeps_its_rate_and_refuses_a_source_of_another_size() {
         Err(StoreError::Source(_))
     ));
 }
+
+#[test]
+fn default_cache_takes_at_most_a_quarter_of_the_memory() {
+    let mebibytes = [32, 128, 4096].map(|usable| super::cache_bytes_within(usable << 20, 256 << 20) >> 20);
+    assert_eq!(mebibytes, [16, 32, 256]);
+}

@@ -1,0 +1,71 @@
+//! How much memory this process may use.
+
+use std::fs;
+use std::path::Path;
+
+/// The machine's memory, or the limit of the process's control group if that is lower.
+pub(crate) fn usable_bytes() -> u64 {
+    let membership = fs::read_to_string("/proc/self/cgroup").unwrap_or_else(|_| "0::/".to_owned());
+    let limits = cgroup_limits(Path::new("/sys/fs/cgroup"), &membership);
+    limits.into_iter().fold(machine_bytes(), u64::min)
+}
+
+/// The memory limits of the process's control group and of all groups above it, in cgroup v2 and v1.
+fn cgroup_limits(root: &Path, membership: &str) -> Vec<u64> {
+    let mut limits = Vec::new();
+    for (controllers, group) in membership
+        .lines()
+        .filter_map(|line| line.split_once(':')?.1.split_once(":/"))
+    {
+        let files: &[&str] = match controllers {
+            "" => &["memory.max", "memory.high"],
+            _ => &["memory.limit_in_bytes"],
+        };
+        for group in Path::new(group).ancestors() {
+            let dir = root.join(controllers).join(group);
+            // A group without a limit has the word "max" here.
+            let read = |file| {
+                fs::read_to_string(dir.join(file))
+                    .ok()?
+                    .trim()
+                    .parse::<u64>()
+                    .ok()
+            };
+            limits.extend(files.iter().filter_map(read));
+        }
+    }
+    limits
+}
+
+fn machine_bytes() -> u64 {
+    let system = rustix::system::sysinfo();
+    system.totalram.saturating_mul(u64::from(system.mem_unit.max(1)))
+}
+
+#[cfg(test)]
+mod memory_test {
+    use super::*;
+
+    #[test]
+    fn limits_of_a_service_its_slice_and_a_container_are_found() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("a.slice/kavka.service/memory.max", "1\n"),
+            ("a.slice/memory.max", "max\n"),
+            ("a.slice/memory.high", "2\n"),
+            ("a.slice/other.service/memory.max", "9\n"),
+            ("memory.max", "3\n"),
+            ("memory/memory.limit_in_bytes", "4\n"),
+        ] {
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, limit).unwrap();
+        }
+        assert_eq!(
+            cgroup_limits(root.path(), "0::/a.slice/kavka.service\n"),
+            [1, 2, 3]
+        );
+        assert_eq!(cgroup_limits(root.path(), "0::/\n"), [3]);
+        assert_eq!(cgroup_limits(root.path(), "5:cpu:/x\n4:memory:/docker/1\n"), [4]);
+    }
+}
