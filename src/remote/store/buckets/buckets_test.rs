@@ -30,6 +30,14 @@ async fn serve(stream: TcpStream, heads: Heads) -> Option<()> {
     stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await.ok()?;
     let (status, body) = match head.split(' ').next()? {
         "GET" => (403, format!("<Error><Code>Refused</Code>{head}</Error>")),
+        "POST" if head.contains("SlowDown?uploadId") => (
+            200,
+            "<CompleteMultipartUploadResult><Key>SlowDown</Key></CompleteMultipartUploadResult>".to_owned(),
+        ),
+        "POST" if head.contains("retried?uploadId") => {
+            (404, "<Error><Code>NoSuchUpload</Code></Error>".to_owned())
+        }
+        "HEAD" => (200, " ".repeat(2500)),
         "POST" => (
             200,
             "<Result><UploadId>u</UploadId><ETag>e</ETag></Result>".to_owned(),
@@ -135,6 +143,24 @@ async fn multipart_upload_is_completed_or_aborted() {
     tokio::time::timeout(Duration::from_secs(30), aborted)
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn upload_that_the_store_has_completed_counts_whatever_the_client_makes_of_the_answer() {
+    let (bucket, _) = mock(s3::build, S3_ENDPOINT, &S3_KEYS).await;
+    for (key, size, is_complete) in [
+        ("SlowDown", 2400, true),
+        ("retried", 2500, true),
+        ("retried", 2400, false),
+    ] {
+        let mut upload = bucket.create(key, size as u64).await.unwrap();
+        upload.write(Bytes::from(vec![0; size])).await.unwrap();
+        assert_eq!(
+            upload.finish().await.is_ok(),
+            is_complete,
+            "{key} of {size} bytes"
+        );
+    }
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use object_store::path::Path;
-use object_store::{MultipartUpload, PutPayload};
+use object_store::{GetOptions, MultipartUpload, PutPayload};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -20,6 +20,7 @@ pub(super) struct Multipart {
     client: Arc<Client>,
     path: Path,
     part_bytes: usize,
+    size: u64,
     /// The pieces of the next part, and their length.
     gathered: (Vec<Bytes>, usize),
     /// It is there from the first part until the object is complete.
@@ -34,6 +35,7 @@ impl Multipart {
             client,
             path,
             part_bytes,
+            size: 0,
             gathered: (Vec::new(), 0),
             upload: None,
             sending: JoinSet::new(),
@@ -92,7 +94,18 @@ impl Multipart {
         }
         self.wait_until_sending(0).await?;
         let completed = self.upload.as_mut().ok_or_else(interrupted)?.complete().await;
-        completed.map_err(|error| self.failure(&error))?;
+        // The client takes a success for a failure if the key in it contains one of S3's error codes, as that of
+        // the topic `SlowDownEvents` does. Its retry then succeeds again, or finds no upload any more.
+        if let Err(error) = completed
+            && !error.to_string().contains("</CompleteMultipartUploadResult>")
+        {
+            // No key is written twice.
+            let options = GetOptions::default().with_head(true);
+            let stored = self.client.store.get_opts(&self.path, options).await;
+            if !stored.is_ok_and(|object| object.meta.size == self.size) {
+                return Err(self.failure(&error));
+            }
+        }
         self.upload = None;
         Ok(())
     }
@@ -101,6 +114,7 @@ impl Multipart {
 impl Upload for Multipart {
     fn write(&mut self, mut bytes: Bytes) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async move {
+            self.size += bytes.len() as u64;
             while !bytes.is_empty() {
                 let piece = bytes.split_to(bytes.len().min(self.part_bytes - self.gathered.1));
                 self.gathered.1 += piece.len();
