@@ -242,7 +242,7 @@ impl ControllerState {
                         format!("The topic '{name}' does not exist."),
                     ));
                 }
-                Ok(())
+                self.check_configs_keep_metadata(name, existing, all)
             }
             ConfigResourceType::Broker => self.check_node(name),
             ConfigResourceType::ClientMetrics => {

@@ -2,5 +2,6 @@
 
 pub mod colliding_names;
 pub mod placement;
+mod tier_metadata;
 pub mod topic_name;
 pub mod topics;

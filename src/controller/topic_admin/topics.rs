@@ -413,7 +413,9 @@ impl ControllerState {
         let mut records = Vec::new();
         for (topic_id, name) in to_remove {
             let topic = self.image().topics.by_id(topic_id);
-            if let Err(error) = context.charge_partitions(topic.map_or(0, |topic| topic.partitions.len())) {
+            let charge = |()| context.charge_partitions(topic.map_or(0, |topic| topic.partitions.len()));
+            let spared = topic.map_or(Ok(()), |topic| self.check_topic_can_be_spared(&topic.name));
+            if let Err(error) = spared.and_then(charge) {
                 responses.push(deleted(name, topic_id, Some(&error)));
                 continue;
             }

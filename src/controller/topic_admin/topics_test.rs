@@ -681,3 +681,20 @@ fn create_partitions_named_twice_is_refused_once() {
     assert_eq!(response.results.len(), 1);
     assert_eq!(response.results[0].error_code, 42);
 }
+
+#[test]
+fn metadata_of_tiered_storage_is_not_deleted_while_a_topic_is_tiered() {
+    let mut fixture = Fixture::new(&[("remote.log.storage.system.enable", "true")]);
+    fixture.start_kavka_broker(1);
+    let metadata = fixture.create_topic("__remote_log_metadata", 1, 1);
+    let tiered = with_config(topic("archive", 1, 1), "remote.storage.enable", Some("true"));
+    fixture.create(&create_request(vec![tiered])).unwrap();
+    let (records, response) = delete(&mut fixture, &by_id(&[metadata])).unwrap();
+    let (_, _, code, message) = results(&response).remove(0);
+    assert!(records.is_empty() && code == ErrorCode::PolicyViolation.code());
+    assert!(message.unwrap().contains("while archive is tiered"));
+    let archive = fixture.state.image().topics.id_of("archive").unwrap();
+    for id in [archive, metadata] {
+        assert_eq!(delete(&mut fixture, &by_id(&[id])).unwrap().0.len(), 1);
+    }
+}

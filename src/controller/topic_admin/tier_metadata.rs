@@ -1,0 +1,59 @@
+//! Keeps `__remote_log_metadata` from being destroyed by accident, while a topic is tiered. Pure.
+
+use std::collections::BTreeMap;
+
+use crate::config::tiering::is_tiered;
+use crate::config::topic_config::LogConfig;
+use crate::controller::state::ControllerState;
+use crate::metadata::ConfigResourceType;
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use crate::protocol::{ApiError, ErrorCode};
+
+impl ControllerState {
+    /// `harm` completes the sentence "The topic cannot ...".
+    fn refuse_harm(&self, topic: &str, code: ErrorCode, harm: &str) -> Result<(), ApiError> {
+        if topic != REMOTE_LOG_METADATA_TOPIC {
+            return Ok(());
+        }
+        let tiered = self.image().configs.iter().find(|(resource, overrides)| {
+            resource.resource_type == ConfigResourceType::Topic
+                && *resource.name != *topic
+                && is_tiered(overrides)
+        });
+        tiered.map_or(Ok(()), |(resource, _)| {
+            let message = format!(
+                "The topic {topic} cannot {harm} while {} is tiered, because remote segments cannot be read \
+                 without it.",
+                resource.name
+            );
+            Err(ApiError::new(code, message))
+        })
+    }
+
+    pub(super) fn check_topic_can_be_spared(&self, topic: &str) -> Result<(), ApiError> {
+        self.refuse_harm(topic, ErrorCode::PolicyViolation, "be deleted")
+    }
+
+    /// Both sets of overrides must be valid.
+    pub(in crate::controller) fn check_configs_keep_metadata(
+        &self,
+        topic: &str,
+        existing: &BTreeMap<String, String>,
+        all: &BTreeMap<String, String>,
+    ) -> Result<(), ApiError> {
+        let in_force = |overrides| LogConfig::from_overrides(self.effective_config(), overrides);
+        let (Ok(before), Ok(after)) = (in_force(existing), in_force(all)) else {
+            return Ok(());
+        };
+        let is_shorter = |before: i64, after: i64| after >= 0 && (before < 0 || after < before);
+        if after.is_compacted() && !before.is_compacted() {
+            self.refuse_harm(topic, ErrorCode::InvalidConfig, "be compacted")?;
+        }
+        if is_shorter(before.retention_ms, after.retention_ms)
+            || is_shorter(before.retention_bytes, after.retention_bytes)
+        {
+            self.refuse_harm(topic, ErrorCode::InvalidConfig, "get a shorter retention")?;
+        }
+        Ok(())
+    }
+}
