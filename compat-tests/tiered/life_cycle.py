@@ -15,7 +15,7 @@ from nodes import Tiered
 from results import expect
 from tiering import EARLIEST, EARLIEST_LOCAL, TOPIC_RESOURCE, check_all_records, objects_in, offset_of, write
 
-INVALID_PARTITIONS, INVALID_CONFIG = 37, 40
+INVALID_PARTITIONS, INVALID_CONFIG, POLICY_VIOLATION = 37, 40, 44
 
 
 def first_lines_of_the_manual_work() -> None:
@@ -111,6 +111,16 @@ def topic_of_the_metadata_is_kept_from_harm() -> None:
         topics = [{"name": name, "count": 4, "assignments": None}]
         grown = cluster[1].ask("CreatePartitions", 3, topics=topics, timeoutMs=20_000)
         expect(grown["results"][0]["errorCode"], INVALID_PARTITIONS)
+        deleted = cluster[1].ask("DeleteTopics", 5, topicNames=[name], timeoutMs=20_000)
+        expect(deleted["responses"][0]["errorCode"], POLICY_VIOLATION)
+        for key, value in (("cleanup.policy", "compact"), ("retention.ms", "1"), ("retention.bytes", "1")):
+            change = {"resourceType": TOPIC_RESOURCE, "resourceName": name}
+            resources = [{**change, "configs": [{"name": key, "value": value}]}]
+            answer = cluster[1].ask("IncrementalAlterConfigs", 1, resources=resources)["responses"][0]
+            assert answer["errorCode"] == INVALID_CONFIG and "t is tiered" in answer["errorMessage"], answer
+        topics = [{"name": name, "partitions": [{"partitionIndex": it, "offset": -1} for it in range(3)]}]
+        emptied = cluster[1].ask("DeleteRecords", 2, topics=topics, timeoutMs=20_000)["topics"][0]
+        expect(sorted(it["errorCode"] for it in emptied["partitions"]), [0, 0, POLICY_VIOLATION])
         set_configs(cluster[1], TOPIC_RESOURCE, name, tiering.TIERED)
         batch = wire.batch(["no event"])
         data = [{"name": name, "partitionData": [{"index": it, "records": batch} for it in range(3)]}]
@@ -120,6 +130,21 @@ def topic_of_the_metadata_is_kept_from_harm() -> None:
         cluster.stop()
         cluster.start()
         check_all_records(cluster, "t", range(500))
+
+
+def retention_of_the_metadata_spares_live_segments() -> None:
+    name, prefix = "__remote_log_metadata", "rlmm.config.remote.log.metadata.topic"
+    with Tiered(1, {f"{prefix}.num.partitions": 1, f"{prefix}.retention.ms": 1}) as cluster:
+        cluster.fill("gone", 50)
+        ask_any([cluster[1]], "DeleteTopics", 5, topicNames=["gone"], timeoutMs=20_000)
+        wait_for(
+            "the metadata to expire",
+            lambda: offset_of(cluster, name, EARLIEST) == offset_of(cluster, name, tiering.LATEST),
+        )
+        cluster.fill("t", 100)
+        cluster.stop()
+        cluster.start()
+        check_all_records(cluster, "t", range(100))
 
 
 def records_expire_by_their_age() -> None:
@@ -175,6 +200,7 @@ TESTS = [
     objects_go_with_their_records_and_their_topic,
     tiering_is_paused_and_switched_off,
     topic_of_the_metadata_is_kept_from_harm,
+    retention_of_the_metadata_spares_live_segments,
     records_expire_by_their_age,
     share_group_gets_remote_records,
     quotas_hold_copies_and_fetches_back,

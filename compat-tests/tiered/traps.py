@@ -221,6 +221,38 @@ def many_cold_readers_stay_within_the_cache() -> None:
         assert 0 < max(cached) <= limit, cached
 
 
+def aborts_are_found_in_more_indexes_than_the_cache_holds() -> None:
+    with Tiered(1, {"kavka.remote.cache.bytes": 16 << 20}) as cluster:
+        configs = {**tiering.TIERED, "internal.segment.bytes": 1 << 19, "index.interval.bytes": 1}
+        cluster.create_topic("t", configs=configs)
+        ask_any([cluster[1]], "FindCoordinator", 3, key="long", keyType=1)
+
+        def transact(name: str) -> None:
+            """This aborts the open transaction of that name, and begins another."""
+            begun = ask_any(
+                [cluster[1]], "InitProducerId", 4, transactionalId=name, transactionTimeoutMs=600_000
+            )
+            batch = wire.batch([name], begun["producerId"], begun["producerEpoch"], 0, transactional=True)
+            data = [{"name": "t", "partitionData": [{"index": 0, "records": batch}]}]
+            ask_any(
+                [cluster[1]], "Produce", 12, transactionalId=name, acks=-1, timeoutMs=20_000, topicData=data
+            )
+
+        transact("long")
+        data = [{"name": "t", "partitionData": [{"index": 0, "records": wire.batch(["x"])}]}]
+        request = wire.encode_request("Produce", 9, {"acks": 0, "topicData": data})
+        with cluster[1].connect() as connection:
+            for _ in range(28):
+                transact("short")
+                connection.socket.sendall((len(request).to_bytes(4) + request) * 7500)
+                connection.ask("ApiVersions", 0)
+        for name in ("short", "long"):
+            ask_any([cluster[1]], "InitProducerId", 4, transactionalId=name, transactionTimeoutMs=600_000)
+        tiering.wait_until_remote_only(cluster, "t", 200_000)
+        found = tiering.fetch_records(cluster, "t", 0, isolation=1, max_bytes=1)
+        expect([it["firstOffset"] for it in found["abortedTransactions"]], [0])
+
+
 def stalled_download_does_not_delay_local_partitions() -> None:
     with Tiered(1, {"remote.fetch.max.wait.ms": 60_000}) as cluster:
         cluster.fill("cold", 50)
@@ -246,5 +278,6 @@ TESTS = [
     new_follower_knows_the_producers_of_remote_records,
     gaps_of_an_earlier_compaction_are_passed,
     many_cold_readers_stay_within_the_cache,
+    aborts_are_found_in_more_indexes_than_the_cache_holds,
     stalled_download_does_not_delay_local_partitions,
 ]

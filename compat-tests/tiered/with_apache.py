@@ -210,6 +210,16 @@ def run_kavka_check(node: Node) -> None:
     assert done.returncode == 0 and "has read the remote segment" in printed, printed
 
 
+def switch_off_and_on(cluster: Cluster, topic: str, form: Format) -> None:
+    """This leaves a barrier in __remote_log_metadata, among the records of live segments."""
+    write_and_tier(cluster, [topic], form)
+    off = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
+    set_configs(leader_of(cluster, topic), TOPIC_RESOURCE, topic, off)
+    wait_for(f"the objects of {topic} to go", lambda: not objects_of(cluster, topic))
+    set_configs(leader_of(cluster, topic), TOPIC_RESOURCE, topic, {"remote.storage.enable": "true"})
+    write_and_tier(cluster, [topic], form)
+
+
 def take_turns(node: Node, stock: Kind, configs: Mapping[str, object]) -> None:
     """The topic "kept" grows in every turn. The other topics are expired by the kind that comes next."""
     with tiered_cluster(node) as cluster:
@@ -238,6 +248,9 @@ def take_turns(node: Node, stock: Kind, configs: Mapping[str, object]) -> None:
             write_and_tier(cluster, ["kept", "second"], form)
         check(cluster, "first")
         expire(cluster, "first")
+        cluster.create_topic("again", configs=TIERED)
+        switch_off_and_on(cluster, "again", form)
+        again = range(offset_of(cluster, "again", EARLIEST), offset_of(cluster, "again", LATEST))
         payments = Payments(cluster)
         payments.write()
         payments.check()
@@ -245,6 +258,7 @@ def take_turns(node: Node, stock: Kind, configs: Mapping[str, object]) -> None:
         form = restart(stock, Format(2000, key_pairs=["one", "two", "three"]))
         check(cluster, "kept")
         check(cluster, "second")
+        check_all_records(cluster, "again", again)
         payments.check()
         expect(objects_of(cluster, "first"), set(), "what is left of the topic that kavka expired")
         expire(cluster, "second")

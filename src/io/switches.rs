@@ -18,6 +18,10 @@ pub(crate) enum Rule {
     MatchBeforeShutdown,
     /// A share fetch ends with its connection, and its records count only once its answer is written.
     WatchPeer,
+    /// A topic that leaves tiered storage keeps the records that any replica has on its disk.
+    AskAllReplicas,
+    /// No replica counts on a segment that was announced before tiering was switched off.
+    RetireSegments,
 }
 
 #[cfg(test)]

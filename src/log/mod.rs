@@ -57,6 +57,7 @@ pub(crate) use unified_log::append::ValidatedAppend;
 pub(crate) use unified_log::copy::{SegmentCopy, SegmentIndexes};
 pub use unified_log::scrub::ScrubStats;
 pub(crate) use unified_log::search::search_batch;
+pub(crate) use unified_log::tier_state::TIER_MARK;
 pub(crate) use unified_log::tiered::{LocalBeginning, LocalSegment, LogOutline};
 
 /// A topic's name and a partition's index.

@@ -7,7 +7,8 @@ use super::lost_data_test::{NOW, TestNode, file};
 use crate::config::tiering::TierPolicy;
 use crate::io::disk::Disk;
 use crate::io::sim_disk::SimDisk;
-use crate::log::{AppendOrigin, LogCleanerConfig};
+use crate::log::{AppendOrigin, LogCleanerConfig, TopicPartition};
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::record::{BatchBuilder, BatchOptions};
 
 const NOTHING_LOCAL: TierPolicy = TierPolicy {
@@ -31,6 +32,7 @@ fn after_kill() -> TestNode {
 }
 
 fn tier_until(node: &TestNode, offset: i64) {
+    node.log.begin_tiering(|| 1);
     let outline = node.log.outline().unwrap();
     node.log.set_tiered_end(offset, &outline).unwrap();
     node.log.delete_old_segments(NOW).unwrap();
@@ -109,4 +111,32 @@ fn tiered_log_is_not_compacted() {
             .update_config(config_with(&[("cleanup.policy", "compact")]));
         assert_eq!(node.manager.clean_all(&LogCleanerConfig::default()), cleaned);
     }
+}
+
+#[test]
+fn what_was_learned_before_tiering_ended_deletes_nothing_afterwards() {
+    let node = after_kill();
+    node.log.begin_tiering(|| 1);
+    let outline = node.log.outline().unwrap();
+    node.log.end_tiering().unwrap();
+    node.log.begin_tiering(|| 2);
+    node.log.set_tiered_end(20, &outline).unwrap();
+    assert_eq!(node.log.delete_old_segments(NOW).unwrap(), 0);
+}
+
+#[test]
+fn retention_spares_the_metadata_that_is_needed() {
+    let name = TopicPartition::new(REMOTE_LOG_METADATA_TOPIC, 0);
+    let node = TestNode::start_with(Arc::default(), 100, None);
+    let config = config_with(&[("retention.bytes", "0"), ("cleanup.policy", "compact,delete")]);
+    let log = node.manager.get_or_create(&name, None, config).unwrap();
+    assert!(!log.config().is_compacted());
+    for _ in 0..3 {
+        node.append(&log, 0).unwrap();
+        log.roll().unwrap();
+    }
+    log.update_high_watermark(3);
+    assert_eq!(log.delete_old_segments(NOW).unwrap(), 0);
+    log.set_needed_from(2);
+    assert_eq!(log.delete_old_segments(NOW).unwrap(), 2);
 }

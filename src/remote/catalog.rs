@@ -2,6 +2,9 @@
 //!
 //! Segments overlap, because replicas roll at different offsets and a former leader may finish a copy late.
 //! So a log's remote part is a row of *pieces*, in which each offset occurs once.
+//!
+//! A *barrier* says that tiering was switched off. It *retires* the segments that were announced before it.
+//! They can still be read, but their deletion may be under way, so they stand for no local segment any more.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,15 +21,15 @@ use crate::log::leader_epoch_cache::EpochEntry;
 pub(crate) struct Catalog(BTreeMap<(Uuid, i32), Arc<RemoteLog>>);
 
 impl Catalog {
-    /// As in Kafka, a step that is not allowed is skipped.
-    pub(crate) fn apply(&mut self, event: Event) {
+    /// `at` is the event's offset in the topic. As in Kafka, a step that is not allowed is skipped.
+    pub(crate) fn apply(&mut self, at: i64, event: Event) {
         match event {
             Event::Announced(segment) if segment.state == SegmentState::CopyStarted => {
                 let log = self
                     .0
                     .entry((segment.topic_id, segment.partition.partition))
                     .or_default();
-                Arc::make_mut(log).add(segment);
+                Arc::make_mut(log).add(at, segment);
             }
             Event::Announced(_) => {}
             Event::Updated(update) => {
@@ -35,6 +38,12 @@ impl Catalog {
                 }
             }
         }
+    }
+
+    /// The offset in the topic of the oldest announcement whose segment is still in the store.
+    pub(crate) fn oldest_announcement(&self) -> Option<i64> {
+        let places = self.0.values().flat_map(|log| log.places.values());
+        places.map(|place| place.announced_at).min()
     }
 
     pub(crate) fn log(&self, key: (Uuid, i32)) -> Arc<RemoteLog> {
@@ -66,21 +75,35 @@ impl Piece {
     }
 }
 
+#[derive(Debug, Clone, Copy)]
+struct Place {
+    first_offset: i64,
+    announced_at: i64,
+}
+
 /// The segments of one partition whose deletion has not finished.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RemoteLog {
     /// By their first offsets.
     segments: BTreeMap<(i64, Uuid), Arc<RemoteSegment>>,
-    first_offsets: BTreeMap<Uuid, i64>,
+    places: BTreeMap<Uuid, Place>,
     /// No segment has more offsets, which bounds the search for those that hold one.
     offsets_max: i64,
     /// A leader has begun to delete a finished segment that ends here.
     pub(crate) deleted_until: i64,
+    /// The offset of the last barrier in the topic.
+    barrier_at: i64,
+    /// The last barrier gives up the records below this offset, which no replica had on its disk.
+    pub(crate) given_up_until: i64,
 }
 
 impl RemoteLog {
-    fn add(&mut self, mut segment: RemoteSegment) {
-        if self.first_offsets.contains_key(&segment.id) {
+    fn add(&mut self, at: i64, mut segment: RemoteSegment) {
+        if segment.is_barrier() {
+            (self.barrier_at, self.given_up_until) = (at, segment.offsets.start);
+            return;
+        }
+        if self.places.contains_key(&segment.id) {
             return;
         }
         if let Some(sibling) = self
@@ -91,17 +114,26 @@ impl RemoteLog {
             segment.partition = sibling.partition.clone();
         }
         self.offsets_max = self.offsets_max.max(segment.offsets.end - segment.offsets.start);
-        self.first_offsets.insert(segment.id, segment.offsets.start);
+        let place = Place {
+            first_offset: segment.offsets.start,
+            announced_at: at,
+        };
+        self.places.insert(segment.id, place);
         self.segments
             .insert((segment.offsets.start, segment.id), Arc::new(segment));
+        assert_eq!(
+            self.segments.len(),
+            self.places.len(),
+            "each segment has one place"
+        );
     }
 
     fn update(&mut self, update: SegmentUpdate) {
         use SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted};
         let Some(key) = self
-            .first_offsets
+            .places
             .get(&update.id)
-            .map(|offset| (*offset, update.id))
+            .map(|place| (place.first_offset, update.id))
         else {
             return;
         };
@@ -113,7 +145,7 @@ impl RemoteLog {
             (CopyStarted | CopyFinished, CopyFinished) | (CopyStarted | DeleteStarted, DeleteStarted) => {}
             (DeleteStarted, DeleteFinished) => {
                 self.segments.remove(&key);
-                self.first_offsets.remove(&update.id);
+                self.places.remove(&update.id);
                 return;
             }
             _ => return,
@@ -132,7 +164,34 @@ impl RemoteLog {
     }
 
     pub(crate) fn segment(&self, id: Uuid) -> Option<&Arc<RemoteSegment>> {
-        self.segments.get(&(*self.first_offsets.get(&id)?, id))
+        self.segments.get(&(self.places.get(&id)?.first_offset, id))
+    }
+
+    pub(crate) fn finished(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
+        self.segments()
+            .filter(|segment| segment.state == SegmentState::CopyFinished)
+    }
+
+    pub(crate) fn is_retired(&self, segment: &RemoteSegment) -> bool {
+        let place = self.places.get(&segment.id);
+        place.is_some_and(|place| place.announced_at < self.barrier_at)
+    }
+
+    pub(crate) fn is_all_retired(&self) -> bool {
+        self.segments().all(|segment| self.is_retired(segment))
+    }
+
+    /// A hole is a stretch of `offsets` that no finished segment of any history holds.
+    pub(crate) fn end_of_last_hole(&self, offsets: Range<i64>) -> Option<i64> {
+        let (mut covered, mut hole_end) = (offsets.start, None);
+        let within = |segment: &&Arc<RemoteSegment>| segment.offsets.start < offsets.end;
+        for segment in self.finished().take_while(within) {
+            if segment.offsets.start > covered {
+                hole_end = Some(segment.offsets.start);
+            }
+            covered = covered.max(segment.offsets.end);
+        }
+        (covered < offsets.end).then_some(offsets.end).or(hole_end)
     }
 
     /// The finished segments of all histories that hold this offset.
@@ -168,6 +227,10 @@ impl RemoteLog {
         std::iter::from_fn(move || {
             while offset < offsets.end {
                 if let Some(mut piece) = self.piece_at(offset, epochs) {
+                    assert!(
+                        piece.offsets.end <= piece.segment.offsets.end,
+                        "a piece lies within its segment"
+                    );
                     piece.offsets.end = piece.offsets.end.min(offsets.end);
                     offset = piece.offsets.end;
                     return Some(piece);
@@ -187,14 +250,24 @@ impl RemoteLog {
         })
     }
 
-    /// The offset up to which, from `offset` on, segments that wholly belong to this log leave no hole.
+    /// The offset up to which, from `offset` on, segments that wholly belong to this log and are not retired
+    /// leave no hole.
     ///
     /// A new follower could not go on from the end of a segment whose tail belongs to a dead history.
-    pub(crate) fn covered_until(&self, mut offset: i64, epochs: &[EpochEntry]) -> i64 {
+    pub(crate) fn covered_until(&self, offset: i64, epochs: &[EpochEntry]) -> i64 {
+        self.reach(offset, epochs, |segment| !self.is_retired(segment))
+    }
+
+    /// Like `covered_until`, but retired segments count too.
+    pub(crate) fn readable_until(&self, offset: i64, epochs: &[EpochEntry]) -> i64 {
+        self.reach(offset, epochs, |_| true)
+    }
+
+    fn reach(&self, mut offset: i64, epochs: &[EpochEntry], counts: impl Fn(&RemoteSegment) -> bool) -> i64 {
         loop {
             let whole = self
                 .holding(offset)
-                .filter(|it| it.agrees_until(offset, epochs) == it.offsets.end);
+                .filter(|it| counts(it) && it.agrees_until(offset, epochs) == it.offsets.end);
             match whole.map(|segment| segment.offsets.end).max() {
                 Some(end) => offset = end,
                 None => return offset,

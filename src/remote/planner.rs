@@ -8,8 +8,10 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::catalog::RemoteLog;
+use super::segment::epoch_at;
 use super::{RemoteSegment, SegmentState};
 use crate::config::tiering::TierPolicy;
+use crate::io::switches::{Rule, is_off};
 use crate::log::leader_epoch_cache::EpochEntry;
 use crate::log::{LocalSegment, LogOutline};
 
@@ -47,8 +49,42 @@ impl Deleter<'_> {
 impl Situation<'_> {
     /// Remote storage has all local records below this offset, and the next copy begins here.
     pub(crate) fn tiered_end(&self) -> i64 {
-        self.remote
-            .covered_until(self.log.local_log_start_offset(), &self.log.epochs)
+        let (mut start, epochs) = (self.log.local_log_start_offset(), &self.log.epochs);
+        // Nobody copies anew what the leader has only in retired segments, and nobody deletes those either.
+        if self.log.leader_local_start > start {
+            start = self
+                .remote
+                .readable_until(start, epochs)
+                .min(self.log.leader_local_start);
+        }
+        if is_off(Rule::RetireSegments) {
+            return self.remote.readable_until(start, epochs);
+        }
+        self.remote.covered_until(start, epochs)
+    }
+
+    /// True if only retired segments hold the next records that could leave the disk.
+    pub(crate) fn is_held_back_by_retired(&self) -> bool {
+        let tiered_end = self.tiered_end();
+        self.remote.readable_until(tiered_end, &self.log.epochs) > tiered_end
+    }
+
+    /// The newest segment, if it goes on where this log ends and the store has all that is on disk. For
+    /// example, a power loss has cut the only replica at offset 40, and offsets 0 to 59 were copied before.
+    pub(crate) fn continuation(&self) -> Option<&Arc<RemoteSegment>> {
+        let (start, end) = (
+            self.log.local_log_start_offset(),
+            self.log.segments.last()?.offsets.end,
+        );
+        let newest = self
+            .remote
+            .finished()
+            .max_by_key(|segment| (segment.last_epoch(), segment.offsets.end))?;
+        let pieces = self.remote.pieces(start..end, &self.log.epochs);
+        let stored: i64 = pieces.map(|piece| piece.offsets.end - piece.offsets.start).sum();
+        let goes_on =
+            newest.offsets.end > end && Some(newest.last_epoch()) >= epoch_at(&self.log.epochs, end - 1);
+        (goes_on && stored >= end - start).then_some(newest)
     }
 
     /// The offset of the next copy, if a segment is due.
@@ -65,6 +101,10 @@ impl Situation<'_> {
         let is_due = policy.copy_lag_ms >= 0 && !(0..policy.copy_lag_ms).contains(&age_ms)
             || u64::try_from(policy.copy_lag_bytes).is_ok_and(|lag| bytes_after >= lag);
         let is_stable = segment.offsets.end <= self.log.last_stable_offset;
+        assert!(
+            offset >= self.log.log_start_offset,
+            "a copy begins within the log"
+        );
         (is_due && is_stable && !policy.is_copy_disabled).then_some(offset)
     }
 
@@ -103,19 +143,27 @@ impl Situation<'_> {
     /// The log start offset that retention and earlier leaders call for. No epochs may be lost.
     pub(crate) fn log_start_offset(&self, retention: Retention) -> i64 {
         let (start, local_start) = (self.log.log_start_offset, self.log.local_log_start_offset());
-        let pieces = self.remote.pieces(start..local_start, &self.log.epochs);
-        let remote = pieces.map(|piece| LocalSegment {
-            size_bytes: piece.size_bytes(),
-            largest_timestamp_ms: piece.segment.max_timestamp_ms,
-            offsets: piece.offsets,
-        });
-        let all = Vec::from_iter(remote.chain(self.log.segments.iter().cloned()));
         // A crash can take the start back below what is left. The catalog's silence alone does not prove
         // that, for its records may have been lost: a deletion or the log's first epoch must say so too.
-        let first_kept = all.first().map_or(start, |first| first.offsets.start);
+        let first = self.remote.pieces(start..local_start, &self.log.epochs).next();
+        let first_kept = first.map_or(local_start, |piece| piece.offsets.start);
         let first_epoch = self.log.epochs.first().map_or(0, |first| first.start_offset);
-        let mut start = start.max(first_kept.min(first_epoch.max(self.remote.deleted_until)));
+        let start = start.max(first_kept.min(first_epoch.max(self.remote.deleted_until)));
+        self.retained_from(start, retention)
+    }
 
+    /// The first offset from `start` on that the retention keeps.
+    pub(crate) fn retained_from(&self, mut start: i64, retention: Retention) -> i64 {
+        let offsets = self.log.log_start_offset..self.log.local_log_start_offset();
+        let remote = self
+            .remote
+            .pieces(offsets, &self.log.epochs)
+            .map(|piece| LocalSegment {
+                size_bytes: piece.size_bytes(),
+                largest_timestamp_ms: piece.segment.max_timestamp_ms,
+                offsets: piece.offsets,
+            });
+        let all = Vec::from_iter(remote.chain(self.log.segments.iter().cloned()));
         let mut bytes_after: u64 = all.iter().map(|stretch| stretch.size_bytes).sum();
         for stretch in all.iter().filter(|stretch| !stretch.offsets.is_empty()) {
             bytes_after -= stretch.size_bytes;
@@ -146,17 +194,19 @@ impl Situation<'_> {
     /// The segments that nobody needs, the oldest first.
     pub(crate) fn garbage(&self, deleter: Deleter<'_>) -> Vec<Arc<RemoteSegment>> {
         let start = self.log.log_start_offset;
+        let is_copied_anew = |segment: &RemoteSegment| {
+            let first = segment.offsets.start.max(start);
+            self.remote.covered_until(first, &self.log.epochs) >= segment.offsets.end
+        };
         let is_garbage = |segment: &&Arc<RemoteSegment>| match segment.state {
             SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
             // A deposed leader must not judge its successor's copies, perhaps of another history.
             _ if segment.last_epoch() > deleter.leader_epoch => false,
-            SegmentState::CopyFinished => segment.offsets.end <= start,
-            // The copy may still finish, and be counted on at once. So its records must be safe without it.
-            SegmentState::CopyStarted => {
-                let first = segment.offsets.start.max(start);
-                deleter.has_given_up(segment)
-                    && self.remote.covered_until(first, &self.log.epochs) >= segment.offsets.end
+            SegmentState::CopyFinished => {
+                segment.offsets.end <= start || self.remote.is_retired(segment) && is_copied_anew(segment)
             }
+            // The copy may still finish, and be counted on at once. So its records must be safe without it.
+            SegmentState::CopyStarted => deleter.has_given_up(segment) && is_copied_anew(segment),
         };
         self.remote.segments().filter(is_garbage).cloned().collect()
     }

@@ -53,7 +53,7 @@ impl Fixture {
             high_watermark: end,
             epochs: entries(epochs),
             segments: bounds.windows(2).map(segment).collect(),
-            truncations: 0,
+            ..LogOutline::default()
         };
         Self {
             log,
@@ -77,9 +77,10 @@ impl Fixture {
             state: CopyStarted,
             offsets,
         };
-        self.catalog.apply(Event::Announced(segment.clone()));
+        self.catalog
+            .apply(self.copies as i64, Event::Announced(segment.clone()));
         for state in states {
-            self.catalog.apply(Event::update_of(&segment, *state, 2, 0));
+            self.catalog.apply(0, Event::update_of(&segment, *state, 2, 0));
         }
         self
     }
@@ -87,6 +88,16 @@ impl Fixture {
     fn finished(&mut self, offsets: Range<i64>) -> &mut Self {
         let epochs = [(0, offsets.start)];
         self.copy(offsets, &epochs, &[CopyFinished])
+    }
+
+    fn barrier(&mut self) -> &mut Self {
+        self.copies += 1;
+        let barrier =
+            RemoteSegment::barrier(Uuid::nil(), TopicPartition::new("orders", 0), 0, Uuid::max(), 0);
+        let written = Event::Announced(barrier).encode().unwrap();
+        self.catalog
+            .apply(self.copies as i64, Event::decode(&written).unwrap());
+        self
     }
 
     fn ask<T>(&self, question: impl FnOnce(Situation<'_>) -> T) -> T {
@@ -263,4 +274,36 @@ fn abandoned_copy_that_ends_in_the_active_segment_has_it_rolled_once() {
         it.finished(0..110);
         assert!(!it.ask(|it| it.needs_roll(own, &AT_ONCE)));
     }
+}
+
+#[test]
+fn retired_segments_are_copied_anew_unless_the_leader_has_them_nowhere_else() {
+    let mut log = Fixture::new(0, &[0, 100, 200, 210], &[(0, 0)]);
+    log.finished(0..100).finished(100..200).barrier();
+    assert_eq!(log.ask(|now| now.next_copy(&AT_ONCE)), Some(0));
+    log.finished(100..200);
+    assert_eq!(log.garbage(DELETER), [2]);
+    assert_eq!(
+        log.ask(|now| (now.tiered_end(), now.is_held_back_by_retired())),
+        (0, true)
+    );
+    log.log.leader_local_start = 100;
+    assert_eq!(
+        log.ask(|now| (now.tiered_end(), now.is_held_back_by_retired())),
+        (200, false)
+    );
+    assert_eq!(log.catalog.oldest_announcement(), Some(1));
+}
+
+#[test]
+fn store_continues_only_a_log_whose_records_it_has() {
+    let end_after = |bounds: &[i64], epochs: &[(i32, i64)]| {
+        let mut log = Fixture::new(0, bounds, epochs);
+        log.finished(0..100).finished(100..200);
+        log.ask(|now| now.continuation().map(|segment| segment.offsets.end))
+    };
+    assert_eq!(end_after(&[0, 0], &[]), Some(200));
+    assert_eq!(end_after(&[100, 140], &[(0, 0)]), Some(200));
+    assert_eq!(end_after(&[100, 200], &[(0, 0)]), None);
+    assert_eq!(end_after(&[100, 140], &[(0, 0), (1, 130)]), None);
 }

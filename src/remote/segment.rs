@@ -40,6 +40,38 @@ pub(crate) struct RemoteSegment {
 }
 
 impl RemoteSegment {
+    /// Apache Kafka must read the topic, so a barrier is an empty segment of no broker, which is announced and
+    /// deleted in one batch. It begins at the offset below which the records are given up.
+    pub(crate) fn barrier(
+        topic_id: Uuid,
+        partition: TopicPartition,
+        offset: i64,
+        id: Uuid,
+        now_ms: i64,
+    ) -> Self {
+        Self {
+            id,
+            topic_id,
+            partition,
+            offsets: offset..offset + 1,
+            epochs: vec![EpochEntry {
+                epoch: 0,
+                start_offset: offset,
+            }],
+            max_timestamp_ms: now_ms,
+            size_bytes: 0,
+            may_have_aborts: false,
+            custom_metadata: None,
+            broker_id: -1,
+            began_ms: now_ms,
+            state: SegmentState::CopyStarted,
+        }
+    }
+
+    pub(super) fn is_barrier(&self) -> bool {
+        self.broker_id == -1 && self.size_bytes == 0
+    }
+
     pub(crate) fn epoch_at(&self, offset: i64) -> Option<i32> {
         epoch_at(&self.epochs, offset).filter(|_| self.offsets.contains(&offset))
     }

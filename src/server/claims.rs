@@ -1,7 +1,8 @@
 //! Keeps what the controller believes of this broker true: that its shutdown was clean, that its logs are
 //! intact, and that it is the only process with its id.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -14,6 +15,9 @@ use crate::metadata::{
     BrokerLifecycleManager, MetadataCache, MetadataDelta, MetadataImage, MetadataPublisher,
     PartitionRegistration,
 };
+use crate::replica::ReplicaManager;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Logs are loaded after the registration. If records turn out to be missing, a claim of a clean shutdown is
 /// taken back by a second one, before the broker is unfenced. Returns false if that is not accepted.
@@ -33,7 +37,7 @@ pub(super) async fn report_missing_records(
 /// it: a restart would otherwise vouch for a log that has lost records before this start.
 pub(super) async fn mark_intact_when_true(
     node_id: i32,
-    logs: Arc<LogManager>,
+    (logs, replicas): (Arc<LogManager>, Weak<ReplicaManager>),
     metadata: MetadataCache,
     mut published: watch::Receiver<i64>,
 ) {
@@ -52,6 +56,13 @@ pub(super) async fn mark_intact_when_true(
         }
         let image = metadata.load();
         waiting.retain(|(id, index)| image.topics.partition(*id, *index).is_some_and(|it| waits(it)));
+    }
+    // The same goes for a tiered log, of which remote storage may have more.
+    while replicas
+        .upgrade()
+        .is_some_and(|replicas| replicas.has_logs_to_compare_with_store())
+    {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let _ = threads::spawn_blocking(move || logs.mark_intact()).await;
 }

@@ -205,7 +205,7 @@ impl Node {
         };
         plane.wait_for_first_image(config).await?;
         plane.check_features(config)?;
-        tiered_topics::check(config, &broker.metadata.load())?;
+        tiered_topics::check(config, &broker.metadata.load(), &*self.environment.disk)?;
         let logs = &self.storage.logs;
         let claims_clean_shutdown = logs.previous_broker_epoch() >= 0;
         let lifecycle = self.register();
@@ -256,7 +256,7 @@ impl Node {
         }
         self.environment.control.spawn(claims::mark_intact_when_true(
             config.node_id,
-            logs.clone(),
+            (logs.clone(), Arc::downgrade(&broker.replica_manager)),
             broker.metadata.clone(),
             plane.loader.published_offset(),
         ));

@@ -3,11 +3,14 @@
 //! Without tiered storage, a leader would take its first local segment for the start of the log. A follower
 //! adopts that start, and deletes the remote segments below it when it leads again.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use super::fatal::Fatal;
 use super::{NodeEnvironment, ServerError};
 use crate::config::{KafkaConfig, tiering};
+use crate::io::disk::Disk;
+use crate::log::TIER_MARK;
 use crate::metadata::{ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher};
 use crate::remote::store::SegmentStore;
 
@@ -20,12 +23,42 @@ pub(super) fn store(node: &NodeEnvironment) -> Result<Option<SegmentStore>, Serv
 }
 
 /// A start must call this before it loads the logs, which would store their local starts.
-pub(super) fn check(config: &KafkaConfig, image: &MetadataImage) -> Result<(), ServerError> {
+pub(super) fn check(config: &KafkaConfig, image: &MetadataImage, disk: &dyn Disk) -> Result<(), ServerError> {
     if tiering::is_enabled(config) {
         return Ok(());
     }
     let topics = image.topics.iter().map(|topic| &*topic.name);
-    refusal(config.node_id, image, topics).map_or(Ok(()), |reason| Err(ServerError::Unsupported(reason)))
+    let reason = refusal(config.node_id, image, topics).or_else(|| unfinished_switch(config, image, disk));
+    reason.map_or(Ok(()), |reason| Err(ServerError::Unsupported(reason)))
+}
+
+/// Names a replica that may still have to get records back from the store, after tiering was switched off.
+fn unfinished_switch(config: &KafkaConfig, image: &MetadataImage, disk: &dyn Disk) -> Option<String> {
+    let was_tiered = |name: &str| {
+        image
+            .configs
+            .topic_overrides(name)
+            .contains_key(tiering::TOPIC_ENABLE)
+    };
+    let topics = image.topics.iter().filter(|topic| was_tiered(&topic.name));
+    let folders = topics.flat_map(|topic| {
+        let own = topic
+            .partitions
+            .iter()
+            .filter(|(_, partition)| partition.replicas.contains(&config.node_id));
+        own.map(|(index, _)| format!("{}-{index}", topic.name))
+    });
+    let mut marks = folders.flat_map(|folder| {
+        let dirs = config.log_dirs.iter();
+        dirs.map(move |dir| Path::new(dir).join(&folder).join(TIER_MARK))
+    });
+    let mark = marks.find(|mark| disk.exists(mark))?;
+    Some(format!(
+        "The file {} says that this replica may still need records from remote storage, but the broker's tiered \
+         storage is off. Start it with its earlier settings, and wait until the file is gone. If the store no \
+         longer exists, delete the file, which may give up the records below this replica's first segment.",
+        mark.display()
+    ))
 }
 
 /// Ends the node when it is given a tiered replica, or when one of its topics becomes tiered.

@@ -49,3 +49,17 @@ fn broker_ends_when_it_gets_a_tiered_replica_and_does_not_start_with_one() {
     cluster.reassign("archive", 0, &[1, 2]);
     cluster.node(2).wait_for_failure(reason);
 }
+
+#[test]
+fn broker_does_not_start_while_a_replica_may_need_records_from_the_store() {
+    let mut cluster = Cluster::with_own_controller(1, &[]);
+    cluster.create_topic("archive", &[&[1]], &[("remote.storage.enable", "false")]);
+    cluster.produce("archive", 0, "its folder exists");
+    cluster.node(1).terminate();
+    std::fs::write(cluster.node(1).data().join("archive-0/.kavka_tiered"), "").unwrap();
+    let refusal = crate::refused_starts::line_of(&[&cluster.node(1).properties_path()]);
+    assert!(
+        refusal.contains("may still need records from remote storage"),
+        "{refusal}"
+    );
+}

@@ -167,7 +167,7 @@ async fn finished_segment(survey: &Survey) -> Result<Option<Arc<RemoteSegment>>,
                 let values = records.map_while(Result::ok).filter_map(|record| record.value);
                 values
                     .filter_map(|value| Event::decode(&value))
-                    .for_each(|event| catalog.apply(event));
+                    .for_each(|event| catalog.apply(offset, event));
                 offset = header.next_offset();
             }
         }

@@ -112,7 +112,8 @@ impl LogCleanerManager {
     fn candidate(&self, log: &Arc<UnifiedLog>, now_ms: i64) -> Option<LogToClean> {
         let is_served = log.config().is_compacted() && log.log_dir().is_online() && !log.is_closed();
         // A broker's default can ask to compact a tiered log, which would drop the aborts of remote records.
-        if !is_served || log.tier_policy().is_some() || !self.state.lock().is_available(log) {
+        let is_tiered = || log.tier_policy().is_some() || log.has_remote_part();
+        if !is_served || is_tiered() || !self.state.lock().is_available(log) {
             return None;
         }
         let prepared = prepare(log, now_ms).map_err(|error| self.on_failure(log, &error));

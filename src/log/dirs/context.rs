@@ -73,6 +73,8 @@ impl LogContext {
         // Local segments are deleted on the word of these records, so a power loss must not take them back.
         if &*partition.topic == REMOTE_LOG_METADATA_TOPIC {
             config.flush_messages = 1;
+            // They have no keys, so compaction would drop them all. An Apache Kafka controller allows it.
+            config.cleanup_policy.retain(|policy| policy != "compact");
         }
         let mut recent = self.recent_configs.lock();
         let known = recent.iter().position(|known| **known == config);

@@ -53,7 +53,7 @@ fn offset_for(name: &str, log: &UnifiedLog) -> Option<i64> {
     match name {
         RECOVERY_POINT_CHECKPOINT => Some(log.recovery_point()),
         HIGH_WATERMARK_CHECKPOINT => Some(log.high_watermark()),
-        _ if log.tier_policy().is_some() => Some(log.log_start_offset()),
+        _ if log.tier_policy().is_some() || log.has_tier_mark() => Some(log.log_start_offset()),
         // A log start offset is left out if the first segment's name tells it.
         _ => Some(log.log_start_offset()).filter(|start| *start > log.segments()[0].base_offset()),
     }

@@ -12,6 +12,11 @@ impl UnifiedLog {
     pub(crate) fn is_directory_intact(&self) -> bool {
         self.log_dir().boot_marker.is_set()
     }
+
+    /// False if the last start may have found this log shorter than it was.
+    pub(crate) fn has_survived_whole(&self) -> bool {
+        self.log_dir().boot_marker.was_found() && self.is_directory_intact()
+    }
 }
 
 impl LogManager {

@@ -299,9 +299,14 @@ impl LogLoader {
             .iter()
             .map(|segment| segment.base_offset())
             .collect();
-        let offsets = match self.files.context.tier_policy(&self.topic_partition.topic) {
-            Some(_) => self.checkpointed.log_start_offset..log_end_offset,
-            None => self.checkpointed.log_start_offset.max(bases[0])..log_end_offset,
+        let is_tiered = self
+            .files
+            .context
+            .tier_policy(&self.topic_partition.topic)
+            .is_some();
+        let offsets = match is_tiered || self.files.has_tier_mark() {
+            true => self.checkpointed.log_start_offset..log_end_offset,
+            false => self.checkpointed.log_start_offset.max(bases[0])..log_end_offset,
         };
         let mut producer_state = self.new_producer_state();
         for stray in ProducerState::stray_snapshots(&self.snapshots, &bases) {

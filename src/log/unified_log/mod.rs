@@ -52,6 +52,7 @@ mod roll;
 pub(super) mod scrub;
 pub(super) mod search;
 mod set_aside;
+pub(super) mod tier_state;
 pub(super) mod tiered;
 mod truncate;
 
@@ -66,6 +67,7 @@ use uuid::Uuid;
 
 use self::epochs::EpochFile;
 use self::published::Published;
+use self::tier_state::TierState;
 use super::checkpoint::{PARTITION_METADATA, format_partition_metadata};
 use super::dirs::LogDir;
 use super::dirs::partition_files::PartitionFiles;
@@ -156,8 +158,7 @@ pub struct UnifiedLog {
     high_watermark: Published<LogOffsetMetadata>,
     first_unstable: Published<Option<LogOffsetMetadata>>,
     log_start_offset: AtomicI64,
-    /// Remote storage has all local records below this offset.
-    tiered_end: AtomicI64,
+    tiers: TierState,
     recovery_point: AtomicI64,
     last_flush_ms: AtomicI64,
     epochs: RwLock<LeaderEpochCache>,
@@ -203,6 +204,7 @@ impl UnifiedLog {
             .share_config(&loaded.topic_partition, loaded.config);
         let log = Arc::new_cyclic(|weak| UnifiedLog {
             settings: ArcSwap::from_pointee(Settings::new(&loaded.topic_partition, config)),
+            tiers: TierState::new(&loaded.topic_partition, loaded.files.has_tier_mark()),
             topic_partition: loaded.topic_partition,
             files: loaded.files,
             topic_id: Published::new(loaded.topic_id),
@@ -212,7 +214,6 @@ impl UnifiedLog {
             high_watermark: Published::new(LogOffsetMetadata::offset_only(loaded.offsets.start)),
             first_unstable: Published::new(None),
             log_start_offset: AtomicI64::new(loaded.offsets.start),
-            tiered_end: AtomicI64::new(0),
             recovery_point: AtomicI64::new(loaded.recovery_point),
             last_flush_ms: AtomicI64::new(now_ms),
             epochs: RwLock::new(loaded.epochs),

@@ -45,7 +45,7 @@ impl UnifiedLog {
     pub fn delete_old_segments(&self, now_ms: i64) -> Result<usize, LogError> {
         let policy = self.tier_policy();
         // A tiered segment may go only after a flush. Its roll has asked for one, which a crash forgets.
-        if self.tiered_end.load(Ordering::Acquire) > self.recovery_point() {
+        if self.tiered_end() > self.recovery_point() {
             self.flush_rolled_segments()?;
         }
         let deleted = self.delete_expired(policy, now_ms)?;
@@ -129,7 +129,10 @@ impl UnifiedLog {
         for (index, segment) in segments.iter().enumerate().take(SEGMENTS_A_STEP) {
             let next_base = segments.get(index + 1).map(|next| next.base_offset());
             let end_offset = next_base.unwrap_or(self.log_end_offset());
-            if end_offset > self.high_watermark() || next_base.is_none() && segment.size() == 0 {
+            let kept_from = self
+                .high_watermark()
+                .min(self.needed_from().max(self.log_start_offset()));
+            if end_offset > kept_from || next_base.is_none() && segment.size() == 0 {
                 return Ok(index);
             }
             bytes_after -= segment.size() as i64;

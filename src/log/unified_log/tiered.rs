@@ -46,6 +46,9 @@ pub(crate) struct LogOutline {
     /// The last is the active one.
     pub(crate) segments: Vec<LocalSegment>,
     pub(crate) truncations: u64,
+    pub(crate) tiered_since: Option<u64>,
+    /// It is 0 unless the leader had to be asked.
+    pub(crate) leader_local_start: i64,
 }
 
 impl LogOutline {
@@ -65,6 +68,11 @@ impl UnifiedLog {
         self.segments.load()[0].base_offset().max(self.log_start_offset())
     }
 
+    pub(crate) fn has_remote_part(&self) -> bool {
+        // The start of a log that is not tiered rises before its segments go.
+        self.segments.load()[0].base_offset() > self.log_start_offset()
+    }
+
     pub(crate) fn epoch_entries(&self) -> Vec<EpochEntry> {
         self.epochs.read().entries().to_vec()
     }
@@ -77,6 +85,8 @@ impl UnifiedLog {
             last_stable_offset: self.last_stable_offset(),
             high_watermark: self.high_watermark(),
             truncations: self.truncations(),
+            tiered_since: self.tiered_since(),
+            leader_local_start: self.tiers.leader_local_start.load(Ordering::Acquire),
             ..LogOutline::default()
         };
         let (end, segments) = (self.log_end_offset(), self.segments());
@@ -92,18 +102,6 @@ impl UnifiedLog {
             });
         }
         Ok(outline)
-    }
-
-    /// Lets local retention delete the segments below `offset`, which remote storage holds too.
-    pub(crate) fn set_tiered_end(&self, offset: i64, outline: &LogOutline) -> Result<(), LogError> {
-        self.log_dir().check_online()?;
-        // A truncation cannot begin meanwhile.
-        let _reading = self.reading.read();
-        if self.truncations() == outline.truncations {
-            self.tiered_end
-                .store(offset.min(outline.high_watermark), Ordering::Release);
-        }
-        Ok(())
     }
 
     /// Adds the epochs of remote records, which the epoch file has lost.
@@ -171,7 +169,7 @@ impl UnifiedLog {
         } else {
             self.recovery_point()
         };
-        let tiered_end = self.tiered_end.load(Ordering::Acquire).min(durable_end);
+        let tiered_end = self.tiered_end().min(durable_end);
         let mut bytes_after: i64 = segments.iter().map(|segment| segment.size() as i64).sum();
         for (index, segment) in segments.iter().enumerate().take(super::SEGMENTS_A_STEP) {
             let next_base = segments.get(index + 1).map(|next| next.base_offset());

@@ -117,6 +117,7 @@ impl UnifiedLog {
         );
         files.replace(&snapshot, &beginning.producer_snapshot)?;
         files.sync_file(&snapshot)?;
+        self.write_tier_mark()?;
 
         tracing::info!(
             "{}: emptying the log to go on at {offset}, after remote storage",
@@ -213,7 +214,7 @@ impl UnifiedLog {
         log_start_offset: i64,
     ) -> Result<(), LogError> {
         self.truncations.fetch_add(1, Ordering::AcqRel);
-        self.tiered_end.fetch_min(offset, Ordering::AcqRel);
+        self.tiers.end.fetch_min(offset, Ordering::AcqRel);
         let old_start = self.log_start_offset.swap(log_start_offset, Ordering::AcqRel);
         let old_recovery_point = self.recovery_point.fetch_min(offset, Ordering::AcqRel);
         writer.are_checkpoints_stale |= old_start > log_start_offset || old_recovery_point > offset;

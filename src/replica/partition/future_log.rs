@@ -115,23 +115,35 @@ impl Partition {
         if !may_swap() {
             return Ok(false);
         }
+        if !self.complete_copy(&future)? {
+            return Ok(false);
+        }
+        self.adopt_copy(logs.replace_current_with_future(self.topic_partition())?);
+        Ok(true)
+    }
+
+    /// Returns whether `copy` can take the log's place. The caller holds `role` exclusively.
+    pub(super) fn complete_copy(&self, copy: &UnifiedLog) -> Result<bool, LogError> {
         let current = self.log();
-        self.copy_rest(&future)?;
-        if future.log_end_offset() != current.log_end_offset() {
+        self.copy_rest(copy)?;
+        if copy.log_end_offset() != current.log_end_offset() {
             return Ok(false);
         }
         // The newest epoch may have no records yet.
         for (epoch, start_offset) in current.leader_epochs() {
-            if future.latest_epoch() < Some(epoch) {
-                future.maybe_assign_epoch_start_offset(epoch, start_offset)?;
+            if copy.latest_epoch() < Some(epoch) {
+                copy.maybe_assign_epoch_start_offset(epoch, start_offset)?;
             }
         }
-        future.set_follower(!self.is_leader());
-        self.swap_log(logs.replace_current_with_future(self.topic_partition())?);
+        copy.set_follower(!self.is_leader());
+        Ok(true)
+    }
+
+    pub(super) fn adopt_copy(&self, copy: Arc<UnifiedLog>) {
+        self.swap_log(copy);
         *self.mirror.lock() = None;
         self.state().forget_file_positions();
         self.waiters.on_state_change();
-        Ok(true)
     }
 }
 

@@ -29,6 +29,7 @@ impl Partition {
             || is_watched
             || log.write_in_progress().is_some()
             || log.first_damaged_offset().is_some()
+            || log.lacks_records()
             || !self.handover.lock().is_at_rest()
         {
             self.list_for_check();
@@ -59,7 +60,7 @@ impl Partition {
 
     pub(crate) fn check_handover(&self, is_stalled: bool, is_unreachable: bool) -> Option<HandoverAction> {
         let (log, node_id) = (self.log.load(), self.context.node_id);
-        let is_damaged = log.first_damaged_offset().is_some();
+        let is_damaged = log.first_damaged_offset().is_some() || log.lacks_records();
         let state = self.state();
         let others = state
             .isr()

@@ -344,6 +344,15 @@ impl Partition {
             ..0 => return Err(self.out_of_range(offset)),
             offset => offset,
         };
+        let (needed_from, partition) = (log.needed_from(), self.topic_partition().to_string());
+        if offset > needed_from.max(log.log_start_offset()) {
+            // The response has no room for a reason.
+            tracing::warn!(
+                "DeleteRecords of {partition} is refused: its records from offset {needed_from} on may \
+                 describe remote segments, which cannot be read without them"
+            );
+            return Err(ReplicaError::PolicyViolation { partition });
+        }
         if log.maybe_increment_log_start_offset(offset)? {
             self.waiters.wake_followers();
         }

@@ -13,6 +13,7 @@
 //! | `follower` | applies what the fetcher got from the leader |
 //! | `replacement` | fetches the log anew, after damage or when `missed_compaction` says so |
 //! | `tiered` | reads, offsets and the new beginning of a follower, where remote storage is concerned |
+//! | `refill` | gives the log its remote records back, after tiering was switched off |
 //! | `health` | gathers the facts by which `handover` decides |
 //! | `future_log` | copies the log to another log directory |
 //!
@@ -34,6 +35,7 @@ mod leader;
 mod missed_compaction;
 mod offsets;
 mod read;
+mod refill;
 mod refused_batches;
 mod replacement;
 mod tiered;
@@ -51,6 +53,7 @@ use follower::Following;
 use future_log::Mirror;
 pub use offsets::LeaderOffsets;
 pub(crate) use read::{PartitionRead, ReadLimits};
+pub(in crate::replica) use refill::Refill;
 pub(crate) use refused_batches::EarlyBatches;
 use refused_batches::RefusedBatches;
 pub(crate) use unsynced_appends::DueSync;
@@ -109,6 +112,9 @@ pub struct Partition {
     stopped: OnceLock<StopReason>,
     /// The work of stopping is done. Only a holder of `role` uses this.
     has_resigned: AtomicBool,
+    has_led: AtomicBool,
+    /// The metadata makes this broker the leader, but the log has to be compared with remote storage first.
+    awaited_leadership: Mutex<Option<Arc<PartitionRegistration>>>,
     is_listed_for_check: AtomicBool,
     is_throttled_as_leader: AtomicBool,
     is_throttled_as_follower: AtomicBool,
@@ -140,6 +146,8 @@ impl Partition {
             confirmation_changed: Notify::new(),
             stopped: OnceLock::new(),
             has_resigned: AtomicBool::default(),
+            has_led: AtomicBool::default(),
+            awaited_leadership: Mutex::default(),
             is_listed_for_check: AtomicBool::default(),
             is_throttled_as_leader: AtomicBool::default(),
             is_throttled_as_follower: AtomicBool::default(),
@@ -231,6 +239,19 @@ impl Partition {
         if self.stopped.get().is_some() || self.state().is_newer_than(registration) {
             return Ok(());
         }
+        if let Some(tiering) = self.context.tiering.get()
+            && self.must_ask_store(registration)
+        {
+            self.context.fetchers.remove(self.id.key());
+            *self.awaited_leadership.lock() = Some(registration.clone());
+            tiering.on_roles_or_configs_changed();
+            return Ok(());
+        }
+        self.take_role(registration)
+    }
+
+    /// The caller holds `role` exclusively.
+    fn take_role(&self, registration: &Arc<PartitionRegistration>) -> Result<(), LogError> {
         if self.leader_epoch() < 0
             && registration.directory_of(self.context.node_id) == Some(directory_id::LOST)
         {
@@ -248,6 +269,7 @@ impl Partition {
         } else {
             self.make_follower(registration, is_new_epoch);
         }
+        *self.awaited_leadership.lock() = None;
         self.context
             .update_log_report(self.id.key(), &self.log(), registration);
         self.list_for_check();
@@ -274,6 +296,7 @@ impl Partition {
             // Followers must learn where the previous epoch ends even before this one has records.
             log.maybe_assign_epoch_start_offset(registration.leader_epoch, log.log_end_offset())?;
         }
+        self.has_led.store(true, Ordering::Relaxed);
         self.change_state(|state| state.lead(registration, log.log_end_offset(), self.context.now_ms()));
         // The followers that held the watermarks back may have left.
         self.raise_and_announce_high_watermark();
@@ -367,7 +390,8 @@ impl Partition {
     ) -> Result<MutexGuard<'_, PartitionState>, ReplicaError> {
         let state = self.state();
         state.check_leader_epoch(epoch)?;
-        if needs_leader && !state.is_leader() {
+        // As a follower, a leader that waits would call the offsets of the store's records out of range.
+        if !state.is_leader() && (needs_leader || self.waits_for_store()) {
             return Err(self.not_leader());
         }
         Ok(state)

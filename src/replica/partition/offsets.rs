@@ -94,7 +94,13 @@ impl Partition {
             OffsetSpec::Earliest => return with_epoch(log.log_start_offset()),
             OffsetSpec::EarliestLocal => return with_epoch(log.local_log_start_offset()),
             OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
-                return with_epoch(self.tiered_offset(&log, spec)?);
+                let offset = self.tiered_offset(&log, spec)?;
+                return with_epoch(match spec {
+                    OffsetSpec::EarliestPendingUpload if isolation.is_none() => {
+                        self.pending_upload_for_broker(&log, offset)?
+                    }
+                    _ => offset,
+                });
             }
             OffsetSpec::MaxTimestamp => search(None)?,
             OffsetSpec::Timestamp(timestamp) => search(Some(timestamp))?,

@@ -1,10 +1,12 @@
 //! What a partition does where remote storage is concerned.
 
+use std::sync::atomic::Ordering;
 use std::task::Waker;
 
 use super::Partition;
 use super::read::{PartitionRead, ReadLimits, offsets_of};
 use crate::log::{LocalBeginning, LogError, UnifiedLog};
+use crate::metadata::PartitionRegistration;
 use crate::replica::tiering::RemoteFetch;
 use crate::replica::{FetchIsolation, FetchParams, OffsetResult, OffsetSpec, ReplicaError};
 
@@ -41,7 +43,7 @@ impl Partition {
             }
             RemoteFetch::Nothing => {}
             RemoteFetch::Downloading => read.is_downloading = true,
-            RemoteFetch::Failed => read.data.error = Some(self.offset_not_available()),
+            RemoteFetch::Failed | RemoteFetch::Lost => read.data.error = Some(self.offset_not_available()),
         }
         // Even a failure lets the fetch wait, or a dead store would make its consumers spin.
         read.is_urgent = false;
@@ -71,6 +73,88 @@ impl Partition {
             (_, None) if start == log.local_log_start_offset() => start,
             (_, None) => -1,
         })
+    }
+
+    /// Brokers act on this answer. A follower skips the records below it, so it is no higher than this log's
+    /// own tiered end. A leader takes -1 for a promise that no segment leaves this disk because of its copy.
+    pub(super) fn pending_upload_for_broker(
+        &self,
+        log: &UnifiedLog,
+        offset: i64,
+    ) -> Result<i64, ReplicaError> {
+        match offset {
+            ..0 if log.tier_policy().is_some() || log.tiered_since().is_some() => {
+                Err(self.offset_not_available())
+            }
+            _ => Ok(offset.min(log.tiered_end().max(log.local_log_start_offset()))),
+        }
+    }
+
+    /// A replica that lacks records counts as damaged: it hands over, and fetches its log anew.
+    pub(in crate::replica) fn set_lacks_records(&self, log: &UnifiedLog, lacks: bool) {
+        if log.set_lacks_records(lacks) && lacks {
+            tracing::warn!(
+                "{}: another replica has records on its disk that neither this one nor remote storage has",
+                self.topic_partition()
+            );
+            self.list_for_check();
+        }
+    }
+
+    /// True if this replica is to lead alone with a log that no leader has checked since the start, and that
+    /// is empty or may have lost its end. Remote storage may then have the records at its next offsets.
+    pub(super) fn must_ask_store(&self, registration: &PartitionRegistration) -> bool {
+        let (log, node_id) = (self.log(), self.context.node_id);
+        let is_alone = registration.leader == node_id && registration.isr == [node_id];
+        let may_be_short = log.log_start_offset() == log.log_end_offset() || !log.has_survived_whole();
+        is_alone
+            && registration.leader_epoch > 0
+            && may_be_short
+            && !self.has_led.load(Ordering::Relaxed)
+            && self.updating.lock().matched_epoch.is_none()
+            && log.tier_policy().is_some()
+            && self
+                .context
+                .tiering
+                .get()
+                .is_some_and(|tiering| tiering.has_catalog())
+    }
+
+    /// True until a log that may have lost its end was compared with remote storage, or another replica leads.
+    pub(crate) fn has_yet_to_ask_store(&self) -> bool {
+        let (log, last_leader) = (self.log(), self.state().registration().last_leader());
+        let is_next_leader = last_leader == Some(self.context.node_id) || self.waits_for_store();
+        let has_records = log.log_start_offset() < log.log_end_offset();
+        is_next_leader && has_records && !self.has_led.load(Ordering::Relaxed) && log.tier_policy().is_some()
+    }
+
+    pub(in crate::replica) fn waits_for_store(&self) -> bool {
+        self.awaited_leadership.lock().is_some() && self.stopped.get().is_none()
+    }
+
+    /// Takes the leadership that has waited for remote storage, if it still waits.
+    pub(in crate::replica) fn lead_after_remote_storage(
+        &self,
+        beginning: Option<&LocalBeginning>,
+    ) -> Result<(), LogError> {
+        let _role = self.lock_role();
+        let awaited = self.awaited_leadership.lock().clone();
+        let Some(registration) = awaited.filter(|_| self.stopped.get().is_none()) else {
+            return Ok(());
+        };
+        self.list_for_check();
+        let (log, end_offset) = (self.log(), self.log().log_end_offset());
+        if let Some(beginning) = beginning.filter(|beginning| beginning.offset > end_offset) {
+            tracing::warn!(
+                "{}: the log ends at offset {end_offset}, but remote storage has records up to offset {}. They \
+                 are served, and new records follow them. Later records that were not copied are lost.",
+                self.topic_partition(),
+                beginning.offset - 1
+            );
+            log.begin_anew(beginning)?;
+            self.update_mirror()?;
+        }
+        self.take_role(&registration)
     }
 
     /// Completes a search by time whose result on disk is `local`.

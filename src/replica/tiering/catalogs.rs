@@ -15,18 +15,23 @@ use crate::replica::PartitionKey;
 
 const INFLATED_BATCH_BYTES_MAX: usize = 16 << 20;
 
+/// Orders the questions and answers of this broker. The first is 1.
+pub(super) type Moment = u64;
+
 /// How far one partition of the topic has been read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) offset: i64,
     pub(super) last_epoch: Option<i32>,
-    /// Where the partition ended when the reading began.
-    pub(super) first_end: Option<i64>,
+    /// The last moment at which the partition's end was asked for, and the answer.
+    pub(super) end: (Moment, i64),
+    /// All that was committed before this moment has been read.
+    complete_at: Moment,
 }
 
 impl Position {
     fn is_loaded(&self) -> bool {
-        self.first_end.is_some_and(|end| self.offset >= end)
+        self.complete_at > 0
     }
 }
 
@@ -34,6 +39,28 @@ impl Position {
 struct State {
     topic_id: Uuid,
     partitions: Vec<(Position, Catalog)>,
+    now: Moment,
+    /// For each partition, the newest moment that somebody waits for.
+    wanted: Vec<Moment>,
+}
+
+impl State {
+    fn index_of(&self, key: PartitionKey) -> usize {
+        events::partition_of(key.0, key.1, self.partitions.len()) as usize
+    }
+
+    fn cursor(&self, index: usize) -> Option<Cursor> {
+        let (position, _) = self.partitions.get(index)?;
+        // A busy partition would never be complete if each answer replaced the one before.
+        let has_reached_end = position.complete_at == position.end.0;
+        Some(Cursor {
+            topic_id: self.topic_id,
+            partition: index as i32,
+            position: *position,
+            moment: self.now,
+            needs_end: has_reached_end && position.end.0 < *self.wanted.get(index)?,
+        })
+    }
 }
 
 #[derive(Debug, Default)]
@@ -48,6 +75,8 @@ pub(super) struct Cursor {
     pub(super) topic_id: Uuid,
     pub(super) partition: i32,
     pub(super) position: Position,
+    pub(super) moment: Moment,
+    pub(super) needs_end: bool,
 }
 
 impl Catalogs {
@@ -55,41 +84,58 @@ impl Catalogs {
     pub(super) fn follow(&self, topic_id: Uuid, partitions: usize) {
         let mut state = self.state.lock();
         if (state.topic_id, state.partitions.len()) != (topic_id, partitions) {
-            let partitions = std::iter::repeat_with(Default::default)
-                .take(partitions)
-                .collect();
-            *state = State { topic_id, partitions };
+            let now = state.now + 1;
+            *state = State {
+                topic_id,
+                partitions: Vec::from_iter(std::iter::repeat_with(Default::default).take(partitions)),
+                now,
+                wanted: vec![now; partitions],
+            };
         }
     }
 
     pub(super) fn cursors(&self) -> Vec<Cursor> {
         let state = self.state.lock();
-        let cursor = |(partition, (position, _)): (i32, &(Position, Catalog))| Cursor {
-            topic_id: state.topic_id,
-            partition,
-            position: *position,
-        };
-        (0..).zip(&state.partitions).map(cursor).collect()
+        (0..).map_while(|index| state.cursor(index)).collect()
     }
 
     /// The partition of the topic that has the events of `key`.
     pub(super) fn cursor_of(&self, key: PartitionKey) -> Option<Cursor> {
         let state = self.state.lock();
-        let partition = events::partition_of(key.0, key.1, state.partitions.len());
-        let (position, _) = state.partitions.get(partition as usize)?;
-        Some(Cursor {
-            topic_id: state.topic_id,
-            partition,
-            position: *position,
-        })
+        state.cursor(state.index_of(key))
+    }
+
+    /// Returns the present moment, and has the catalog of `key` read up to it.
+    pub(super) fn refresh(&self, key: PartitionKey) -> Moment {
+        let state = &mut *self.state.lock();
+        state.now += 1;
+        let index = state.index_of(key);
+        if let Some(wanted) = state.wanted.get_mut(index) {
+            *wanted = state.now;
+        }
+        state.now
     }
 
     /// Returns `None` until its partition of the topic has been read to the end. That is not an empty log.
     pub(super) fn log(&self, key: PartitionKey) -> Option<Arc<RemoteLog>> {
+        self.log_as_of(key, 1)
+    }
+
+    /// Returns `None` until all has been read that was committed before a moment that `refresh` has returned.
+    pub(super) fn log_as_of(&self, key: PartitionKey, moment: Moment) -> Option<Arc<RemoteLog>> {
         let state = self.state.lock();
-        let partition = events::partition_of(key.0, key.1, state.partitions.len());
-        let (position, catalog) = state.partitions.get(partition as usize)?;
-        position.is_loaded().then(|| catalog.log(key))
+        let (position, catalog) = state.partitions.get(state.index_of(key))?;
+        (position.complete_at >= moment).then(|| catalog.log(key))
+    }
+
+    /// The offset from which a partition of the topic may describe segments that are in the store.
+    pub(super) fn needed_from(&self, topic_id: Uuid, partition: i32) -> i64 {
+        let state = self.state.lock();
+        let read = state.partitions.get(partition as usize);
+        read.filter(|_| state.topic_id == topic_id)
+            .map_or(0, |(position, catalog)| {
+                catalog.oldest_announcement().unwrap_or(position.offset)
+            })
     }
 
     pub(super) fn has_finished_segment(&self) -> bool {
@@ -113,7 +159,7 @@ impl Catalogs {
     }
 
     /// Does nothing if the partition has moved on since `cursor`, for two leaders may be asked at a time.
-    /// Returns true if this has completed its loading.
+    /// Returns true if the partition is now complete up to a later moment.
     pub(super) fn change(&self, cursor: &Cursor, change: impl FnOnce(&mut Position, &mut Catalog)) -> bool {
         let mut state = self.state.lock();
         let is_same_topic = state.topic_id == cursor.topic_id;
@@ -123,16 +169,19 @@ impl Catalogs {
             return false;
         };
         change(position, catalog);
-        let is_loaded = position.is_loaded();
+        if position.offset >= position.end.1 {
+            position.complete_at = position.end.0;
+        }
+        let is_news = position.complete_at > cursor.position.complete_at;
         drop(state);
         self.has_advanced.notify_waiters();
-        is_loaded && !cursor.position.is_loaded()
+        is_news
     }
 }
 
-/// The events in the records that were fetched from `position`, and the position after them. It ends before a
-/// damaged batch, whose events must not be passed over.
-pub(super) fn events_in(records: &Bytes, mut position: Position) -> (Vec<Event>, Position) {
+/// The events in the records that were fetched from `position`, with their offsets, and the position after
+/// them. It ends before a damaged batch, whose events must not be passed over.
+pub(super) fn events_in(records: &Bytes, mut position: Position) -> (Vec<(i64, Event)>, Position) {
     let mut events = Vec::new();
     for (header, batch) in Batches::of_bytes(records).map_while(Result::ok) {
         if !crc_is_valid(&batch) {
@@ -147,7 +196,7 @@ pub(super) fn events_in(records: &Bytes, mut position: Position) -> (Vec<Event>,
             .filter(|record| !header.is_control() && record.offset >= position.offset)
         {
             match record.value.as_ref().and_then(Event::decode) {
-                Some(event) => events.push(event),
+                Some(event) => events.push((record.offset, event)),
                 None => tracing::debug!(
                     offset = record.offset,
                     "a record of __remote_log_metadata is skipped"

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use uuid::Uuid;
+use tokio::time::Instant;
 
 use super::metrics::{Lags, Meter};
 use super::rounds::{on_disk, outline_of};
-use super::{Job, TierError, Tiering, warn};
+use super::{Job, TierError, Tiering, new_segment_id, warn};
 use crate::log::{SegmentCopy, SegmentIndexes};
 use crate::remote::events::Event;
 use crate::remote::planner::Situation;
@@ -18,6 +18,13 @@ use crate::remote::{RemoteSegment, SegmentState};
 use crate::replica::{Partition, ReplicaManager};
 
 const QUOTA_PAUSE: Duration = Duration::from_millis(20);
+const PAUSE_INTERVALS_MAX: u32 = 16;
+
+enum Outcome {
+    Copied,
+    NothingDue,
+    Failed(Arc<RemoteSegment>),
+}
 
 struct Copier {
     tiering: Arc<Tiering>,
@@ -42,14 +49,32 @@ pub(super) async fn run(
         leader_epoch,
         copy: None,
     };
-    loop {
-        match copier.copy_next(&job).await {
-            Ok(true) => {}
-            Ok(false) => return,
+    let mut pause = Duration::ZERO;
+    let failed = loop {
+        let failed = match copier.copy_next(&job).await {
+            Ok(Outcome::Copied) => {
+                pause = Duration::ZERO;
+                continue;
+            }
+            Ok(Outcome::Failed(segment)) => segment,
+            Ok(Outcome::NothingDue) => return,
             Err(_) if !copier.leads() => return,
             Err(error) => return warn(&format!("copy {}", copier.partition.topic_partition()), &error),
+        };
+        if !copier.give_up(&failed).await {
+            break failed;
         }
-    }
+        // Each attempt leaves a segment in the catalog, which a store that is down must not fill.
+        let interval = copier.tiering.interval();
+        pause = (pause * 2).clamp(interval, interval * PAUSE_INTERVALS_MAX);
+        copier.pause_after(&failed, pause).await;
+    };
+    // The next copies need not wait for this.
+    let (tiering, key, segments) = (copier.tiering, job.key.0, [failed]);
+    drop(job);
+    tiering
+        .insist("delete a failed copy", || tiering.delete_marked(key, &segments))
+        .await;
 }
 
 impl Copier {
@@ -58,11 +83,10 @@ impl Copier {
         partition.leader_epoch() == self.leader_epoch && partition.is_leader() && !partition.is_deleted()
     }
 
-    /// Returns false if no segment is due.
-    async fn copy_next(&mut self, job: &Job) -> Result<bool, TierError> {
+    async fn copy_next(&mut self, job: &Job) -> Result<Outcome, TierError> {
         let (tiering, turn) = (self.tiering.clone(), job.turn().await);
         let Some(mut segment) = self.open_next().await? else {
-            return Ok(false);
+            return Ok(Outcome::NothingDue);
         };
         let (key, name) = (self.partition.id().key(), segment.partition.clone());
         tiering.meters.add(&name.topic, Meter::CopyRequests, 1);
@@ -83,9 +107,7 @@ impl Copier {
                     tiering.meters.add(&name.topic, Meter::CopyErrors, 1);
                     warn(&format!("copy {name}"), &error.into());
                 }
-                // No further copy begins meanwhile, so a store that is down does not fill the topic.
-                self.give_up(segment).await;
-                return Ok(false);
+                return Ok(Outcome::Failed(Arc::new(segment)));
             }
         }
         // From the first attempt on, a replica may count on the copy. So it is never given up here.
@@ -109,8 +131,7 @@ impl Copier {
             .is_none_or(|it| it.state != SegmentState::CopyFinished)
         {
             // Another broker has deleted the segment, perhaps before all of its objects were there.
-            self.give_up(segment).await;
-            return Ok(false);
+            return Ok(Outcome::Failed(Arc::new(segment)));
         }
         tiering
             .meters
@@ -119,14 +140,17 @@ impl Copier {
             "{name}: the offsets {:?} were copied to remote storage",
             segment.offsets
         );
-        Ok(true)
+        Ok(Outcome::Copied)
     }
 
     async fn open_next(&mut self) -> Result<Option<RemoteSegment>, TierError> {
         let (tiering, id, log) = (&self.tiering, self.partition.id(), self.partition.log());
         let outline = outline_of(&self.manager, &self.partition, &log).await?;
         let policy = log.tier_policy().filter(|_| self.leads());
-        let Some((policy, remote)) = policy.zip(tiering.catalogs.log(id.key())) else {
+        let remote = outline
+            .tiered_since
+            .and_then(|since| tiering.catalogs.log_as_of(id.key(), since));
+        let Some((policy, remote)) = policy.zip(remote) else {
             return Ok(None);
         };
         let situation = Situation {
@@ -147,8 +171,7 @@ impl Copier {
             .await?
             .filter(|_| self.leads());
         Ok(self.copy.as_ref().map(|copy| RemoteSegment {
-            // Kafka's tools take an id whose text begins with a dash for a flag.
-            id: Uuid::from_u128(fastrand::u128(1 << 64..1 << 127)),
+            id: new_segment_id(),
             topic_id: id.topic_id,
             partition: id.topic_partition.clone(),
             offsets: copy.offsets.clone(),
@@ -163,17 +186,37 @@ impl Copier {
         }))
     }
 
-    async fn give_up(&self, segment: RemoteSegment) {
-        let (tiering, segments) = (&self.tiering, [Arc::new(segment)]);
-        let key = self.partition.id().key();
+    /// Tries once to delete the copy, and leaves the rest to the leader's deletion job. Returns false if that
+    /// is not enough: another broker has begun the deletion, perhaps before all objects were there.
+    async fn give_up(&self, segment: &Arc<RemoteSegment>) -> bool {
+        let (tiering, key, segments) = (&self.tiering, self.partition.id().key(), [segment.clone()]);
+        let remote = tiering.read_to_end(key).await;
+        let known = remote.as_ref().ok().and_then(|remote| remote.segment(segment.id));
+        let is_untouched = known.is_some_and(|known| known.state == SegmentState::CopyStarted);
         tiering
             .insist("mark a failed copy", || {
                 tiering.mark(key, &segments, SegmentState::DeleteStarted)
             })
             .await;
-        tiering
-            .insist("delete a failed copy", || tiering.delete_marked(key, &segments))
-            .await;
+        let deleted = tiering.delete_marked(key, &segments).await;
+        deleted
+            .inspect_err(|error| warn("delete a failed copy", error))
+            .is_ok()
+            || is_untouched
+    }
+
+    /// It ends early when the deletion job has removed what `failed` left, which shows that the store is back.
+    async fn pause_after(&self, failed: &RemoteSegment, pause: Duration) {
+        let (catalogs, key) = (&self.tiering.catalogs, self.partition.id().key());
+        let is_left = || {
+            catalogs
+                .log(key)
+                .is_some_and(|remote| remote.segment(failed.id).is_some())
+        };
+        let (was_left, end) = (is_left(), Instant::now() + pause);
+        while Instant::now() < end && self.leads() && was_left == is_left() {
+            tokio::time::sleep(self.tiering.interval().min(Duration::from_secs(1))).await;
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Deletes remote segments: expired and abandoned ones, and all of a topic that is gone or no longer tiered.
+//! Deletes remote segments: expired and abandoned ones, and all of a topic that is gone.
 //!
 //! The catalog alone says what there is to delete. The bucket is never listed.
 
@@ -6,20 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::metrics::Meter;
-use super::rounds::on_disk;
 use super::{Job, TierError, Tiering, warn};
 use crate::remote::events::Event;
 use crate::remote::{RemoteSegment, SegmentState};
-use crate::replica::{Partition, PartitionKey, ReplicaManager};
+use crate::replica::PartitionKey;
 
 /// Their events fit well into one batch.
 const SEGMENTS_A_STEP: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) async fn of_garbage(job: Job, garbage: Vec<Arc<RemoteSegment>>) {
+pub(super) async fn of_garbage(job: Job, garbage: Vec<Arc<RemoteSegment>>, is_due: impl Fn() -> bool) {
     let (tiering, key) = (&job.tiering, job.key.0);
     for segments in garbage.chunks(SEGMENTS_A_STEP) {
         let _turn = job.turn().await;
+        if !is_due() {
+            return;
+        }
         let deleted = async {
             tiering.check_store().await?;
             tiering.mark(key, segments, SegmentState::DeleteStarted).await?;
@@ -43,53 +45,8 @@ pub(super) async fn of_deleted_topics(tiering: Arc<Tiering>, jobs: Vec<Job>) {
             .log(key)
             .filter(|_| image.topics.name_of(key.0).is_none())
         {
-            of_garbage(job, remote.segments().cloned().collect()).await;
+            of_garbage(job, remote.segments().cloned().collect(), || true).await;
         }
-    }
-}
-
-/// The controller lets a topic leave tiered storage only with `remote.log.delete.on.disable`.
-pub(super) async fn of_untiered_topic(job: Job, manager: Arc<ReplicaManager>, partition: Arc<Partition>) {
-    let (tiering, key) = (&job.tiering, job.key.0);
-    let all = Vec::from_iter(
-        tiering
-            .catalogs
-            .log(key)
-            .iter()
-            .flat_map(|remote| remote.segments())
-            .cloned(),
-    );
-    let _turn = job.turn().await;
-    let delete = async {
-        tiering.check_store().await?;
-        // These segments may hold records that are on disk too. If the topic is tiered again, replicas count
-        // on them. So all are marked at once, right after a look at the newest metadata.
-        tiering.catch_up_with_controller().await?;
-        let (leader, leader_epoch) = (partition.clone(), partition.leader_epoch());
-        let is_due =
-            || partition.log().tier_policy().is_none() && partition.is_leader() && !partition.is_deleted();
-        if !is_due() {
-            return Ok(());
-        }
-        let raise = move || leader.raise_log_start(leader_epoch, leader.log().local_log_start_offset());
-        on_disk(&manager, &partition, raise).await?;
-        // The newest come first, since only they can be on disk too.
-        for segments in all.rchunks(SEGMENTS_A_STEP) {
-            if !is_due() {
-                return Ok(());
-            }
-            tiering.mark(key, segments, SegmentState::DeleteStarted).await?;
-        }
-        for segments in all.chunks(SEGMENTS_A_STEP) {
-            tiering.delete_marked(key, segments).await?;
-        }
-        Ok(())
-    };
-    if let Err(error) = delete.await {
-        warn(
-            &format!("delete the segments of {}", partition.topic_partition()),
-            &error,
-        );
     }
 }
 

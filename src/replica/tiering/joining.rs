@@ -3,22 +3,15 @@
 
 use std::sync::Arc;
 
+use super::asking::OtherReplica;
 use super::metrics::Meter;
-use super::topic::peer_of;
-use super::{Job, TierError, Tiering, warn};
-use crate::client::Peer;
+use super::{Job, NO_CATALOG, TierError, Tiering, warn};
 use crate::log::LocalBeginning;
 use crate::log::producer_state::snapshot::encode_snapshot;
-use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use crate::protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use crate::protocol::messages::{BrokerId, ListOffsetsRequest, OffsetForLeaderEpochRequest, TopicName};
 use crate::protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD};
-use crate::protocol::{ApiError, StrBytes};
+use crate::remote::RemoteSegment;
+use crate::remote::catalog::RemoteLog;
 use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
-
-const NO_ANSWER: TierError = TierError::NotYet("the leader does not say where its local log begins");
 
 pub(super) async fn run(
     job: Job,
@@ -26,26 +19,27 @@ pub(super) async fn run(
     links: Arc<ClusterLinks>,
     partition: Arc<Partition>,
 ) {
-    let (tiering, name, _turn) = (&job.tiering, partition.topic_partition(), job.turn().await);
-    let (leader_id, leader_epoch) = {
-        let state = partition.state();
-        (state.registration().leader, state.leader_epoch())
-    };
-    let peer = peer_of(&tiering.parts.metadata.load(), &links, leader_id);
-    let Some(peer) = peer.filter(|_| !partition.is_leader()) else {
+    let (tiering, name) = (&job.tiering, partition.topic_partition());
+    let Some(mut leader) = OtherReplica::leader(tiering, &links, &partition) else {
         return;
     };
     let join = async {
-        let mut leader = Leader {
-            tiering,
-            partition: &partition,
-            peer,
-            leader_epoch,
-        };
-        let Some(beginning) = leader.beginning().await? else {
+        // An older catalog may not show that a segment is retired.
+        tiering.read_to_end(partition.id().key()).await?;
+        let _turn = job.turn().await;
+        let config = tiering.parts.config.load();
+        let skips_tiered = partition.log().size_in_bytes() == 0
+            && config
+                .get("follower.fetch.last.tiered.offset.enable")
+                .unwrap_or(false);
+        let mut found = beginning(tiering, &partition, &mut leader, skips_tiered).await;
+        if skips_tiered && found.as_ref().is_err_and(TierError::is_lost_object) {
+            found = beginning(tiering, &partition, &mut leader, false).await;
+        }
+        let Some(beginning) = found? else {
             return Ok(());
         };
-        let follower = partition.clone();
+        let (follower, leader_epoch) = (partition.clone(), leader.leader_epoch);
         let begin = move || follower.begin_after_remote_storage(leader_epoch, &beginning);
         let begun = manager.gate.run(&partition.log().parent_dir(), true, begin).await;
         Ok::<_, TierError>(begun.unwrap_or(Err(ReplicaError::RequestTimedOut))?)
@@ -60,56 +54,44 @@ pub(super) async fn run(
     }
 }
 
-struct Leader<'a> {
-    tiering: &'a Tiering,
-    partition: &'a Partition,
-    peer: Peer,
-    leader_epoch: i32,
-}
-
-impl Leader<'_> {
-    /// Returns `None` if the leader has nothing in remote storage alone any more.
-    async fn beginning(&mut self) -> Result<Option<LocalBeginning>, TierError> {
-        let (log, config) = (self.partition.log(), self.tiering.parts.config.load());
-        let skips_tiered = log.size_in_bytes() == 0
-            && config
-                .get("follower.fetch.last.tiered.offset.enable")
-                .unwrap_or(false);
-        // A leader that is older, or that does not know yet, still tells its local start.
-        let pending = if skips_tiered {
-            self.offset(EARLIEST_PENDING_UPLOAD).await.ok()
-        } else {
-            None
-        };
-        let (offset, epoch) = self
-            .offset(EARLIEST_LOCAL)
-            .await?
-            .max(pending.unwrap_or_default());
-        let (log_start_offset, _) = self.offset(EARLIEST).await?;
-        if offset <= log_start_offset {
-            return Ok(None);
-        }
-        // The record before that offset is of the same epoch, unless that epoch begins there.
-        let epoch = match epoch {
-            ..=0 => epoch,
-            _ => Some(self.end_of(epoch - 1).await?)
-                .filter(|(_, end)| *end == offset)
-                .map_or(epoch, |it| it.0),
-        };
-        let remote = self.tiering.catalogs.log(self.partition.id().key());
-        let holding = remote.iter().flat_map(|remote| remote.holding(offset - 1));
-        let mut candidates = Vec::from_iter(
-            holding
-                .filter(|it| it.epoch_at(offset - 1) == Some(epoch))
-                .cloned(),
-        );
-        candidates.sort_by_key(|segment| segment.offsets.end);
-        let store = &self.tiering.parts.store;
-        for segment in &candidates {
-            let (known, end) = self.end_of(segment.last_epoch()).await?;
-            if known == segment.last_epoch() && end >= segment.offsets.end {
-                let (epochs, producer_snapshot) = store.state_at_end(segment).await?;
-                let offset = segment.offsets.end;
+/// Returns `None` if the leader has nothing in remote storage alone any more.
+async fn beginning(
+    tiering: &Tiering,
+    partition: &Partition,
+    leader: &mut OtherReplica<'_>,
+    skips_tiered: bool,
+) -> Result<Option<LocalBeginning>, TierError> {
+    // A leader that is older, or that does not know yet, still tells its local start.
+    let pending = match skips_tiered {
+        true => leader.offset(EARLIEST_PENDING_UPLOAD).await.ok(),
+        false => None,
+    };
+    let (offset, epoch) = leader
+        .offset(EARLIEST_LOCAL)
+        .await?
+        .max(pending.unwrap_or_default());
+    let (log_start_offset, _) = leader.offset(EARLIEST).await?;
+    if offset <= log_start_offset {
+        return Ok(None);
+    }
+    // The record before that offset is of the same epoch, unless that epoch begins there.
+    let epoch = match epoch {
+        ..=0 => epoch,
+        _ => Some(leader.end_of(epoch - 1).await?)
+            .filter(|(_, end)| *end == offset)
+            .map_or(epoch, |it| it.0),
+    };
+    let remote = tiering.catalogs.log(partition.id().key()).ok_or(NO_CATALOG)?;
+    let holding = remote.holding(offset - 1);
+    let candidates = best_first(
+        &remote,
+        holding.filter(|it| it.epoch_at(offset - 1) == Some(epoch)),
+    );
+    let (store, mut whole) = (&tiering.parts.store, first_whole(leader, &candidates).await?);
+    while let Some(segment) = whole {
+        let offset = segment.offsets.end;
+        match store.state_at_end(&segment).await {
+            Ok((epochs, producer_snapshot)) => {
                 return Ok(Some(LocalBeginning {
                     log_start_offset,
                     offset,
@@ -117,82 +99,53 @@ impl Leader<'_> {
                     producer_snapshot,
                 }));
             }
+            // A later segment knows the epochs and the producers too.
+            Err(error) if error.is_loss() => {
+                let later = remote.holding(offset).filter(|later| !remote.is_retired(later));
+                let later = best_first(&remote, later);
+                whole = Some(first_whole(leader, &later).await?.ok_or(error)?);
+            }
+            Err(error) => return Err(error.into()),
         }
-        let segment = candidates
-            .first()
-            .ok_or(TierError::NotYet("its catalog lacks the last remote segment"))?;
-        tracing::warn!(
-            "{}: the remote segment with offset {} ends with records that the leader has lost, so this follower \
-             begins without knowing the producers",
-            self.partition.topic_partition(),
-            offset - 1
-        );
-        let (epochs, _) = store.state_at_end(segment).await?;
-        Ok(Some(LocalBeginning {
-            log_start_offset,
-            offset,
-            epochs,
-            producer_snapshot: encode_snapshot(std::iter::empty()),
-        }))
     }
+    let segment = candidates
+        .first()
+        .ok_or(TierError::NotYet("its catalog lacks the last remote segment"))?;
+    tracing::warn!(
+        "{}: the remote segment with offset {} ends with records that the leader has lost, so this follower \
+         begins without knowing the producers",
+        partition.topic_partition(),
+        offset - 1
+    );
+    let (epochs, _) = store.state_at_end(segment).await?;
+    Ok(Some(LocalBeginning {
+        log_start_offset,
+        offset,
+        epochs,
+        producer_snapshot: encode_snapshot(std::iter::empty()),
+    }))
+}
 
-    fn topic(&self) -> TopicName {
-        TopicName(StrBytes::from_string(
-            self.partition.topic_partition().topic.to_string(),
-        ))
-    }
+/// The follower should skip few records, and none that only a retired segment has if it can be helped.
+fn best_first<'a>(
+    remote: &RemoteLog,
+    segments: impl Iterator<Item = &'a Arc<RemoteSegment>>,
+) -> Vec<Arc<RemoteSegment>> {
+    let mut segments = Vec::from_iter(segments.cloned());
+    segments.sort_by_key(|segment| (remote.is_retired(segment), segment.offsets.end));
+    segments
+}
 
-    /// An offset with its leader epoch.
-    async fn offset(&mut self, timestamp: i64) -> Result<(i64, i32), TierError> {
-        let wanted = ListOffsetsPartition::default()
-            .with_partition_index(self.partition.topic_partition().partition)
-            .with_current_leader_epoch(self.leader_epoch)
-            .with_timestamp(timestamp);
-        let request = ListOffsetsRequest::default()
-            .with_replica_id(BrokerId(self.tiering.parts.node_id))
-            .with_topics(vec![
-                ListOffsetsTopic::default()
-                    .with_name(self.topic())
-                    .with_partitions(vec![wanted]),
-            ]);
-        let response = self
-            .peer
-            .send(self.tiering.request_timeout(), |_| request)
-            .await?;
-        let answer = response
-            .topics
-            .first()
-            .and_then(|topic| topic.partitions.first())
-            .ok_or(NO_ANSWER)?;
-        ApiError::check(answer.error_code).map_err(TierError::Leader)?;
-        (answer.offset >= 0)
-            .then_some((answer.offset, answer.leader_epoch))
-            .ok_or(NO_ANSWER)
+/// The first segment whose last record is one of the leader's.
+async fn first_whole(
+    leader: &mut OtherReplica<'_>,
+    segments: &[Arc<RemoteSegment>],
+) -> Result<Option<Arc<RemoteSegment>>, TierError> {
+    for segment in segments {
+        let (known, end) = leader.end_of(segment.last_epoch()).await?;
+        if known == segment.last_epoch() && end >= segment.offsets.end {
+            return Ok(Some(segment.clone()));
+        }
     }
-
-    /// The leader's largest epoch up to `epoch`, and the offset at which that ends.
-    async fn end_of(&mut self, epoch: i32) -> Result<(i32, i64), TierError> {
-        let wanted = OffsetForLeaderPartition::default()
-            .with_partition(self.partition.topic_partition().partition)
-            .with_current_leader_epoch(self.leader_epoch)
-            .with_leader_epoch(epoch);
-        let request = OffsetForLeaderEpochRequest::default()
-            .with_replica_id(BrokerId(self.tiering.parts.node_id))
-            .with_topics(vec![
-                OffsetForLeaderTopic::default()
-                    .with_topic(self.topic())
-                    .with_partitions(vec![wanted]),
-            ]);
-        let response = self
-            .peer
-            .send(self.tiering.request_timeout(), |_| request)
-            .await?;
-        let answer = response
-            .topics
-            .first()
-            .and_then(|topic| topic.partitions.first())
-            .ok_or(NO_ANSWER)?;
-        ApiError::check(answer.error_code).map_err(TierError::Leader)?;
-        Ok((answer.leader_epoch, answer.end_offset))
-    }
+    Ok(None)
 }

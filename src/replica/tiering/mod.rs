@@ -1,29 +1,38 @@
 //! Tiered storage at work on one broker. The decisions and the formats are in `remote/`.
 //!
 //! ```text
-//! catalogs     what this broker has read of `__remote_log_metadata`
-//! topic        creates, reads and writes that topic
-//! rounds       looks at each tiered partition from time to time, and starts its jobs
-//!   copying    a leader's copies
-//!   deleting   deletes segments, also those of topics that are gone or no longer tiered
-//! reading      Fetch below the local log start, and the offsets and times of remote records
-//! joining      a follower that has to begin where remote storage ends
-//! metrics      Kafka's meters and gauges
+//! catalogs         what this broker has read of `__remote_log_metadata`
+//! topic            creates, reads and writes that topic
+//! rounds           looks at each tiered partition from time to time, and starts its jobs
+//!   copying        a leader's copies
+//!   deleting       deletes segments, also those of topics that are gone
+//!   switching_off  a leader takes its partition out of tiered storage
+//!   restoring      a replica gets back the records that must not stay in the store alone
+//!   leading        a leader whose log may end below the store's records begins after them
+//! reading          Fetch below the local log start, and the offsets and times of remote records
+//! joining          a follower that has to begin where remote storage ends
+//! asking           the questions to other replicas
+//! metrics          Kafka's meters and gauges
 //! ```
 //!
 //! Invariants:
 //! - A copy is written as finished only when its objects are durable. A replica deletes a local segment only
 //!   when it has read that record back from the topic.
 //! - Until the catalog has been read to its end, nothing is copied, expired or deleted.
+//! - A replica counts on copies only by a catalog that was read to its end after its log became tiered.
 //! - No fault of the store or the catalog is reported as OFFSET_OUT_OF_RANGE, which makes consumers skip.
 
+mod asking;
 mod catalogs;
 mod copying;
 mod deleting;
 mod joining;
+mod leading;
 mod metrics;
 mod reading;
+mod restoring;
 mod rounds;
+mod switching_off;
 mod topic;
 
 use std::collections::BTreeSet;
@@ -32,6 +41,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
+use uuid::Uuid;
 
 use super::broker_producer::BrokerProducer;
 use super::throttle::ReplicationThrottle;
@@ -51,6 +61,7 @@ pub(in crate::replica) use reading::RemoteFetch;
 
 const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms";
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
+const NO_CATALOG: TierError = TierError::NotYet("__remote_log_metadata has not been read to its end");
 /// A store that is down fails the job of each partition.
 static WARNINGS: LogLimiter = LogLimiter::new(10, 60_000);
 
@@ -64,10 +75,20 @@ enum TierError {
     Replica(#[from] ReplicaError),
     #[error(transparent)]
     Client(#[from] ClientError),
-    #[error("the leader has answered: {0}")]
-    Leader(ApiError),
+    #[error("broker {0} has answered: {1}")]
+    Answer(i32, ApiError),
+    #[error("broker {0}, which has a replica, is not running")]
+    Absent(i32),
+    #[error("__remote_log_metadata names no segment with this offset")]
+    NoSegment,
     #[error("{0}")]
     NotYet(&'static str),
+}
+
+impl TierError {
+    fn is_lost_object(&self) -> bool {
+        matches!(self, Self::Store(error) if error.is_loss()) || matches!(self, Self::NoSegment)
+    }
 }
 
 impl From<LogError> for TierError {
@@ -92,6 +113,7 @@ enum JobKind {
     Copy,
     Delete,
     Join,
+    Restore,
 }
 
 pub(in crate::replica) struct Tiering {
@@ -101,13 +123,14 @@ pub(in crate::replica) struct Tiering {
     /// Each partition has at most one job of a kind.
     jobs: Mutex<BTreeSet<(PartitionKey, JobKind)>>,
     /// The jobs of a kind that may work at a time.
-    turns: [Semaphore; 3],
+    turns: [Semaphore; 4],
     copy_quota: Mutex<ReplicationThrottle>,
     fetch_quota: Mutex<ReplicationThrottle>,
     /// The followers whose leader has said that their next records are in remote storage.
     behind: Mutex<BTreeSet<PartitionKey>>,
     /// A role, a config or the state of the catalog has changed, or a follower is behind.
     has_news: Notify,
+    abort_searches: Mutex<reading::AbortSearches>,
     meters: metrics::TierMeters,
 }
 
@@ -146,6 +169,14 @@ impl ReplicaManager {
         self.context.tiering.get().is_some()
     }
 
+    pub(crate) fn has_logs_to_compare_with_store(&self) -> bool {
+        self.has_tiering()
+            && self
+                .online_partitions()
+                .iter()
+                .any(|partition| partition.has_yet_to_ask_store())
+    }
+
     /// Never returns, so that it can run beside the other work of replication.
     pub(super) async fn run_tiering(self: &Arc<Self>, links: &Arc<ClusterLinks>) {
         match self.context.tiering.get() {
@@ -173,11 +204,12 @@ impl Tiering {
             began_ms: parts.clock.monotonic_ms(),
             catalogs: catalogs::Catalogs::default(),
             jobs: Mutex::default(),
-            turns: ["copier", "expiration", "follower"].map(turns),
+            turns: ["copier", "expiration", "follower", "follower"].map(turns),
             copy_quota: quota("copy"),
             fetch_quota: quota("fetch"),
             behind: Mutex::default(),
             has_news: Notify::new(),
+            abort_searches: Mutex::default(),
             meters: metrics::TierMeters::default(),
             parts,
         }
@@ -230,6 +262,11 @@ impl Tiering {
             pause = (pause * 2).min(self.interval());
         }
     }
+}
+
+/// Kafka's tools take an id whose text begins with a dash for a flag.
+fn new_segment_id() -> Uuid {
+    Uuid::from_u128(fastrand::u128(1 << 64..1 << 127))
 }
 
 fn warn(what: &str, error: &TierError) {

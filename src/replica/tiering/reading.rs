@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
+use indexmap::IndexMap;
+
 use super::metrics::Meter;
-use super::{TierError, Tiering, warn};
+use super::{NO_CATALOG, TierError, Tiering, warn};
 use crate::io::disk::FileSlice;
 use crate::log::leader_epoch_cache::EpochEntry;
 use crate::log::{AbortedTransaction, AbortedTxn, FetchIsolation, TimestampAndOffset, UnifiedLog};
@@ -19,8 +21,7 @@ use crate::replica::partition::ReadLimits;
 use crate::replica::{OffsetSpec, PartitionKey};
 
 const START_PATIENCE_MS: i64 = 30_000;
-const NO_CATALOG: TierError = TierError::NotYet("__remote_log_metadata has not been read to its end");
-const NO_SEGMENT: TierError = TierError::NotYet("__remote_log_metadata names no segment with this offset");
+const ABORT_SEARCHES_MAX: usize = 1024;
 
 pub(in crate::replica) enum RemoteFetch {
     Records(FileSlice, Option<Vec<AbortedTransaction>>),
@@ -29,11 +30,19 @@ pub(in crate::replica) enum RemoteFetch {
     Downloading,
     /// The client has to try again. The cause has been logged.
     Failed,
+    /// Like `Failed`, but the store says that it does not have the records.
+    Lost,
 }
+
+/// What each search for aborts that waits for a download has found, and where it goes on. The cache may be too
+/// small for all the indexes of one search. The key is the partition, its last epoch and the fetched offsets.
+pub(super) type AbortSearches =
+    IndexMap<(PartitionKey, Option<i32>, Range<i64>), (Vec<AbortedTransaction>, i64)>;
 
 /// One partition's remote part, as its log knows it.
 struct RemotePart<'a> {
     tiering: &'a Tiering,
+    key: PartitionKey,
     log: &'a UnifiedLog,
     remote: Arc<RemoteLog>,
     epochs: Vec<EpochEntry>,
@@ -44,6 +53,7 @@ impl Tiering {
         let remote = self.catalogs.log(key).ok_or(NO_CATALOG)?;
         Ok(RemotePart {
             tiering: self,
+            key,
             log,
             remote,
             epochs: log.epoch_entries(),
@@ -94,7 +104,10 @@ impl Tiering {
             Poll::Ready(Err(error)) => {
                 self.meters.add(&name.topic, Meter::FetchErrors, 1);
                 warn(&format!("read offset {offset} of {name}"), &error);
-                RemoteFetch::Failed
+                match error.is_lost_object() {
+                    true => RemoteFetch::Lost,
+                    false => RemoteFetch::Failed,
+                }
             }
         }
     }
@@ -188,7 +201,7 @@ impl RemotePart<'_> {
         limits: ReadLimits,
     ) -> Result<RemoteFetch, TierError> {
         if offset < self.log.local_log_start_offset() {
-            return Err(NO_SEGMENT);
+            return Err(TierError::NoSegment);
         }
         let mut found = self
             .log
@@ -205,7 +218,14 @@ impl RemotePart<'_> {
         offsets: Range<i64>,
         waker: &Waker,
     ) -> Poll<Result<Vec<AbortedTransaction>, TierError>> {
-        let (mut found, mut position) = (Vec::new(), offsets.start);
+        let searches = &self.tiering.abort_searches;
+        let key = (
+            self.key,
+            self.epochs.last().map(|entry| entry.epoch),
+            offsets.clone(),
+        );
+        let begun = searches.lock().shift_remove(&key);
+        let (mut found, mut position) = begun.unwrap_or((Vec::new(), offsets.start));
         // Returns true if no later marker can end a transaction that began within the offsets.
         let mut take = |all: &[AbortedTxn], markers: Range<i64>| {
             let mut within = all.iter().filter(|txn| markers.contains(&txn.last_offset));
@@ -222,13 +242,21 @@ impl RemotePart<'_> {
                     break;
                 }
             }
-            let piece = self.remote.piece_at(position, &self.epochs).ok_or(NO_SEGMENT)?;
-            position = piece.offsets.end;
-            if piece.segment.may_have_aborts {
-                let all = ready!(self.tiering.parts.store.poll_aborted(&piece.segment, waker))?;
-                if take(&all, piece.offsets) {
-                    break;
+            let piece = self
+                .remote
+                .piece_at(position, &self.epochs)
+                .ok_or(TierError::NoSegment)?;
+            let Poll::Ready(all) = self.tiering.parts.store.poll_aborted(&piece.segment, waker)? else {
+                let mut searches = searches.lock();
+                if searches.len() >= ABORT_SEARCHES_MAX {
+                    searches.shift_remove_index(0);
                 }
+                searches.insert(key, (found, position));
+                return Poll::Pending;
+            };
+            position = piece.offsets.end;
+            if take(&all, piece.offsets) {
+                break;
             }
         }
         Poll::Ready(Ok(found))
@@ -247,7 +275,7 @@ impl RemotePart<'_> {
             .map(|piece| piece.offsets.end - piece.offsets.start)
             .sum();
         if count < offsets.end - offsets.start {
-            return Err(NO_SEGMENT);
+            return Err(TierError::NoSegment);
         }
         let wanted = match spec {
             OffsetSpec::Timestamp(timestamp) => Some(timestamp),

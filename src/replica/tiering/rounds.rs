@@ -11,9 +11,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::metrics::Lags;
-use super::{ClusterLinks, JobKind, TierError, Tiering, copying, deleting, joining, warn};
+use super::{
+    ClusterLinks, JobKind, TierError, Tiering, copying, deleting, joining, leading, restoring, switching_off,
+    warn,
+};
 use crate::config::tiering::TierPolicy;
 use crate::log::{LogError, LogOutline, UnifiedLog};
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::remote::SegmentState;
 use crate::remote::catalog::RemoteLog;
 use crate::remote::planner::{Deleter, Retention, Situation};
@@ -32,6 +36,7 @@ type Standing = (i32, Option<TierPolicy>, bool);
 struct Rounds<'a> {
     tiering: &'a Arc<Tiering>,
     manager: &'a Arc<ReplicaManager>,
+    links: &'a Arc<ClusterLinks>,
     jobs: JoinSet<()>,
     seen: BTreeMap<PartitionKey, Standing>,
     /// When each unfinished copy was first seen. The clock of the broker that began it may be far off.
@@ -42,6 +47,7 @@ pub(super) async fn run(tiering: &Arc<Tiering>, manager: &Arc<ReplicaManager>, l
     let mut rounds = Rounds {
         tiering,
         manager,
+        links,
         jobs: JoinSet::new(),
         seen: BTreeMap::new(),
         unfinished: BTreeMap::new(),
@@ -64,6 +70,7 @@ pub(super) async fn run(tiering: &Arc<Tiering>, manager: &Arc<ReplicaManager>, l
         if Instant::now() >= due {
             due = Instant::now() + tiering.interval();
             rounds.seen.clear();
+            rounds.protect_metadata();
         }
         tiering.update_quotas();
         rounds.visit_partitions().await;
@@ -97,12 +104,29 @@ impl Rounds<'_> {
         let mut partitions = self.manager.online_partitions();
         partitions.sort_by_key(|partition| partition.id().key());
         let (before, mut stalled_dirs) = (std::mem::take(&mut self.seen), Vec::new());
+        let (has_catalog, no_segments) = (self.tiering.has_catalog(), Arc::<RemoteLog>::default());
         for partition in partitions {
             let (key, log) = (partition.id().key(), partition.log());
-            let (policy, remote) = (log.tier_policy(), self.tiering.catalogs.log(key));
-            let was_tiered = log.log_start_offset() < log.local_log_start_offset()
+            if partition.waits_for_store()
+                && let Some(job) = self.tiering.begin_job(key, JobKind::Join)
+            {
+                self.jobs
+                    .spawn(leading::run(job, self.manager.clone(), partition.clone()));
+            }
+            let (policy, catalogs) = (log.tier_policy(), &self.tiering.catalogs);
+            if policy.is_some() {
+                log.begin_tiering(|| catalogs.refresh(key));
+            }
+            let remote = match log.tiered_since().filter(|_| policy.is_some()) {
+                Some(since) => catalogs.log_as_of(key, since),
+                None if has_catalog => catalogs.log(key),
+                None => Some(no_segments.clone()),
+            };
+            let was_tiered = log.tiered_since().is_some()
+                || log.has_tier_mark()
+                || log.has_remote_part()
                 || remote.as_ref().is_some_and(|it| !it.is_empty());
-            if policy.is_none() && !was_tiered || stalled_dirs.contains(&log.parent_dir()) {
+            if !was_tiered || stalled_dirs.contains(&log.parent_dir()) {
                 continue;
             }
             let standing = (partition.leader_epoch(), policy, remote.is_some());
@@ -110,7 +134,7 @@ impl Rounds<'_> {
             if before.get(&key) == Some(&standing) {
                 continue;
             }
-            match timeout(DISK_PATIENCE, self.visit(&partition, policy, remote)).await {
+            match timeout(DISK_PATIENCE, self.visit(&partition, &log, policy, remote)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(TierError::Replica(ReplicaError::Log(LogError::Closed { .. })))) => {}
                 Ok(Err(error)) => warn(&format!("look after {}", partition.topic_partition()), &error),
@@ -125,57 +149,135 @@ impl Rounds<'_> {
         );
     }
 
+    /// Tells the logs of `__remote_log_metadata` what retention and DeleteRecords must spare.
+    fn protect_metadata(&self) {
+        let image = self.tiering.parts.metadata.image();
+        let Some(topic) = image.topics.by_name(REMOTE_LOG_METADATA_TOPIC) else {
+            return;
+        };
+        for index in topic.partitions.keys() {
+            if let Some(partition) = self.manager.partition_by_key((topic.id, *index)) {
+                partition
+                    .log()
+                    .set_needed_from(self.tiering.catalogs.needed_from(topic.id, *index));
+            }
+        }
+    }
+
     async fn visit(
         &mut self,
         partition: &Arc<Partition>,
+        log: &Arc<UnifiedLog>,
         policy: Option<TierPolicy>,
         remote: Option<Arc<RemoteLog>>,
     ) -> Result<(), TierError> {
-        let (tiering, key, log) = (self.tiering, partition.id().key(), partition.log());
+        let (tiering, key) = (self.tiering, partition.id().key());
         let epoch = Some(partition.leader_epoch()).filter(|_| partition.is_leader());
-        let outline = Arc::new(outline_of(self.manager, partition, &log).await?);
+        let outline = Arc::new(outline_of(self.manager, partition, log).await?);
         let situation = remote.as_ref().map(|remote| Situation {
             log: &outline,
             remote,
             now_ms: tiering.parts.clock.now_ms(),
         });
-        let tiered_end = situation
-            .filter(|_| policy.is_some())
-            .map_or(0, |it| it.tiered_end());
+        let tiered_end = policy.map(|_| situation.map_or(0, |it| it.tiered_end()));
         let (shared, marked) = (outline.clone(), log.clone());
-        on_disk(self.manager, partition, move || {
-            marked.set_tiered_end(tiered_end, &shared)
+        on_disk(self.manager, partition, move || match tiered_end {
+            Some(offset) => marked.set_tiered_end(offset, &shared),
+            None => marked.end_tiering(),
         })
         .await?;
-        let Some((situation, leader_epoch)) = situation.zip(epoch) else {
+        if situation.and(policy).and(epoch).is_none() {
             tiering.meters.set_lags(partition.id(), None);
-            return Ok(());
-        };
-        let Some(policy) = policy else {
-            if let Some(job) = tiering.begin_job(key, JobKind::Delete) {
-                self.jobs.spawn(deleting::of_untiered_topic(
-                    job,
-                    self.manager.clone(),
-                    partition.clone(),
-                ));
-            }
+        }
+        let has_remote_part = log.has_remote_part();
+        if let Some(leader_epoch) = epoch
+            && policy.is_none()
+            && (has_remote_part || remote.as_ref().is_some_and(|remote| !remote.is_empty()))
+            && let Some(job) = tiering.begin_job(key, JobKind::Delete)
+        {
+            let cluster = (self.manager.clone(), self.links.clone());
+            self.jobs
+                .spawn(switching_off::run(job, cluster, partition.clone(), leader_epoch));
+        }
+        let Some(situation) = situation else {
             return Ok(());
         };
         let lost = situation.lost_epochs();
-        if !lost.is_empty() {
+        if !lost.is_empty() && (epoch.is_some() || policy.is_none()) {
             tracing::warn!(
                 "{}: leader epochs are restored from remote storage",
                 partition.topic_partition()
             );
             self.seen.remove(&key);
             tiering.has_news.notify_one();
-            let shared = outline.clone();
+            let (shared, log) = (outline.clone(), log.clone());
             return on_disk(self.manager, partition, move || {
                 log.prepend_epochs(&lost, &shared)
             })
             .await;
         }
-        let config = log.config();
+        self.look_for_missing_records((partition, log), &outline, situation, policy.is_some());
+        match epoch.filter(|_| policy.is_some() || has_remote_part) {
+            Some(leader_epoch) => {
+                self.lead((partition, log.clone()), situation, policy, leader_epoch)
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn look_for_missing_records(
+        &mut self,
+        (partition, log): (&Arc<Partition>, &Arc<UnifiedLog>),
+        outline: &Arc<LogOutline>,
+        situation: Situation<'_>,
+        is_tiered: bool,
+    ) {
+        let (remote, offsets) = (
+            situation.remote,
+            outline.log_start_offset..outline.local_log_start_offset(),
+        );
+        let hole_end = restoring::end_of_last_hole(remote, log);
+        if hole_end.is_none() {
+            partition.set_lacks_records(log, false);
+        }
+        let asks_leader = hole_end.is_some() || is_tiered && situation.is_held_back_by_retired();
+        // Before the barrier it is not known how many of the records stay.
+        let restores = !is_tiered
+            && !offsets.is_empty()
+            && remote.is_all_retired()
+            && offsets.start >= remote.given_up_until
+            && remote.end_of_last_hole(offsets.clone()).is_none();
+        if (asks_leader || restores)
+            && let Some(job) = self.tiering.begin_job(partition.id().key(), JobKind::Restore)
+        {
+            let (manager, links) = (self.manager.clone(), self.links.clone());
+            let (partition, log, outline) = (partition.clone(), log.clone(), outline.clone());
+            let pieces = remote.pieces(offsets, &outline.epochs);
+            let remote_bytes = pieces.map(|piece| piece.size_bytes()).sum();
+            self.jobs.spawn(async move {
+                let (replica, _turn) = ((&partition, &log), job.turn().await);
+                if asks_leader {
+                    restoring::compare_with_leader(&job, (&manager, &links), replica, outline, hole_end)
+                        .await;
+                }
+                if restores {
+                    restoring::from_store(&job, &manager, replica, remote_bytes).await;
+                }
+            });
+        }
+    }
+
+    /// Applies the retention of both tiers, and starts the copies and deletions that are due.
+    async fn lead(
+        &mut self,
+        (partition, log): (&Arc<Partition>, Arc<UnifiedLog>),
+        situation: Situation<'_>,
+        policy: Option<TierPolicy>,
+        leader_epoch: i32,
+    ) -> Result<(), TierError> {
+        let (tiering, key, outline, config) =
+            (self.tiering, partition.id().key(), situation.log, log.config());
         let retention = match config.is_deleting() {
             true => Retention {
                 ms: config.retention_ms,
@@ -183,7 +285,11 @@ impl Rounds<'_> {
             },
             false => Retention { ms: -1, bytes: -1 },
         };
-        let start = situation.log_start_offset(retention);
+        // After tiering was switched off, a segment may have been deleted although another disk has its records.
+        let start = match policy {
+            Some(_) if !log.lacks_records() => situation.log_start_offset(retention),
+            _ => situation.retained_from(outline.log_start_offset, retention),
+        };
         if start > outline.log_start_offset {
             let leader = partition.clone();
             on_disk(self.manager, partition, move || {
@@ -191,9 +297,12 @@ impl Rounds<'_> {
             })
             .await?;
         }
+        let Some(policy) = policy else {
+            return Ok(());
+        };
         let outline = LogOutline {
             log_start_offset: log.log_start_offset().min(start),
-            ..LogOutline::clone(&outline)
+            ..outline.clone()
         };
         let situation = Situation {
             log: &outline,
@@ -253,7 +362,7 @@ impl Rounds<'_> {
         if !garbage.is_empty()
             && let Some(job) = tiering.begin_job(key, JobKind::Delete)
         {
-            self.jobs.spawn(deleting::of_garbage(job, garbage));
+            self.jobs.spawn(deleting::of_garbage(job, garbage, || true));
         }
     }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::catalogs::{Cursor, Position, events_in};
-use super::{RETRY_PAUSE_MIN, TierError, Tiering, warn};
+use super::catalogs::{Cursor, Moment, Position, events_in};
+use super::{NO_CATALOG, RETRY_PAUSE_MIN, TierError, Tiering, warn};
 use crate::client::{Address, Peer, warn_if_denied};
 use crate::config::tiering::is_tiered;
 use crate::metadata::{ConfigResourceType, MetadataImage};
@@ -22,17 +22,18 @@ use crate::protocol::messages::{BrokerId, CreateTopicsRequest, FetchRequest, Lis
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 use crate::protocol::{ApiError, ApiKey, ErrorCode, StrBytes};
 use crate::record::{BatchBuilder, BatchOptions};
-use crate::remote::catalog::Catalog;
+use crate::remote::catalog::{Catalog, RemoteLog};
 use crate::remote::events::Event;
 use crate::replica::{ClusterLinks, PartitionKey, TopicIdPartition};
 
 /// How soon a new leader of a partition is found.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 const FETCH_WAIT: Duration = Duration::from_millis(500);
+const READ_PATIENCE: Duration = Duration::from_secs(10);
 const PARTITION_BYTES_MAX: i32 = 1 << 20;
 const RESPONSE_BYTES_MAX: i32 = 8 << 20;
 
-fn topic_name() -> TopicName {
+pub(super) fn topic_name() -> TopicName {
     TopicName(StrBytes::from_static_str(REMOTE_LOG_METADATA_TOPIC))
 }
 
@@ -198,12 +199,11 @@ struct Reader<'a>(&'a Tiering, &'a mut Peer);
 impl Reader<'_> {
     /// `led` has the partitions with their leader epochs. The error is that of one of them.
     async fn read(&mut self, led: Vec<(Cursor, i32)>) -> Result<(), TierError> {
-        let (known, new): (Vec<_>, Vec<_>) = led
-            .into_iter()
-            .partition(|(it, _)| it.position.first_end.is_some());
+        let new = Vec::from_iter(led.iter().copied().filter(|(cursor, _)| cursor.needs_end));
+        let known = Vec::from_iter(led.into_iter().filter(|(cursor, _)| cursor.position.end.0 > 0));
         // A new leader's high watermark may be too low, and then it refuses this question (KIP-207).
         let ends = self
-            .offsets(&new, LATEST, |position, end| position.first_end = Some(end))
+            .offsets(&new, LATEST, |position, moment, end| position.end = (moment, end))
             .await;
         if known.is_empty() || (!new.is_empty() && ends.is_ok()) {
             return ends;
@@ -254,16 +254,11 @@ impl Reader<'_> {
             self.start_again(cursor);
         }
         out_of_range.retain(|(cursor, _)| cursor.position.offset == 0);
-        for (Cursor { partition, .. }, _) in &out_of_range {
-            tracing::warn!(
-                "The first records of {REMOTE_LOG_METADATA_TOPIC}-{partition} were deleted. Remote segments that \
-                 they describe can be neither read nor deleted, so its retention must exceed that of all topics."
-            );
-        }
-        outcome.and(
-            self.offsets(&out_of_range, EARLIEST, |position, start| position.offset = start)
-                .await,
-        )
+        // Retention removes the records of segments that have been deleted.
+        let starts = self.offsets(&out_of_range, EARLIEST, |position, _, start| {
+            position.offset = start
+        });
+        outcome.and(starts.await)
     }
 
     fn apply(&self, cursor: &Cursor, data: PartitionData) -> Result<(), TierError> {
@@ -275,7 +270,9 @@ impl Reader<'_> {
                 return Err(TierError::NotYet("a batch of __remote_log_metadata is damaged"));
             }
             self.change(cursor, |position, catalog| {
-                events.into_iter().for_each(|event| catalog.apply(event));
+                events
+                    .into_iter()
+                    .for_each(|(at, event)| catalog.apply(at, event));
                 *position = next;
             });
         }
@@ -304,7 +301,7 @@ impl Reader<'_> {
         &mut self,
         asked: &[(Cursor, i32)],
         timestamp: i64,
-        note: fn(&mut Position, i64),
+        note: fn(&mut Position, Moment, i64),
     ) -> Result<(), TierError> {
         if asked.is_empty() {
             return Ok(());
@@ -327,7 +324,7 @@ impl Reader<'_> {
             let mut answers = response.topics.iter().flat_map(|topic| &topic.partitions);
             match answers.find(|answer| answer.partition_index == cursor.partition) {
                 Some(it) if it.error_code == 0 && it.offset >= 0 => {
-                    self.change(cursor, |position, _| note(position, it.offset))
+                    self.change(cursor, |position, _| note(position, cursor.moment, it.offset))
                 }
                 answer => {
                     let code = answer.map_or(-1, |it| it.error_code);
@@ -341,6 +338,15 @@ impl Reader<'_> {
 }
 
 impl Tiering {
+    pub(in crate::replica) fn has_catalog(&self) -> bool {
+        self.parts
+            .metadata
+            .load()
+            .topics
+            .by_name(REMOTE_LOG_METADATA_TOPIC)
+            .is_some()
+    }
+
     /// Writes the events of one partition, and returns when the catalog has them. After a failure they may
     /// still be written, and even after later ones.
     pub(super) async fn write(
@@ -366,22 +372,32 @@ impl Tiering {
             .ok_or(ApiError::from(ErrorCode::UnknownTopicOrPartition))?;
         let target = TopicIdPartition::new(cursor.topic_id, REMOTE_LOG_METADATA_TOPIC, cursor.partition);
         let end = self.parts.producer.produce(&target, batch).await? + count;
-        let is_read = async {
+        let is_read = || {
+            self.catalogs
+                .cursor_of(key)
+                .filter(|cursor| cursor.position.offset >= end)
+        };
+        let read = self.await_catalog(self.request_timeout(), is_read).await;
+        Ok(read.map(drop).ok_or(ApiError::from(ErrorCode::RequestTimedOut))?)
+    }
+
+    /// Returns the partition's segments with all that was committed before the call.
+    pub(super) async fn read_to_end(&self, key: PartitionKey) -> Result<Arc<RemoteLog>, TierError> {
+        let moment = self.catalogs.refresh(key);
+        let read = self.await_catalog(READ_PATIENCE, || self.catalogs.log_as_of(key, moment));
+        read.await.ok_or(NO_CATALOG)
+    }
+
+    async fn await_catalog<T>(&self, patience: Duration, find: impl Fn() -> Option<T>) -> Option<T> {
+        let found = async {
             loop {
                 let advanced = self.catalogs.has_advanced.notified();
-                if self
-                    .catalogs
-                    .cursor_of(key)
-                    .is_some_and(|it| it.position.offset >= end)
-                {
-                    return;
+                if let Some(found) = find() {
+                    return found;
                 }
                 advanced.await;
             }
         };
-        let late = |_| ApiError::from(ErrorCode::RequestTimedOut).into();
-        tokio::time::timeout(self.request_timeout(), is_read)
-            .await
-            .map_err(late)
+        tokio::time::timeout(patience, found).await.ok()
     }
 }

@@ -30,12 +30,14 @@ pub struct Mood {
     /// Half of the failures come after the request has taken effect.
     pub failure_percent: u8,
     pub lie_percent: u8,
+    pub refuses_deletions: bool,
 }
 
 #[derive(Default)]
 struct State {
     mood: Mood,
     objects: BTreeMap<String, Bytes>,
+    lost: Vec<String>,
     /// The batches of each `.log` object, by its key without the suffix.
     batches: BTreeMap<String, (TopicPartition, Vec<StoredBatch>)>,
 }
@@ -50,6 +52,14 @@ impl SimBucket {
 
     pub fn keys(&self) -> Vec<String> {
         self.0.lock().objects.keys().cloned().collect()
+    }
+
+    /// Brokers no longer find the objects whose keys contain `part`. The invariants do not miss their batches.
+    pub fn remove_objects(&self, part: &str) {
+        let state = &mut *self.0.lock();
+        state
+            .lost
+            .extend(state.objects.keys().filter(|key| key.contains(part)).cloned());
     }
 
     /// The batches within `offsets` of the segments that have all their objects, by offset and leader epoch.
@@ -119,7 +129,11 @@ impl State {
 
     fn get(&self, key: &str, range: Option<Range<u64>>) -> StoreResult<Bytes> {
         let missing = || StoreError::Missing(key.to_owned());
-        let object = self.objects.get(key).ok_or_else(missing)?;
+        let object = self
+            .objects
+            .get(key)
+            .filter(|_| !self.lost.iter().any(|lost| lost == key))
+            .ok_or_else(missing)?;
         let range = range.map_or(0..object.len(), |range| range.start as usize..range.end as usize);
         let mut bytes = object[range.clone()].to_vec();
         if fastrand::u8(..100) < self.mood.lie_percent {
@@ -157,6 +171,11 @@ impl Bucket for SimBucket {
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
+            if self.0.lock().mood.refuses_deletions {
+                return Err(StoreError::Unavailable(
+                    "the simulated store deletes nothing".to_owned(),
+                ));
+            }
             for key in keys {
                 let remove = |state: &mut State| {
                     key.strip_suffix(".log")

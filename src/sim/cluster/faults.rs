@@ -456,6 +456,7 @@ impl Injector<'_> {
             stalls_until_ms: now_ms() + pick(&[0, 0, 1]) * duration_ms(),
             failure_percent: pick(&[0, 0, 10, 50, 200]),
             lie_percent: pick(&[0, 0, 30]),
+            refuses_deletions: fastrand::u8(..5) == 0,
         };
         note(format_args!("the store has {mood:?}"));
         self.world.bucket.set_mood(mood);

@@ -25,6 +25,7 @@ mod process;
 mod rolls_test;
 mod scenarios_test;
 mod setup;
+mod tiering_test;
 mod workloads;
 mod world;
 

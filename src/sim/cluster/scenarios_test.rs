@@ -28,12 +28,12 @@ use crate::sim::isolation::Isolated;
 
 pub(super) const A: i32 = 1;
 pub(super) const B: i32 = 2;
-const C: i32 = 3;
+pub(super) const C: i32 = 3;
 const CONTROLLER: i32 = 5;
 const SESSION_MS: i64 = 2000;
 /// After this time, each live broker has sent a heartbeat.
 const HEARTBEAT_MS: i64 = 450;
-const TOPIC: Topic = Topic {
+pub(super) const TOPIC: Topic = Topic {
     name: "t",
     partitions: 1,
     is_compacted: false,
@@ -53,7 +53,7 @@ impl Scene {
         Self::with(variant, replicas, |_| {})
     }
 
-    fn with(variant: u64, replicas: &[i32], change: fn(&mut Setup)) -> Self {
+    pub fn with(variant: u64, replicas: &[i32], change: fn(&mut Setup)) -> Self {
         let mut setup = Setup {
             brokers: replicas.to_vec(),
             voters: vec![CONTROLLER],
@@ -90,7 +90,7 @@ impl Scene {
         }
     }
 
-    fn partition(&self) -> PartitionRegistration {
+    pub fn partition(&self) -> PartitionRegistration {
         registration(&self.world.metadata(), &self.name).unwrap().clone()
     }
 

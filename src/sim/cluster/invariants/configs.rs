@@ -23,7 +23,7 @@ pub struct ConfigHistory {
     /// The configs that the topic has had, each with the offset of the metadata in which it was first seen.
     changes: Vec<(i64, Overrides)>,
     pub was_compacted: bool,
-    was_tiered: bool,
+    pub was_tiered: bool,
 }
 
 impl ConfigHistory {

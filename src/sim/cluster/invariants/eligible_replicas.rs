@@ -21,7 +21,17 @@ pub(super) fn check(partition: &PartitionInvariants, image: &MetadataImage) {
             .get(id)
             .filter(|_| image.cluster.is_active(*id))
         {
-            let log_end = replica.partition.log().log_end_offset();
+            let mut log_end = replica.partition.log().log_end_offset();
+            // Before it leads alone, a replica goes on after the store's records.
+            if log_end < committed_end && registration.isr == [*id] && !replica.partition.is_leader() {
+                let stored = partition
+                    .bucket
+                    .batches(name, partition.topic_id, log_end..committed_end);
+                log_end = stored
+                    .values()
+                    .last()
+                    .map_or(log_end, |last| last.header.next_offset());
+            }
             assert!(
                 log_end >= committed_end,
                 "broker {id} may lead {name} with {log_end} of {committed_end} committed records"

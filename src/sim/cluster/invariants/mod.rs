@@ -75,6 +75,7 @@ pub struct PartitionInvariants {
     /// The brokers in whose log a bit was flipped.
     pub damaged: BTreeSet<i32>,
     bucket: SimBucket,
+    disks: tiers::Disks,
 }
 
 pub struct SeenReplica {
@@ -189,6 +190,9 @@ impl Invariants {
                     && logs.is_log_dir_online(&log.parent_dir())
                 {
                     partition.observe_replica(id, replica);
+                    if let Some(registration) = registration(&self.metadata, name) {
+                        partition.observe_disk(id, &log, &registration.replicas);
+                    }
                     eligible_replicas::check(partition, &self.metadata);
                 }
             }
@@ -306,6 +310,7 @@ impl PartitionInvariants {
             leader_epoch: -1,
             deleted_below: 0,
             damaged: BTreeSet::new(),
+            disks: Default::default(),
             bucket,
         }
     }

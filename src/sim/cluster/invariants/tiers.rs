@@ -1,5 +1,9 @@
 //! What a replica has deleted from its disk is in the bucket, and the log start offset rises only as far as
-//! a client or the retention asks. In the end the bucket holds the live segments and nothing else.
+//! a client or the retention asks. Switching tiering off gives up only what no replica has on its disk. In the
+//! end the bucket holds the live segments of tiered topics and nothing else.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -19,10 +23,36 @@ use crate::remote::events::Event;
 /// Retention also counts records that are not committed yet, and a part of a segment by its offsets.
 const RETENTION_SLACK_BYTES: usize = 1000;
 
+#[derive(Default)]
+pub struct Disks {
+    /// The offsets on each broker's disk when it was last seen.
+    offsets: BTreeMap<i32, Range<i64>>,
+    /// At some time while tiering was off, no replica had the records below this offset on its disk.
+    given_up_below: i64,
+}
+
 impl PartitionInvariants {
+    pub(super) fn observe_disk(&mut self, id: i32, log: &UnifiedLog, replicas: &[i32]) {
+        let Disks {
+            offsets,
+            given_up_below,
+        } = &mut self.disks;
+        offsets.insert(id, log.local_log_start_offset()..log.log_end_offset());
+        if log.tier_policy().is_none() {
+            let disks = replicas.iter().filter_map(|id| offsets.get(id));
+            // A replica that has fallen behind another's disk has to drop its records in order to go on.
+            let highest = disks.clone().map(|disk| disk.start).max().unwrap_or(0);
+            let lowest = disks
+                .filter(|disk| disk.end >= highest)
+                .map(|disk| disk.start)
+                .min();
+            *given_up_below = lowest.unwrap_or(0).max(*given_up_below);
+        }
+    }
+
     pub(super) fn observe_log_start(&mut self, id: i32, log: &UnifiedLog) {
         let (name, start) = (&self.name, log.log_start_offset());
-        if log.tier_policy().is_none() || start <= self.deleted_below {
+        if !self.configs.was_tiered || start <= self.deleted_below {
             return;
         }
         let kept = self.committed.batches.range(start..);
@@ -30,6 +60,7 @@ impl PartitionInvariants {
         let has_retention = *name.topic == *PLAIN.name && log.config().retention_bytes >= 0;
         assert!(
             self.committed.has_lost
+                || start <= self.disks.given_up_below
                 || has_retention && kept_bytes + RETENTION_SLACK_BYTES >= TIERED_RETENTION_BYTES,
             "broker {id} starts {name} at {start}, not {}, which leaves {kept_bytes} bytes",
             self.deleted_below
@@ -80,7 +111,8 @@ fn garbage_in_bucket(world: &World) -> Option<String> {
         .filter(|it| &*it.name.topic == REMOTE_LOG_METADATA_TOPIC);
     let batches = partitions.flat_map(|partition| partition.committed.batches.values());
     for record in batches.flat_map(|committed| records_of(&committed.batch.bytes).unwrap()) {
-        catalog.apply(Event::decode(&record.unwrap().value.unwrap()).unwrap());
+        let record = record.unwrap();
+        catalog.apply(record.offset, Event::decode(&record.value.unwrap()).unwrap());
     }
     let mut strays = world.bucket.keys();
     for (_, log) in catalog.logs() {
@@ -91,6 +123,7 @@ fn garbage_in_bucket(world: &World) -> Option<String> {
             };
             let logs = || partition.replicas.values().map(|replica| replica.partition.log());
             let is_due = match segment.state {
+                _ if logs().all(|log| log.tier_policy().is_none()) => true,
                 SegmentState::CopyFinished => logs().all(|log| segment.offsets.end <= log.log_start_offset()),
                 // A copy of records that were lost stays until the log has passed its offsets.
                 SegmentState::CopyStarted => !partition.committed.has_lost,

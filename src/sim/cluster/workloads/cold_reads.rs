@@ -5,6 +5,7 @@ use kavka_history::history::Isolation;
 use super::super::process::WALL_CLOCK_START_MS;
 use super::super::world::World;
 use super::admin::Topic;
+use super::changing_tiers::keep_switching;
 use super::client::{Client, pause, topic_of};
 use super::producers::{PLAIN, Plain};
 use super::{Activities, Activity, Workload};
@@ -26,6 +27,9 @@ impl Workload for ColdReads {
         Plain.start(world, activities);
         activities.spawn(world, "a cold consumer", keep_fetching);
         activities.spawn(world, "a search by time", keep_searching);
+        if fastrand::bool() {
+            activities.spawn(world, "a switch of the tiering", keep_switching);
+        }
     }
 }
 

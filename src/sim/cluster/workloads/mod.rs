@@ -3,6 +3,7 @@
 //! Every partition, whoever writes it, is also judged by `invariants`.
 
 pub mod admin;
+pub mod changing_tiers;
 mod changing_topic;
 pub mod client;
 mod cold_reads;

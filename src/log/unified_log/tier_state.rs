@@ -1,0 +1,154 @@
+//! What a log has been told about remote storage, and the *tier mark* by which a start remembers it.
+//!
+//! The mark is an empty file in the partition's folder. It says that the log may begin below its first
+//! segment. The topic's config cannot say so, because the log keeps its remote part for a while after
+//! tiering is switched off.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+
+use super::tiered::LogOutline;
+use crate::log::dirs::partition_files::PartitionFiles;
+use crate::log::error::unless_disk_full;
+use crate::log::{LogError, TopicPartition, UnifiedLog};
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+
+pub(crate) const TIER_MARK: &str = ".kavka_tiered";
+const NOT_TIERED: u64 = 0;
+
+#[derive(Debug)]
+pub(super) struct TierState {
+    /// Remote storage has all local records below this offset.
+    pub(super) end: AtomicI64,
+    /// The moment from which the log is tiered, by a count that the caller keeps.
+    since: AtomicU64,
+    pub(super) leader_local_start: AtomicI64,
+    has_mark: AtomicBool,
+    lacks_records: AtomicBool,
+    unreadable_offset: AtomicI64,
+    needed_from: AtomicI64,
+}
+
+impl TierState {
+    pub(super) fn new(partition: &TopicPartition, has_mark: bool) -> Self {
+        let describes_segments = &*partition.topic == REMOTE_LOG_METADATA_TOPIC;
+        Self {
+            end: AtomicI64::new(0),
+            since: AtomicU64::new(NOT_TIERED),
+            leader_local_start: AtomicI64::new(0),
+            has_mark: AtomicBool::new(has_mark),
+            lacks_records: AtomicBool::new(false),
+            unreadable_offset: AtomicI64::new(-1),
+            needed_from: AtomicI64::new(if describes_segments { 0 } else { i64::MAX }),
+        }
+    }
+}
+
+impl PartitionFiles {
+    pub fn has_tier_mark(&self) -> bool {
+        self.context.has_tiers() && self.disk().exists(&self.path(TIER_MARK))
+    }
+}
+
+impl UnifiedLog {
+    pub(crate) fn has_tier_mark(&self) -> bool {
+        self.tiers.has_mark.load(Ordering::Acquire)
+    }
+
+    /// The caller holds `removal`. A full disk must not stop the local retention, which alone can relieve it.
+    pub(super) fn write_tier_mark(&self) -> Result<(), LogError> {
+        let path = self.files.path(TIER_MARK);
+        if !self.has_tier_mark() && unless_disk_full(self.files.replace(&path, &[]))? {
+            self.files.sync_folder()?;
+            self.tiers.has_mark.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// While this is `None`, no segment leaves the disk because of its copy.
+    pub(crate) fn tiered_since(&self) -> Option<u64> {
+        Some(self.tiers.since.load(Ordering::SeqCst)).filter(|since| *since != NOT_TIERED)
+    }
+
+    /// The log counts as tiered before `now` is called. So its moment is later than each answer in which it
+    /// has told a leader that it is not tiered.
+    pub(crate) fn begin_tiering(&self, now: impl FnOnce() -> u64) {
+        if self.tiered_since().is_none() {
+            self.tiers.since.store(u64::MAX, Ordering::SeqCst);
+            self.tiers.since.store(now(), Ordering::SeqCst);
+        }
+    }
+
+    /// Waits for a local retention that is under way.
+    pub(crate) fn end_tiering(&self) -> Result<(), LogError> {
+        let _removal = self.removal.lock();
+        drop(self.lock_open()?);
+        self.tiers.end.store(0, Ordering::Release);
+        self.tiers.leader_local_start.store(0, Ordering::Release);
+        self.tiers.since.store(NOT_TIERED, Ordering::SeqCst);
+        if self.has_remote_part() {
+            self.write_tier_mark()?;
+        } else if self.has_tier_mark() {
+            self.files.remove(&self.files.path(TIER_MARK))?;
+            self.tiers.has_mark.store(false, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn tiered_end(&self) -> i64 {
+        self.tiers.end.load(Ordering::Acquire)
+    }
+
+    /// Lets local retention delete the segments below `offset`, which remote storage holds too. It does
+    /// nothing if the log was truncated or has left tiered storage since `outline` was taken.
+    pub(crate) fn set_tiered_end(&self, offset: i64, outline: &LogOutline) -> Result<(), LogError> {
+        let _removal = self.removal.lock();
+        drop(self.lock_open()?);
+        let is_current =
+            self.truncations() == outline.truncations && self.tiered_since() == outline.tiered_since;
+        if is_current && outline.tiered_since.is_some() {
+            if offset > self.log_start_offset() {
+                self.write_tier_mark()?;
+            }
+            self.tiers
+                .end
+                .store(offset.min(outline.high_watermark), Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// The leader's disk has begun at this offset at some time after `outline` was taken.
+    pub(crate) fn set_leader_local_start(&self, offset: i64, outline: &LogOutline) {
+        let _removal = self.removal.lock();
+        if outline.tiered_since.is_some() && self.tiered_since() == outline.tiered_since {
+            self.tiers.leader_local_start.store(offset, Ordering::Release);
+        }
+    }
+
+    /// True if another replica has records on its disk that neither this one nor remote storage has.
+    pub(crate) fn lacks_records(&self) -> bool {
+        self.tiers.lacks_records.load(Ordering::Acquire)
+    }
+
+    /// Returns true if that is news.
+    pub(crate) fn set_lacks_records(&self, lacks: bool) -> bool {
+        self.tiers.lacks_records.swap(lacks, Ordering::AcqRel) != lacks
+    }
+
+    /// An offset that the catalog promises, but the store has lost.
+    pub(crate) fn unreadable_offset(&self) -> Option<i64> {
+        Some(self.tiers.unreadable_offset.load(Ordering::Acquire)).filter(|offset| *offset >= 0)
+    }
+
+    pub(crate) fn set_unreadable_offset(&self, offset: i64) {
+        self.tiers.unreadable_offset.store(offset, Ordering::Release);
+    }
+
+    /// The records from this offset on may describe remote segments, so they stay whatever the configs say.
+    pub(crate) fn needed_from(&self) -> i64 {
+        self.tiers.needed_from.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_needed_from(&self, offset: i64) {
+        self.tiers.needed_from.store(offset, Ordering::Release);
+    }
+}

@@ -1,0 +1,103 @@
+//! Gives a log the records back that only remote storage has, after tiering was switched off.
+//!
+//! A log cannot grow at its start. So the remote records and then the local ones go to a new log beside it,
+//! the *refill*, which takes its place in the end. The replica serves and stays in sync meanwhile.
+
+use std::sync::Arc;
+
+use super::Partition;
+use super::follower::{append_replicated, follow_offsets};
+use crate::io::disk::FileSlice;
+use crate::log::{LogError, UnifiedLog};
+
+/// Its files are deleted when it is dropped, unless it has become the partition's log.
+pub(in crate::replica) struct Refill {
+    partition: Arc<Partition>,
+    old: Arc<UnifiedLog>,
+    new: Arc<UnifiedLog>,
+    is_adopted: bool,
+}
+
+impl Refill {
+    pub fn begin(
+        partition: Arc<Partition>,
+        old: Arc<UnifiedLog>,
+        remote_bytes: u64,
+    ) -> Result<Self, LogError> {
+        let bytes = old.size_in_bytes().saturating_add(remote_bytes);
+        old.log_dir()
+            .check_space_for(bytes, "restoring remote records in")?;
+        Ok(Self {
+            new: partition.context.logs.create_replacement(&old)?,
+            partition,
+            old,
+            is_adopted: false,
+        })
+    }
+
+    /// A move to another directory goes first, because the swap would cancel it.
+    pub fn is_wanted(partition: &Partition, log: &Arc<UnifiedLog>) -> bool {
+        Arc::ptr_eq(&partition.log(), log)
+            && partition.stopped.get().is_none()
+            && log.tier_policy().is_none()
+            && log.has_remote_part()
+            && partition
+                .context
+                .logs
+                .future(partition.topic_partition())
+                .is_none()
+    }
+
+    /// The offset of the next record. Retention may have passed the refill's end.
+    pub fn next_offset(&self) -> i64 {
+        self.new.log_end_offset().max(self.old.log_start_offset())
+    }
+
+    /// The records were read from `offset` on.
+    pub fn append(&self, offset: i64, slice: &FileSlice) -> Result<(), LogError> {
+        let mut records = vec![0; slice.length];
+        let read = slice.file.read_at(&mut records, slice.position);
+        if read.and_then(|length| slice.guard.check().map(|()| length)).ok() != Some(slice.length) {
+            let reason = format!("the records at offset {offset} cannot be read");
+            return Err(LogError::CorruptRecord { reason });
+        }
+        if self.new.log_end_offset() < offset {
+            self.new.truncate_fully_and_start_at(offset, None)?;
+        }
+        append_replicated(&self.new, &records.into(), i32::MAX)?;
+        follow_offsets(&self.new, self.old.high_watermark(), self.old.log_start_offset()).map(drop)
+    }
+
+    /// Returns false if there was nothing to copy.
+    pub fn copy_local_chunk(&self) -> Result<bool, LogError> {
+        Ok(self.partition.copy_to_future(&self.new)? > 0)
+    }
+
+    /// Copies the rest and swaps the logs, while appends and reads wait. Returns whether it swapped.
+    pub fn finish(mut self) -> Result<bool, LogError> {
+        let (partition, new) = (&self.partition, &self.new);
+        // This leaves little to flush under the lock.
+        new.flush()?;
+        let _role = partition.lock_role();
+        let is_whole = || !new.has_remote_part() && new.log_start_offset() <= self.old.log_start_offset();
+        if !(Self::is_wanted(partition, &self.old) && partition.complete_copy(new)? && is_whole()) {
+            return Ok(false);
+        }
+        partition.discard_replacement(&mut partition.updating.lock());
+        partition
+            .context
+            .logs
+            .swap_in_replacement(&self.old, new, false)?;
+        partition.adopt_copy(new.clone());
+        self.is_adopted = true;
+        Ok(true)
+    }
+}
+
+impl Drop for Refill {
+    fn drop(&mut self) {
+        if !self.is_adopted {
+            self.partition.context.logs.discard_replacement(&self.new);
+        }
+    }
+}

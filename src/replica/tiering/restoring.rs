@@ -1,0 +1,135 @@
+//! Gets records back to a replica's disk that must not stay in the store alone.
+//!
+//! After tiering was switched off they come from the store, while the replica stays in sync. If the store
+//! lacks them, the replica counts as damaged, and the repair fetches them from the leader.
+
+use std::sync::Arc;
+use std::task::Poll;
+
+use super::asking::OtherReplica;
+use super::rounds::on_disk;
+use super::{Job, RETRY_PAUSE_MIN, RemoteFetch, TierError, warn};
+use crate::io::disk::FileSlice;
+use crate::log::{FetchIsolation, LogOutline, UnifiedLog};
+use crate::protocol::special_timestamps::EARLIEST_LOCAL;
+use crate::remote::catalog::RemoteLog;
+use crate::replica::partition::{ReadLimits, Refill};
+use crate::replica::{ClusterLinks, Partition, ReplicaManager};
+
+const LIMITS: ReadLimits = ReadLimits {
+    max_bytes: 1 << 20,
+    min_one_batch: true,
+};
+/// After this many failed reads in a row, which take about ten seconds, other partitions get their turn.
+const FAILURES_MAX: u32 = 14;
+/// Each pass copies what was appended during the one before, so that little is left for the swap.
+const LOCAL_PASSES: usize = 3;
+
+/// The end of the last stretch of the log's remote part that the store does not have.
+pub(super) fn end_of_last_hole(remote: &RemoteLog, log: &UnifiedLog) -> Option<i64> {
+    let offsets = log.log_start_offset()..log.local_log_start_offset();
+    let unreadable = log.unreadable_offset().filter(|offset| offsets.contains(offset));
+    let piece_end = |offset| {
+        remote
+            .piece_at(offset, &log.epoch_entries())
+            .map(|piece| piece.offsets.end)
+    };
+    let unreadable_end = unreadable.map(|offset| piece_end(offset).unwrap_or(i64::MAX).min(offsets.end));
+    remote.end_of_last_hole(offsets).max(unreadable_end)
+}
+
+/// Asks the leader where its disk begins.
+pub(super) async fn compare_with_leader(
+    job: &Job,
+    (manager, links): (&ReplicaManager, &ClusterLinks),
+    (partition, log): (&Arc<Partition>, &Arc<UnifiedLog>),
+    outline: Arc<LogOutline>,
+    hole_end: Option<i64>,
+) {
+    let Some(mut leader) = OtherReplica::leader(&job.tiering, links, partition) else {
+        return;
+    };
+    // The fetcher reports a leader that does not answer, and the next round asks again.
+    let Ok((local_start, _)) = leader.offset(EARLIEST_LOCAL).await else {
+        return;
+    };
+    partition.set_lacks_records(log, hole_end > Some(local_start));
+    let log = log.clone();
+    let note = move || log.set_leader_local_start(local_start, &outline);
+    manager.gate.run(&partition.log().parent_dir(), true, note).await;
+}
+
+pub(super) async fn from_store(
+    job: &Job,
+    manager: &ReplicaManager,
+    (partition, log): (&Arc<Partition>, &Arc<UnifiedLog>),
+    remote_bytes: u64,
+) {
+    let (name, is_wanted) = (partition.topic_partition(), || Refill::is_wanted(partition, log));
+    let restore = async {
+        if !is_wanted() {
+            return Ok(false);
+        }
+        let (owner, old) = (partition.clone(), log.clone());
+        let mut refill = on_disk(manager, partition, move || {
+            Refill::begin(owner, old, remote_bytes)
+        })
+        .await?;
+        while is_wanted() && refill.next_offset() < log.local_log_start_offset() {
+            let offset = refill.next_offset();
+            if let Some(slice) = read(job, log, offset, &is_wanted).await? {
+                let append = move || refill.append(offset, &slice).map(|()| refill);
+                refill = on_disk(manager, partition, append).await?;
+            }
+        }
+        for _ in 0..LOCAL_PASSES {
+            let (end_offset, mut has_copied) = (log.log_end_offset(), true);
+            while is_wanted() && has_copied && refill.next_offset() < end_offset {
+                let copy = move || Ok((refill.copy_local_chunk()?, refill));
+                (has_copied, refill) = on_disk(manager, partition, copy).await?;
+            }
+        }
+        on_disk(manager, partition, move || refill.finish()).await
+    };
+    match restore.await {
+        Ok(true) => tracing::info!("{name}: the records that only remote storage had are on the disk again"),
+        Err(error) if is_wanted() => warn(&format!("restore the remote records of {name}"), &error),
+        Ok(false) | Err(_) => {}
+    }
+}
+
+/// Returns `None` if the records are not wanted any more.
+async fn read(
+    job: &Job,
+    log: &UnifiedLog,
+    offset: i64,
+    is_wanted: &(impl Fn() -> bool + Sync),
+) -> Result<Option<FileSlice>, TierError> {
+    let (mut failures, part) = (0, (job.key.0, log));
+    while is_wanted() && offset >= log.log_start_offset() {
+        let fetched = std::future::poll_fn(|context| {
+            match job.tiering.fetch(
+                part,
+                offset,
+                FetchIsolation::HighWatermark,
+                LIMITS,
+                context.waker(),
+            ) {
+                RemoteFetch::Downloading => Poll::Pending,
+                fetched => Poll::Ready(fetched),
+            }
+        });
+        match fetched.await {
+            RemoteFetch::Records(slice, _) => return Ok(Some(slice)),
+            RemoteFetch::Failed | RemoteFetch::Lost if failures < FAILURES_MAX => failures += 1,
+            RemoteFetch::Failed => return Err(TierError::NotYet("the store fails")),
+            RemoteFetch::Lost => {
+                log.set_unreadable_offset(offset);
+                return Err(TierError::NotYet("the store has lost them"));
+            }
+            RemoteFetch::Nothing | RemoteFetch::Downloading => {}
+        }
+        tokio::time::sleep(RETRY_PAUSE_MIN * (failures + 1)).await;
+    }
+    Ok(None)
+}

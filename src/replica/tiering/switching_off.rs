@@ -1,0 +1,204 @@
+//! A leader takes its partition out of tiered storage, and loses no record that any replica has on its disk.
+//!
+//! 1. It asks each replica where its disk begins, and raises the log start offset to the lowest answer.
+//! 2. It writes a barrier, which retires all segments.
+//! 3. Each replica whose disk begins later gets the records in between from the store (`restoring`).
+//! 4. It asks all replicas again. When each has the whole log on its disk, it deletes the retired segments.
+//!
+//! The topic may be tiered again at any time, and a write of step 4 may land after that. This is safe because
+//! each replica has said after the barrier that it counts on no copy. Before it does so again, it reads the
+//! catalog to its end, and finds the barrier. Apache Kafka knows no barrier, so the deletion also stops as
+//! soon as this broker sees the topic tiered again.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::asking::OtherReplica;
+use super::rounds::on_disk;
+use super::{Job, TierError, Tiering, deleting, new_segment_id, restoring, warn};
+use crate::io::switches::{Rule, is_off};
+use crate::protocol::ErrorCode;
+use crate::protocol::special_timestamps::{EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST};
+use crate::remote::catalog::RemoteLog;
+use crate::remote::events::Event;
+use crate::remote::{RemoteSegment, SegmentState};
+use crate::replica::{ClusterLinks, Partition, ReplicaManager};
+
+const IN_TRANSITION: [ErrorCode; 4] = [
+    ErrorCode::OffsetNotAvailable,
+    ErrorCode::FencedLeaderEpoch,
+    ErrorCode::UnknownLeaderEpoch,
+    ErrorCode::NotLeaderOrFollower,
+];
+
+/// The offsets on the disk of each replica, beginning with the leader.
+type Disks = Vec<Range<i64>>;
+
+struct Leader<'a> {
+    tiering: &'a Tiering,
+    manager: &'a ReplicaManager,
+    links: &'a ClusterLinks,
+    partition: &'a Arc<Partition>,
+    leader_epoch: i32,
+}
+
+/// The controller lets a topic leave tiered storage only with `remote.log.delete.on.disable`.
+pub(super) async fn run(
+    job: Job,
+    (manager, links): (Arc<ReplicaManager>, Arc<ClusterLinks>),
+    partition: Arc<Partition>,
+    leader_epoch: i32,
+) {
+    let (tiering, key) = (job.tiering.clone(), job.key.0);
+    let leader = Leader {
+        tiering: &tiering,
+        manager: &manager,
+        links: &links,
+        partition: &partition,
+        leader_epoch,
+    };
+    let advance = async {
+        let remote = match tiering.has_catalog() {
+            true => tiering.read_to_end(key).await?,
+            false => Arc::default(),
+        };
+        let _turn = job.turn().await;
+        leader.advance(remote).await
+    };
+    match advance.await {
+        Ok(needless) => deleting::of_garbage(job, needless, || leader.is_due()).await,
+        Err(error) if leader.is_due() => {
+            warn(
+                &format!("delete the remote segments of {}", partition.topic_partition()),
+                &error,
+            );
+        }
+        Err(_) => {}
+    }
+}
+
+impl Leader<'_> {
+    fn is_due(&self) -> bool {
+        let (partition, log) = (self.partition, self.partition.log());
+        let leads = partition.leader_epoch() == self.leader_epoch && partition.is_leader();
+        leads && !partition.is_deleted() && log.tier_policy().is_none() && log.tiered_since().is_none()
+    }
+
+    /// Takes the steps that are possible now, and returns the segments that may be deleted.
+    async fn advance(&self, mut remote: Arc<RemoteLog>) -> Result<Vec<Arc<RemoteSegment>>, TierError> {
+        let (log, key) = (self.partition.log(), self.partition.id().key());
+        if remote.is_all_retired() {
+            // A log that has come back shorter has other records at these offsets.
+            let given_up_until = remote.given_up_until.min(log.local_log_start_offset());
+            self.raise_start(given_up_until).await?;
+        }
+        let hole_end = restoring::end_of_last_hole(&remote, &log);
+        if hole_end.is_some() || !remote.is_all_retired() {
+            let Some(disks) = self.ask_all().await? else {
+                return Ok(Vec::new());
+            };
+            // A replica that ends below the leader's disk has to begin anew in any case.
+            let useful = disks.iter().filter(|disk| disk.end >= disks[0].start);
+            let lowest = useful.map(|disk| disk.start).min().unwrap_or(0);
+            self.partition.set_lacks_records(&log, hole_end > Some(lowest));
+            if remote.is_all_retired() {
+                self.raise_start(lowest.min(hole_end.unwrap_or(0))).await?;
+            } else {
+                self.raise_start(lowest).await?;
+                self.write_barrier(lowest).await?;
+                remote = self.tiering.catalogs.log(key).unwrap_or_default();
+            }
+        }
+        let retired = Vec::from_iter(
+            remote
+                .segments()
+                .filter(|segment| remote.is_retired(segment))
+                .cloned(),
+        );
+        if retired.is_empty() {
+            return Ok(retired);
+        }
+        // A follower that is further behind may be about to begin after a remote segment.
+        let (start, high_watermark) = (log.log_start_offset(), log.high_watermark());
+        let stored_end = retired.iter().map(|segment| segment.offsets.end).max();
+        let end = high_watermark.min(stored_end.unwrap_or(0));
+        let are_whole = |disks: Disks| disks.iter().all(|disk| disk.start <= start && disk.end >= end);
+        Ok(match self.ask_all().await?.is_some_and(are_whole) {
+            true => retired,
+            false => Vec::new(),
+        })
+    }
+
+    async fn raise_start(&self, offset: i64) -> Result<(), TierError> {
+        let (leader, leader_epoch) = (self.partition.clone(), self.leader_epoch);
+        on_disk(self.manager, self.partition, move || {
+            leader.raise_log_start(leader_epoch, offset)
+        })
+        .await
+    }
+
+    async fn write_barrier(&self, offset: i64) -> Result<(), TierError> {
+        let (id, now_ms) = (self.partition.id(), self.tiering.parts.clock.now_ms());
+        let barrier = RemoteSegment::barrier(
+            id.topic_id,
+            id.topic_partition.clone(),
+            offset,
+            new_segment_id(),
+            now_ms,
+        );
+        let deletion = [SegmentState::DeleteStarted, SegmentState::DeleteFinished]
+            .map(|state| Event::update_of(&barrier, state, self.tiering.parts.node_id, now_ms));
+        let events = [Event::Announced(barrier)].into_iter().chain(deletion);
+        self.tiering.write(id.key(), events).await
+    }
+
+    /// Returns `None` if a replica may still count on copies, or the replicas have changed meanwhile.
+    async fn ask_all(&self) -> Result<Option<Disks>, TierError> {
+        let (log, node_id) = (self.partition.log(), self.tiering.parts.node_id);
+        let replicas = || self.partition.state().registration().replicas.clone();
+        let (asked, was_due) = (replicas(), self.is_due());
+        let mut disks = Disks::new();
+        disks.push(log.local_log_start_offset()..log.log_end_offset());
+        for id in asked
+            .iter()
+            .filter(|id| **id != node_id && !is_off(Rule::AskAllReplicas))
+        {
+            match self.ask(*id).await {
+                Ok(Some(disk)) => disks.push(disk),
+                Ok(None) => return Ok(None),
+                // Its metadata is older or newer than this broker's, or it is about to stop counting.
+                Err(TierError::Answer(_, error)) if IN_TRANSITION.contains(&error.code) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((was_due && self.is_due() && replicas() == asked).then_some(disks))
+    }
+
+    async fn ask(&self, id: i32) -> Result<Option<Range<i64>>, TierError> {
+        let (tiering, image) = (self.tiering, self.tiering.parts.metadata.image());
+        let replica = OtherReplica::follower(tiering, self.links, self.partition, id, self.leader_epoch);
+        let mut replica = replica
+            .filter(|_| image.cluster.is_active(id))
+            .ok_or(TierError::Absent(id))?;
+        // With older metadata, the replica could read the catalog from a deposed leader, and miss the barrier.
+        if let Some(cursor) = tiering.catalogs.cursor_of(self.partition.id().key())
+            && let Some(catalog) = image.topics.partition(cursor.topic_id, cursor.partition)
+            && replica.epoch_of_catalog(cursor.partition).await? < catalog.leader_epoch
+        {
+            return Ok(None);
+        }
+        if is_tiered(&mut replica).await? {
+            return Ok(None);
+        }
+        let disk = replica.offset(EARLIEST_LOCAL).await?.0..replica.offset(LATEST).await?.0;
+        Ok((!is_tiered(&mut replica).await?).then_some(disk))
+    }
+}
+
+async fn is_tiered(replica: &mut OtherReplica<'_>) -> Result<bool, TierError> {
+    match replica.offset_if_any(EARLIEST_PENDING_UPLOAD).await {
+        // An older Apache Kafka cannot say.
+        Err(TierError::Answer(_, error)) if error.code == ErrorCode::UnsupportedVersion => Ok(false),
+        answer => Ok(answer?.is_some()),
+    }
+}

@@ -1,0 +1,262 @@
+//! Accidents by plan in a tiered topic, whose first replicas are on A and B.
+
+use super::bucket::Mood;
+use super::invariants::{registration, tiers};
+use super::scenarios_test::{A, B, C, Scene, TOPIC, VARIANTS, passes};
+use super::setup::{Setup, Tiers};
+use super::workloads::changing_tiers::{SWITCH_OFF, SWITCH_ON};
+use super::workloads::producers::new_value;
+use super::world::World;
+use crate::controller::test_support::reassignment;
+use crate::io::switches::{Rule, switch_off};
+use crate::log::{TopicPartition, UnifiedLog};
+use crate::metadata::ConfigResource;
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
+use crate::sim::isolation::{Isolated, now_ms};
+
+fn tiered(setup: &mut Setup) {
+    setup.segment_bytes = 500;
+    setup.replicas = 2;
+    setup.tiers = Some(Tiers {
+        local_retention_bytes: 1500,
+        has_retention: false,
+        followers_skip_tiered: true,
+    });
+}
+
+fn look<T>(world: &World, (name, id): (&TopicPartition, i32), read: impl Fn(&UnifiedLog) -> T) -> Option<T> {
+    let log = world.invariants.borrow().partitions.get(name)?.log(id)?;
+    Some(read(&log))
+}
+
+impl Scene {
+    /// Writes 60 records, of which the first leave A's disk.
+    fn filled(variant: u64, replicas: &[i32]) -> Self {
+        let mut scene = Self::with(variant, &[A, B, C], tiered);
+        scene.place(TOPIC.partition(0), replicas);
+        scene.write(59);
+        scene.await_log(A, "the first records have left the disk", |log| {
+            log.local_log_start_offset() >= 30 && log.tiered_end() == log.active_segment().base_offset()
+        });
+        scene.world.run_for(1000);
+        scene
+    }
+
+    /// Returns the offset of the last record.
+    fn write(&mut self, count: usize) -> i64 {
+        self.world
+            .complete("records are written", async move |mut client| {
+                let (mut producer, mut offset) = (client.new_producer().await, 0);
+                for _ in 0..count {
+                    let record = [(None, Some(new_value()))];
+                    offset = client
+                        .produce_until_acknowledged(&TOPIC.partition(0), &mut producer, &record)
+                        .await;
+                }
+                offset
+            })
+    }
+
+    fn look(&self, id: i32, read: impl Fn(&UnifiedLog) -> i64) -> i64 {
+        look(&self.world, (&TOPIC.partition(0), id), read).unwrap()
+    }
+
+    fn await_log(&mut self, id: i32, what: &str, condition: impl Fn(&UnifiedLog) -> bool) {
+        let holds = |world: &World| look(world, (&TOPIC.partition(0), id), &condition) == Some(true);
+        self.world.run_until(what, holds);
+    }
+
+    fn configure(&mut self, configs: &'static [(&str, &str)]) {
+        self.world
+            .complete("the configs are set", async move |mut admin| {
+                admin
+                    .alter_configs_until_set(&ConfigResource::topic(TOPIC.name), configs)
+                    .await;
+            });
+    }
+
+    /// Returns when the first of these replicas leads, and all are in sync.
+    fn place(&mut self, name: TopicPartition, replicas: &[i32]) {
+        let request = reassignment(&name.topic, name.partition, Some(replicas));
+        self.world.complete("the move has begun", async |mut admin| {
+            admin.send_to(A, 0, request).await.unwrap()
+        });
+        self.world.run_until("the move has ended", |world| {
+            let partition = registration(&world.metadata(), &name).unwrap().clone();
+            partition.replicas == replicas
+                && partition.leader == replicas[0]
+                && partition.isr.len() == replicas.len()
+        });
+        self.world.run_for(500);
+    }
+
+    /// B begins where the store ends. Returns the lower offset at which A's disk begins.
+    fn renew_follower(&mut self) -> i64 {
+        self.place(TOPIC.partition(0), &[A]);
+        self.place(TOPIC.partition(0), &[A, B]);
+        let [lower, higher] = [A, B].map(|id| self.look(id, UnifiedLog::local_log_start_offset));
+        assert!(lower < higher, "the disks begin at {lower} and {higher}");
+        lower
+    }
+}
+
+fn replica_with_the_shorter_disk_leads_at_the_switch(variant: u64) {
+    let mut scene = Scene::filled(variant, &[A, B]);
+    let kept_from = scene.renew_follower();
+    scene.place(TOPIC.partition(0), &[B, A]);
+    scene.configure(SWITCH_OFF);
+    tiers::await_tidy_bucket(&mut scene.world);
+    assert_eq!(scene.recover(), 60);
+    assert_eq!(
+        [A, B].map(|id| scene.look(id, UnifiedLog::local_log_start_offset)),
+        [kept_from; 2]
+    );
+}
+
+#[test]
+fn switching_off_keeps_what_any_disk_has() {
+    passes(replica_with_the_shorter_disk_leads_at_the_switch);
+}
+
+#[test]
+fn records_are_lost_if_only_the_leaders_disk_counts() {
+    let simulation = Isolated::new(|variant| {
+        switch_off(Some(Rule::AskAllReplicas));
+        replica_with_the_shorter_disk_leads_at_the_switch(variant);
+    });
+    simulation.expect_violation(VARIANTS - 1, "starts t-0 at");
+}
+
+#[test]
+fn follower_stays_in_sync_and_remembers_its_start_while_the_store_is_down() {
+    passes(|variant| {
+        let mut scene = Scene::filled(variant, &[A, B]);
+        let kept_from = scene.renew_follower();
+        scene.world.bucket.set_mood(Mood {
+            failure_percent: 200,
+            ..Mood::default()
+        });
+        scene.configure(SWITCH_OFF);
+        let partition_epoch = scene.partition().partition_epoch;
+        scene.world.run_for(5000);
+        assert_eq!(scene.partition().partition_epoch, partition_epoch);
+        scene.kill_until_fenced(B);
+        scene.restart_until_unfenced(B);
+        scene.place(TOPIC.partition(0), &[B, A]);
+        scene.world.bucket.set_mood(Mood::default());
+        tiers::await_tidy_bucket(&mut scene.world);
+        assert_eq!(scene.look(B, UnifiedLog::local_log_start_offset), kept_from);
+    });
+}
+
+#[test]
+fn follower_is_repaired_from_the_leader_if_the_store_has_lost_its_records() {
+    passes(|variant| {
+        let mut scene = Scene::filled(variant, &[A, B]);
+        let kept_from = scene.renew_follower();
+        scene.world.bucket.remove_objects("");
+        scene.configure(SWITCH_OFF);
+        scene.await_log(B, "B is whole", |log| log.local_log_start_offset() == kept_from);
+        assert_eq!(scene.recover(), 60);
+    });
+}
+
+/// C, which has no replica of the topic, keeps the marks of the deletion from being committed.
+fn deletion_lands_after_tiering_has_returned(variant: u64) {
+    let mut scene = Scene::filled(variant, &[A, B]);
+    let catalogs = [0, 1].map(|index| TopicPartition::new(REMOTE_LOG_METADATA_TOPIC, index));
+    catalogs
+        .iter()
+        .for_each(|name| scene.place(name.clone(), &[A, C]));
+    let kept_from = scene.renew_follower();
+    scene.world.bucket.set_mood(Mood {
+        stalls_until_ms: now_ms() + 4000,
+        ..Mood::default()
+    });
+    scene.configure(SWITCH_OFF);
+    scene.world.run_for(3000);
+    let links = [(A, C), (C, A)];
+    scene.world.network.cut(&links);
+    scene.world.run_until("the marks are appended", |world| {
+        let is_waiting = |log: &UnifiedLog| log.high_watermark() < log.log_end_offset();
+        catalogs
+            .iter()
+            .any(|name| look(world, (name, A), is_waiting) == Some(true))
+    });
+    scene.configure(SWITCH_ON);
+    scene.configure(&[("local.retention.bytes", "0")]);
+    scene.world.run_for(3000);
+    scene.world.network.mend(&links);
+    tiers::await_tidy_bucket(&mut scene.world);
+    assert_eq!(scene.recover(), 60);
+    assert_eq!(scene.look(A, UnifiedLog::log_start_offset), kept_from);
+}
+
+#[test]
+fn late_deletion_takes_no_segment_that_a_replica_counts_on() {
+    passes(deletion_lands_after_tiering_has_returned);
+}
+
+#[test]
+fn records_are_lost_if_old_segments_count_again() {
+    let simulation = Isolated::new(|variant| {
+        switch_off(Some(Rule::RetireSegments));
+        deletion_lands_after_tiering_has_returned(variant);
+    });
+    simulation.expect_violation(VARIANTS - 1, "t-0");
+}
+
+#[test]
+fn only_replica_without_its_folder_goes_on_after_the_store() {
+    passes(|variant| {
+        let mut scene = Scene::filled(variant, &[A]);
+        let tiered_end = scene.look(A, UnifiedLog::tiered_end);
+        scene.stop_until_ended(A);
+        scene.world.remove_folder(A, &TOPIC.partition(0));
+        scene.restart_until_unfenced(A);
+        assert_eq!(scene.write(1), tiered_end);
+        assert_eq!(scene.recover(), tiered_end + 1);
+        assert_eq!(scene.look(A, UnifiedLog::log_start_offset), 0);
+    });
+}
+
+#[test]
+fn copies_go_on_although_a_failed_one_cannot_be_deleted() {
+    passes(|variant| {
+        let mut scene = Scene::filled(variant, &[A]);
+        for failure_percent in [200, 0] {
+            scene.world.bucket.set_mood(Mood {
+                failure_percent,
+                refuses_deletions: true,
+                ..Mood::default()
+            });
+            scene.write(10);
+            scene.world.run_for(2000);
+        }
+        scene.await_log(A, "the copies have gone on", |log| log.tiered_end() > 70);
+        scene.world.bucket.set_mood(Mood::default());
+        tiers::await_tidy_bucket(&mut scene.world);
+    });
+}
+
+#[test]
+fn follower_begins_after_a_later_segment_if_the_store_has_lost_one() {
+    passes(|variant| {
+        let mut scene = Scene::filled(variant, &[A]);
+        // These are the last segment that was copied, and the last that has left the disk.
+        for end in [UnifiedLog::tiered_end, UnifiedLog::local_log_start_offset] {
+            let (end, mut keys) = (
+                format!("{:020}", scene.look(A, end)),
+                scene.world.bucket.keys().into_iter(),
+            );
+            let manifest = keys.rfind(|key| key.rsplit('/').next().unwrap() < end.as_str());
+            scene.world.bucket.remove_objects(&manifest.unwrap());
+        }
+        let request = reassignment(TOPIC.name, 0, Some(&[A, B]));
+        scene.world.complete("the move has begun", async |mut admin| {
+            admin.send_to(A, 0, request).await.unwrap()
+        });
+        scene.world.run_for(2000);
+        assert_eq!(scene.partition().isr.len(), 2);
+    });
+}
