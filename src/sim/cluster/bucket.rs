@@ -54,7 +54,7 @@ impl SimBucket {
         self.0.lock().objects.keys().cloned().collect()
     }
 
-    /// Brokers no longer find the objects whose keys contain `part`. The invariants do not miss their batches.
+    /// Brokers no longer find the objects whose keys contain `part`, but the invariants still do.
     pub fn remove_objects(&self, part: &str) {
         let state = &mut *self.0.lock();
         state

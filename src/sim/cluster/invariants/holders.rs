@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::super::log_files::{self, StoredBatch};
 use super::super::machine::Machine;
 use super::committed_records::CommittedRecords;
-use crate::log::{TopicPartition, UnifiedLog};
+use crate::log::{FetchIsolation, TopicPartition, UnifiedLog};
 
 #[derive(Default)]
 pub struct Holders {
@@ -49,7 +49,15 @@ impl Holders {
     pub fn observe_recovery(&mut self, id: i32, log: &UnifiedLog) {
         let destroyed = self.holes.remove(&id).unwrap_or_default();
         let offsets = log.local_log_start_offset()..log.log_end_offset();
-        if let Some(offset) = destroyed.iter().find(|offset| offsets.contains(offset)) {
+        // A start may take the copy of a move in the log's place, and that copy may be whole.
+        let is_there = |offset: i64| {
+            let bytes = log
+                .read_bytes(offset, 1, FetchIsolation::LogEnd, true)
+                .unwrap_or_default();
+            StoredBatch::all_in(&bytes).any(|batch| batch.id().0 == offset && batch.is_intact())
+        };
+        let is_hole = |offset: &&i64| offsets.contains(*offset) && !is_there(**offset);
+        if let Some(offset) = destroyed.iter().find(is_hole) {
             let name = log.topic_partition();
             panic!("{name} on broker {id} goes on behind a hole at offset {offset}: it has {offsets:?}");
         }

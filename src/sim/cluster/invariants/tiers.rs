@@ -1,6 +1,6 @@
 //! What a replica has deleted from its disk is in the bucket, and the log start offset rises only as far as
-//! a client or the retention asks. Switching tiering off gives up only what no replica has on its disk. In the
-//! end the bucket holds the live segments of tiered topics and nothing else.
+//! a client or the retention asks. Switching tiering off gives up only what no replica has on its disk. In
+//! the end the bucket holds the live segments of tiered topics and nothing else.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
