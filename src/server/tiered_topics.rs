@@ -12,6 +12,7 @@ use crate::config::{KafkaConfig, tiering};
 use crate::io::disk::Disk;
 use crate::log::TIER_MARK;
 use crate::metadata::{ConfigResourceType, MetadataDelta, MetadataImage, MetadataPublisher};
+use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::remote::store::SegmentStore;
 
 const TOPICS_NAMED_MAX: usize = 20;
@@ -99,7 +100,10 @@ impl MetadataPublisher for TieredTopicGuard {
 
 /// Names those of `topics` that are tiered and have a replica on this broker.
 fn refusal<'a>(node_id: i32, image: &MetadataImage, topics: impl Iterator<Item = &'a str>) -> Option<String> {
-    let is_tiered = |name: &&str| tiering::is_tiered(&image.configs.topic_overrides(name));
+    // That topic is never tiered, whatever its configs say.
+    let is_tiered = |name: &&str| {
+        *name != REMOTE_LOG_METADATA_TOPIC && tiering::is_tiered(&image.configs.topic_overrides(name))
+    };
     let is_here = |name: &&str| {
         image.topics.by_name(name).is_some_and(|topic| {
             let mut partitions = topic.partitions.values();

@@ -1,4 +1,4 @@
-//! Keeps `__remote_log_metadata` from being destroyed by accident, while a topic is tiered. Pure.
+//! Keeps `__remote_log_metadata` from being destroyed by accident, while a topic may need it. Pure.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +9,37 @@ use crate::metadata::ConfigResourceType;
 use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::protocol::{ApiError, ErrorCode};
 
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+
 impl ControllerState {
     /// `harm` completes the sentence "The topic cannot ...".
     fn refuse_harm(&self, topic: &str, code: ErrorCode, harm: &str) -> Result<(), ApiError> {
         if topic != REMOTE_LOG_METADATA_TOPIC {
             return Ok(());
         }
-        let tiered = self.image().configs.iter().find(|(resource, overrides)| {
-            resource.resource_type == ConfigResourceType::Topic
-                && *resource.name != *topic
-                && is_tiered(overrides)
+        let mut configs = self.image().configs.iter();
+        let reason = configs.find_map(|(resource, overrides)| {
+            let name = &resource.name;
+            if resource.resource_type != ConfigResourceType::Topic || **name == *topic {
+                return None;
+            }
+            if is_tiered(overrides) {
+                return Some(format!("{name} is tiered, because remote segments cannot be read without it"));
+            }
+            // Only brokers know when the segments are gone.
+            let is_true = |text: &String| text.trim().eq_ignore_ascii_case("true");
+            overrides.get(DELETE_ON_DISABLE).is_some_and(is_true).then(|| {
+                format!(
+                    "{name} has {DELETE_ON_DISABLE}=true, because its replicas may still need remote segments. \
+                     Remove that config when the topic's objects are gone"
+                )
+            })
         });
-        tiered.map_or(Ok(()), |(resource, _)| {
-            let message = format!(
-                "The topic {topic} cannot {harm} while {} is tiered, because remote segments cannot be read \
-                 without it.",
-                resource.name
-            );
-            Err(ApiError::new(code, message))
+        reason.map_or(Ok(()), |reason| {
+            Err(ApiError::new(
+                code,
+                format!("The topic {topic} cannot {harm} while {reason}."),
+            ))
         })
     }
 

@@ -687,14 +687,18 @@ fn metadata_of_tiered_storage_is_not_deleted_while_a_topic_is_tiered() {
     let mut fixture = Fixture::new(&[("remote.log.storage.system.enable", "true")]);
     fixture.start_kavka_broker(1);
     let metadata = fixture.create_topic("__remote_log_metadata", 1, 1);
-    let tiered = with_config(topic("archive", 1, 1), "remote.storage.enable", Some("true"));
-    fixture.create(&create_request(vec![tiered])).unwrap();
-    let (records, response) = delete(&mut fixture, &by_id(&[metadata])).unwrap();
-    let (_, _, code, message) = results(&response).remove(0);
-    assert!(records.is_empty() && code == ErrorCode::PolicyViolation.code());
-    assert!(message.unwrap().contains("while archive is tiered"));
-    let archive = fixture.state.image().topics.id_of("archive").unwrap();
-    for id in [archive, metadata] {
-        assert_eq!(delete(&mut fixture, &by_id(&[id])).unwrap().0.len(), 1);
+    for (key, reason) in [
+        ("remote.storage.enable", "while archive is tiered"),
+        ("remote.log.delete.on.disable", "may still need remote segments"),
+    ] {
+        let archive = with_config(topic("archive", 1, 1), key, Some("true"));
+        fixture.create(&create_request(vec![archive])).unwrap();
+        let (records, response) = delete(&mut fixture, &by_id(&[metadata])).unwrap();
+        let (_, _, code, message) = results(&response).remove(0);
+        assert!(records.is_empty() && code == ErrorCode::PolicyViolation.code());
+        assert!(message.unwrap().contains(reason));
+        let archive = fixture.state.image().topics.id_of("archive").unwrap();
+        delete(&mut fixture, &by_id(&[archive])).unwrap();
     }
+    assert_eq!(delete(&mut fixture, &by_id(&[metadata])).unwrap().0.len(), 1);
 }

@@ -66,7 +66,16 @@ pub(super) async fn run(
         leader.advance(remote).await
     };
     match advance.await {
-        Ok(needless) => deleting::of_garbage(job, needless, || leader.is_due()).await,
+        Ok(needless) if needless.is_empty() => {}
+        Ok(needless) => {
+            deleting::of_garbage(job, needless, || leader.is_due()).await;
+            if tiering.catalogs.log(key).is_some_and(|remote| remote.is_empty()) {
+                tracing::info!(
+                    "{} has left tiered storage, and its objects are deleted",
+                    partition.topic_partition()
+                );
+            }
+        }
         Err(error) if leader.is_due() => {
             warn(
                 &format!("delete the remote segments of {}", partition.topic_partition()),
