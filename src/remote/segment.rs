@@ -40,8 +40,8 @@ pub(crate) struct RemoteSegment {
 }
 
 impl RemoteSegment {
-    /// Apache Kafka must read the topic, so a barrier is an empty segment of no broker, which is announced and
-    /// deleted in one batch. It begins at the offset below which the records are given up.
+    /// Apache Kafka must read the topic, so a barrier is an empty segment of no broker, which is announced
+    /// and deleted in one batch. It begins at the offset below which the records are given up.
     pub(crate) fn barrier(
         topic_id: Uuid,
         partition: TopicPartition,

@@ -120,7 +120,8 @@ impl Partition {
                 .is_some_and(|tiering| tiering.has_catalog())
     }
 
-    /// True until a log that may have lost its end was compared with remote storage, or another replica leads.
+    /// True until a log that may have lost its end was compared with remote storage, or another replica
+    /// leads.
     pub(crate) fn has_yet_to_ask_store(&self) -> bool {
         let (log, last_leader) = (self.log(), self.state().registration().last_leader());
         let is_next_leader = last_leader == Some(self.context.node_id) || self.waits_for_store();

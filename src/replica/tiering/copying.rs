@@ -205,7 +205,8 @@ impl Copier {
             || is_untouched
     }
 
-    /// It ends early when the deletion job has removed what `failed` left, which shows that the store is back.
+    /// It ends early when the deletion job has removed what `failed` left, which shows that the store is
+    /// back.
     async fn pause_after(&self, failed: &RemoteSegment, pause: Duration) {
         let (catalogs, key) = (&self.tiering.catalogs, self.partition.id().key());
         let is_left = || {

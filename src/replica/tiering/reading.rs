@@ -34,8 +34,9 @@ pub(in crate::replica) enum RemoteFetch {
     Lost,
 }
 
-/// What each search for aborts that waits for a download has found, and where it goes on. The cache may be too
-/// small for all the indexes of one search. The key is the partition, its last epoch and the fetched offsets.
+/// What each search for aborts that waits for a download has found, and where it goes on. The cache may be
+/// too small for all the indexes of one search. The key is the partition, its last epoch and the fetched
+/// offsets.
 pub(super) type AbortSearches =
     IndexMap<(PartitionKey, Option<i32>, Range<i64>), (Vec<AbortedTransaction>, i64)>;
 

@@ -285,7 +285,8 @@ impl Rounds<'_> {
             },
             false => Retention { ms: -1, bytes: -1 },
         };
-        // After tiering was switched off, a segment may have been deleted although another disk has its records.
+        // After tiering was switched off, a segment may have been deleted although another disk has its
+        // records.
         let start = match policy {
             Some(_) if !log.lacks_records() => situation.log_start_offset(retention),
             _ => situation.retained_from(outline.log_start_offset, retention),

@@ -189,7 +189,8 @@ impl Leader<'_> {
         let mut replica = replica
             .filter(|_| image.cluster.is_active(id))
             .ok_or(TierError::Absent(id))?;
-        // With older metadata, the replica could read the catalog from a deposed leader, and miss the barrier.
+        // With older metadata, the replica could read the catalog from a deposed leader, and miss the
+        // barrier.
         if let Some(cursor) = tiering.catalogs.cursor_of(self.partition.id().key())
             && let Some(catalog) = image.topics.partition(cursor.topic_id, cursor.partition)
             && replica.epoch_of_catalog(cursor.partition).await? < catalog.leader_epoch

@@ -94,8 +94,8 @@ impl Multipart {
         }
         self.wait_until_sending(0).await?;
         let completed = self.upload.as_mut().ok_or_else(interrupted)?.complete().await;
-        // The client takes a success for a failure if the key in it contains one of S3's error codes, as that of
-        // the topic `SlowDownEvents` does. Its retry then succeeds again, or finds no upload any more.
+        // The client takes a success for a failure if the key in it contains one of S3's error codes, as that
+        // of the topic `SlowDownEvents` does. Its retry then succeeds again, or finds no upload any more.
         if let Err(error) = completed
             && !error.to_string().contains("</CompleteMultipartUploadResult>")
         {
