@@ -191,14 +191,18 @@ def tiered_topic(client: Client) -> None:
     def offset(timestamp: int) -> int:
         return int(tiering.list_offset(partition.leader, partition.topic, timestamp)["offset"])
 
+    def has_objects() -> bool:
+        # The folder of a topic's objects is named after the topic and its id.
+        return any(client.cluster.bucket.glob(f"{client.name}-*"))
+
+    until("the first objects", has_objects)
     until("two segments to leave the disk", lambda: offset(tiering.EARLIEST_LOCAL) >= 2)
     read_first_record(client, partition)
     if not client.is_tidy:
         client.stay_away(TIERED_SECONDS)
         until("the remote segments to expire", lambda: offset(tiering.EARLIEST) >= 2)
     delete_topic(client)
-    # The folder of a topic's objects is named after the topic and its id.
-    until("the objects to be deleted", lambda: not any(client.cluster.bucket.glob(f"{client.name}-*")))
+    until("the objects to be deleted", lambda: not has_objects())
 
 
 def producer(client: Client) -> None:
