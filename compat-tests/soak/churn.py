@@ -28,7 +28,7 @@ from soak_cluster import (
     until,
 )
 
-GROUP_ID_NOT_FOUND, MEMBER_ID_REQUIRED = 69, 79
+UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND, MEMBER_ID_REQUIRED = 25, 69, 79
 ACCEPT = 1
 SCRAM_SHA_256, SCRAM_ITERATIONS = 1, 4096
 TIMEOUT_MS = SESSION_SECONDS * 1000
@@ -59,8 +59,15 @@ def join_classic(client: Client, coordinator: Node, partition: Partition) -> Cal
         "protocolType": "consumer",
         "protocols": [{"name": "range", "metadata": subscription}],
     }
-    member_id = ask("JoinGroup", 9, also=[MEMBER_ID_REQUIRED], **terms)["memberId"]
-    generation = ask("JoinGroup", 9, memberId=member_id, **terms)["generationId"]
+
+    def join() -> Struct | None:
+        """As in Kafka, the group is empty between the two requests, so it may expire there."""
+        offered = ask("JoinGroup", 9, also=[MEMBER_ID_REQUIRED], **terms)["memberId"]
+        answer = ask("JoinGroup", 9, also=[UNKNOWN_MEMBER_ID], memberId=offered, **terms)
+        return None if answer["errorCode"] else answer
+
+    joined = until("the member to join", join)
+    member_id, generation = joined["memberId"], joined["generationId"]
     nothing = [{"memberId": member_id, "assignment": struct.pack(">hii", 0, 0, -1)}]
     ask("SyncGroup", 4, memberId=member_id, generationId=generation, assignments=nothing)
     commit(client, coordinator, partition, member_id, generation)
