@@ -90,6 +90,9 @@ const CONTROL_THREADS: usize = 3;
 const BULK_THREADS: RangeInclusive<usize> = 2..=4;
 /// These threads do work that may hang in a file. `disk_gate.rs` takes up to 16 for each stalled disk.
 const BLOCKING_THREADS_MAX: usize = 128;
+/// The pool gives jobs to its idle threads in turn, so one job for each thread in this time keeps them all,
+/// with their stacks and buffers. With a longer time, a few jobs a second would keep the threads of a burst.
+const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_millis(100);
 
 /// The things from which every part of the node is built.
 struct NodeEnvironment {
@@ -230,7 +233,7 @@ fn runtime(name: &'static str, threads: usize) -> Result<Runtime, ServerError> {
     let mut builder = Builder::new_multi_thread();
     builder
         .max_blocking_threads(BLOCKING_THREADS_MAX)
-        .thread_keep_alive(Duration::from_secs(2))
+        .thread_keep_alive(BLOCKING_THREAD_IDLE_MAX)
         .thread_name(format!("kavka-{name}"))
         .enable_all();
     lookout::watched_runtime(&mut builder, threads).map_err(ServerError::system("start its threads"))

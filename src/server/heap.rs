@@ -16,7 +16,7 @@ const PAUSE_PER_WORK: u32 = 200;
 /// A check may also have been slow because its thread was not running.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Less than this is not worth the page faults that follow a trim.
-const FREED_BYTES_MIN: i64 = 16 << 20;
+const FREED_BYTES_MIN: i64 = 2 << 20;
 
 #[derive(Debug, Clone, Copy)]
 struct HeapUsage {
