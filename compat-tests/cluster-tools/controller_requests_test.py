@@ -47,9 +47,13 @@ class Controller:
         self.brokers: dict[int, PlayedBroker] = {}
         self.topic_ids = {"unknown": UNKNOWN_ID, "zero": uuid.UUID(int=0)}
         software = {"clientSoftwareName": "test", "clientSoftwareVersion": "1"}
-        levels = wait_for(
-            "features", lambda: node.ask_controller("ApiVersions", 4, **software).get("finalizedFeatures")
-        )
+
+        def all_levels() -> list[Struct] | None:
+            found = node.ask_controller("ApiVersions", 4, **software).get("finalizedFeatures") or []
+            # A controller that has just been elected may not name this one yet.
+            return found if any(each["name"] == "metadata.version" for each in found) else None
+
+        levels = wait_for("features", all_levels)
         self.features = [
             {"name": each["name"], "maxSupportedVersion": each["maxVersionLevel"]} for each in levels
         ]
