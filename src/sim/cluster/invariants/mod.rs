@@ -189,10 +189,10 @@ impl Invariants {
                 if let Ok(replica) = services.replica_manager.get_partition(name)
                     && logs.is_log_dir_online(&log.parent_dir())
                 {
-                    partition.observe_replica(id, replica);
                     if let Some(registration) = registration(&self.metadata, name) {
                         partition.observe_disk(id, &log, &registration.replicas);
                     }
+                    partition.observe_replica(id, replica);
                     eligible_replicas::check(partition, &self.metadata);
                 }
             }

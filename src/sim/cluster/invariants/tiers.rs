@@ -37,7 +37,6 @@ impl PartitionInvariants {
             offsets,
             given_up_below,
         } = &mut self.disks;
-        offsets.insert(id, log.local_log_start_offset()..log.log_end_offset());
         if log.tier_policy().is_none() {
             let disks = replicas.iter().filter_map(|id| offsets.get(id));
             // A replica that has fallen behind another's disk has to drop its records in order to go on.
@@ -48,6 +47,8 @@ impl PartitionInvariants {
                 .min();
             *given_up_below = lowest.unwrap_or(0).max(*given_up_below);
         }
+        // This comes last, or a start that has just risen too far would excuse itself.
+        offsets.insert(id, log.local_log_start_offset()..log.log_end_offset());
     }
 
     pub(super) fn observe_log_start(&mut self, id: i32, log: &UnifiedLog) {
