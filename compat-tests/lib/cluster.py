@@ -68,9 +68,14 @@ APACHE = apache(servers.APACHE_VERSION)
 KINDS = {"kavka": KAVKA, "apache": APACHE}
 
 
-def wait_for(what: str, probe: Callable[[], T | None], seconds: float = PATIENCE_SECONDS) -> T:
-    """Polls until `probe` returns something true. A node that does not answer is asked again."""
-    deadline = time.monotonic() + seconds
+def wait_for(
+    what: str, probe: Callable[[], T | None], seconds: float = PATIENCE_SECONDS, pause_max: float = 0.1
+) -> T:
+    """Polls until `probe` returns something true. A node that does not answer is asked again.
+
+    The pause between two attempts begins at 0.1 s, and doubles up to `pause_max`.
+    """
+    deadline, pause = time.monotonic() + seconds, 0.1
     while True:
         last: object
         try:
@@ -81,7 +86,8 @@ def wait_for(what: str, probe: Callable[[], T | None], seconds: float = PATIENCE
             last = error
         if time.monotonic() > deadline:
             raise AssertionError(f"waited {seconds:.0f} s for {what}; the last result was {last!r}")
-        time.sleep(0.1)
+        time.sleep(pause)
+        pause = min(2 * pause, pause_max)
 
 
 def kafka_uuid(value: uuid.UUID) -> str:

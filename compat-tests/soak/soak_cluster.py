@@ -14,7 +14,7 @@ import tiering
 import wire
 from asking import ask_any, errors_in, set_configs
 from certificates import Authority
-from cluster import Cluster, Node, Struct, kafka_uuid
+from cluster import Cluster, Node, Struct, kafka_uuid, wait_for
 
 T = TypeVar("T")
 
@@ -82,19 +82,7 @@ PROPERTIES: Mapping[str, object] = {
 
 def until(what: str, probe: Callable[[], T | None]) -> T:
     """Like `wait_for`, but with growing pauses, because many rounds wait at the same time."""
-    deadline, pause = time.monotonic() + PATIENCE_SECONDS, 0.1
-    while True:
-        last: object
-        try:
-            last = found = probe()
-            if found:
-                return found
-        except OSError as error:
-            last = error
-        if time.monotonic() > deadline:
-            raise AssertionError(f"waited in vain for {what}; the last result was {last!r}")
-        time.sleep(pause)
-        pause = min(2 * pause, 3)
+    return wait_for(what, probe, PATIENCE_SECONDS, pause_max=3)
 
 
 def quota(entity_type: str, name: str | None, key: str, remove: bool = False) -> Struct:
