@@ -40,6 +40,7 @@ pub mod protocol;
 pub mod record;
 mod remote;
 
+mod common;
 pub mod config;
 pub mod metrics;
 pub mod security;

@@ -10,6 +10,7 @@ mod control_plane;
 mod cordons;
 mod dynamic_config;
 mod fatal;
+pub(crate) mod formatting;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod heap;
 mod listeners;
@@ -25,7 +26,6 @@ mod registration;
 pub(crate) mod sasl;
 pub(crate) mod security;
 mod services;
-pub(crate) mod signals;
 mod storage;
 mod tiered_topics;
 
@@ -37,10 +37,11 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use uuid::Uuid;
 
+use crate::common::node_view::Observer;
 use crate::config::{ConfigError, KafkaConfig};
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
-use crate::io::lookout;
+use crate::io::{lookout, signals};
 use crate::log::LogError;
 use crate::log::meta_properties::MetaPropertiesError;
 use crate::metadata::MetadataCache;
@@ -51,7 +52,7 @@ use crate::remote::store::Bucket;
 
 use fatal::Fatal;
 use node::Node;
-pub(crate) use observation::{ClientTotals, Observation, Observer};
+use observation::Observation;
 
 /// The reason why a node does not start or ends by itself.
 #[derive(Debug, thiserror::Error)]
@@ -160,7 +161,7 @@ pub(crate) fn run_observed(config: KafkaConfig, observer: Option<Observer>) -> R
         let started = |_| {
             observe
                 .into_iter()
-                .for_each(|(observer, observation)| observer(observation))
+                .for_each(|(observer, observation)| observer(Box::new(observation)))
         };
         node.run_until(started, stop).await
     })

@@ -4,7 +4,9 @@
 //! Kafka, a change lasts until the process ends.
 
 pub mod log_limiter;
+pub(crate) mod log_output;
 mod loggers;
+pub(crate) mod logging;
 mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,8 @@ use std::process::{Command, Stdio};
 
 use super::invocation::{Daemon, NODE_CLASS};
 use super::tools::Manner;
-use super::{CliError, print_error, start};
+use super::{CliError, start};
+use crate::io::print_error;
 
 pub(super) fn run(program: &Path, daemon: Daemon) -> Result<(), CliError> {
     let mut command = Command::new(env::current_exe()?);

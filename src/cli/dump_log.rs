@@ -155,7 +155,7 @@ pub(super) fn dump(
             "timeindex" => indexes::dump_time_index(path, options, out, mismatches)?,
             "snapshot" => indexes::dump_producer_snapshot(&std::fs::read(path).map_err(io_error)?, out)?,
             "txnindex" => indexes::dump_transaction_index(&std::fs::read(path).map_err(io_error)?, out)?,
-            _ => super::print_error(&format!("Ignoring unknown file {}", path.display())),
+            _ => crate::io::print_error(&format!("Ignoring unknown file {}", path.display())),
         }
     }
     Ok(())

@@ -5,7 +5,7 @@ mod remote;
 
 use crate::record::Record;
 
-use super::record_json::{self, DecodeError, FieldReader, Json};
+use crate::cli::tools::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum RecordDecoder {
@@ -228,24 +228,5 @@ fn decode_members(json: &mut Json) {
                 *value = decoded;
             }
         }
-    }
-}
-
-pub(super) fn name_transaction_status(json: &mut Json) {
-    const NAMES: &[&str] = &[
-        "Empty",
-        "Ongoing",
-        "PrepareCommit",
-        "PrepareAbort",
-        "CompleteCommit",
-        "CompleteAbort",
-        "Dead",
-        "PrepareEpochFence",
-    ];
-    if let Some(status) = json.get_mut("transactionStatus")
-        && let Json::Number(number) = *status
-        && let Some(name) = usize::try_from(number).ok().and_then(|number| NAMES.get(number))
-    {
-        *status = Json::Text((*name).to_owned());
     }
 }

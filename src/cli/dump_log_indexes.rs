@@ -206,7 +206,7 @@ pub(super) fn dump_transaction_index(bytes: &[u8], out: &mut dyn Write) -> Resul
 
 pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Result<(), CliError> {
     if bytes.len() < PRODUCER_SNAPSHOT_HEADER_SIZE {
-        super::print_error(&format!(
+        crate::io::print_error(&format!(
             "Snapshot is corrupt: {} bytes are less than its header",
             bytes.len()
         ));
@@ -215,7 +215,7 @@ pub(super) fn dump_producer_snapshot(bytes: &[u8], out: &mut dyn Write) -> Resul
     let stored = (&bytes[2..]).get_i32() as u32;
     let computed = crc32c::crc32c(&bytes[6..]);
     if stored != computed {
-        super::print_error(&format!(
+        crate::io::print_error(&format!(
             "Snapshot is corrupt (CRC is no longer valid). Stored crc: {stored}. Computed crc: {computed}"
         ));
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::record_json::{self, FieldReader, Json};
+use crate::cli::tools::record_json::{self, FieldReader, Json};
 use crate::record::Record;
 
 const SEGMENT_STATES: &[&str] = &[

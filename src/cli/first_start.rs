@@ -12,8 +12,8 @@ use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::Disk;
 use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, MetaPropertiesEnsemble};
 
-use super::formatter::{self, FormatOptions, InitialControllers};
-use super::{CliError, founding, misplaced_data, storage};
+use super::{CliError, founding, misplaced_data};
+use crate::server::formatting::{self, FormatOptions, InitialControllers};
 
 /// How the node was started.
 pub(super) enum Launch {
@@ -37,7 +37,7 @@ pub(super) fn prepare_log_dirs(
     if ensemble.unformatted.is_empty() {
         return check_metadata_log_exists(&**disk, config);
     }
-    misplaced_data::check(&ensemble.unformatted)?;
+    formatting::misplaced_data::check(&ensemble.unformatted)?;
     if matches!(launch, Launch::Image(_)) {
         misplaced_data::check_image_defaults(&**disk, config, &ensemble.unformatted)?;
     }
@@ -45,7 +45,7 @@ pub(super) fn prepare_log_dirs(
         && ensemble
             .formatted
             .keys()
-            .all(|dir| formatter::is_unused(&**disk, dir));
+            .all(|dir| formatting::is_unused(&**disk, dir));
     let is_enabled = config
         .kavka_auto_format_enable
         .unwrap_or(!matches!(launch, Launch::WithFile));
@@ -56,11 +56,11 @@ pub(super) fn prepare_log_dirs(
         _ if !is_enabled => return Err(refusal("kavka.auto.format.enable is off")),
         _ => {
             let mut unformatted = ensemble.unformatted.iter();
-            if let Some(dir) = unformatted.find(|dir| !formatter::is_unused(&**disk, dir)) {
+            if let Some(dir) = unformatted.find(|dir| !formatting::is_unused(&**disk, dir)) {
                 return Err(refusal(&format!("{} is not empty", dir.display())));
             }
             FormatOptions {
-                cluster_id: storage::random_uuid(),
+                cluster_id: crate::common::ids::random_uuid(),
                 initial_controllers: sole_voter(config).map_err(refusal)?,
                 ..FormatOptions::default()
             }
@@ -75,7 +75,7 @@ pub(super) fn prepare_log_dirs(
         founding::complete(config, &mut options)?;
     }
     let (now_ms, mut output) = (SystemClock::new().now_ms(), Vec::new());
-    formatter::format(disk, config, &options, now_ms, super::random, &mut output)?;
+    formatting::format(disk, config, &options, now_ms, crate::io::random, &mut output)?;
     // The line about the bootstrap metadata is left out, because it may hold SCRAM keys.
     let output = String::from_utf8_lossy(&output);
     for line in output.lines().filter(|line| line.starts_with("Formatting")) {

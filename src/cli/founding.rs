@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 
-use super::formatter::{DynamicVoter, FormatOptions, InitialControllers};
 use super::{CliError, scram};
 use crate::api::cluster::founding::{add_question, answer_in};
 use crate::client::{Address, Connector, api_versions_request};
 use crate::cluster_client::{ClientSettings, Cluster, ClusterResult, Route};
 use crate::config::KafkaConfig;
+use crate::io::signals::StopSignals;
 use crate::log::meta_properties;
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::raft::ReplicaKey;
 use crate::raft::founding::{Founding, QuorumPast};
+use crate::server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
 use crate::server::sasl::scram_login_to_controllers;
 use crate::server::security::own_connector;
-use crate::server::signals::StopSignals;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(200);
@@ -34,7 +34,7 @@ pub(super) fn complete(config: &KafkaConfig, options: &mut FormatOptions) -> Res
     }
     // Nobody can make this user before there is a quorum, and `--add-scram` would show its password to `ps`.
     if let Some((mechanism, name, password)) = scram_login_to_controllers(config)? {
-        let own = scram::with_password(mechanism, &name, &password, super::random)?;
+        let own = scram::with_password(mechanism, &name, &password, crate::io::random)?;
         let users = &mut options.scram_users;
         if !users
             .iter()
@@ -69,7 +69,7 @@ fn initial_controllers(config: &KafkaConfig, cluster_id: &str) -> Result<Initial
     };
     let own = ReplicaKey::new(
         config.node_id,
-        meta_properties::generate_directory_id(&mut super::random),
+        meta_properties::generate_directory_id(&mut crate::io::random),
     );
     let voters = voters(config, [own].into_iter().chain(others))?;
     tracing::info!("no other controller has been part of a quorum, so this one founds it");

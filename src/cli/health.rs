@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{CliError, command_config, docker, flag_value, running_nodes};
-use crate::api::cluster::health::HealthQuestion;
 use crate::client::{Address, ClientError, Connector, api_versions_request};
 use crate::cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Route};
+use crate::common::HealthQuestion;
 use crate::config::listeners::parse_host_port;
 use crate::config::{KafkaConfig, ProcessRole, SecurityProtocol};
 use crate::protocol::{ApiKey, ErrorCode};

@@ -1,4 +1,4 @@
-//! Explains why a log directory may look empty although the node has data.
+//! Notices a volume of the apache/kafka image that is mounted where this image does not look.
 
 use std::path::{Path, PathBuf};
 
@@ -31,33 +31,6 @@ pub(super) fn check_image_defaults(
              image leaves it. Mount that volume at {DATA_DIR}, or add KAFKA_LOG_DIRS={dir} to the node's \
              other variables."
         );
-    }
-    Ok(())
-}
-
-/// Fails if the data of one of these unformatted directories seems to lie elsewhere.
-pub(super) fn check(unformatted: &[PathBuf]) -> Result<(), CliError> {
-    for dir in unformatted {
-        let name = dir.to_string_lossy();
-        // Without a trailing slash, the last component of a path is not followed if it is a link.
-        for path in dir.components().as_path().ancestors() {
-            if let (Ok(target), false) = (path.read_link(), path.exists()) {
-                let (link, target) = (path.display(), target.display());
-                refuse!(
-                    "Cannot use log directory {name}: {link} is a link to {target}, which does not exist."
-                );
-            }
-        }
-        let latin1: String = name.bytes().map(char::from).collect();
-        // In the C locale, Java turns each character outside ASCII into a question mark.
-        for other in [&latin1, &latin1.replace(|c: char| !c.is_ascii(), "?")] {
-            if *other != name && Path::new(other).join(META_PROPERTIES_NAME).exists() {
-                refuse!(
-                    "Log directory {name} is not formatted, but {other} is. Apache Kafka reads its \
-                     configuration as Latin-1 and kept its data there. Make the first a link to the second."
-                );
-            }
-        }
     }
     Ok(())
 }

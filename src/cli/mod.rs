@@ -18,16 +18,12 @@ mod dump_log;
 mod dump_log_decoders;
 mod dump_log_indexes;
 mod first_start;
-mod formatter;
 mod founding;
 mod health;
 mod help;
 mod invocation;
-mod log_output;
-mod logging;
 mod misplaced_data;
 mod node_config;
-mod record_json;
 mod running_nodes;
 mod scram;
 mod start;
@@ -40,9 +36,8 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-pub(crate) use formatter::format_with_defaults;
+use crate::telemetry::log_output;
 use invocation::{Invocation, Process};
-pub(crate) use storage::random_uuid;
 
 /// The line that tells the user why a command failed. Every error converts into it.
 #[derive(Debug)]
@@ -103,21 +98,6 @@ pub fn run(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 fn environment() -> impl Iterator<Item = (String, String)> {
     let text = |text: OsString| text.to_string_lossy().into_owned();
     std::env::vars_os().map(move |(name, value)| (text(name), text(value)))
-}
-
-/// Unlike `eprintln!`, this does not panic when stderr is closed.
-fn print_error(line: &str) {
-    let _ = writeln!(std::io::stderr(), "{line}");
-}
-
-/// Random bits from the operating system, for ids that must be unique.
-fn random() -> u128 {
-    let mut bytes = [0; 16];
-    match rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty()) {
-        Ok(16) => u128::from_ne_bytes(bytes),
-        // Only kernels older than Rust's own minimum lack the call.
-        Ok(_) | Err(_) => fastrand::u128(..),
-    }
 }
 
 fn print(text: &str) -> Result<(), CliError> {

@@ -72,7 +72,7 @@ fn node_at(folder: &Path, own: &Path) -> Option<RunningNode> {
     })
 }
 
-/// Only a node has the thread of `cli/log_output.rs`.
+/// Only a node has the thread of `telemetry/log_output.rs`.
 fn has_log_thread(folder: &Path) -> bool {
     let mut threads = fs::read_dir(folder.join("task")).into_iter().flatten().flatten();
     threads.any(|thread| fs::read(thread.path().join("comm")).is_ok_and(|name| name == b"kavka-stdout\n"))

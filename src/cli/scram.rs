@@ -143,23 +143,6 @@ fn random_salt(mut random: impl FnMut() -> u128) -> Vec<u8> {
     salt
 }
 
-/// The text of Java's `toString` for this record.
-pub(super) fn describe(record: &UserScramCredentialRecord) -> String {
-    let bytes = |bytes: &[u8]| {
-        let numbers: Vec<String> = bytes.iter().map(|byte| (*byte as i8).to_string()).collect();
-        format!("[{}]", numbers.join(", "))
-    };
-    format!(
-        "UserScramCredentialRecord(name='{}', mechanism={}, salt={}, storedKey={}, serverKey={}, iterations={})",
-        record.name.as_str(),
-        record.mechanism,
-        bytes(&record.salt),
-        bytes(&record.stored_key),
-        bytes(&record.server_key),
-        record.iterations
-    )
-}
-
 #[cfg(test)]
 mod scram_test {
     use super::*;

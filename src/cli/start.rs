@@ -10,7 +10,8 @@ use crate::security::pattern_warnings;
 
 use super::first_start::{self, Launch};
 use super::tools::NodeConsole;
-use super::{CliError, help, logging, node_config};
+use super::{CliError, help, node_config};
+use crate::telemetry::logging;
 
 #[derive(Debug, PartialEq, Eq, Default)]
 pub(super) struct StartArguments {

@@ -6,16 +6,18 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::cli::tools::cluster::feature_levels::{
+    feature_dependencies, parse_feature, parse_release, version_mapping,
+};
+use crate::common::ids::random_uuid;
 use crate::config::KafkaConfig;
 use crate::config::error::hide_password;
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
-use crate::log::meta_properties::{self, META_PROPERTIES_NAME, MetaProperties};
-use crate::metadata::MetadataVersion;
-use crate::metadata::feature_table::{FEATURES, Feature, METADATA_VERSION_NAMES};
+use crate::log::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 
-use super::formatter::{self, DynamicVoter, FormatOptions, InitialControllers};
 use super::{CliError, flag_value, node_config, scram};
+use crate::server::formatting::{self, DynamicVoter, FormatOptions, InitialControllers};
 
 /// The flags of all storage commands. Each command accepts only its own.
 #[derive(Debug, Default)]
@@ -36,8 +38,8 @@ pub(super) fn run(command: &str, arguments: Vec<OsString>, out: &mut dyn Write) 
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     match command {
         "random-uuid" => Ok(writeln!(out, "{}", random_uuid())?),
-        "version-mapping" => version_mapping(arguments.release_version.as_deref(), out),
-        "feature-dependencies" => feature_dependencies(&arguments.features, out),
+        "version-mapping" => Ok(version_mapping(arguments.release_version.as_deref(), out)?),
+        "feature-dependencies" => Ok(feature_dependencies(&arguments.features, out)?),
         "info" => info(&*disk, &load_config(&arguments)?, out),
         _ => format(&disk, arguments, out),
     }
@@ -68,7 +70,7 @@ pub(super) fn parse_arguments(command: &str, arguments: Vec<OsString>) -> Result
             other if !is_format => refuse!("kavka {command}: {}", other.unexpected()),
             Long("cluster-id") | Short('t') => options.cluster_id = flag_value(parser)?,
             Long("add-scram") | Short('S') => {
-                let user = scram::parse(&flag_value(parser)?, super::random)?;
+                let user = scram::parse(&flag_value(parser)?, crate::io::random)?;
                 options.scram_users.push(user);
             }
             Long("ignore-formatted") | Short('g') => options.ignore_formatted = true,
@@ -103,27 +105,20 @@ fn load_config(arguments: &StorageArguments) -> Result<KafkaConfig, CliError> {
     node_config::load(arguments.config.as_deref(), &arguments.overrides)
 }
 
-pub(crate) fn random_uuid() -> String {
-    meta_properties::directory_id_text(meta_properties::generate_directory_id(super::random))
-}
-
 fn format(disk: &Arc<dyn Disk>, arguments: StorageArguments, out: &mut dyn Write) -> Result<(), CliError> {
     let config = load_config(&arguments)?;
     if arguments.format.cluster_id.is_empty() {
         refuse!("argument --cluster-id/-t is required");
     }
     let now_ms = SystemClock::new().now_ms();
-    formatter::format(disk, &config, &arguments.format, now_ms, super::random, out)
-}
-
-pub(super) fn parse_feature(text: &str) -> Result<(String, i16), CliError> {
-    let Some((name, level)) = text.split_once('=') else {
-        refuse!("Can't parse feature=level string {text}: equals sign not found.");
-    };
-    let Ok(level) = level.trim().parse() else {
-        refuse!("Can't parse feature=level string {text}: unable to parse {level} as a short.");
-    };
-    Ok((name.trim().to_owned(), level))
+    Ok(formatting::format(
+        disk,
+        &config,
+        &arguments.format,
+        now_ms,
+        crate::io::random,
+        out,
+    )?)
 }
 
 /// What `info` finds in a node's log directories.
@@ -227,55 +222,6 @@ fn check_directory(
         }
         _ => {}
     }
-}
-
-pub(super) fn parse_release(text: &str) -> Result<MetadataVersion, CliError> {
-    let Some(version) = MetadataVersion::from_name(text) else {
-        let names = METADATA_VERSION_NAMES.join(", ");
-        refuse!("Unknown metadata.version '{text}'. Supported metadata.version are: {names}");
-    };
-    Ok(version)
-}
-
-/// Prints the levels that a new cluster gets.
-fn version_mapping(release_version: Option<&str>, out: &mut dyn Write) -> Result<(), CliError> {
-    let latest = MetadataVersion::LATEST_PRODUCTION.release_name();
-    let text = release_version.or(latest).unwrap_or_default();
-    let version = parse_release(text)?;
-    writeln!(out, "metadata.version={} ({text})", version.0)?;
-    for feature in FEATURES {
-        writeln!(out, "{}={}", feature.name, feature.default_level(version))?;
-    }
-    Ok(())
-}
-
-fn feature_dependencies(wanted: &[(String, i16)], out: &mut dyn Write) -> Result<(), CliError> {
-    if wanted.is_empty() {
-        refuse!("argument --feature/-f is required");
-    }
-    for (name, level) in wanted.iter().cloned() {
-        if name == MetadataVersion::FEATURE_NAME {
-            let Some(version) = MetadataVersion(level).release_name() else {
-                refuse!("Unknown metadata.version {level}");
-            };
-            writeln!(out, "{name}={level} ({version}) has no dependencies.")?;
-            continue;
-        }
-        let feature =
-            Feature::find(&name).ok_or_else(|| CliError::new(format!("Unknown feature: {name}")))?;
-        if !feature.has_level(level) {
-            refuse!("Feature level {level} is not supported for feature {name}");
-        }
-        match feature.dependency(level) {
-            Some(needed) => {
-                writeln!(out, "{name}={level} requires:")?;
-                let version = needed.release_name().unwrap_or_default();
-                writeln!(out, "    metadata.version={} ({version})", needed.0)?;
-            }
-            None => writeln!(out, "{name}={level} has no dependencies.")?,
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

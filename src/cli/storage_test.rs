@@ -1,5 +1,6 @@
 use super::*;
 use crate::io::sim_disk::SimDisk;
+use crate::log::meta_properties;
 
 fn lines(command: &str, arguments: &[&str]) -> Result<String, String> {
     let mut out = Vec::new();
@@ -81,7 +82,7 @@ fn formatted(disk: &Arc<dyn Disk>, config: &KafkaConfig, options: &FormatOptions
         next += 1 << 64;
         next
     };
-    formatter::format(disk, config, options, 0, random, &mut out).map_err(|error| error.0)?;
+    formatting::format(disk, config, options, 0, random, &mut out).map_err(|error| error.to_string())?;
     Ok(String::from_utf8(out).unwrap())
 }
 

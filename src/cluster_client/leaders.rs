@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 
 use super::{Cluster, ClusterError, ClusterResult, Metadata, Route, topic_name};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::TopicName;
 use crate::protocol::{ErrorCode, Request};
 

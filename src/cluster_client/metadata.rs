@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::{ClusterError, ClusterResult, check};
 use crate::client::Address;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use crate::protocol::messages::{BrokerId, MetadataResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};

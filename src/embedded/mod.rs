@@ -102,13 +102,17 @@ impl Builder {
         let controllers: Vec<SocketAddr> = ports.iter().map(|ports| ports.controller).collect();
         let mut cluster = Cluster {
             nodes: Vec::new(),
-            cluster_id: crate::cli::random_uuid(),
+            cluster_id: crate::common::ids::random_uuid(),
             folder,
         };
         for (id, ports) in (1..).zip(ports) {
             let config = settings::of_node(id, &ports, &controllers, &cluster.dir_of(id), &self.settings)?;
-            crate::cli::format_with_defaults(&config, &cluster.cluster_id)
-                .map_err(|reason| Error::Format { id, reason })?;
+            crate::server::formatting::format_with_defaults(&config, &cluster.cluster_id).map_err(
+                |error| Error::Format {
+                    id,
+                    reason: error.to_string(),
+                },
+            )?;
             cluster.nodes.push(EmbeddedNode::new(config, ports));
         }
         cluster.nodes.iter_mut().try_for_each(EmbeddedNode::launch)?;

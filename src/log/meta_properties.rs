@@ -1,33 +1,23 @@
-//! The file `meta.properties`, which names a log directory's cluster, node and own id (KIP-858).
+//! Reads and writes the `meta.properties` of all log directories of a node.
 //!
 //! All directories of a node must agree with each other and with its configuration. The file is always
 //! replaced atomically. `cli/first_start.rs` decides whether an empty directory may be formatted.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use uuid::Uuid;
 
-use crate::config::properties;
 use crate::io::disk::Disk;
 
-pub const META_PROPERTIES_NAME: &str = "meta.properties";
+pub use crate::common::ids::{
+    directory_id_text, generate_directory_id, is_reserved_directory_id, parse_directory_id,
+};
+pub use crate::common::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 
 /// The folder of the metadata log.
 pub const CLUSTER_METADATA_DIR_NAME: &str = "__cluster_metadata-0";
-
-/// The content of the file. Versions 0 and 1 are read, and version 1 is written.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MetaProperties {
-    pub cluster_id: String,
-    pub node_id: i32,
-    /// Kafka writes it since 3.7.
-    pub directory_id: Option<Uuid>,
-}
 
 /// Why the log directories cannot be used. Each is one line that names the file.
 #[derive(Debug, thiserror::Error)]
@@ -83,98 +73,6 @@ pub enum MetaPropertiesError {
         found.display(), configured.display()
     )]
     UnexpectedMetadataLocation { found: PathBuf, configured: PathBuf },
-}
-
-impl MetaProperties {
-    /// Parses the file's text; the error says what is wrong with it.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let values = properties::parse(text).map_err(|(line, message)| format!("line {line}: {message}"))?;
-        let get = |key: &str| values.get(key).map(String::as_str);
-        let id_key = match get("version").unwrap_or("0") {
-            "1" => "node.id",
-            // A broker that was migrated from ZooKeeper keeps version 0. Apache Kafka has given it all
-            // three ids; a file without them comes from a broker that has not been migrated.
-            "0" if ["broker.id", "cluster.id", "directory.id"]
-                .into_iter()
-                .all(|key| get(key).is_some()) =>
-            {
-                "broker.id"
-            }
-            other => return Err(format!("Expected version 1, but found {other}.")),
-        };
-        let cluster_id = get("cluster.id")
-            .ok_or("cluster.id was not specified in the v1 file.")?
-            .to_owned();
-        let node_id = get(id_key).ok_or("node.id was not specified in the v1 file.")?;
-        let node_id = node_id
-            .parse()
-            .map_err(|_| format!("Expected {id_key} to be a number, but found {node_id}."))?;
-        let directory_id = match get("directory.id") {
-            Some(text) => {
-                Some(parse_directory_id(text).ok_or_else(|| format!("Unable to read directory.id {text}."))?)
-            }
-            None => None,
-        };
-        Ok(Self {
-            cluster_id,
-            node_id,
-            directory_id,
-        })
-    }
-
-    /// The file's text as Java writes it, without the date.
-    pub fn to_text(&self) -> String {
-        let mut text = format!("#\nnode.id={}\n", self.node_id);
-        if let Some(directory_id) = self.directory_id {
-            text.push_str(&properties::format_line(
-                "directory.id",
-                &directory_id_text(directory_id),
-            ));
-            text.push('\n');
-        }
-        text.push_str("version=1\n");
-        text.push_str(&properties::format_line("cluster.id", &self.cluster_id));
-        text.push('\n');
-        text
-    }
-}
-
-impl fmt::Display for MetaProperties {
-    /// Prints the form that `kafka-storage.sh info` uses.
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{{cluster.id={}, ", self.cluster_id)?;
-        if let Some(directory_id) = self.directory_id {
-            write!(formatter, "directory.id={}, ", directory_id_text(directory_id))?;
-        }
-        write!(formatter, "node.id={}, version=1}}", self.node_id)
-    }
-}
-
-/// 22 characters of URL-safe base64, as Kafka prints every uuid.
-pub fn directory_id_text(id: Uuid) -> String {
-    URL_SAFE_NO_PAD.encode(id.as_bytes())
-}
-
-/// The inverse of [`directory_id_text`].
-pub fn parse_directory_id(text: &str) -> Option<Uuid> {
-    // Java's decoder takes the padded form too.
-    let bytes = URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()?;
-    Uuid::from_slice(&bytes).ok()
-}
-
-/// The first 100 ids have special meanings (`DirectoryId.reserved`).
-pub fn is_reserved_directory_id(id: Uuid) -> bool {
-    id.as_u128() < 100
-}
-
-/// Draws an id that is not reserved and does not look like a command-line flag.
-pub fn generate_directory_id(mut random: impl FnMut() -> u128) -> Uuid {
-    loop {
-        let id = uuid::Builder::from_random_bytes(random().to_be_bytes()).into_uuid();
-        if !is_reserved_directory_id(id) && !directory_id_text(id).starts_with('-') {
-            return id;
-        }
-    }
 }
 
 /// A node's log directories, sorted into formatted, unformatted and unreadable ones.

@@ -19,9 +19,6 @@
 pub mod meta_properties;
 pub mod validator;
 
-use std::fmt;
-use std::sync::Arc;
-
 pub mod checkpoint;
 mod cleaner;
 mod dirs;
@@ -34,6 +31,7 @@ mod segment;
 mod types;
 mod unified_log;
 
+pub use crate::common::TopicPartition;
 pub use crate::config::LogConfig;
 pub use cleaner::LogCleanerConfig;
 pub(crate) use dirs::folder::{Folder, FolderKind};
@@ -59,28 +57,6 @@ pub use unified_log::scrub::ScrubStats;
 pub(crate) use unified_log::search::search_batch;
 pub(crate) use unified_log::tier_state::TIER_MARK;
 pub(crate) use unified_log::tiered::{LocalBeginning, LocalSegment, LogOutline};
-
-/// A topic's name and a partition's index.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct TopicPartition {
-    pub topic: Arc<str>,
-    pub partition: i32,
-}
-
-impl TopicPartition {
-    pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
-        Self {
-            topic: topic.into(),
-            partition,
-        }
-    }
-}
-
-impl fmt::Display for TopicPartition {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}-{}", self.topic, self.partition)
-    }
-}
 
 #[cfg(test)]
 mod full_disk_test;

@@ -15,6 +15,8 @@ use crate::protocol::records::metadata::{
     BrokerRegistrationChangeRecord, RegisterBrokerRecord, RegisterControllerRecord,
 };
 
+pub use crate::common::feature_table::VersionRange;
+
 /// One advertised listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
@@ -23,19 +25,6 @@ pub struct Endpoint {
     pub host: Arc<str>,
     pub port: u16,
     pub security_protocol: i16,
-}
-
-/// The levels of a feature that a node can serve.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct VersionRange {
-    pub min: i16,
-    pub max: i16,
-}
-
-impl VersionRange {
-    pub fn contains(self, level: i16) -> bool {
-        self.min <= level && level <= self.max
-    }
 }
 
 /// The records of brokers and of controllers list listeners and features alike, but in types of their own.

@@ -9,7 +9,6 @@
 //! | the whole | `image`, `delta`; `image_records` turns an image back into records |
 //! | its parts | `cluster`, `topics`, `partition`, `configs`, `features`, `acls` and the like |
 //! | from raft to the node | `loader`, `batch_loader`, `cache`, `publisher` |
-//! | the levels of features | `metadata_version`, `feature_table` |
 //! | a broker's registration and heartbeats | `lifecycle/` |
 //!
 //! Images share their unchanged parts, so the cost of a new image depends on the size of the change.
@@ -23,13 +22,19 @@ pub mod configs;
 pub mod credentials;
 pub mod delegation_tokens;
 pub mod delta;
-pub mod feature_table;
+pub mod feature_table {
+    //! The features and their levels.
+    pub use crate::common::feature_table::*;
+}
 pub mod features;
 pub mod image;
 pub mod image_records;
 pub(crate) mod lifecycle;
 pub mod loader;
-pub mod metadata_version;
+pub mod metadata_version {
+    //! The levels of `metadata.version`.
+    pub use crate::common::metadata_version::*;
+}
 pub mod partition;
 pub mod producer_ids;
 pub mod publisher;

@@ -1,44 +1,47 @@
-//! What the console in this process may read from its node without a request.
+//! Shows the console in this process what it may read from its node.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::api::Broker;
+use crate::common::node_view::{ClientTotals, NodeView};
 use crate::config::Endpoint;
-use crate::metadata::MetadataImage;
-use crate::metrics::Distribution;
 use crate::network::ConnectionLimits;
 use crate::network::request_metrics::RequestMetrics;
 use crate::protocol::ApiKey;
+use crate::security::acl::{AccessControlEntry, AclFilter};
 
-pub(crate) type Observer = Box<dyn FnOnce(Observation) + Send>;
-
-/// It is handed out once the broker serves its listeners.
-pub(crate) struct Observation {
+pub(super) struct Observation {
     pub(super) broker: Arc<Broker>,
     pub(super) requests: Arc<RequestMetrics>,
-    pub(crate) limits: ConnectionLimits,
-    /// With the ports that were bound.
-    pub(crate) advertised: Vec<Endpoint>,
+    pub(super) limits: ConnectionLimits,
+    pub(super) advertised: Vec<Endpoint>,
 }
 
-/// What clients have done on this broker since it started.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct ClientTotals {
-    pub(crate) bytes_in: f64,
-    pub(crate) bytes_out: f64,
-    pub(crate) produce_times: Distribution,
-}
-
-impl Observation {
-    pub(crate) fn node_id(&self) -> i32 {
+impl NodeView for Observation {
+    fn node_id(&self) -> i32 {
         self.broker.node_id
     }
 
-    pub(crate) fn metadata(&self) -> Arc<MetadataImage> {
-        self.broker.metadata.image()
+    fn advertised(&self) -> &[Endpoint] {
+        &self.advertised
     }
 
-    pub(crate) fn totals(&self) -> ClientTotals {
+    fn may_shut_out(&self, address: Option<IpAddr>) -> bool {
+        self.limits.may_shut_out(address)
+    }
+
+    fn has_acl(&self, filter: AclFilter<'_>, is_wanted: &dyn Fn(&AccessControlEntry) -> bool) -> bool {
+        let image = self.broker.metadata.image();
+        image
+            .acls
+            .index
+            .matching(filter)
+            .iter()
+            .any(|(_, acl)| is_wanted(acl))
+    }
+
+    fn totals(&self) -> ClientTotals {
         let [bytes_in, bytes_out] = self.broker.replica_manager.client_traffic();
         ClientTotals {
             bytes_in,

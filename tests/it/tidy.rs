@@ -160,6 +160,7 @@ fn nodes_start_blocking_work_through_one_door() {
         "src/network/",
         "src/security/",
         "src/sim/",
+        "src/telemetry/log_output.rs",
     ];
     let mut offences = Vec::new();
     for (name, text) in sources() {

@@ -1,45 +1,13 @@
-//! Tells `kavka health` how this node itself stands in the cluster.
-//!
-//! Kafka's requests do not say which node answers them, and ACLs hide topics and the quorum from a probe. So
-//! the question and the answer are a tagged field of ApiVersions, which Apache Kafka ignores. The answer is
-//! empty if all is well, or else a reason in UTF-8 that names no topic.
+//! Answers the question of `kavka health` how this node itself stands in the cluster.
 
 use bytes::Bytes;
 
 use crate::api::{ListenerScope, RequestContext};
+use crate::common::HealthQuestion;
 use crate::metadata::MetadataImage;
 use crate::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::protocol::private_tags::HEALTH_TAG;
 use crate::raft::QuorumContact;
-
-const READY: u8 = 1;
-const ALL_ROLES: u8 = 2;
-
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct HealthQuestion {
-    /// The node must also have caught up, so that a rolling restart may stop the next one.
-    pub(crate) must_be_ready: bool,
-    /// Otherwise only the role of the listener counts.
-    pub(crate) covers_all_roles: bool,
-}
-
-impl HealthQuestion {
-    pub(crate) fn add_to(self, mut request: ApiVersionsRequest) -> ApiVersionsRequest {
-        let flags = u8::from(self.must_be_ready) * READY + u8::from(self.covers_all_roles) * ALL_ROLES;
-        request
-            .unknown_tagged_fields
-            .insert(HEALTH_TAG, vec![flags].into());
-        request
-    }
-
-    /// Returns `None` if the node does not know the question.
-    pub(crate) fn answer_in(response: &ApiVersionsResponse) -> Option<Result<(), String>> {
-        Some(match &**response.unknown_tagged_fields.get(&HEALTH_TAG)? {
-            [] => Ok(()),
-            reason => Err(String::from_utf8_lossy(reason).into_owned()),
-        })
-    }
-}
 
 /// A request without the question gets exactly Kafka's response.
 pub(in crate::api) fn answer(
@@ -47,16 +15,8 @@ pub(in crate::api) fn answer(
     request: &ApiVersionsRequest,
     response: &mut ApiVersionsResponse,
 ) {
-    let Some(flags) = request
-        .unknown_tagged_fields
-        .get(&HEALTH_TAG)
-        .and_then(|value| value.first())
-    else {
+    let Some(question) = HealthQuestion::in_request(request) else {
         return;
-    };
-    let question = HealthQuestion {
-        must_be_ready: flags & READY != 0,
-        covers_all_roles: flags & ALL_ROLES != 0,
     };
     let reason = check(context, question).err().unwrap_or_default();
     response

@@ -32,9 +32,10 @@ use std::process::Command;
 use crate::config::KafkaConfig;
 
 use super::first_start::{Launch, bootstraps_from_itself, is_loopback};
-use super::formatter::{DynamicVoter, FormatOptions, InitialControllers};
-use super::storage::StorageArguments;
-use super::{CliError, logging, node_config, scram, start, storage};
+use super::storage::{self, StorageArguments};
+use super::{CliError, node_config, scram, start};
+use crate::server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
+use crate::telemetry::logging;
 pub(super) use data_folder::{DATA_DIR, OFFICIAL_IMAGE_DIRS};
 use description::{Container, Description, Source};
 use files::SystemFiles;
@@ -170,7 +171,10 @@ fn format_options(
     config: &KafkaConfig,
 ) -> Result<FormatOptions, CliError> {
     if options.cluster_id.is_empty() {
-        options.cluster_id = node.cluster_id.clone().unwrap_or_else(storage::random_uuid);
+        options.cluster_id = node
+            .cluster_id
+            .clone()
+            .unwrap_or_else(crate::common::ids::random_uuid);
     }
     if options.initial_controllers == InitialControllers::NotGiven {
         let is_dynamic_voter = config.is_controller() && config.controller_quorum_voters.is_empty();
@@ -184,7 +188,7 @@ fn format_options(
         };
     }
     for user in &node.scram_users {
-        let record = scram::with_password(user.mechanism, &user.name, &user.password, super::random)?;
+        let record = scram::with_password(user.mechanism, &user.name, &user.password, crate::io::random)?;
         options.scram_users.push(record);
     }
     Ok(options)

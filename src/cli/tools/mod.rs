@@ -31,7 +31,7 @@ macro_rules! misuse {
 }
 
 mod balance;
-mod cluster;
+pub(super) mod cluster;
 mod configs;
 mod console;
 mod consume;
@@ -40,9 +40,10 @@ mod health;
 mod node;
 mod partitions;
 mod produce;
+pub(super) mod record_json;
 mod security;
 mod setup;
-mod shell;
+pub(super) mod shell;
 mod topics;
 
 pub(super) use console::NodeConsole;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::join_all;
 
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use crate::metadata::{ConfigResource, ConfigResourceType};
+use crate::common::{ConfigResource, ConfigResourceType};
 use crate::protocol::Request;
 use crate::protocol::messages::describe_configs_request::DescribeConfigsResource;
 use crate::protocol::messages::describe_configs_response::DescribeConfigsResourceResult;

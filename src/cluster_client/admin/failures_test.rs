@@ -9,8 +9,7 @@ use super::reassignments::ElectionType;
 use super::transactions::AbortMarker;
 use crate::cluster_client::test_support::{Asked, fake_node_of_many_apis};
 use crate::cluster_client::{ClientSettings, Cluster, ClusterResult, Properties, text, topic_name};
-use crate::log::TopicPartition;
-use crate::metadata::{ConfigResource, ConfigResourceType};
+use crate::common::{ConfigResource, ConfigResourceType, TopicPartition};
 use crate::protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };

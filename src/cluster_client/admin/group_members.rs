@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::cluster_client::{ByGroup, Cluster, ClusterError, ClusterResult, Node, check, text};
-use crate::coordinator::group::migration::embedded_protocol;
-use crate::log::TopicPartition;
+use crate::common::{TopicPartition, embedded_protocol};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::leave_group_request::MemberIdentity;
 use crate::protocol::messages::{

@@ -9,7 +9,7 @@ use crate::cluster_client::{
     ByGroup, ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Node, Route, by_topic,
     check, text,
 };
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,

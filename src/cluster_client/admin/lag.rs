@@ -8,7 +8,7 @@ use super::offsets::IsolationLevel;
 use crate::cluster_client::{
     ByPartition, Cluster, ClusterError, ClusterResult, Metadata, Node, Route, check,
 };
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::cluster_client::{
     ByPartition, Cluster, ClusterError, ClusterResult, Route, by_topic, check, completed, text,
 };
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,

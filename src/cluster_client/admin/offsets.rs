@@ -1,7 +1,7 @@
 //! Asks the leaders of partitions for offsets.
 
 use crate::cluster_client::{ByPartition, Cluster, ClusterResult, by_topic, check};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse};
 

@@ -1,7 +1,7 @@
 //! Describes and changes the quotas of users, clients and IP addresses.
 
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use crate::metadata::client_quotas::ClientQuotaEntity;
+use crate::common::client_quotas::ClientQuotaEntity;
 use crate::protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use crate::protocol::messages::describe_client_quotas_request::ComponentData;
 use crate::protocol::messages::{

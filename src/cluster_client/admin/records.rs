@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster_client::{ByPartition, Cluster, ClusterResult, by_topic, check};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use crate::protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 

@@ -8,8 +8,7 @@ use tokio::time::Instant;
 use super::log_dirs::LogDir;
 use super::reassignments::Reassignment;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
-use crate::log::TopicPartition;
-use crate::metadata::ConfigResource;
+use crate::common::{ConfigResource, TopicPartition};
 use crate::protocol::ErrorCode;
 
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";

@@ -6,7 +6,7 @@ use super::groups::{GroupOffsets, with_left_out};
 use crate::cluster_client::{
     ByGroup, ByPartition, Cluster, ClusterResult, Node, by_topic, check, text, topic_name,
 };
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };

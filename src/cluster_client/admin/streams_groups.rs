@@ -2,7 +2,7 @@
 
 use super::group_members::{GroupDescription, GroupMember};
 use crate::cluster_client::{ByGroup, Cluster, Node, check};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::streams_group_describe_response::{DescribedGroup, Subtopology, TaskIds};
 use crate::protocol::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use crate::cluster_client::{Cluster, ClusterResult, Route, check};
-use crate::metadata::delegation_tokens::DelegationToken;
+use crate::common::DelegationToken;
 use crate::protocol::messages::create_delegation_token_request::CreatableRenewers;
 use crate::protocol::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use crate::protocol::messages::describe_delegation_token_response::DescribedDelegationToken;

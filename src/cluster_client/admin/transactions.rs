@@ -9,7 +9,7 @@ use crate::cluster_client::{
     ByPartition, Cluster, ClusterError, ClusterResult, CoordinatorKind, Route, by_topic, check, text,
     topic_name,
 };
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_producers_request::TopicRequest;
 pub(crate) use crate::protocol::messages::describe_producers_response::ProducerState;

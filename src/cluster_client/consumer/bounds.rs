@@ -7,7 +7,7 @@ use super::{
     Consumer, ConsumerSettings, OffsetReset, Plan, RecordSource, Start, Subscription, Verdict, about_topic,
 };
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 

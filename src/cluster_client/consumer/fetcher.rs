@@ -15,7 +15,7 @@ use super::{Consumer, ConsumerSettings, OffsetReset, about_topic, is_transient, 
 use crate::client::Peer;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::protocol::messages::fetch_response::PartitionData;
 use crate::protocol::messages::{FetchRequest, FetchResponse};

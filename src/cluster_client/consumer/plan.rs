@@ -7,7 +7,7 @@ use regex::bytes::Regex;
 
 use super::{ConsumerSettings, OffsetReset, about_topic, is_transient};
 use crate::cluster_client::{ClusterResult, Metadata, Topic};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 #[derive(Debug, Clone)]
 pub(crate) enum Subscription {

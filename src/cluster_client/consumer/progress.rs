@@ -17,7 +17,7 @@ use super::group::Membership;
 use super::records::{ConsumerRecord, Fetched, Position, Verdict};
 use super::{ConsumerSettings, OffsetReset, Plan, Start, Subscription};
 use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Topic};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 /// A broker that lags behind may deny a topic that exists, so one answer does not prove a deletion.

@@ -15,7 +15,7 @@ use super::{
     about_topic, unless_transient,
 };
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 
 /// A leader that does not answer holds up the positions of other leaders' partitions for this long.

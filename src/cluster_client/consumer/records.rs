@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::{Buf, Bytes};
 
 use crate::cluster_client::ClusterError;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::record::compression::decompress;
 use crate::record::control_record::{ControlRecordType, control_type_of};

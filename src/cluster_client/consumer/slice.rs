@@ -9,7 +9,7 @@ use super::ConsumerRecord;
 use super::records::Fetched;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::{Cluster, ClusterResult, Route, check};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::FetchRequest;
 use crate::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::record::{BatchHeader, RecordError};

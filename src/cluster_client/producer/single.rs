@@ -4,7 +4,7 @@ use uuid::Uuid;
 
 use super::NewRecord;
 use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, check, topic_name};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::protocol::messages::{ProduceRequest, ProduceResponse};
 use crate::record::{BatchBuilder, BatchOptions};

@@ -1,7 +1,13 @@
 //! Creates, grows and deletes topics: their names and the places of their replicas.
 
 pub mod colliding_names;
-pub mod placement;
+pub mod placement {
+    //! Places the replicas of new partitions.
+    pub use crate::common::placement::*;
+}
 mod tier_metadata;
-pub mod topic_name;
+pub mod topic_name {
+    //! The rules for topic names.
+    pub use crate::common::topic_name::*;
+}
 pub mod topics;

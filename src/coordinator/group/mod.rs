@@ -34,7 +34,10 @@ mod service;
 mod shard;
 mod share;
 mod streams;
-pub mod subscription_regex;
+pub mod subscription_regex {
+    //! Regular expressions over topic names.
+    pub use crate::common::subscription_regex::*;
+}
 
 pub use classic::join::JoiningClient;
 pub use config::GroupConfig;

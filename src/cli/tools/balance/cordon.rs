@@ -12,7 +12,7 @@ use crate::cli::tools::shell::units::listed;
 use crate::cli::tools::shell::{Call, ToolResult};
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::cluster_client::{Cluster, ClusterError};
-use crate::metadata::ConfigResource;
+use crate::common::ConfigResource;
 use crate::protocol::ErrorCode;
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";

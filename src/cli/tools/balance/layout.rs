@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 /// A disk that is fuller than this gives replicas away.
 pub(super) const FULL_PERCENT: u64 = 85;

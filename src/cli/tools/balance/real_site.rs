@@ -20,8 +20,7 @@ use crate::cli::tools::shell::{Call, ToolResult};
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::cluster_client::admin::reassignments::ElectionType;
 use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult};
-use crate::log::TopicPartition;
-use crate::metadata::ConfigResource;
+use crate::common::{ConfigResource, TopicPartition};
 use crate::protocol::ErrorCode;
 
 const PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -61,7 +60,7 @@ impl<'a> RealSite<'a> {
                     None | Some(Stop::AfterRunningMoves) => Stop::Now,
                     // The cluster may not answer, and the journal is always fit for a kill.
                     Some(Stop::Now) => {
-                        crate::cli::print_error("\nThrottles may be left. Run this again to remove them.");
+                        crate::io::print_error("\nThrottles may be left. Run this again to remove them.");
                         std::process::exit(1)
                     }
                 }));

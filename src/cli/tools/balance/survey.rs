@@ -11,7 +11,7 @@ use crate::cli::tools::shell::ToolResult;
 use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{self, Cluster, ClusterError, Node};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 /// A broker that is silent for this long counts as down, even if the controller has not fenced it yet.

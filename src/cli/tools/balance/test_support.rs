@@ -2,7 +2,7 @@
 
 use super::layout::{Broker, Disk, Layout, Partition, Replica};
 use super::planner::{Change, Place};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 pub(super) const GIB: u64 = 1 << 30;
 

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use clap::Command;
 use serde_json::{Value, json};
 
+use super::feature_levels::{self, parse_feature, parse_release};
 use super::present;
-use crate::cli::storage::{self, parse_feature, parse_release};
 use crate::cli::tools::shell::connection::{broker_flags, controller_flag};
 use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
 use crate::cluster_client::Route;
 use crate::cluster_client::admin::features::UpgradeType;
-use crate::metadata::MetadataVersion;
-use crate::metadata::feature_table::{FEATURES, Feature};
+use crate::common::MetadataVersion;
+use crate::common::feature_table::{FEATURES, Feature};
 
 pub(super) const TOOL: Tool = Tool {
     name: "features",
@@ -142,13 +142,6 @@ fn level_text(feature: &str, level: i16) -> String {
     }
 }
 
-/// What `kafka-storage.sh` prints for the subcommand of the same name.
-fn storage_text(call: &Call, flag: Option<String>) -> ToolResult<String> {
-    let (subcommand, mut text) = (call.flags.subcommand().unwrap_or_default(), Vec::new());
-    storage::run(subcommand, flag.into_iter().map(Into::into).collect(), &mut text)?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
-}
-
 pub(in crate::cli::tools) fn version_mapping(call: &Call) -> ToolResult {
     let release = call.flags.text("release-version")?;
     if call.out.is_json() {
@@ -156,10 +149,9 @@ pub(in crate::cli::tools) fn version_mapping(call: &Call) -> ToolResult {
         call.out
             .json(&json!({ "release": version.release_name(), "levels": levels_of(version) }));
     } else {
-        call.out.print(&storage_text(
-            call,
-            release.map(|it| format!("--release-version={it}")),
-        )?);
+        let mut text = Vec::new();
+        feature_levels::version_mapping(release, &mut text)?;
+        call.out.print(&String::from_utf8_lossy(&text));
     }
     Ok(())
 }
@@ -167,11 +159,12 @@ pub(in crate::cli::tools) fn version_mapping(call: &Call) -> ToolResult {
 pub(in crate::cli::tools) fn feature_dependencies(call: &Call) -> ToolResult {
     let mut features = Vec::new();
     for wanted in call.flags.texts("feature") {
-        let text = storage_text(call, Some(format!("--feature={wanted}")))?;
-        if !call.out.is_json() {
-            call.out.print(&text);
-        }
         let (name, level) = parse_feature(wanted)?;
+        let mut text = Vec::new();
+        feature_levels::feature_dependencies(&[(name.clone(), level)], &mut text)?;
+        if !call.out.is_json() {
+            call.out.print(&String::from_utf8_lossy(&text));
+        }
         let needed = Feature::find(&name).and_then(|feature| feature.dependency(level));
         let requires = BTreeMap::from_iter(needed.map(|version| (METADATA_VERSION, version.0)));
         features.push(json!({ "name": name, "level": level, "requires": requires }));

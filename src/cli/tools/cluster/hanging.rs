@@ -16,7 +16,7 @@ use crate::cli::tools::shell::java_style::{
 use crate::cli::tools::shell::{Call, ToolResult};
 use crate::cluster_client::admin::transactions::{ProducerState, TransactionFilter};
 use crate::cluster_client::{Cluster, ClusterResult};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 const PARTITIONS_PER_REQUEST: usize = 500;

@@ -1,6 +1,7 @@
 //! The stock tools for the cluster as a whole: its nodes, its quorum, its features and its transactions.
 
 mod api_versions;
+pub(crate) mod feature_levels;
 pub(super) mod features;
 mod hanging;
 mod nodes;

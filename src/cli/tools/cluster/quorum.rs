@@ -13,11 +13,10 @@ use crate::cli::tools::shell::java_style::joined;
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 use crate::client::Address;
 use crate::cluster_client::{ClusterError, Properties};
+use crate::common::ids::{directory_id_text, parse_directory_id};
+use crate::common::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
 use crate::config::SecurityProtocol;
 use crate::config::listeners::parse_endpoints;
-use crate::log::meta_properties::{
-    META_PROPERTIES_NAME, MetaProperties, directory_id_text, parse_directory_id,
-};
 use crate::protocol::ErrorCode;
 
 pub(super) const TOOL: Tool = Tool {

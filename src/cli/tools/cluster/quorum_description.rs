@@ -8,7 +8,7 @@ use crate::cli::tools::shell::java_style::list;
 use crate::cli::tools::shell::{Call, ToolResult};
 use crate::client::Address;
 use crate::cluster_client::admin::quorum::Quorum;
-use crate::log::meta_properties::directory_id_text;
+use crate::common::ids::directory_id_text;
 use crate::protocol::messages::describe_quorum_response::ReplicaState;
 
 pub(super) async fn describe(call: &Call) -> ToolResult {

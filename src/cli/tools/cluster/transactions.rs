@@ -11,7 +11,7 @@ use crate::cli::tools::shell::java_style::{DEFAULT_CAPACITY, joined, partition_h
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
 use crate::cluster_client::admin::transactions::{AbortMarker, ProducerState, TransactionFilter};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 pub(super) const TOOL: Tool = Tool {
     name: "transactions",

@@ -6,14 +6,14 @@ use clap::Command;
 use serde_json::json;
 
 use super::changes::entries;
-use crate::cli::storage::random_uuid;
 use crate::cli::tools::shell::connection::broker_flags;
 use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::java_style::{joined, sort_as_java_hash_map};
 use crate::cli::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
 use crate::cluster_client::Cluster;
 use crate::cluster_client::admin::configs::ConfigChange;
-use crate::metadata::{ConfigResource, ConfigResourceType};
+use crate::common::ids::random_uuid;
+use crate::common::{ConfigResource, ConfigResourceType};
 
 pub(super) const TOOL: Tool = Tool {
     name: "client-metrics",

@@ -9,11 +9,11 @@ use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::Cluster;
 use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
 use crate::cluster_client::admin::scram::{NewCredential, ScramUser};
-use crate::config::value::java_double;
-use crate::metadata::client_quotas::{
+use crate::common::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };
+use crate::config::value::java_double;
 use crate::security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
 
 const CLIENT_QUOTAS: &[&str] = &[

@@ -2,8 +2,8 @@
 
 use crate::cli::tools::shell::java_style::joined;
 use crate::cli::tools::shell::{Flags, ToolResult};
-use crate::metadata::ConfigResourceType;
-use crate::metadata::client_quotas::{CLIENT_ID, IP, USER};
+use crate::common::ConfigResourceType;
+use crate::common::client_quotas::{CLIENT_ID, IP, USER};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {

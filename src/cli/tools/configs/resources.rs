@@ -11,9 +11,8 @@ use crate::cli::tools::shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_jav
 use crate::cli::tools::shell::{Call, Manner, ToolError, ToolResult};
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
+use crate::common::{ConfigResource, ConfigResourceType, topic_name};
 use crate::config::describe::ConfigSource;
-use crate::controller::topic_name;
-use crate::metadata::{ConfigResource, ConfigResourceType};
 use crate::protocol::ErrorCode;
 
 /// The names in Java's admin client, by their numbers in DescribeConfigs.

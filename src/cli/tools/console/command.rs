@@ -17,9 +17,9 @@ use crate::cluster_client::{ClientSettings, Properties};
 use crate::config::SecurityProtocol;
 use crate::config::java::jvm_options::system_property;
 use crate::io::http::TlsSource;
+use crate::io::signals::StopSignals;
 use crate::metrics;
 use crate::security::tls::HttpsServerTls;
-use crate::server::signals::StopSignals;
 
 pub(super) const TOOL: Tool = Tool {
     name: "console",
@@ -91,7 +91,7 @@ async fn run(call: &Call) -> ToolResult {
         Entrance::Open | Entrance::Password(_) => say!(call, "The console is at {}", port.site.url()),
     }
     call.out.flush();
-    crate::cli::logging::init();
+    crate::telemetry::logging::init();
     let backend = Backend {
         entrance,
         client,

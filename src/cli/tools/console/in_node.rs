@@ -14,13 +14,13 @@ use super::gate::{Entrance, ListenAddress, Site, SiteError, SiteSettings};
 use super::server::{self, Backend, CALL_TIMEOUT, OwnNode, Port};
 use crate::client::{Address, Connector};
 use crate::cluster_client::ClientSettings;
+use crate::common::node_view::{NodeView, Observer};
 use crate::config::{ConfigError, Endpoint, KafkaConfig, ListenerSettings, authorizer_config};
 use crate::io::http::TlsSource;
 use crate::io::threads;
 use crate::metrics::{self, lower_priority};
 use crate::security::acl::Authorizer;
 use crate::security::tls::{HttpsServerTls, TlsClient};
-use crate::server::{Observation, Observer};
 
 const LISTENER: &str = "kavka.console.listener";
 const BROKER_LISTENER: &str = "kavka.console.broker.listener.name";
@@ -114,7 +114,7 @@ impl NodeConsole {
 
     /// Serves the port until the process ends. The pages work once the node has called the observer.
     pub(in crate::cli) fn start(self) -> io::Result<Observer> {
-        let (sender, observed) = oneshot::channel::<Observation>();
+        let (sender, observed) = oneshot::channel::<Box<dyn NodeView>>();
         let url = self.port.site.url();
         let backend = async move {
             let Ok(observation) = observed.await else {
@@ -122,7 +122,7 @@ impl NodeConsole {
             };
             let mut client = ClientSettings::without_bootstrap(self.connector, CALL_TIMEOUT);
             let endpoints = observation
-                .advertised
+                .advertised()
                 .iter()
                 .filter(|it| it.listener_name == self.listener_name);
             client.bootstrap = endpoints.map(|it| Address::new(&it.host, it.port)).collect();

@@ -26,10 +26,10 @@ use super::history::{TRAFFIC_INTERVAL_MS, TrafficHistory};
 use super::view::layout;
 use super::{pages, responses};
 use crate::cluster_client::ClientSettings;
+use crate::common::node_view::NodeView;
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::http::{ConnectionEnds, HttpServer, TlsSource};
 use crate::security::acl::Authorizer;
-use crate::server::Observation;
 
 /// A page is opened when brokers are gone, so it must not wait for them as long as a tool does.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -51,7 +51,7 @@ pub(super) struct Port {
 
 /// The node that serves the console.
 pub(super) struct OwnNode {
-    pub(super) observation: Observation,
+    pub(super) observation: Box<dyn NodeView>,
     pub(super) authorizer: Option<Authorizer>,
 }
 

@@ -9,7 +9,7 @@ use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
 use crate::cluster_client::Properties;
 use crate::cluster_client::consumer::{Consumer, ConsumerSettings, OffsetReset, Plan, Start, Subscription};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 pub(super) const TOOL: Tool = Tool {
     name: "console-consumer",

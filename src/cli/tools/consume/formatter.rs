@@ -6,8 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::deserializer::{Charset, Deserializer};
-use crate::cli::dump_log_decoders::name_transaction_status;
-use crate::cli::record_json::{self, DecodeError, FieldReader, Json};
+use crate::cli::tools::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
 use crate::cluster_client::Properties;
 use crate::cluster_client::consumer::ConsumerRecord;
 use crate::record::TimestampType;

@@ -19,7 +19,7 @@ use crate::cli::tools::shell::java_style::{
 use crate::cli::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::{Cluster, Metadata, Properties, take_group};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 pub(super) const TOOL: Tool = Tool {

@@ -20,8 +20,8 @@ use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
 use crate::cluster_client::admin::group_members::{GroupDescription, GroupMember, is_consumer_protocol};
 use crate::cluster_client::admin::groups::CommittedOffset;
 use crate::cluster_client::{ClusterResult, take_group};
-use crate::coordinator::group::subscription_regex::SubscriptionRegex;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
+use crate::common::subscription_regex::SubscriptionRegex;
 
 pub(super) const TOOL: Tool = Tool {
     name: "consumer-groups",

@@ -9,7 +9,7 @@ use futures_util::future::{OptionFuture, join3};
 use super::plan::LogRange;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 

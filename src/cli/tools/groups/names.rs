@@ -5,7 +5,7 @@ use std::hash::Hash;
 
 use super::failure::{Failure, Outcome};
 use crate::cli::tools::shell::java_style::{DEFAULT_CAPACITY, partition_hash, sort_by_hash};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 pub(super) const UNKNOWN: &str = "Unknown";
 pub(super) const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];

@@ -11,7 +11,7 @@ use super::session::Session;
 use super::table::{Column, PARTITION, TOPIC, fixed};
 use crate::cli::tools::shell::java_style::sort_as_java_hash_map;
 use crate::cluster_client::{ClusterError, ClusterResult, take_group};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 /// For consumer and streams groups.

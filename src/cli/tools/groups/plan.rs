@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 pub(in crate::cli::tools) type Offsets = Vec<(TopicPartition, i64)>;
 

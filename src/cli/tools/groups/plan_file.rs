@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::plan::Offsets;
 use crate::cli::tools::shell::table::java_length;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 /// Kafka's tools quote each longer text.
 const UNQUOTED_LENGTH_MAX: usize = 24;

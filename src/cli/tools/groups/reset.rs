@@ -18,7 +18,7 @@ use crate::cli::tools::shell::java_style::{java_hash, joined, list, sort_as_java
 use crate::cluster_client::admin::groups::GroupOffsets;
 use crate::cluster_client::admin::streams_groups::StreamsGroup;
 use crate::cluster_client::{ClusterError, ClusterResult, take_group};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 /// The partitions that a group knows. A share group may know one and have no offset for it.

@@ -14,7 +14,7 @@ use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::admin::group_members::{GroupDescription, is_consumer_protocol};
 use crate::cluster_client::admin::groups::{GroupOffsets, ListedGroup};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 const DEFAULT_TIMEOUT_MS: i64 = 30_000;
 

@@ -15,7 +15,7 @@ use crate::cli::tools::shell::java_style::sort_as_java_hash_map;
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
 use crate::cluster_client::admin::group_members::GroupDescription;
 use crate::cluster_client::admin::share_offsets::ShareOffset;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 pub(super) const TOOL: Tool = Tool {
     name: "share-groups",

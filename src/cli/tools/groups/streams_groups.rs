@@ -20,7 +20,7 @@ use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
 use crate::cluster_client::admin::groups::CommittedOffset;
 use crate::cluster_client::admin::streams_groups::StreamsGroup;
 use crate::cluster_client::{ByGroup, ClusterResult};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::streams_group_describe_response::{Assignment, TaskIds};
 
 pub(super) const TOOL: Tool = Tool {

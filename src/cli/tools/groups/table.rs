@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::cli::tools::shell::java_style::joined;
 use crate::cli::tools::shell::table::{java_length, padded};
 use crate::cluster_client::Node;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Column {

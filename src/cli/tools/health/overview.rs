@@ -12,7 +12,7 @@ use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::admin::registrations::Registrations;
 use crate::cluster_client::admin::replica_sets::{ReplicaSet, VOTER_PATIENCE};
 use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Node};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 
 pub(in crate::cli::tools) struct Answers {

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 
 use super::verdict::{Findings, Verdict};
 use super::{impatient, timeout_flag};
-use crate::api::cluster::health::HealthQuestion;
 use crate::cli::tools::shell::connection::broker_flags;
 use crate::cli::tools::shell::flags::{optional_value, switch, value};
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
@@ -20,6 +19,7 @@ use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::cluster_client::admin::quorum::Quorum;
 use crate::cluster_client::admin::replica_sets::ReplicaSet;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata, Node, Route, Topic};
+use crate::common::HealthQuestion;
 use crate::protocol::ErrorCode;
 
 pub(super) const TOOL: Tool = Tool {

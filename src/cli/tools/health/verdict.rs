@@ -143,7 +143,7 @@ fn shortage(set: &ReplicaSet, node: i32) -> String {
 #[cfg(test)]
 mod verdict_test {
     use super::*;
-    use crate::log::TopicPartition;
+    use crate::common::TopicPartition;
 
     fn partition(members: &[i32], in_sync: &[i32]) -> ReplicaSet {
         ReplicaSet {

@@ -9,7 +9,7 @@ use crate::cli::storage;
 use crate::cli::tools::cluster::features;
 use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
-use crate::log::meta_properties::directory_id_text;
+use crate::common::ids::directory_id_text;
 
 pub(super) const TOOL: Tool = Tool {
     name: "storage",

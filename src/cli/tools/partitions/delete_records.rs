@@ -11,7 +11,7 @@ use crate::cli::tools::shell::flags::value;
 use crate::cli::tools::shell::java_style::joined;
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
 use crate::cluster_client::ClusterError;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 pub(super) const TOOL: Tool = Tool {
     name: "delete-records",

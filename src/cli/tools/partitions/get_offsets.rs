@@ -9,7 +9,7 @@ use crate::cli::tools::shell::flags::{switch, value};
 use crate::cli::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
 use crate::cluster_client::Metadata;
 use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 
 pub(super) const TOOL: Tool = Tool {

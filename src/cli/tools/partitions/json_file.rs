@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cli::tools::shell::files::read_text;
 use crate::cli::tools::shell::{Output, ToolError, ToolResult};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 const SHOWN_LETTERS_MAX: usize = 60;
 

@@ -12,7 +12,7 @@ use crate::cli::tools::shell::java_style::{DEFAULT_CAPACITY, joined, list, parti
 use crate::cli::tools::shell::{Call, Syntax, Tool, ToolResult};
 use crate::cluster_client::ClusterResult;
 use crate::cluster_client::admin::reassignments::ElectionType;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 pub(super) const TOOL: Tool = Tool {

@@ -187,7 +187,7 @@ fn producer_properties(call: &Call, plan: &mut Plan) -> ToolResult<Properties> {
         properties.set("transactional.id", id);
     }
     if plan.transaction_ms.is_some() {
-        let id = format!("performance-producer-{}", crate::cli::storage::random_uuid());
+        let id = format!("performance-producer-{}", crate::common::ids::random_uuid());
         properties.set_if_absent("transactional.id", id);
     } else if properties.text("transactional.id").is_some() {
         plan.transaction_ms = Some(3000);

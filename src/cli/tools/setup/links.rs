@@ -76,7 +76,7 @@ fn is_foreign(path: &Path) -> bool {
 
 /// A script that runs meanwhile finds the old file or the new link.
 fn replace(link: &Path, target: &Path) -> io::Result<()> {
-    let new = link.with_file_name(format!(".kavka-link-{:x}", crate::cli::random()));
+    let new = link.with_file_name(format!(".kavka-link-{:x}", crate::io::random()));
     symlink(target, &new)?;
     fs::rename(&new, link).inspect_err(|_| drop(fs::remove_file(&new)))
 }

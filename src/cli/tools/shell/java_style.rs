@@ -5,11 +5,11 @@ use std::fmt::Display;
 use regex::bytes::Regex;
 
 use super::{ToolError, ToolResult};
+use crate::common::TopicPartition;
 use crate::config::java::java_pattern;
 pub(in crate::cli::tools) use crate::config::java_order::{
     DEFAULT_CAPACITY, java_hash, sort_as_java_hash_map, sort_by_hash,
 };
-use crate::log::TopicPartition;
 
 /// `TopicPartition.hashCode`.
 pub(in crate::cli::tools) fn partition_hash(partition: &TopicPartition) -> u32 {

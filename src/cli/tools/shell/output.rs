@@ -143,7 +143,7 @@ fn is_stderr_stdout() -> bool {
 }
 
 pub(super) fn note(text: &str) {
-    crate::cli::print_error(&escaped(text));
+    crate::io::print_error(&escaped(text));
 }
 
 /// Writes each character that could steer a terminal as JSON would, so JSON stays valid.

@@ -56,11 +56,11 @@ pub(in crate::cli::tools) struct Call {
     pub(in crate::cli::tools) manner: Manner,
 }
 
-pub(in crate::cli::tools) type ToolResult<T = ()> = Result<T, ToolError>;
+pub(crate) type ToolResult<T = ()> = Result<T, ToolError>;
 
 /// The exit code is 1 unless it is given, and the text goes to stderr.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::cli::tools) enum ToolError {
+pub(crate) enum ToolError {
     #[error("{0}")]
     Usage(String),
     #[error("{0}")]

@@ -11,10 +11,9 @@ use crate::cluster_client::admin::configs::ConfigEntry;
 use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::admin::topics::{PARTITIONS_PER_RESPONSE, PartitionDescription, TopicDescription};
 use crate::cluster_client::{Cluster, Metadata};
+use crate::common::ids::directory_id_text;
+use crate::common::{ConfigResource, TopicPartition};
 use crate::config::describe::ConfigSource;
-use crate::log::TopicPartition;
-use crate::log::meta_properties::directory_id_text;
-use crate::metadata::ConfigResource;
 use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::is_internal;
 

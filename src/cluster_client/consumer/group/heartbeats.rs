@@ -15,7 +15,7 @@ use crate::cluster_client::consumer::progress::Progress;
 use crate::cluster_client::consumer::settings::{GroupSettings, milliseconds};
 use crate::cluster_client::consumer::watched::Pace;
 use crate::cluster_client::{ClusterResult, check, text, topic_name};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 

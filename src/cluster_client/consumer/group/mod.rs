@@ -23,8 +23,8 @@ use super::progress::Progress;
 use super::settings::{GroupProtocol, GroupSettings, milliseconds};
 use super::{Consumer, about_group, is_transient};
 use crate::cluster_client::{ClusterError, ClusterResult, CoordinatorKind, Route, by_topic, check, text};
-use crate::log::TopicPartition;
-use crate::log::meta_properties::directory_id_text;
+use crate::common::TopicPartition;
+use crate::common::ids::directory_id_text;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,

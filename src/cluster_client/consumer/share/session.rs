@@ -16,7 +16,7 @@ use crate::cluster_client::consumer::records::Fetched;
 use crate::cluster_client::consumer::watched::Pace;
 use crate::cluster_client::consumer::{about_topic, is_transient};
 use crate::cluster_client::{ClusterError, ClusterResult, check, text};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::share_acknowledge_request::{
     AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,

@@ -1,41 +1,18 @@
-//! The subscriptions and assignments that consumers embed as bytes in JoinGroup and SyncGroup. Pure.
+//! Converts between the bytes that consumers embed in JoinGroup and SyncGroup, and topic ids. Pure.
 
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::coordinator::group::assignor::TopicPartitions;
-use crate::coordinator::group::owned;
 use crate::metadata::MetadataImage;
 use crate::protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
 use crate::protocol::records::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
-use crate::protocol::{Decodable, Encodable, StrBytes};
+use crate::protocol::{Encodable, StrBytes};
 
-const HIGHEST_VERSION: i16 = 3;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MalformedProtocol;
-
-/// A newer version is read as the highest known one, because versions only append fields.
-pub fn version(bytes: &Bytes) -> Result<i16, MalformedProtocol> {
-    match bytes.first_chunk().copied().map(i16::from_be_bytes) {
-        Some(version @ 0..) => Ok(version.min(HIGHEST_VERSION)),
-        _ => Err(MalformedProtocol),
-    }
-}
-
-fn decode<T: Decodable>(bytes: &Bytes, version_max: i16) -> Result<T, MalformedProtocol> {
-    let version = version(bytes)?.min(version_max);
-    T::decode(&mut bytes.slice(2..), version).map_err(|_| MalformedProtocol)
-}
-
-pub fn subscription(bytes: &Bytes) -> Result<ConsumerProtocolSubscription, MalformedProtocol> {
-    decode(bytes, HIGHEST_VERSION)
-}
-
-pub fn assignment(bytes: &Bytes) -> Result<ConsumerProtocolAssignment, MalformedProtocol> {
-    decode(bytes, HIGHEST_VERSION)
-}
+pub use crate::common::embedded_protocol::{
+    MalformedProtocol, assignment, subscribed_topics, subscription, version,
+};
 
 /// Topics that do not exist any more are left out.
 pub fn serialize_assignment(
@@ -89,10 +66,4 @@ fn by_topic_id<'a>(
         Some((image.topics.id_of(topic)?, partitions))
     });
     topics.collect()
-}
-
-/// Reads only the fields of version 0, with which every version of a subscription begins.
-pub fn subscribed_topics(bytes: &Bytes) -> Result<Vec<StrBytes>, MalformedProtocol> {
-    let subscription: ConsumerProtocolSubscription = decode(bytes, 0)?;
-    Ok(subscription.topics.iter().map(owned).collect())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::cli::tools::balance::layout::Layout;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 const VERSION: u64 = 1;
 

@@ -27,7 +27,7 @@ use throttle::Needs;
 use super::layout::{Drain, Layout};
 use super::planner::Change;
 use crate::cli::tools::shell::ToolResult;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 /// The controller refuses a request that makes too many records.
 const PARTITIONS_PER_REQUEST: usize = 1000;

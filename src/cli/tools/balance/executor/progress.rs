@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::cli::tools::balance::layout::{Layout, Partition};
 use crate::cli::tools::balance::planner::Change;
 use crate::cli::tools::shell::units::{bytes, duration, listed};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 /// A throttle lets bytes through in bursts, up to 11 seconds apart.
 const RATE_WINDOW: Duration = Duration::from_secs(30);

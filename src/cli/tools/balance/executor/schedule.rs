@@ -6,7 +6,7 @@ use super::journal::Journal;
 use super::{PARTITIONS_PER_REQUEST, Refusals};
 use crate::cli::tools::balance::layout::{BRIM_PERCENT, Drain, Layout, Partition};
 use crate::cli::tools::balance::planner::{Change, Place};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 /// A move of less is over before the next look at the cluster, so several count as one.
 const SMALL_BYTES: u64 = 1 << 20;

@@ -25,7 +25,7 @@ use state::State;
 use swaps::Strictness;
 
 use super::layout::{Drain, Layout};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::cli::tools) struct Wishes {

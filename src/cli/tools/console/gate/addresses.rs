@@ -24,7 +24,7 @@ pub(in crate::cli::tools::console) fn check_connection_limits(
         Browser::BehindProxy => None,
     };
     match &console.node {
-        Some(node) if node.observation.limits.may_shut_out(address) => Err(Problem::denied(
+        Some(node) if node.observation.may_shut_out(address) => Err(Problem::denied(
             "This broker takes no connections from some addresses (max.connections.per.ip), and yours may be \
              one of them.",
         )),
@@ -53,15 +53,9 @@ pub(in crate::cli::tools::console) async fn check_acls(
     for filter in filters_of_principal(&principal) {
         let depends_on_address = match &console.node {
             Some(node) if node.authorizer.as_ref().is_some_and(|it| it.is_super_user(&user)) => false,
-            Some(node) => {
-                let image = node.observation.metadata();
-                image
-                    .acls
-                    .index
-                    .matching(filter)
-                    .iter()
-                    .any(|(_, acl)| could_be_evaded(acl, address))
-            }
+            Some(node) => node
+                .observation
+                .has_acl(filter, &|acl| could_be_evaded(acl, address)),
             None => match cluster.describe_acls(filter).await {
                 Ok(acls) => acls.iter().any(|acl| could_be_evaded(acl, address)),
                 Err(error) if error.code() == ErrorCode::SecurityDisabled => false,

@@ -9,8 +9,8 @@ use crate::cli::tools::console::view::lists::Listing;
 use crate::cli::tools::console::view::{Page, Section, Tone, forms, text, widgets};
 use crate::cli::tools::console::visit::Visit;
 use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use crate::common::{ConfigResource, ConfigResourceType};
 use crate::config::describe::ConfigSource;
-use crate::metadata::{ConfigResource, ConfigResourceType};
 
 pub(super) const ROUTES: &[Route] = &[
     Route::prepares("config", Section::None, |visit| Box::pin(form(visit))),

@@ -11,7 +11,7 @@ use crate::cli::tools::console::fields::Fields;
 use crate::cli::tools::console::reply::{Outcome, Problem};
 use crate::cli::tools::console::view::text;
 use crate::cluster_client::ByPartition;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 /// So many fit into a form, even with the longest names.
 pub(super) const PARTITIONS_MAX: usize = 10_000;

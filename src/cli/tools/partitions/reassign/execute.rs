@@ -13,7 +13,7 @@ use crate::cli::tools::partitions::as_java_set;
 use crate::cli::tools::shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
 use crate::cli::tools::shell::{Call, ToolResult};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 const DEFAULT_TIMEOUT_MS: i64 = 10_000;

@@ -11,8 +11,8 @@ use crate::cli::tools::partitions::json_file::{JsonFile, duplicates};
 use crate::cli::tools::shell::java_style::{DEFAULT_CAPACITY, list, partition_hash, sort_by_hash};
 use crate::cli::tools::shell::{Call, ToolError, ToolResult};
 use crate::cluster_client::{Cluster, Node};
-use crate::controller::topic_admin::placement::{UsableBroker, place};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
+use crate::common::placement::{UsableBroker, place};
 
 pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
     let path = call.flags.required("topics-to-move-json-file")?;

@@ -8,7 +8,7 @@ use super::plan::{Assignment, LogDirs, Replica};
 use crate::cli::tools::shell::Call;
 use crate::cluster_client::admin::log_dirs::ReplicaLocation;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Node};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 /// The brokers of all partitions of these topics.

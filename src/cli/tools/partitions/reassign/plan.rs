@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::cli::tools::partitions::json_file::{JsonFile, Place, duplicates};
 use crate::cli::tools::shell::java_style::joined;
 use crate::cli::tools::shell::{Output, ToolResult};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 /// In `log_dirs`, this leaves the choice to the broker.
 const ANY_LOG_DIR: &str = "any";

@@ -11,7 +11,7 @@ use crate::cli::tools::shell::{Call, ToolResult};
 use crate::cluster_client::Cluster;
 use crate::cluster_client::admin::log_dirs::ReplicaLocation;
 use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

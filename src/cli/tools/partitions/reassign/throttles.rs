@@ -12,8 +12,7 @@ use crate::cluster_client::admin::configs::{
 };
 use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{Cluster, ClusterResult};
-use crate::log::TopicPartition;
-use crate::metadata::ConfigResource;
+use crate::common::{ConfigResource, TopicPartition};
 
 /// The replicas that send and receive copies, as the configs of their topic name them.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use crate::cli::tools::console::view::{Page, Tone, forms, text, widgets};
 use crate::cli::tools::console::visit::Visit;
 use crate::cli::tools::shell::units::parse_bytes;
 use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
-use crate::metadata::client_quotas::{
+use crate::common::client_quotas::{
     CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
     PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
 };

@@ -15,7 +15,7 @@ use crate::cli::tools::health::restart_check;
 use crate::cli::tools::health::status::{self, Depth};
 use crate::cli::tools::health::verdict::Verdict;
 use crate::cluster_client::admin::log_dirs::LogDir;
-use crate::metadata::ConfigResource;
+use crate::common::ConfigResource;
 
 pub(super) async fn list(visit: &Visit) -> Outcome {
     let answers = status::ask(

@@ -11,7 +11,7 @@ use crate::cli::tools::console::view::text;
 use crate::cli::tools::console::visit::Visit;
 use crate::cluster_client::Metadata;
 use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::special_timestamps::LATEST;
 
 /// Beyond this, asking for the ends of all partitions every few seconds would be felt by the brokers.

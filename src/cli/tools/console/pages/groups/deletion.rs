@@ -12,7 +12,7 @@ use crate::cli::tools::console::view::{Tone, forms, text, widgets};
 use crate::cli::tools::console::visit::Visit;
 use crate::cli::tools::groups::Kind;
 use crate::cluster_client::{completed, take_group};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 fn stored(group: &Group, topic: Option<&str>) -> Vec<TopicPartition> {
     let partitions = group.positions.iter().flatten().map(|(it, _)| it);

@@ -18,7 +18,7 @@ use crate::cli::tools::groups::logs::{Logs, Wanted};
 use crate::cli::tools::shell::units::listed;
 use crate::cluster_client::admin::group_members::{GroupMember, is_consumer_protocol};
 use crate::cluster_client::{ByPartition, ClusterResult};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 const OWNERS_SHOWN_MAX: usize = 3;
 

@@ -10,7 +10,7 @@ use crate::cli::tools::console::view::text;
 use crate::cli::tools::groups::{Kind, is_inactive};
 use crate::cluster_client::admin::group_members::{GroupDescription, GroupMember};
 use crate::cluster_client::{ByPartition, ClusterResult};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Position {

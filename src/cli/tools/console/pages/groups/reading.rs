@@ -10,7 +10,7 @@ use crate::cli::tools::groups::logs::Logs;
 use crate::cluster_client::admin::group_members::GroupDescription;
 use crate::cluster_client::admin::groups::GroupOffsets;
 use crate::cluster_client::{ByGroup, ByPartition, Cluster, ClusterResult, take_group};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 pub(super) const KINDS: [Kind; 3] = [Kind::Consumer, Kind::Share, Kind::Streams];

@@ -19,7 +19,7 @@ use crate::cli::tools::groups::logs::{Logs, Wanted, partitions_of};
 use crate::cli::tools::groups::plan::{LogRange, Step, Target};
 use crate::cluster_client::Metadata;
 use crate::cluster_client::admin::group_members::is_consumer_protocol;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 const TARGETS: [(&str, &str); 5] = [
     ("earliest", "The earliest offset"),

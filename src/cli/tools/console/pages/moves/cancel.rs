@@ -12,7 +12,7 @@ use crate::cli::tools::console::view::lists::Listing;
 use crate::cli::tools::console::view::{Page, Tone, forms, text, widgets};
 use crate::cli::tools::console::visit::Visit;
 use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 const NAMED_MAX: usize = 5;
 

@@ -10,7 +10,7 @@ use crate::cli::tools::console::view::lists::Listing;
 use crate::cli::tools::console::view::{forms, text, widgets};
 use crate::cli::tools::console::visit::Visit;
 use crate::cluster_client::admin::reassignments::ElectionType;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 pub(super) async fn preview(visit: &Visit) -> Outcome {

@@ -19,7 +19,7 @@ use crate::cli::tools::console::link::Link;
 use crate::cli::tools::console::view::Section::Moves;
 use crate::cli::tools::console::view::{Page, text, widgets};
 use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::shows("moves", Moves, |visit| Box::pin(running::show(visit))),

@@ -14,7 +14,7 @@ use crate::cli::tools::console::visit::Visit;
 use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{ClusterResult, Node};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 const COPIES_SHOWN_MAX: usize = 50;
 

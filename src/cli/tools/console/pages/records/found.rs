@@ -12,7 +12,7 @@ use crate::cli::tools::console::pages::topics::measures::{offsets_at, spans};
 use crate::cli::tools::console::pages::topics::subject::Subject;
 use crate::cli::tools::console::view::{Tone, text, widgets};
 use crate::cli::tools::console::visit::Visit;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 const NAMED_PARTITIONS_MAX: usize = 10;
 

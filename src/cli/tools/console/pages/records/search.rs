@@ -11,7 +11,7 @@ use super::filter::Filter;
 use super::row::{Cut, Row};
 use crate::cli::tools::console::view::text;
 use crate::cluster_client::consumer::{Slice, SliceReading};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::record::RecordError;
 
 /// The most that one batch may inflate to. Producers begin a new batch after about a megabyte.

@@ -9,7 +9,7 @@ use crate::cli::tools::console::view::lists::Listing;
 use crate::cli::tools::console::view::{Page, Tone, text, widgets};
 use crate::cli::tools::console::visit::Visit;
 use crate::cluster_client::{ClusterResult, Node, Topic};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 pub(super) async fn show(visit: &Visit) -> Outcome {
     let listing = Listing::of(&visit.here, &visit.query);

@@ -11,7 +11,7 @@ use crate::cli::tools::console::view::{Tone, text, widgets};
 use crate::cli::tools::console::visit::Visit;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::{Cluster, Node, Partition};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
 
 /// A broker that has just died still leads, and a page does not wait for its successor.

@@ -11,7 +11,7 @@ use crate::cli::tools::console::reply::Outcome;
 use crate::cli::tools::console::view::lists::Listing;
 use crate::cli::tools::console::view::{Tone, text, widgets};
 use crate::cli::tools::console::visit::Visit;
-use crate::metadata::ConfigResource;
+use crate::common::ConfigResource;
 
 /// The graph costs many requests, and has no more than a point in a minute.
 const REFRESH_SECONDS: u32 = 60;

@@ -7,7 +7,7 @@ use crate::cli::tools::console::reply::{Outcome, Problem};
 use crate::cli::tools::console::view::{Page, text, widgets};
 use crate::cli::tools::console::visit::Visit;
 use crate::cluster_client::{Node, Partition, Topic};
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 
 const TOPIC_ID: &str = "topic-id";

@@ -13,7 +13,7 @@ use crate::cli::tools::console::reply::{Outcome, Problem, Reply};
 use crate::cli::tools::console::view::{Page, Tone, forms, text, widgets};
 use crate::cli::tools::console::visit::Visit;
 use crate::cluster_client::admin::offsets::IsolationLevel;
-use crate::log::TopicPartition;
+use crate::common::TopicPartition;
 
 const TITLE: &str = "Delete records";
 

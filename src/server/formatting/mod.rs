@@ -3,9 +3,17 @@
 //! A directory counts as formatted once it has `meta.properties`, so a controller's bootstrap checkpoint is
 //! written before that file.
 
+macro_rules! refuse {
+    ($($reason:tt)*) => {
+        return Err(FormatError::Refused(format!($($reason)*)))
+    };
+}
+
+pub(crate) mod misplaced_data;
+
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::path::Path;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use uuid::Uuid;
@@ -15,19 +23,40 @@ use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
 use crate::log::meta_properties::{
     self, CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME, MetaProperties, MetaPropertiesEnsemble,
+    MetaPropertiesError,
 };
 use crate::metadata::MetadataVersion;
 use crate::metadata::feature_table::{FEATURES, Feature};
 use crate::metadata::metadata_version::KRAFT_VERSION;
 use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
+use crate::raft::RaftError;
 use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 
-use super::{CliError, misplaced_data, scram};
+/// The line that tells the user why the directories were not formatted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FormatError {
+    #[error("{0}")]
+    Refused(String),
+    #[error("{}: {source}", path.display())]
+    File { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Output(#[from] io::Error),
+    #[error(transparent)]
+    MetaProperties(#[from] MetaPropertiesError),
+    #[error(transparent)]
+    Raft(#[from] RaftError),
+}
+
+impl FormatError {
+    fn refused(reason: impl Into<String>) -> Self {
+        Self::Refused(reason.into())
+    }
+}
 
 /// The first voters of a dynamic quorum.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) enum InitialControllers {
+pub(crate) enum InitialControllers {
     #[default]
     NotGiven,
     /// This node is the only voter.
@@ -39,7 +68,7 @@ pub(super) enum InitialControllers {
 
 /// An entry of `--initial-controllers`, written as `id@host:port:directory`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct DynamicVoter {
+pub(crate) struct DynamicVoter {
     pub id: i32,
     pub host: String,
     pub port: u16,
@@ -47,7 +76,7 @@ pub(super) struct DynamicVoter {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct FormatOptions {
+pub(crate) struct FormatOptions {
     pub cluster_id: String,
     pub ignore_formatted: bool,
     pub release_version: Option<MetadataVersion>,
@@ -57,8 +86,8 @@ pub(super) struct FormatOptions {
 }
 
 impl DynamicVoter {
-    pub fn parse(text: &str) -> Result<Self, CliError> {
-        let refuse = |message: &str| CliError::new(format!("{message} (in {text})"));
+    pub fn parse(text: &str) -> Result<Self, FormatError> {
+        let refuse = |message: &str| FormatError::refused(format!("{message} (in {text})"));
         let (id, rest) = text
             .trim()
             .split_once('@')
@@ -89,7 +118,7 @@ impl DynamicVoter {
         })
     }
 
-    pub fn parse_list(text: &str) -> Result<Vec<Self>, CliError> {
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, FormatError> {
         let mut voters = BTreeMap::new();
         for entry in text.trim().split(',').filter(|entry| !entry.is_empty()) {
             let voter = Self::parse(entry)?;
@@ -116,14 +145,14 @@ struct FormatPlan {
 }
 
 /// Formats the directories of `config` that are not formatted yet; lines for the user go to `out`.
-pub(super) fn format(
+pub(crate) fn format(
     disk: &Arc<dyn Disk>,
     config: &KafkaConfig,
     options: &FormatOptions,
     now_ms: i64,
     mut random: impl FnMut() -> u128,
     out: &mut dyn Write,
-) -> Result<(), CliError> {
+) -> Result<(), FormatError> {
     let ensemble = MetaPropertiesEnsemble::load(&**disk, &config.log_dirs, &config.metadata_log_dir);
     let mut options = options.clone();
     // The voters are on disk already, so adding a data directory needs no flag about them.
@@ -184,7 +213,7 @@ pub(super) fn format(
 }
 
 /// Formats a node of a static quorum as `kavka format` does without further flags.
-pub(crate) fn format_with_defaults(config: &KafkaConfig, cluster_id: &str) -> Result<(), String> {
+pub(crate) fn format_with_defaults(config: &KafkaConfig, cluster_id: &str) -> Result<(), FormatError> {
     let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     let options = FormatOptions {
         cluster_id: cluster_id.to_owned(),
@@ -196,10 +225,9 @@ pub(crate) fn format_with_defaults(config: &KafkaConfig, cluster_id: &str) -> Re
         config,
         &options,
         now_ms,
-        super::random,
-        &mut std::io::sink(),
+        crate::io::random,
+        &mut io::sink(),
     )
-    .map_err(|error| error.0)
 }
 
 fn write_checkpoint(
@@ -207,7 +235,7 @@ fn write_checkpoint(
     config: &KafkaConfig,
     plan: &FormatPlan,
     now_ms: i64,
-) -> Result<(), CliError> {
+) -> Result<(), FormatError> {
     let dir: &Path = &config.metadata_log_dir;
     if let Err(error) = disk.create_dir_all(dir) {
         refuse!("Cannot create log directory {}: {error}", dir.display());
@@ -216,7 +244,10 @@ fn write_checkpoint(
     if disk.exists(&partition) && is_unused(&**disk, dir) {
         // An interrupted format may have left a checkpoint that is cut short or read-only.
         disk.remove_dir_all(&partition)
-            .map_err(|error| CliError::in_file(&partition, error))?;
+            .map_err(|error| FormatError::File {
+                path: partition.clone(),
+                source: error,
+            })?;
     }
     let voters = plan.voters.as_ref();
     let checkpoint = BootstrapCheckpoint {
@@ -228,13 +259,13 @@ fn write_checkpoint(
 }
 
 /// True if `dir` is missing or holds only what formatting writes, so that no node has ever run on it.
-pub(super) fn is_unused(disk: &dyn Disk, dir: &Path) -> bool {
+pub(crate) fn is_unused(disk: &dyn Disk, dir: &Path) -> bool {
     let holds_only = |dir: &Path, prefixes: &[&str]| match disk.list(dir) {
         Ok(entries) => entries.iter().all(|(name, _)| {
             let name = name.to_string_lossy();
             prefixes.iter().any(|prefix| name.starts_with(prefix))
         }),
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
     };
     let checkpoint = "00000000000000000000-0000000000";
     holds_only(
@@ -248,7 +279,7 @@ fn plan(
     config: &KafkaConfig,
     options: &FormatOptions,
     random: &mut dyn FnMut() -> u128,
-) -> Result<FormatPlan, CliError> {
+) -> Result<FormatPlan, FormatError> {
     let level = options.features.get(MetadataVersion::FEATURE_NAME);
     let version = match (level, options.release_version) {
         (Some(_), Some(_)) => {
@@ -287,7 +318,7 @@ fn plan(
 fn feature_levels(
     options: &FormatOptions,
     version: MetadataVersion,
-) -> Result<Vec<(&'static str, i16)>, CliError> {
+) -> Result<Vec<(&'static str, i16)>, FormatError> {
     let mut levels = BTreeMap::new();
     for feature in FEATURES {
         levels.insert(feature.name, feature.default_level(version));
@@ -323,16 +354,18 @@ fn voters(
     config: &KafkaConfig,
     options: &FormatOptions,
     random: &mut dyn FnMut() -> u128,
-) -> Result<Option<Vec<DynamicVoter>>, CliError> {
+) -> Result<Option<Vec<DynamicVoter>>, FormatError> {
     let has_static_voters = !config.controller_quorum_voters.is_empty();
     match &options.initial_controllers {
-        InitialControllers::NotGiven if config.is_controller() && !has_static_voters => Err(CliError::new(
-            "Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
+        InitialControllers::NotGiven if config.is_controller() && !has_static_voters => {
+            Err(FormatError::refused(
+                "Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
              --standalone, --initial-controllers, or --no-initial-controllers.",
-        )),
+            ))
+        }
         InitialControllers::NotGiven => Ok(None),
         InitialControllers::Standalone | InitialControllers::Voters(_) if has_static_voters => {
-            Err(CliError::new(
+            Err(FormatError::refused(
                 "You cannot specify controller.quorum.voters and format the node with --initial-controllers or \
              --standalone. If you want to use dynamic quorum, please remove controller.quorum.voters and specify \
              controller.quorum.bootstrap.servers instead.",
@@ -344,7 +377,7 @@ fn voters(
         }
         InitialControllers::Standalone => {
             let listener = config.advertised_controller_listeners.first();
-            let listener = listener.ok_or_else(|| CliError::new("No controller listeners found."))?;
+            let listener = listener.ok_or_else(|| FormatError::refused("No controller listeners found."))?;
             let host = if listener.host.is_empty() {
                 "localhost"
             } else {
@@ -361,7 +394,7 @@ fn voters(
     }
 }
 
-fn check_kraft_version(level: i16, has_static_voters: bool, is_dynamic: bool) -> Result<(), CliError> {
+fn check_kraft_version(level: i16, has_static_voters: bool, is_dynamic: bool) -> Result<(), FormatError> {
     if level == 0 && !has_static_voters && is_dynamic {
         refuse!(
             "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags --standalone, \
@@ -405,13 +438,30 @@ fn describe_bootstrap(plan: &FormatPlan) -> String {
         .iter()
         .map(|(name, level)| format!("FeatureLevelRecord(name='{name}', featureLevel={level})"));
     let records: Vec<String> = levels
-        .chain(plan.scram_users.iter().map(scram::describe))
+        .chain(plan.scram_users.iter().map(describe_scram_user))
         .map(|record| format!("ApiMessageAndVersion({record} at version 0)"))
         .collect();
     format!(
         "BootstrapMetadata(records=[{}], metadataVersionLevel={}, source=format command)",
         records.join(", "),
         plan.feature_levels[0].1
+    )
+}
+
+/// The text of Java's `toString` for this record.
+fn describe_scram_user(record: &UserScramCredentialRecord) -> String {
+    let bytes = |bytes: &[u8]| {
+        let numbers: Vec<String> = bytes.iter().map(|byte| (*byte as i8).to_string()).collect();
+        format!("[{}]", numbers.join(", "))
+    };
+    format!(
+        "UserScramCredentialRecord(name='{}', mechanism={}, salt={}, storedKey={}, serverKey={}, iterations={})",
+        record.name.as_str(),
+        record.mechanism,
+        bytes(&record.salt),
+        bytes(&record.stored_key),
+        bytes(&record.server_key),
+        record.iterations
     )
 }
 

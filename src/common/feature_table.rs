@@ -4,10 +4,22 @@
 
 use std::sync::LazyLock;
 
-use super::cluster::VersionRange;
 use super::metadata_version::{
     ELIGIBLE_LEADER_REPLICAS_VERSION, GROUP_VERSION, KRAFT_VERSION, MetadataVersion, TRANSACTION_VERSION,
 };
+
+/// The levels of a feature that a node can serve.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VersionRange {
+    pub min: i16,
+    pub max: i16,
+}
+
+impl VersionRange {
+    pub fn contains(self, level: i16) -> bool {
+        self.min <= level && level <= self.max
+    }
+}
 
 /// The names of the stable levels of `metadata.version`, from [`MetadataVersion::MINIMUM`] on.
 pub const METADATA_VERSION_NAMES: &[&str] = &[

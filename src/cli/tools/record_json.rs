@@ -9,21 +9,21 @@ use std::sync::OnceLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::common::ids::directory_id_text;
 use crate::config::value::java_double;
-use crate::log::meta_properties::directory_id_text;
 
 /// This is the build script's parser. It panics on a bad schema, which would have failed the build already.
 #[allow(dead_code)]
-#[path = "../protocol/codegen/schema.rs"]
+#[path = "../../protocol/codegen/schema.rs"]
 mod schema;
 
 use schema::{MessageSchema, SchemaField, Struct, Type};
 
-static RECORDS: &str = include_str!("../protocol/schemas/records.schema");
+static RECORDS: &str = include_str!("../../protocol/schemas/records.schema");
 
 /// A JSON value; objects keep their order.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Json {
+pub(crate) enum Json {
     Null,
     Bool(bool),
     Number(i64),
@@ -35,7 +35,7 @@ pub(super) enum Json {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum DecodeError {
+pub(crate) enum DecodeError {
     #[error("unexpected end")]
     Short,
     #[error("non-nullable field {0} was serialized as null")]
@@ -125,19 +125,19 @@ fn messages() -> &'static [MessageSchema] {
     MESSAGES.get_or_init(|| schema::parse(RECORDS))
 }
 
-pub(super) fn by_name(name: &str) -> Option<&'static MessageSchema> {
+pub(crate) fn by_name(name: &str) -> Option<&'static MessageSchema> {
     messages().iter().find(|message| message.name == name)
 }
 
 /// Finds a schema by its kind (`metadata`, `coordinator-key`, `coordinator-value`), module and key.
-pub(super) fn by_key(kind: &str, module: &str, key: i16) -> Option<&'static MessageSchema> {
+pub(crate) fn by_key(kind: &str, module: &str, key: i16) -> Option<&'static MessageSchema> {
     messages()
         .iter()
         .find(|message| message.kind == kind && message.module == module && message.key == Some(key))
 }
 
 /// `FeatureLevelRecord` as `FEATURE_LEVEL_RECORD`.
-pub(super) fn screaming_snake(name: &str) -> String {
+pub(crate) fn screaming_snake(name: &str) -> String {
     let mut out = String::with_capacity(name.len() + 4);
     for (index, character) in name.chars().enumerate() {
         if index > 0 && character.is_ascii_uppercase() {
@@ -149,7 +149,7 @@ pub(super) fn screaming_snake(name: &str) -> String {
 }
 
 /// Decodes a whole message body of `version`; all bytes must be used.
-pub(super) fn decode(message: &MessageSchema, version: i16, bytes: &[u8]) -> Result<Json, DecodeError> {
+pub(crate) fn decode(message: &MessageSchema, version: i16, bytes: &[u8]) -> Result<Json, DecodeError> {
     let mut reader = FieldReader { rest: bytes };
     let json = decode_prefix(message, version, &mut reader)?;
     if reader.rest.is_empty() {
@@ -160,7 +160,7 @@ pub(super) fn decode(message: &MessageSchema, version: i16, bytes: &[u8]) -> Res
 }
 
 /// Decodes a message body at the front of the bytes.
-pub(super) fn decode_prefix(
+pub(crate) fn decode_prefix(
     message: &MessageSchema,
     version: i16,
     reader: &mut FieldReader<'_>,
@@ -175,7 +175,7 @@ pub(super) fn decode_prefix(
     read_struct(message, &message.structs[0], version, is_flexible, reader)
 }
 
-pub(super) struct FieldReader<'a> {
+pub(crate) struct FieldReader<'a> {
     pub rest: &'a [u8],
 }
 
@@ -339,4 +339,23 @@ fn small_first_letter(name: &str) -> String {
     characters.next().map_or_else(String::new, |first| {
         first.to_ascii_lowercase().to_string() + characters.as_str()
     })
+}
+
+pub(crate) fn name_transaction_status(json: &mut Json) {
+    const NAMES: &[&str] = &[
+        "Empty",
+        "Ongoing",
+        "PrepareCommit",
+        "PrepareAbort",
+        "CompleteCommit",
+        "CompleteAbort",
+        "Dead",
+        "PrepareEpochFence",
+    ];
+    if let Some(status) = json.get_mut("transactionStatus")
+        && let Json::Number(number) = *status
+        && let Some(name) = usize::try_from(number).ok().and_then(|number| NAMES.get(number))
+    {
+        *status = Json::Text((*name).to_owned());
+    }
 }

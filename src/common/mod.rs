@@ -1,0 +1,25 @@
+//! The names and rules that both nodes and tools need, such as partitions, ids, features and quotas.
+//!
+//! The tools may not import the inside of a node. Programs know most of these items by a path in the layer
+//! that uses them most, so that layer exports them too.
+
+pub(crate) mod client_quotas;
+mod config_resource;
+mod delegation_token;
+pub(crate) mod embedded_protocol;
+pub(crate) mod feature_table;
+mod health_question;
+pub(crate) mod ids;
+pub(crate) mod meta_properties;
+pub(crate) mod metadata_version;
+pub(crate) mod node_view;
+pub(crate) mod placement;
+pub(crate) mod subscription_regex;
+pub(crate) mod topic_name;
+mod topic_partition;
+
+pub use config_resource::{ConfigResource, ConfigResourceType};
+pub use delegation_token::DelegationToken;
+pub(crate) use health_question::HealthQuestion;
+pub use metadata_version::MetadataVersion;
+pub use topic_partition::TopicPartition;

@@ -1,0 +1,33 @@
+//! What the console may read without a request from the node that serves it.
+
+use std::net::IpAddr;
+
+use crate::config::Endpoint;
+use crate::metrics::Distribution;
+use crate::security::acl::{AccessControlEntry, AclFilter};
+
+pub(crate) trait NodeView: Send {
+    fn node_id(&self) -> i32;
+
+    /// The listeners, with the ports that were bound.
+    fn advertised(&self) -> &[Endpoint];
+
+    fn totals(&self) -> ClientTotals;
+
+    /// True if the broker may take no connection from this address. `None` stands for any address.
+    fn may_shut_out(&self, address: Option<IpAddr>) -> bool;
+
+    /// True if `is_wanted` holds for one of the ACLs that match the filter.
+    fn has_acl(&self, filter: AclFilter<'_>, is_wanted: &dyn Fn(&AccessControlEntry) -> bool) -> bool;
+}
+
+/// The node calls it once the broker serves its listeners.
+pub(crate) type Observer = Box<dyn FnOnce(Box<dyn NodeView>) + Send>;
+
+/// What clients have done on this broker since it started.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ClientTotals {
+    pub(crate) bytes_in: f64,
+    pub(crate) bytes_out: f64,
+    pub(crate) produce_times: Distribution,
+}
