@@ -16,8 +16,14 @@
 
 pub mod embedded;
 
+// Its macros serve the three modules below.
+#[macro_use]
+mod tools;
+
+mod balance;
 pub mod cli;
 mod cluster_client;
+mod console;
 pub mod server;
 
 pub mod network;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::invocation::{Daemon, NODE_CLASS};
-use super::tools::Manner;
 use super::{CliError, start};
 use crate::io::print_error;
+use crate::tools::shell::Manner;
 
 pub(super) fn run(program: &Path, daemon: Daemon) -> Result<(), CliError> {
     let mut command = Command::new(env::current_exe()?);

@@ -5,7 +5,7 @@ mod remote;
 
 use crate::record::Record;
 
-use crate::cli::tools::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
+use crate::tools::record_json::{self, DecodeError, FieldReader, Json, name_transaction_status};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum RecordDecoder {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::tools::record_json::{self, FieldReader, Json};
 use crate::record::Record;
+use crate::tools::record_json::{self, FieldReader, Json};
 
 const SEGMENT_STATES: &[&str] = &[
     "COPY_SEGMENT_STARTED",

@@ -1,6 +1,6 @@
 //! What `kavka --help` and `kavka COMMAND --help` print.
 
-use super::tools;
+use super::commands;
 
 pub(super) const VERSION: &str = concat!("kavka ", env!("CARGO_PKG_VERSION"), " (Apache Kafka 4.4)");
 
@@ -147,7 +147,7 @@ A new node is formatted with CLUSTER_ID. It also reads Bitnami's KAFKA_CFG_*, an
   --write-config FILE   writes the node's properties to this file, and runs nothing";
 
 fn summaries() -> impl Iterator<Item = (&'static str, &'static str)> {
-    tools::summaries().chain(OTHER_COMMANDS)
+    commands::summaries().chain(OTHER_COMMANDS)
 }
 
 pub(super) fn command_names() -> impl Iterator<Item = &'static str> {
@@ -156,9 +156,9 @@ pub(super) fn command_names() -> impl Iterator<Item = &'static str> {
 
 /// The help for `command`, or the overview if there is no such command.
 pub(super) fn text(command: &str) -> String {
-    match (paragraph(command), tools::named(command)) {
+    match (paragraph(command), commands::named(command)) {
         (Some(text), _) => format!("{text}\n"),
-        (None, Some(tool)) => tool.help(tools::Manner::Kavka),
+        (None, Some(tool)) => tool.help(crate::tools::shell::Manner::Kavka),
         (None, None) => overview(),
     }
 }

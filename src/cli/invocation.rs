@@ -4,9 +4,9 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::tools::{self, KAFKA_VERSION, Manner, Tool};
-use super::{help, start};
+use super::{commands, help, start};
 use crate::config::properties;
+use crate::tools::shell::{KAFKA_VERSION, Manner, Tool};
 
 pub(super) const NODE_CLASS: &str = "kafka.Kafka";
 const NODE_DAEMON_NAME: &str = "kafkaServer";
@@ -59,7 +59,7 @@ impl Process<'_> {
         };
         let is_renamed = self.program.file_name() == self.executable.file_name() && !script.ends_with(".sh");
         let script = script.strip_suffix(".sh").unwrap_or(script);
-        match tools::script_names().any(|name| name == script) {
+        match commands::script_names().any(|name| name == script) {
             true => self.command(script, Manner::Stock, arguments),
             false if is_renamed => self.as_kavka(arguments),
             false => Invocation::Refusal(format!(
@@ -112,7 +112,7 @@ impl Process<'_> {
     }
 
     fn command(&self, name: &str, manner: Manner, arguments: Vec<OsString>) -> Invocation {
-        if let Some(tool) = tools::named(name) {
+        if let Some(tool) = commands::named(name) {
             return Invocation::Tool(tool, manner, arguments);
         }
         let (daemon_name, arguments) = without_launcher_flags(arguments);
@@ -169,7 +169,7 @@ fn without_launcher_flags(arguments: Vec<OsString>) -> (Option<OsString>, Vec<Os
 
 fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invocation {
     if class != NODE_CLASS {
-        return match tools::with_class(class) {
+        return match commands::with_class(class) {
             Some(tool) => Invocation::Tool(tool, manner, arguments.to_vec()),
             None => Invocation::Refusal(format!(
                 "kavka cannot run the Java class {class}. It has only {NODE_CLASS} and the tools that `kavka \

@@ -1,5 +1,6 @@
-//! The command line. `help.rs` lists the commands, `invocation.rs` finds the one that is meant, and `tools/`
-//! holds those that talk to a cluster.
+//! The command line. `commands.rs` lists the commands, and `invocation.rs` finds the one that is meant.
+//! Those that work on this machine are here. Those that ask a cluster are in `tools/`, `balance/` and
+//! `console/`.
 //!
 //! A command prints its result to stdout. If it fails, it prints one line to stderr and exits with 1.
 
@@ -12,6 +13,7 @@ macro_rules! refuse {
 
 mod check;
 mod command_config;
+mod commands;
 mod daemon;
 mod docker;
 mod dump_log;
@@ -24,11 +26,12 @@ mod help;
 mod invocation;
 mod misplaced_data;
 mod node_config;
+mod node_scripts;
 mod running_nodes;
 mod scram;
+mod setup;
 mod start;
 mod storage;
-mod tools;
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -37,6 +40,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use crate::telemetry::log_output;
+use crate::tools::shell::ToolError;
 use invocation::{Invocation, Process};
 
 /// The line that tells the user why a command failed. Every error converts into it.
@@ -46,6 +50,12 @@ struct CliError(String);
 impl<E: std::error::Error> From<E> for CliError {
     fn from(error: E) -> Self {
         Self::new(error)
+    }
+}
+
+impl From<CliError> for ToolError {
+    fn from(error: CliError) -> Self {
+        Self::Failed(error.0)
     }
 }
 

@@ -9,8 +9,8 @@ use crate::io::disk::{Disk, SystemDisk};
 use crate::security::pattern_warnings;
 
 use super::first_start::{self, Launch};
-use super::tools::NodeConsole;
 use super::{CliError, help, node_config};
+use crate::console::NodeConsole;
 use crate::telemetry::logging;
 
 #[derive(Debug, PartialEq, Eq, Default)]

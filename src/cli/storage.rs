@@ -6,15 +6,15 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::cli::tools::cluster::feature_levels::{
-    feature_dependencies, parse_feature, parse_release, version_mapping,
-};
 use crate::common::ids::random_uuid;
 use crate::config::KafkaConfig;
 use crate::config::error::hide_password;
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
 use crate::log::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
+use crate::tools::cluster::feature_levels::{
+    feature_dependencies, parse_feature, parse_release, version_mapping,
+};
 
 use super::{CliError, flag_value, node_config, scram};
 use crate::server::formatting::{self, DynamicVoter, FormatOptions, InitialControllers};

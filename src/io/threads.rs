@@ -2,6 +2,15 @@
 //!
 //! Each simulated part of a node starts such work here, so that the simulation can run it on its one thread
 //! (`sim_threads`). Asynchronous tasks need no such door, because a simulated process has its own runtime.
+//!
+//! | threads | work |
+//! | --- | --- |
+//! | data: one for each processor, plus one | broker listeners, appends, replica fetchers, coordinators |
+//! | blocking pool | syncs, cold reads, long work, assignors, stalled disks (`disk_gate.rs`) |
+//! | bulk: two to four | large requests, small ones with large answers (`bulk.rs`), remote reads |
+//! | control: three | controller listeners, the controller, heartbeats, raft's requests |
+//! | one each | raft, the loader, log lines, HTTP, the console, each page or look-up, each `lookout.rs` |
+//! | background | retention, checkpoints, the cleaner, the scrub, log moves, heap trimming, key stores |
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -38,6 +38,9 @@ const FOLDERS: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// Released versions logged the console under this path.
+const OLD_CONSOLE: &str = "kavka::cli::tools::console";
+
 /// Returns the directive, and a copy for each folder that may hold its module. Wrong ones match nothing.
 pub(super) fn in_all_folders(directive: &str) -> Vec<String> {
     let mut directives = Vec::new();
@@ -51,6 +54,14 @@ pub(super) fn in_all_folders(directive: &str) -> Vec<String> {
                 .iter()
                 .map(|folder| format!("kavka::{layer}::{folder}::{rest}")),
         );
+    }
+    let (path, level) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
+    match path.strip_prefix(OLD_CONSOLE) {
+        Some(rest) => directives.push(format!("kavka::console{rest}{level}")),
+        None if ["kavka::cli", "kavka::cli::tools"].contains(&path) => {
+            directives.push(format!("kavka::console{level}"));
+        }
+        None => {}
     }
     directives.push(directive.to_owned());
     directives
@@ -87,6 +98,17 @@ mod targets_test {
             "kafka=warn,kavka::replica::reconcile=debug",
             reconcile
         ));
+    }
+
+    #[test]
+    fn console_is_selected_by_its_old_path() {
+        for old in ["kavka::cli", OLD_CONSOLE, "kavka::cli::tools::console::gate"] {
+            assert!(
+                shows_debug(&format!("{old}=debug"), "kavka::console::gate::entrance"),
+                "{old}"
+            );
+        }
+        assert!(!shows_debug("kavka::cli::docker=debug", "kavka::console"));
     }
 
     #[test]

@@ -116,16 +116,38 @@ fn imports_point_down_only() {
             continue;
         };
         for path in code_of(&text).split("crate::").skip(1) {
-            let imported = path.split([':', ';', ' ']).next().unwrap();
-            if layers[..own].contains(&imported) {
-                offences.push(format!("{name} imports crate::{imported}"));
-            }
+            let above = first_names(path)
+                .into_iter()
+                .filter(|imported| layers[..own].contains(imported));
+            offences.extend(above.map(|imported| format!("{name} imports crate::{imported}")));
         }
     }
     fail_with(
         "imports that point up: hand the value in, or move it down",
         offences,
     );
+}
+
+/// The tools work with any Kafka cluster, so they know a node only by its requests.
+#[test]
+fn tools_import_nothing_of_the_inside_of_a_node() {
+    let layers = layers();
+    let place = |module: &str| layers.iter().position(|layer| *layer == module).unwrap();
+    let (tools, inside) = (
+        &layers[place("console")..place("server")],
+        &layers[place("server")..place("client")],
+    );
+    let mut offences = Vec::new();
+    for (name, text) in sources()
+        .iter()
+        .filter(|(name, _)| tools.contains(&module_of(name)))
+    {
+        let code = code_of(text);
+        let imports = code.split("crate::").skip(1).flat_map(first_names);
+        let forbidden = imports.filter(|module| inside.contains(module));
+        offences.extend(forbidden.map(|module| format!("{name} imports crate::{module}")));
+    }
+    fail_with("tools that import the node: move the item to common/", offences);
 }
 
 #[test]
@@ -151,7 +173,9 @@ fn pure_files_name_no_outside_world() {
 #[test]
 fn nodes_start_blocking_work_through_one_door() {
     let not_simulated = [
+        "src/balance/",
         "src/cli/",
+        "src/console/",
         "src/client/names.rs",
         "src/client/sasl.rs",
         "src/embedded/",
@@ -161,6 +185,7 @@ fn nodes_start_blocking_work_through_one_door() {
         "src/security/",
         "src/sim/",
         "src/telemetry/log_output.rs",
+        "src/tools/",
     ];
     let mut offences = Vec::new();
     for (name, text) in sources() {

@@ -1,0 +1,393 @@
+//! The course of a run of `kavka balance` or `kavka drain`, and what it tells the user.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::executor::journal::{Journal, Owner};
+use super::executor::{Executor, Pace, Site, Tally};
+use super::layout::{Drain, Layout};
+use super::planner::{self, Goal, Plan, Wishes};
+use super::real_site::RealSite;
+use super::state_file::StateFile;
+use super::{cordon, emptiness, flags, report, survey};
+use crate::cluster_client::Cluster;
+use crate::tools::shell::units::{counted, listed};
+use crate::tools::shell::{Call, ToolError, ToolResult};
+
+const VOTER_ADVICE: &str =
+    "If it is also a voter, first take it out of the quorum with `kavka metadata-quorum remove-controller`";
+/// A cluster may change faster than it can be balanced.
+const BALANCE_PLANS_MAX: usize = 3;
+/// A drain gives up after this many plans in a row of which nothing could be started.
+const FRUITLESS_PLANS_MAX: usize = 5;
+/// How long a broker may take to delete the replicas that have left it, and to create its new ones.
+const DOUBT_TIMEOUT: Duration = Duration::from_secs(10);
+const DOUBT_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) async fn run(call: &Call) -> ToolResult {
+    let (wishes, pace) = flags::read(&call.flags)?;
+    let cluster = call.cluster()?;
+    let file = StateFile::of(&cluster.registrations(false).await?.cluster_id);
+    let mut run = Run {
+        call,
+        cluster: &cluster,
+        wishes,
+        pace,
+        document: json!({}),
+    };
+    let result = match call.flags.has("execute") || call.flags.has("cancel") {
+        true => run.act(&file?).await,
+        false => run.preview(file.ok()).await,
+    };
+    if call.out.is_json() && run.document != json!({}) {
+        call.out.json(&run.document);
+    }
+    result
+}
+
+struct Run<'a> {
+    call: &'a Call,
+    cluster: &'a Cluster,
+    wishes: Wishes,
+    pace: Pace,
+    /// What `--output json` prints in the end.
+    document: Value,
+}
+
+impl Run<'_> {
+    async fn preview(&mut self, file: Option<StateFile>) -> ToolResult {
+        let (layout, plan) = self.first_plan().await?;
+        if file.is_some_and(|file| file.read().is_ok_and(|journal| !journal.throttles.is_empty())) {
+            self.call
+                .out
+                .note("Another run has set throttles. If it was killed, --execute or --cancel removes them.");
+        }
+        let has_work = !plan.changes.is_empty() || !layout.due_elections(&self.wishes.drain).is_empty();
+        if has_work && !self.call.out.is_json() {
+            say!(
+                self.call,
+                "Nothing was changed. Add --execute to carry out this plan."
+            );
+        }
+        Ok(())
+    }
+
+    /// Looks at the cluster, and spells the drained directories as their broker does.
+    async fn first_look(&mut self) -> ToolResult<Layout> {
+        let layout = survey::look(self.cluster).await?;
+        let drain = &mut self.wishes.drain;
+        if let Some(&id) = drain.brokers.first().filter(|_| !drain.paths.is_empty()) {
+            let Some(broker) = layout.broker(id).filter(|broker| broker.is_live) else {
+                fail!("Broker {id} is not running, so only the whole broker can be drained.");
+            };
+            let paths = || broker.disks.iter().map(|disk| &disk.path);
+            let spelt = |typed: &String| match paths().find(|path| Path::new(path) == Path::new(typed)) {
+                Some(path) => Ok(path.clone()),
+                None => fail!(
+                    "Broker {id} has no log directory {typed}, only {}.",
+                    listed(paths())
+                ),
+            };
+            drain.paths = drain.paths.iter().map(spelt).collect::<ToolResult<_>>()?;
+        }
+        Ok(layout)
+    }
+
+    async fn first_plan(&mut self) -> ToolResult<(Layout, Plan)> {
+        let layout = self.first_look().await?;
+        survey::refuse_unknown_brokers(self.cluster, &layout, &self.wishes.drain).await?;
+        let (plan, drain) = (planner::plan(&layout, &self.wishes), &self.wishes.drain);
+        if let Some(refusal) = &plan.refusal {
+            fail!("{refusal}. Add a broker first, or lower the replication factor.");
+        }
+        match self.call.out.is_json() {
+            true => self.document = report::json(&layout, drain, &plan),
+            false => self.call.out.print(&report::text(&layout, drain, &plan)),
+        }
+        if let Some(path) = self.call.flags.text("plan-file")? {
+            let written = std::fs::write(path, format!("{}\n", report::reassignment_json(&plan)));
+            written.map_err(|error| ToolError::Failed(format!("Cannot write {path}: {error}")))?;
+        }
+        Ok((layout, plan))
+    }
+
+    async fn act(&mut self, file: &StateFile) -> ToolResult {
+        let _lock = file.lock()?;
+        let site = RealSite::new(self.call, self.cluster, file)?;
+        let mut executor = Executor::new(&site, file.read()?);
+        let outcome = match self.call.flags.has("cancel") {
+            true => self.cancel(&mut executor).await.map(|()| None),
+            false => self.execute(&site, &mut executor).await.map(Some),
+        };
+        site.clear_line();
+        match executor.restore().await {
+            Ok(left) => self.tell_what_is_left(left),
+            Err(error) => {
+                outcome
+                    .err()
+                    .iter()
+                    .for_each(|error| self.call.out.note(&error.to_string()));
+                let path = file.path.display();
+                fail!(
+                    "{error}\nThrottles may be left. Run this again, and it restores the configs from {path}."
+                );
+            }
+        }
+        let is_interrupted = site.stop().is_some();
+        self.tell_tally(&executor.tally, is_interrupted);
+        if let Some((layout, plan)) = outcome? {
+            if is_interrupted {
+                fail!("Interrupted. Run the same command again to resume.");
+            }
+            self.conclude(&layout, &plan)?;
+        }
+        if executor.tally.refusals.is_empty() {
+            Ok(())
+        } else {
+            Err(ToolError::Exit(1))
+        }
+    }
+
+    async fn cancel(&mut self, executor: &mut Executor<'_, RealSite<'_>>) -> ToolResult {
+        let layout = self.first_look().await?;
+        // A copy to another disk is reverted by naming the old one, which must not be cordoned.
+        let (drain, mut down) = (&self.wishes.drain, Vec::new());
+        for &broker in &drain.brokers {
+            if layout.is_live(broker) {
+                cordon::lift(self.call, self.cluster, executor, broker, drain).await?;
+            } else if !executor.cordons(broker).is_empty() {
+                down.push(broker);
+            }
+        }
+        executor.cancel().await?;
+        let Tally {
+            reverted, refusals, ..
+        } = &executor.tally;
+        say!(self.call, "Reverted {}.", counted(*reverted, "move"));
+        let moving = layout.partitions.iter().filter(|it| it.is_moving()).count();
+        if let others @ 1.. = moving.saturating_sub(reverted + refusals.len()) {
+            say!(
+                self.call,
+                "Left alone {} that others have started.",
+                counted(others, "move")
+            );
+        }
+        if !down.is_empty() {
+            fail!(
+                "Broker {} is down and keeps its cordon. Run this again after its return.",
+                listed(down)
+            );
+        }
+        Ok(())
+    }
+
+    /// Plans again after each plan, since topics come and go meanwhile. Returns the last layout and plan.
+    async fn execute(
+        &mut self,
+        site: &RealSite<'_>,
+        executor: &mut Executor<'_, RealSite<'_>>,
+    ) -> ToolResult<(Layout, Plan)> {
+        let (mut layout, mut plan) = self.first_plan().await?;
+        let drain = &self.wishes.drain;
+        let mut uncordoned = drain.brokers.clone();
+        self.cordon(executor, &layout, &mut uncordoned).await?;
+        for broker in &uncordoned {
+            say!(
+                self.call,
+                "Broker {broker} is down and cannot be cordoned, so new topics can land on it after its return."
+            );
+        }
+        let (mut plans, mut fruitless) = (0, 0);
+        loop {
+            let work_before = executor.tally.started + executor.tally.awaited;
+            executor.run(&plan.changes, drain, self.pace).await?;
+            site.clear_line();
+            if site.stop().is_some() {
+                return Ok((layout, plan));
+            }
+            layout = self.look_again(site, executor, &mut uncordoned).await?;
+            plan = planner::plan(&layout, &self.wishes);
+            let tally = &executor.tally;
+            plans += 1;
+            fruitless = if tally.started + tally.awaited > work_before {
+                0
+            } else {
+                fruitless + 1
+            };
+            let has_work = plan
+                .changes
+                .iter()
+                .any(|it| !tally.refusals.contains_key(&it.partition));
+            let may_go_on = if drain.is_active() {
+                fruitless < FRUITLESS_PLANS_MAX
+            } else {
+                plans < BALANCE_PLANS_MAX
+            };
+            if !has_work || !may_go_on {
+                executor.elect(&layout, drain).await?;
+                return Ok((layout, plan));
+            }
+            if !self.call.out.is_json() {
+                say!(self.call, "\nThe cluster has changed meanwhile. The plan is now:");
+                self.call.out.print(&report::text(&layout, drain, &plan));
+            }
+        }
+    }
+
+    /// Cordons those of these brokers that are live, and leaves the others in the set.
+    async fn cordon(
+        &self,
+        executor: &mut Executor<'_, RealSite<'_>>,
+        layout: &Layout,
+        uncordoned: &mut BTreeSet<i32>,
+    ) -> ToolResult {
+        let drain = &self.wishes.drain;
+        for broker in &*uncordoned & &layout.live_brokers() {
+            uncordoned.remove(&broker);
+            if cordon::set(self.cluster, executor, broker, drain).await? {
+                let paths: String = drain
+                    .paths
+                    .iter()
+                    .map(|path| format!(" --log-dir {path}"))
+                    .collect();
+                let undo = format!("kavka drain --broker {broker}{paths} --cancel");
+                say!(
+                    self.call,
+                    "{} is cordoned and stays so. `{undo}` undoes that.",
+                    drained(drain, broker)
+                );
+            } else {
+                say!(
+                    self.call,
+                    "Broker {broker} is too old for cordons, so new topics can still land on it."
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// The look after a plan. It cordons the brokers that have returned, and gives a doubt time to pass.
+    async fn look_again(
+        &self,
+        site: &RealSite<'_>,
+        executor: &mut Executor<'_, RealSite<'_>>,
+        uncordoned: &mut BTreeSet<i32>,
+    ) -> ToolResult<Layout> {
+        let (drain, deadline) = (&self.wishes.drain, site.elapsed() + DOUBT_TIMEOUT);
+        loop {
+            let layout = site.look().await?;
+            if uncordoned.iter().any(|id| layout.is_live(*id)) {
+                self.cordon(executor, &layout, uncordoned).await?;
+                continue;
+            }
+            let is_in_doubt =
+                emptiness::left(&layout, drain) == 0 && emptiness::doubt(&layout, drain).is_some();
+            if !is_in_doubt || site.stop().is_some() || site.elapsed() >= deadline {
+                return Ok(layout);
+            }
+            tokio::time::sleep(DOUBT_PAUSE).await;
+        }
+    }
+
+    fn tell_what_is_left(&self, left: &Journal) {
+        let out = &self.call.out;
+        if !left.started.is_empty() {
+            let moves = counted(left.started.len(), "move");
+            out.note(&format!(
+                "The cluster goes on with {moves}, unthrottled. --execute resumes, --cancel reverts."
+            ));
+        }
+        let mut owners: Vec<&Owner> = left.throttles.keys().map(|(owner, _)| owner).collect();
+        owners.dedup();
+        for owner in owners {
+            if let Owner::Broker(id) = owner {
+                out.note(&format!("Broker {id} is down and keeps our throttle's rates. A run after its return restores them."));
+            }
+        }
+    }
+
+    fn tell_tally(&mut self, tally: &Tally, is_interrupted: bool) {
+        let mut refusals = Vec::new();
+        for (name, reason) in &tally.refusals {
+            self.call.out.note(&format!("{name} was left as it is: {reason}"));
+            refusals.push(json!({"topic": &*name.topic, "partition": name.partition, "reason": reason}));
+        }
+        if tally.started + tally.awaited + tally.elected > 0 && !is_interrupted {
+            let changed = counted(tally.started + tally.awaited, "partition");
+            say!(
+                self.call,
+                "Changed {changed} and elected {}.",
+                counted(tally.elected, "preferred leader")
+            );
+        }
+        if self.document != json!({}) || self.call.flags.has("cancel") {
+            self.document["result"] = json!({
+                "started": tally.started,
+                "awaited": tally.awaited,
+                "reverted": tally.reverted,
+                "elected": tally.elected,
+                "refused": refusals,
+                "is_interrupted": is_interrupted,
+            });
+        }
+    }
+
+    fn conclude(&mut self, layout: &Layout, plan: &Plan) -> ToolResult {
+        self.document["unmet"] = report::unmet_json(plan);
+        let drain = &self.wishes.drain;
+        if let left @ 1.. = emptiness::left(layout, drain) {
+            let unmet = plan
+                .unmet
+                .iter()
+                .filter(|it| it.goal == Goal::Drain)
+                .cloned()
+                .collect();
+            let causes = report::unmet(&Plan {
+                unmet,
+                ..Plan::default()
+            });
+            fail!(
+                "{causes}The drain is not complete: {} could not be moved.",
+                counted(left, "replica")
+            );
+        }
+        if let Some(doubt) = emptiness::doubt(layout, drain) {
+            fail!("The drain may not be complete: {doubt}. Run this again.");
+        }
+        if !plan.changes.is_empty() {
+            fail!(
+                "{} could not be changed as planned. Run this again.",
+                counted(plan.changes.len(), "partition")
+            );
+        }
+        for &id in &drain.brokers {
+            let unregister = format!("remove it with `kavka cluster unregister --id {id}`");
+            let next = match layout.is_live(id) {
+                _ if !drain.paths.is_empty() => {
+                    "To remove the disk, stop the broker, take it out of log.dirs, and start the broker again"
+                        .to_owned()
+                }
+                true => format!("{VOTER_ADVICE}. Stop it with SIGTERM, and then {unregister}"),
+                false => {
+                    format!("It is not running. {VOTER_ADVICE}. If it is still registered, {unregister}")
+                }
+            };
+            let state = match emptiness::is_confirmed(layout, drain, id) {
+                true => "is empty",
+                false => "has no replica left of the topics you may describe",
+            };
+            say!(self.call, "{} {state}. {next}.", drained(drain, id));
+        }
+        Ok(())
+    }
+}
+
+fn drained(drain: &Drain, broker: i32) -> String {
+    match drain.paths.is_empty() {
+        true => format!("Broker {broker}"),
+        false => format!("{} of broker {broker}", listed(&drain.paths)),
+    }
+}

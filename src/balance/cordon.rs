@@ -1,0 +1,170 @@
+//! Cordons what is drained, so that it gets no new replicas, and lifts that again.
+//!
+//! The journal has the directories that we have added. The cordons of others are never lifted.
+
+use std::collections::BTreeSet;
+use std::path::{Component, Path, PathBuf};
+use std::time::Duration;
+
+use super::executor::{Executor, Site};
+use super::layout::Drain;
+use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use crate::cluster_client::{Cluster, ClusterError};
+use crate::common::ConfigResource;
+use crate::protocol::ErrorCode;
+use crate::tools::shell::units::listed;
+use crate::tools::shell::{Call, ToolResult};
+
+const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+const ALL: &str = "*";
+const HEARTBEAT_INTERVAL_DEFAULT_MS: u64 = 2000;
+
+/// What a broker's configs say about its directories, each spelt as in `log.dirs`.
+struct Cordons {
+    log_dirs: BTreeSet<String>,
+    cordoned: BTreeSet<String>,
+    heartbeat_interval: Duration,
+}
+
+impl Cordons {
+    /// `None` if the broker is too old to know cordons.
+    async fn of(cluster: &Cluster, broker: i32) -> ToolResult<Option<Self>> {
+        let entries = cluster.configs_of(&ConfigResource::broker(broker)).await?;
+        let entry = |name: &str| entries.iter().find(|it| it.name.as_str() == name);
+        let text = |name: &str| entry(name).and_then(|it: &ConfigEntry| it.value.as_deref());
+        let list = |text: Option<&str>| -> BTreeSet<String> {
+            let items = text.unwrap_or("").split(',').map(str::trim);
+            items.filter(|it| !it.is_empty()).map(str::to_owned).collect()
+        };
+        let log_dirs = list(text("log.dirs").or(text("log.dir")));
+        let cordoned = list(text(CORDONED_LOG_DIRS));
+        let interval = text("broker.heartbeat.interval.ms").and_then(|it| it.parse().ok());
+        Ok(entry(CORDONED_LOG_DIRS).map(|_| Self {
+            cordoned: if cordoned.contains(ALL) {
+                log_dirs.clone()
+            } else {
+                cordoned
+            },
+            log_dirs,
+            heartbeat_interval: Duration::from_millis(interval.unwrap_or(HEARTBEAT_INTERVAL_DEFAULT_MS)),
+        }))
+    }
+
+    /// A broker describes its directories by their absolute paths, but `log.dirs` may have relative ones.
+    fn drained(&self, drain: &Drain) -> BTreeSet<String> {
+        let spelling = |path: &String| {
+            let matches = |it: &&String| {
+                let parts = Path::new(it)
+                    .components()
+                    .filter(|part| *part != Component::CurDir);
+                Path::new(path).ends_with(parts.collect::<PathBuf>())
+            };
+            self.log_dirs
+                .iter()
+                .filter(matches)
+                .max_by_key(|it| it.len())
+                .unwrap_or(path)
+                .clone()
+        };
+        match drain.paths.is_empty() {
+            true => self.log_dirs.clone(),
+            false => drain.paths.iter().map(spelling).collect(),
+        }
+    }
+}
+
+/// Returns false if the cluster has no cordons.
+pub(super) async fn set(
+    cluster: &Cluster,
+    executor: &mut Executor<'_, impl Site>,
+    broker: i32,
+    drain: &Drain,
+) -> ToolResult<bool> {
+    let Some(cordons) = Cordons::of(cluster, broker).await? else {
+        return Ok(false);
+    };
+    let wanted = &cordons.cordoned | &cordons.drained(drain);
+    if wanted == cordons.cordoned {
+        return Ok(true);
+    }
+    let ours = &executor.cordons(broker) & &cordons.cordoned;
+    executor.save_cordons(broker, &ours | &(&wanted - &cordons.cordoned))?;
+    let value = if drain.paths.is_empty() {
+        ALL.to_owned()
+    } else {
+        listed(&wanted)
+    };
+    let change = ConfigChange::Set(CORDONED_LOG_DIRS.to_owned(), value);
+    let result = cluster
+        .alter_configs_of(&ConfigResource::broker(broker), vec![change])
+        .await;
+    // After a timeout the cordon may be there all the same.
+    if matches!(&result, Err(error @ ClusterError::Api(_)) if error.code() != ErrorCode::RequestTimedOut) {
+        executor.save_cordons(broker, ours)?;
+    }
+    match result {
+        Err(error)
+            if error.code() == ErrorCode::InvalidConfig && error.to_string().contains("metadata.version") =>
+        {
+            return Ok(false);
+        }
+        Err(error) => fail!("Cannot cordon broker {broker}: {error}"),
+        Ok(()) => cluster.settle().await,
+    }
+    // The controller goes on placing replicas on the broker until a heartbeat has told it.
+    if wanted == cordons.log_dirs {
+        tokio::time::sleep(
+            cordons
+                .heartbeat_interval
+                .saturating_add(Duration::from_millis(250)),
+        )
+        .await;
+    }
+    Ok(true)
+}
+
+pub(super) async fn lift(
+    call: &Call,
+    cluster: &Cluster,
+    executor: &mut Executor<'_, impl Site>,
+    broker: i32,
+    drain: &Drain,
+) -> ToolResult {
+    let Some(cordons) = Cordons::of(cluster, broker).await? else {
+        return Ok(());
+    };
+    let (ours, drained) = (executor.cordons(broker), cordons.drained(drain));
+    let wanted = &cordons.cordoned - &(&ours & &drained);
+    let still_ours = &ours & &wanted;
+    if !wanted.is_disjoint(&drained) {
+        say!(
+            call,
+            "The cordon on {} of broker {broker} stays, since no drain of this user on this machine has set it. \
+             `kavka configs` changes {CORDONED_LOG_DIRS}.",
+            listed(&wanted & &drained)
+        );
+    }
+    if wanted == cordons.cordoned {
+        return executor.save_cordons(broker, still_ours);
+    }
+    let change = match wanted.is_empty() {
+        true => ConfigChange::Delete(CORDONED_LOG_DIRS.to_owned()),
+        false => ConfigChange::Set(CORDONED_LOG_DIRS.to_owned(), listed(&wanted)),
+    };
+    cluster
+        .alter_configs_of(&ConfigResource::broker(broker), vec![change])
+        .await?;
+    executor.save_cordons(broker, still_ours)?;
+    cluster.settle().await;
+    match Cordons::of(cluster, broker)
+        .await?
+        .is_some_and(|now| now.cordoned != wanted)
+    {
+        true => say!(
+            call,
+            "Broker {broker} still has the {CORDONED_LOG_DIRS} of its own file."
+        ),
+        false => say!(call, "The drain's cordon on broker {broker} is lifted."),
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Decides whether what was drained is empty. People remove a disk on its word, so a doubt counts. Pure.
+
+use super::layout::{Disk, Drain, Layout};
+use crate::tools::shell::units::counted;
+
+/// The replicas that the metadata has on what is drained.
+pub(super) fn left(layout: &Layout, drain: &Drain) -> usize {
+    let replicas = layout.partitions.iter().flat_map(|it| it.all_replicas());
+    replicas.filter(|it| drain.covers(layout, it)).count()
+}
+
+/// Why something may be there although no replica is [`left`].
+pub(super) fn doubt(layout: &Layout, drain: &Drain) -> Option<String> {
+    drain.brokers.iter().find_map(|&id| {
+        if !drain.paths.is_empty() && !layout.is_live(id) {
+            return Some(format!("broker {id} is down or does not answer"));
+        }
+        let disks = || drained_disks(layout, drain, id);
+        if let Some(path) = drain
+            .paths
+            .iter()
+            .find(|path| !disks().any(|it| it.path == **path))
+        {
+            return Some(format!("broker {id} no longer lists {path}"));
+        }
+        if let Some(disk) = disks().find(|it| it.replica_count > 0) {
+            let replicas = counted(disk.replica_count, "replica");
+            return Some(format!("broker {id} still reports {replicas} in {}", disk.path));
+        }
+        // An offline replica is on a failed disk, and is left if that may be a drained one.
+        let unplaced = layout.partitions.iter().find(|partition| {
+            let mut replicas = partition.all_replicas();
+            replicas.any(|it| it.broker == id && it.disk.is_none() && !it.is_offline)
+        });
+        unplaced.map(|it| format!("broker {id} does not say which disk has {}", it.name))
+    })
+}
+
+/// False if only the metadata speaks for it, which lacks the topics that the user may not describe.
+pub(super) fn is_confirmed(layout: &Layout, drain: &Drain, broker: i32) -> bool {
+    layout.is_live(broker) && drained_disks(layout, drain, broker).all(|it| !it.is_offline)
+}
+
+fn drained_disks<'a>(layout: &'a Layout, drain: &'a Drain, broker: i32) -> impl Iterator<Item = &'a Disk> {
+    let disks = layout.broker(broker).into_iter().flat_map(|it| &it.disks);
+    disks.filter(move |disk| drain.covers_disk(broker, disk))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::balance::layout::Broker;
+    use crate::balance::test_support::GIB;
+    use crate::balance::test_support::broker;
+    use crate::balance::test_support::partition;
+
+    /// The doubt about draining these paths of a broker that has one replica, on its first disk.
+    fn doubt_after(paths: &[&str], edit: impl FnOnce(&mut Layout)) -> (Option<String>, bool) {
+        let mut layout = Layout::new(
+            vec![broker(1, None, &[GIB, GIB])],
+            vec![partition("a", 0, 1, &[1])],
+        );
+        let drain = Drain {
+            brokers: [1].into(),
+            paths: paths.iter().map(ToString::to_string).collect(),
+        };
+        edit(&mut layout);
+        assert_eq!(left(&layout, &drain), 0);
+        (doubt(&layout, &drain), is_confirmed(&layout, &drain, 1))
+    }
+
+    #[test]
+    fn disk_is_empty_only_if_its_broker_says_so() {
+        let doubt = |edit: fn(&mut Layout)| doubt_after(&["/disk1"], edit).0.unwrap();
+        assert_eq!(doubt_after(&["/disk1"], |_| {}), (None, true));
+        let silent = doubt(|it| {
+            it.brokers[0] = Broker {
+                id: 1,
+                ..Broker::default()
+            }
+        });
+        assert!(silent.contains("does not answer"));
+        assert!(doubt(|it| it.brokers[0].disks.truncate(1)).contains("no longer lists /disk1"));
+        assert!(doubt(|it| it.brokers[0].disks[1].replica_count = 1).contains("1 replica in /disk1"));
+        assert!(doubt(|it| it.partitions[0].replicas[0].disk = None).contains("which disk has a-0"));
+    }
+
+    #[test]
+    fn dead_broker_or_disk_is_empty_but_not_confirmed() {
+        let failed = doubt_after(&["/disk1"], |it| it.brokers[0].disks[1].is_offline = true);
+        let gone = doubt_after(&[], |it| *it = Layout::default());
+        assert_eq!((failed, gone), ((None, false), (None, false)));
+    }
+}

@@ -1,0 +1,333 @@
+//! Carries out a plan, or reverts the moves that are running. It reaches the world only through [`Site`].
+//!
+//! ```text
+//! schedule    which moves start now, and which can be reverted safely
+//! throttle    the configs that the running moves need
+//! journal     what has to be known after a kill: which throttles, cordons and moves are ours
+//! progress    bytes, rate, time left and stalls
+//! ```
+//!
+//! The journal is saved before the cluster is changed, and forgets a config only after it was restored. So a
+//! run may die at any point, and the next one still puts everything back. The controller removes an old
+//! replica only when the new one is in sync; nothing here shortens that.
+
+pub(super) mod journal;
+pub(super) mod progress;
+mod schedule;
+mod throttle;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use journal::{Configs, Journal, Key, Owner};
+use progress::{Meter, Progress};
+use schedule::Schedule;
+use throttle::Needs;
+
+use super::layout::{Drain, Layout};
+use super::planner::Change;
+use crate::common::TopicPartition;
+use crate::tools::shell::ToolResult;
+
+/// The controller refuses a request that makes too many records.
+const PARTITIONS_PER_REQUEST: usize = 1000;
+
+/// Why the cluster has refused each of these partitions. One that was deleted is not among them.
+pub(super) type Refusals = BTreeMap<TopicPartition, String>;
+/// Why the configs of each of these could not be read or changed, as a sentence.
+pub(super) type Failures = BTreeMap<Owner, String>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    AfterRunningMoves,
+    Now,
+}
+
+/// The cluster, the journal's file and the user.
+pub(super) trait Site {
+    /// It shows every change that was made before.
+    async fn look(&self) -> ToolResult<Layout>;
+    /// It asks for less than a look, and so can succeed where that fails.
+    async fn live_brokers(&self) -> ToolResult<BTreeSet<i32>>;
+    /// The replicas that are in sync and online at this moment, of the partitions that have a leader.
+    async fn in_sync(&self, partitions: &[TopicPartition]) -> ToolResult<BTreeMap<TopicPartition, Vec<i32>>>;
+    /// Topics that were deleted are left out.
+    async fn read_configs(&self, keys: &[Key]) -> (Configs, Failures);
+    /// Topics that were deleted are passed over.
+    async fn write_configs(&self, configs: &Configs) -> Failures;
+    /// A target of `None` reverts a reassignment.
+    async fn reassign(&self, targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>) -> ToolResult<Refusals>;
+    async fn choose_log_dirs(
+        &self,
+        broker: i32,
+        paths: &BTreeMap<TopicPartition, String>,
+    ) -> ToolResult<Refusals>;
+    /// Returns how many leaders were elected.
+    async fn elect(&self, partitions: &[TopicPartition]) -> ToolResult<usize>;
+    fn save(&self, journal: &Journal) -> ToolResult;
+    /// Shows the progress, and gives the moves some time.
+    async fn pause(&self, progress: &Progress);
+    fn stop(&self) -> Option<Stop>;
+    fn elapsed(&self) -> Duration;
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pace {
+    pub(super) moves_per_broker: usize,
+    pub(super) bytes_per_second: Option<u64>,
+}
+
+/// What a run has done so far.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    /// The changes that it has started.
+    pub(super) started: usize,
+    /// The moves that it found running, and waited for.
+    pub(super) awaited: usize,
+    pub(super) reverted: usize,
+    pub(super) elected: usize,
+    pub(super) refusals: Refusals,
+}
+
+pub(super) struct Executor<'a, S> {
+    site: &'a S,
+    journal: Journal,
+    saved: Journal,
+    /// The needs that this run has met, and not yet withdrawn.
+    met: Needs,
+    /// The values before and after our last change of each config. A broker that lags still shows the first.
+    last_writes: BTreeMap<Key, [Option<String>; 2]>,
+    pub(super) tally: Tally,
+}
+
+impl<'a, S: Site> Executor<'a, S> {
+    pub(super) fn new(site: &'a S, journal: Journal) -> Self {
+        Self {
+            site,
+            saved: journal.clone(),
+            journal,
+            met: Needs::new(),
+            last_writes: BTreeMap::new(),
+            tally: Tally::default(),
+        }
+    }
+
+    /// Makes these changes, and waits for them and for the running moves that concern this run. A change is
+    /// dropped if its partition is no longer as the plan found it.
+    pub(super) async fn run(&mut self, changes: &[Change], drain: &Drain, pace: Pace) -> ToolResult {
+        let wanted = changes
+            .iter()
+            .filter(|it| !self.tally.refusals.contains_key(&it.partition));
+        let mut schedule = Schedule::new(wanted.collect(), pace.moves_per_broker);
+        let (mut meter, mut is_first) = (Meter::new(pace.bytes_per_second), true);
+        loop {
+            let layout = self.site.look().await?;
+            self.journal.forget_finished(&layout);
+            let running = schedule::awaited(&layout, &self.journal, drain);
+            if std::mem::take(&mut is_first) {
+                self.tally.awaited += running.len();
+            }
+            let starting = match self.site.stop() {
+                None => schedule.take_next(&layout, !running.is_empty()),
+                Some(Stop::AfterRunningMoves) => Vec::new(),
+                Some(Stop::Now) => return Ok(()),
+            };
+            if running.is_empty() && starting.is_empty() {
+                return Ok(());
+            }
+            for change in starting.iter().filter(|change| !change.moves.is_empty()) {
+                self.journal
+                    .started
+                    .insert(change.partition.clone(), change.after.clone());
+            }
+            let needs = pace
+                .bytes_per_second
+                .map(|rate| throttle::configs(&layout, &self.journal, rate))
+                .unwrap_or_default();
+            let failures = self.set_throttles(&layout.live_brokers(), &needs).await?;
+            // A config that cannot be restored holds no move back. The end of the run reports it.
+            if let Some(failure) = needs.keys().find_map(|(owner, _)| failures.get(owner)) {
+                fail!("{failure}");
+            }
+            self.start(&starting).await?;
+            let waiting = starting.iter().copied().chain(schedule.waiting());
+            let progress = meter.measure(self.site.elapsed(), &layout, &running, waiting);
+            self.site.pause(&progress).await;
+        }
+    }
+
+    async fn start(&mut self, changes: &[&Change]) -> ToolResult {
+        // A broker remembers the directory for a replica that it does not have yet.
+        let mut paths = BTreeMap::<i32, BTreeMap<_, _>>::new();
+        for change in changes {
+            for to in change.moves.iter().map(|it| &it.to) {
+                if let Some(path) = &to.log_dir {
+                    paths
+                        .entry(to.broker)
+                        .or_default()
+                        .insert(change.partition.clone(), path.clone());
+                }
+            }
+        }
+        for (broker, paths) in &paths {
+            self.tally
+                .refusals
+                .extend(self.site.choose_log_dirs(*broker, paths).await?);
+        }
+        let is_due =
+            |it: &&&Change| it.before != it.after && !self.tally.refusals.contains_key(&it.partition);
+        let due = changes.iter().filter(is_due);
+        let targets: BTreeMap<_, _> = due
+            .map(|it| (it.partition.clone(), Some(it.after.clone())))
+            .collect();
+        if !targets.is_empty() {
+            self.tally.refusals.extend(self.site.reassign(&targets).await?);
+        }
+        let started = changes
+            .iter()
+            .filter(|it| !self.tally.refusals.contains_key(&it.partition));
+        self.tally.started += started.count();
+        Ok(())
+    }
+
+    /// Meets these needs, and takes our part out of all other configs. A broker that is down has to wait,
+    /// since only it accepts changes of its configs.
+    async fn set_throttles(&mut self, live: &BTreeSet<i32>, needs: &Needs) -> ToolResult<Failures> {
+        let is_due = |key: &&Key| {
+            !matches!(key.0, Owner::Broker(id) if !live.contains(&id))
+                && needs.get(*key).is_none_or(|it| self.met.get(*key) != Some(it))
+        };
+        let keys = needs.keys().chain(self.journal.throttles.keys());
+        let due = Vec::from_iter(BTreeSet::from_iter(keys.filter(is_due).cloned()));
+        let (mut shown, mut failures) = self.site.read_configs(&due).await;
+        let (mut writes, mut outcomes, nothing) = (Configs::new(), Vec::new(), BTreeSet::new());
+        for key in due.into_iter().filter(|key| !failures.contains_key(&key.0)) {
+            self.met.remove(&key);
+            let Some(shown) = shown.remove(&key) else {
+                self.journal.throttles.remove(&key);
+                continue;
+            };
+            let current = match self.last_writes.get(&key) {
+                Some([before, after]) if *before == shown => after.clone(),
+                _ => shown.clone(),
+            };
+            let claim = self.journal.throttles.entry(key.clone()).or_default();
+            let needed = needs.get(&key).unwrap_or(&nothing);
+            let (value, next) = throttle::next(&key.0, current.as_deref(), claim, needed);
+            // Until the cluster has answered, the config may have either value.
+            claim.earlier.clone_from(&next.earlier);
+            claim.ours.extend(next.ours.iter().cloned());
+            if value != current || value != shown {
+                writes.insert(key.clone(), value);
+            }
+            outcomes.push((key, current, next));
+        }
+        self.save()?;
+        if !writes.is_empty() {
+            failures.extend(self.site.write_configs(&writes).await);
+        }
+        for (key, before, claim) in outcomes {
+            match writes.remove(&key) {
+                Some(_) if failures.contains_key(&key.0) => continue,
+                Some(after) => drop(self.last_writes.insert(key.clone(), [before, after])),
+                None => {}
+            }
+            if let Some(needed) = needs.get(&key) {
+                self.met.insert(key.clone(), needed.clone());
+                self.journal.throttles.insert(key, claim);
+            } else {
+                self.journal.throttles.remove(&key);
+            }
+        }
+        self.save()?;
+        Ok(failures)
+    }
+
+    /// The directories of a broker that we have cordoned.
+    pub(super) fn cordons(&self, broker: i32) -> BTreeSet<String> {
+        self.journal.cordons.get(&broker).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn save_cordons(&mut self, broker: i32, log_dirs: BTreeSet<String>) -> ToolResult {
+        self.journal.cordons.insert(broker, log_dirs);
+        self.journal.cordons.retain(|_, log_dirs| !log_dirs.is_empty());
+        self.save()
+    }
+
+    fn save(&mut self) -> ToolResult {
+        if self.saved != self.journal {
+            self.site.save(&self.journal)?;
+            self.saved.clone_from(&self.journal);
+        }
+        Ok(())
+    }
+
+    /// Ends each run, also one that has failed. Returns what is left for a later one: moves that are still
+    /// running, and the configs of brokers that are down.
+    pub(super) async fn restore(&mut self) -> ToolResult<&Journal> {
+        if self.journal.throttles.is_empty() && self.journal.started.is_empty() {
+            self.save()?;
+            return Ok(&self.journal);
+        }
+        // Whatever keeps us from seeing the moves must not keep the throttles in place.
+        let live = match self.site.look().await {
+            Ok(layout) => {
+                self.journal.forget_finished(&layout);
+                layout.live_brokers()
+            }
+            Err(_) => self.site.live_brokers().await?,
+        };
+        let failures = self.set_throttles(&live, &Needs::new()).await?;
+        if !failures.is_empty() {
+            fail!("{}", Vec::from_iter(failures.into_values()).join("\n"));
+        }
+        Ok(&self.journal)
+    }
+
+    /// Reverts the moves that an earlier run has started.
+    pub(super) async fn cancel(&mut self) -> ToolResult {
+        let layout = self.site.look().await?;
+        self.journal.forget_finished(&layout);
+        let reverts = schedule::reverts(&layout, &self.journal);
+        self.tally.refusals = reverts.unsafe_ones;
+        for (broker, paths) in &reverts.log_dirs {
+            self.tally
+                .refusals
+                .extend(self.site.choose_log_dirs(*broker, paths).await?);
+        }
+        for some in reverts.reassignments.chunks(PARTITIONS_PER_REQUEST) {
+            // The look may have waited long for a silent broker, which has left the ISR meanwhile.
+            let in_sync = self.site.in_sync(some).await?;
+            let mut targets = BTreeMap::new();
+            for name in some {
+                let known = layout.partition(name).zip(in_sync.get(name));
+                if known.is_some_and(|(partition, isr)| schedule::has_old_copy(partition, isr)) {
+                    targets.insert(name.clone(), None);
+                } else {
+                    self.tally
+                        .refusals
+                        .insert(name.clone(), schedule::NO_OLD_COPY.to_owned());
+                }
+            }
+            if !targets.is_empty() {
+                self.tally.refusals.extend(self.site.reassign(&targets).await?);
+            }
+        }
+        self.tally.reverted = self
+            .journal
+            .started
+            .len()
+            .saturating_sub(self.tally.refusals.len());
+        Ok(())
+    }
+
+    pub(super) async fn elect(&mut self, layout: &Layout, drain: &Drain) -> ToolResult {
+        for some in layout.due_elections(drain).chunks(PARTITIONS_PER_REQUEST) {
+            self.tally.elected += self.site.elect(some).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod executor_test;

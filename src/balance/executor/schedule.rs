@@ -1,0 +1,200 @@
+//! Decides which moves start now, which are waited for, and which can be reverted. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::journal::Journal;
+use super::{PARTITIONS_PER_REQUEST, Refusals};
+use crate::balance::layout::{BRIM_PERCENT, Drain, Layout, Partition};
+use crate::balance::planner::{Change, Place};
+use crate::common::TopicPartition;
+
+/// A move of less is over before the next look at the cluster, so several count as one.
+const SMALL_BYTES: u64 = 1 << 20;
+const SMALL_MOVES_IN_ONE: usize = 16;
+
+pub(super) const NO_OLD_COPY: &str = "none of its old replicas is in sync, so reverting could lose records";
+
+pub(super) struct Schedule<'a> {
+    waiting: Vec<&'a Change>,
+    weight_max: usize,
+}
+
+/// What the running moves, also those of others, take up.
+#[derive(Default)]
+struct Usage {
+    weights: BTreeMap<i32, usize>,
+    /// The bytes that have yet to arrive, by broker and disk.
+    arrivals: BTreeMap<(i32, usize), u64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Reverts {
+    pub(super) reassignments: Vec<TopicPartition>,
+    pub(super) log_dirs: BTreeMap<i32, BTreeMap<TopicPartition, String>>,
+    pub(super) unsafe_ones: Refusals,
+}
+
+impl<'a> Schedule<'a> {
+    pub(super) fn new(waiting: Vec<&'a Change>, moves_per_broker: usize) -> Self {
+        Self {
+            waiting,
+            weight_max: moves_per_broker.saturating_mul(SMALL_MOVES_IN_ONE),
+        }
+    }
+
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &'a Change> {
+        self.waiting.iter().copied()
+    }
+
+    /// Unless moves of ours are running, those of others hold nothing back, since they may never end.
+    pub(super) fn take_next(&mut self, layout: &Layout, has_running_moves: bool) -> Vec<&'a Change> {
+        let (mut usage, mut starting) = (Usage::of(layout), Vec::new());
+        self.waiting.retain(|change| {
+            let Some(partition) = layout
+                .partition(&change.partition)
+                .filter(|it| is_current(layout, it, change))
+            else {
+                return false;
+            };
+            let targets = || change.moves.iter().map(|it| &it.to);
+            let is_copied = change.moves.iter().any(|it| it.from.broker != it.to.broker);
+            let source = partition.leader.filter(|_| is_copied);
+            let brokers: BTreeSet<i32> = targets().map(|to| to.broker).chain(source).collect();
+            let weight = weight(partition);
+            let is_free = |id: &i32| usage.weights.get(id).unwrap_or(&0) + weight <= self.weight_max;
+            let may_start = (brokers.iter().all(is_free) || (!has_running_moves && starting.is_empty()))
+                && starting.len() < PARTITIONS_PER_REQUEST
+                && targets().all(|to| usage.has_room(layout, to, partition.bytes));
+            if may_start {
+                usage.add_weight(brokers, weight);
+                for to in targets() {
+                    usage.add_arrival(to.broker, disk_at(layout, to), partition.bytes);
+                }
+                starting.push(*change);
+            }
+            !may_start
+        });
+        starting
+    }
+}
+
+/// Without a leader nobody knows which replica has all records. A new target for a partition that is being
+/// moved would replace somebody's, and could remove a replica before its successor is in sync.
+fn is_current(layout: &Layout, partition: &Partition, change: &Change) -> bool {
+    let is_open = |to: &Place| {
+        let disks = layout
+            .broker(to.broker)
+            .filter(|it| it.is_live)
+            .map(|it| &it.disks);
+        disks
+            .and_then(|disks| disks.get(disk_at(layout, to)))
+            .is_some_and(|disk| disk.is_open())
+    };
+    partition.leader.is_some()
+        && !partition.is_moving()
+        && partition.brokers() == change.before
+        && change.moves.iter().all(|it| is_open(&it.to))
+}
+
+fn disk_at(layout: &Layout, place: &Place) -> usize {
+    let mut disks = layout.broker(place.broker).into_iter().flat_map(|it| &it.disks);
+    disks
+        .position(|disk| Some(&disk.path) == place.log_dir.as_ref())
+        .unwrap_or(0)
+}
+
+fn weight(partition: &Partition) -> usize {
+    if partition.bytes < SMALL_BYTES {
+        1
+    } else {
+        SMALL_MOVES_IN_ONE
+    }
+}
+
+impl Usage {
+    fn of(layout: &Layout) -> Self {
+        let mut usage = Self::default();
+        for partition in layout.partitions.iter().filter(|it| it.is_moving()) {
+            let mut brokers = BTreeSet::from_iter(partition.leader.filter(|_| partition.is_reassigning()));
+            for replica in &partition.replicas {
+                let is_new = partition.adding.contains(&replica.broker);
+                let copy = is_new.then_some((replica.disk.unwrap_or(0), replica.bytes));
+                if let Some((disk, bytes)) = replica.future.or(copy) {
+                    brokers.insert(replica.broker);
+                    usage.add_arrival(replica.broker, disk, partition.bytes.saturating_sub(bytes));
+                }
+            }
+            usage.add_weight(brokers, weight(partition));
+        }
+        usage
+    }
+
+    fn add_weight(&mut self, brokers: BTreeSet<i32>, weight: usize) {
+        for broker in brokers {
+            *self.weights.entry(broker).or_default() += weight;
+        }
+    }
+
+    fn add_arrival(&mut self, broker: i32, disk: usize, bytes: u64) {
+        let sum = self.arrivals.entry((broker, disk)).or_default();
+        *sum = sum.saturating_add(bytes);
+    }
+
+    /// The plan counts on the replicas that leave a disk, but they may not have left yet.
+    fn has_room(&self, layout: &Layout, to: &Place, bytes: u64) -> bool {
+        let position = disk_at(layout, to);
+        let arriving = self
+            .arrivals
+            .get(&(to.broker, position))
+            .unwrap_or(&0)
+            .saturating_add(bytes);
+        let disk = layout
+            .broker(to.broker)
+            .and_then(|broker| broker.disks.get(position));
+        disk.is_some_and(|disk| disk.replica_bytes.saturating_add(arriving) <= disk.limit(BRIM_PERCENT))
+    }
+}
+
+/// Our own moves, and those of others that keep something on what is drained and can make progress.
+pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) -> Vec<&'a Partition> {
+    let is_awaited = |it: &&Partition| {
+        let can_end = it.leader.is_some() && it.adding.iter().all(|id| layout.is_live(*id));
+        journal.started.contains_key(&it.name)
+            || (can_end && it.all_replicas().any(|it| drain.covers(layout, it)))
+    };
+    layout
+        .partitions
+        .iter()
+        .filter(|it| it.is_moving())
+        .filter(is_awaited)
+        .collect()
+}
+
+/// Without one, a controller that may elect uncleanly would delete the only replicas with all records.
+pub(super) fn has_old_copy(partition: &Partition, isr: &[i32]) -> bool {
+    let mut old = partition
+        .all_replicas()
+        .filter(|it| !partition.adding.contains(&it.broker));
+    partition.leader.is_some() && old.any(|it| !it.is_offline && isr.contains(&it.broker))
+}
+
+pub(super) fn reverts(layout: &Layout, journal: &Journal) -> Reverts {
+    let mut reverts = Reverts::default();
+    for partition in journal.started.keys().filter_map(|name| layout.partition(name)) {
+        let name = &partition.name;
+        if partition.is_reassigning() && !has_old_copy(partition, &partition.isr) {
+            reverts.unsafe_ones.insert(name.clone(), NO_OLD_COPY.to_owned());
+            continue;
+        }
+        reverts
+            .reassignments
+            .extend(partition.is_reassigning().then(|| name.clone()));
+        for replica in partition.replicas.iter().filter(|it| it.future.is_some()) {
+            let path = layout
+                .disk_of(replica)
+                .map(|disk| (name.clone(), disk.path.clone()));
+            reverts.log_dirs.entry(replica.broker).or_default().extend(path);
+        }
+    }
+    reverts
+}

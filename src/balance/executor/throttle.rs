@@ -1,0 +1,100 @@
+//! The configs that throttle our moves. Pure.
+//!
+//! All traffic of a listed replica counts towards the rate, also that of a replica in sync. So a partition is
+//! listed only while it moves.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::journal::{Claim, Journal, Key, Owner};
+use crate::balance::layout::Layout;
+use crate::cluster_client::admin::configs::{
+    FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
+};
+
+const RATES: [&str; 3] = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
+
+/// For each config, its rate or the entries of its list.
+pub(super) type Needs = BTreeMap<Key, BTreeSet<String>>;
+
+/// What the moves in the journal need, whether they run already or are about to.
+pub(super) fn configs(layout: &Layout, journal: &Journal, bytes_per_second: u64) -> Needs {
+    let mut configs = Needs::new();
+    for (name, target) in &journal.started {
+        let Some(partition) = layout.partition(name) else {
+            continue;
+        };
+        let present = partition.all_replicas().map(|replica| replica.broker);
+        let old: Vec<i32> = present.filter(|id| !partition.adding.contains(id)).collect();
+        let new: Vec<i32> = target.iter().copied().filter(|id| !old.contains(id)).collect();
+        if new.is_empty() {
+            continue;
+        }
+        for (config, brokers) in [(LEADER_REPLICAS, old), (FOLLOWER_REPLICAS, new)] {
+            let list = configs
+                .entry((Owner::Topic(name.topic.clone()), config.to_owned()))
+                .or_default();
+            list.extend(
+                brokers
+                    .iter()
+                    .map(|broker| format!("{}:{broker}", name.partition)),
+            );
+        }
+    }
+    for broker in layout
+        .brokers
+        .iter()
+        .filter(|it| it.is_live && !journal.started.is_empty())
+    {
+        configs.extend(RATES.map(|it| {
+            (
+                (Owner::Broker(broker.id), it.to_owned()),
+                BTreeSet::from([bytes_per_second.to_string()]),
+            )
+        }));
+    }
+    configs
+}
+
+/// The value that a config must get if it has `current` now, and our claim on it afterwards. What is not in
+/// our claim belongs to others, who may have changed the config since we did.
+pub(super) fn next(
+    owner: &Owner,
+    current: Option<&str>,
+    claim: &Claim,
+    needed: &BTreeSet<String>,
+) -> (Option<String>, Claim) {
+    if let Owner::Broker(_) = owner {
+        let earlier = match current.is_some_and(|rate| claim.ours.contains(rate)) {
+            true => claim.earlier.clone(),
+            false => current.map(str::to_owned),
+        };
+        let ours = needed.clone();
+        return (
+            needed.first().cloned().or(earlier.clone()),
+            Claim { earlier, ours },
+        );
+    }
+    let theirs = &entries(current) - &claim.ours;
+    // A list keeps its spelling for as long as it has the same entries.
+    let spelt = |wanted: &BTreeSet<String>, like: Option<&str>| match entries(like) == *wanted {
+        true => like.map(str::to_owned),
+        false => (!wanted.is_empty()).then(|| Vec::from_iter(wanted.iter().cloned()).join(",")),
+    };
+    let earlier = match entries(current) == theirs {
+        true => current.map(str::to_owned),
+        false => spelt(&theirs, claim.earlier.as_deref()),
+    };
+    let ours = match theirs.contains("*") {
+        true => BTreeSet::new(),
+        false => needed - &theirs,
+    };
+    (
+        spelt(&(&theirs | &ours), earlier.as_deref()),
+        Claim { earlier, ours },
+    )
+}
+
+fn entries(list: Option<&str>) -> BTreeSet<String> {
+    let entries = list.unwrap_or("").split(',').map(str::trim);
+    entries.filter(|it| !it.is_empty()).map(str::to_owned).collect()
+}

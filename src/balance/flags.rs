@@ -1,0 +1,120 @@
+//! The flags of `kavka balance` and `kavka drain`.
+
+use clap::{Command, ValueHint};
+
+use super::command::run;
+use super::executor::Pace;
+use super::layout::Drain;
+use super::planner::Wishes;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::{Flags, Syntax, Tool, ToolError, ToolResult, units};
+
+const MOVES_PER_BROKER: usize = 4;
+pub(crate) const MIN_DIFFERENCE_BYTES: u64 = 1 << 30;
+
+pub(super) const BALANCE: Tool = Tool {
+    name: "balance",
+    classes: &[],
+    summary: "spreads replicas, bytes and leaders evenly over the brokers",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: true,
+    flags: |command| {
+        let help = "A broker this close to the mean of bytes is even, however small the mean. Default: 1GiB.";
+        shared_flags(command).arg(value("min-difference", "BYTES", help))
+    },
+    main: |call| Box::pin(run(call)),
+};
+
+pub(super) const DRAIN: Tool = Tool {
+    name: "drain",
+    classes: &[],
+    summary: "moves all replicas off a broker or one of its disks",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: true,
+    flags: |command| {
+        shared_flags(command.args([
+            value("broker", "ID", "The broker to empty. It may be repeated.").required(true),
+            value(
+                "log-dir",
+                "PATH",
+                "Empties only this log directory of the broker. It may be repeated.",
+            ),
+        ]))
+    },
+    main: |call| Box::pin(run(call)),
+};
+
+fn shared_flags(command: Command) -> Command {
+    let flags = [
+        switch(
+            "execute",
+            "Carries out the plan, or resumes it. Without this, the plan is only printed.",
+        ),
+        switch(
+            "cancel",
+            "Reverts the moves that an interrupted run has left running, and lifts a drain's cordon.",
+        ),
+        value(
+            "throttle",
+            "BYTES",
+            "The most that a broker sends or receives for moves in a second, such as 50MB.",
+        ),
+        value(
+            "moves-per-broker",
+            "N",
+            "How many moves a broker takes part in at a time. Default: 4.",
+        ),
+        value(
+            "plan-file",
+            "FILE",
+            "Writes the plan as JSON for reassign-partitions.",
+        )
+        .value_hint(ValueHint::FilePath),
+    ];
+    command.args(flags).args(broker_flags())
+}
+
+fn amount(flags: &Flags, name: &str) -> ToolResult<Option<u64>> {
+    let invalid = |text| {
+        ToolError::Usage(format!(
+            "--{name} takes bytes, such as 5000000, 50MB or 1GiB, but not '{text}'."
+        ))
+    };
+    flags
+        .text(name)?
+        .map(|text| units::parse_bytes(text).ok_or_else(|| invalid(text)))
+        .transpose()
+}
+
+pub(super) fn read(flags: &Flags) -> ToolResult<(Wishes, Pace)> {
+    flags.exclude("cancel", &["execute", "throttle", "plan-file"])?;
+    let mut drain = Drain::default();
+    for id in flags.texts("broker").iter().flat_map(|text| text.split(',')) {
+        match id.trim().parse() {
+            Ok(id @ 0..) => drain.brokers.insert(id),
+            _ => misuse!("--broker takes the id of a broker, but not '{id}'."),
+        };
+    }
+    drain.paths.extend(flags.texts("log-dir").iter().cloned());
+    if !drain.paths.is_empty() && drain.brokers.len() > 1 {
+        misuse!("--log-dir goes with a single --broker.");
+    }
+    let pace = Pace {
+        moves_per_broker: flags.number("moves-per-broker")?.unwrap_or(MOVES_PER_BROKER),
+        bytes_per_second: amount(flags, "throttle")?,
+    };
+    if pace.moves_per_broker == 0 || pace.bytes_per_second == Some(0) {
+        misuse!("Nothing would move with a --throttle or --moves-per-broker of 0.");
+    }
+    let min_difference_bytes = amount(flags, "min-difference")?.unwrap_or(MIN_DIFFERENCE_BYTES);
+    Ok((
+        Wishes {
+            drain,
+            min_difference_bytes,
+        },
+        pace,
+    ))
+}

@@ -1,0 +1,197 @@
+//! Where the replicas of a cluster are at one moment, and how large. Pure.
+
+use std::collections::BTreeSet;
+
+use crate::common::TopicPartition;
+
+/// A disk that is fuller than this gives replicas away.
+pub(super) const FULL_PERCENT: u64 = 85;
+/// Moves fill a disk only this far, so that the next writes do not make it full.
+pub(super) const FILL_PERCENT: u64 = 80;
+/// Only a drain, or a copy whose counterpart has not left yet, may fill a disk this far.
+pub(super) const BRIM_PERCENT: u64 = 95;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Layout {
+    /// By id. Each broker that a partition names is among them.
+    pub(crate) brokers: Vec<Broker>,
+    /// By name.
+    pub(crate) partitions: Vec<Partition>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Broker {
+    pub(crate) id: i32,
+    pub(super) is_live: bool,
+    pub(crate) rack: Option<String>,
+    pub(super) disks: Vec<Disk>,
+}
+
+/// A log directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Disk {
+    pub(super) path: String,
+    pub(super) is_offline: bool,
+    pub(super) is_cordoned: bool,
+    pub(super) total_bytes: Option<u64>,
+    /// The replicas and future copies that its broker reports, whether or not the metadata has them.
+    pub(super) replica_count: usize,
+    pub(super) replica_bytes: u64,
+    /// What else fills its file system.
+    pub(super) other_bytes: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Partition {
+    pub(super) name: TopicPartition,
+    /// The size of its largest replica.
+    pub(super) bytes: u64,
+    pub(super) leader: Option<i32>,
+    pub(super) isr: Vec<i32>,
+    /// During a reassignment, these are its target.
+    pub(super) replicas: Vec<Replica>,
+    pub(super) adding: Vec<i32>,
+    pub(super) removing: Vec<Replica>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Replica {
+    pub(super) broker: i32,
+    /// A position in the broker's disks. An offline replica has none, nor has one that is being created.
+    pub(super) disk: Option<usize>,
+    pub(super) bytes: u64,
+    /// True if its broker is down or its disk has failed.
+    pub(super) is_offline: bool,
+    /// The disk and the size of a copy that will replace it on the same broker.
+    pub(super) future: Option<(usize, u64)>,
+}
+
+/// What is to be emptied.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Drain {
+    pub(super) brokers: BTreeSet<i32>,
+    /// If there are any, only these directories of the brokers.
+    pub(super) paths: BTreeSet<String>,
+}
+
+impl Layout {
+    /// A broker that is named only by a partition is down.
+    pub(super) fn new(mut brokers: Vec<Broker>, mut partitions: Vec<Partition>) -> Self {
+        let mut ids: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
+        let named = partitions.iter().flat_map(Partition::all_replicas);
+        let missing = named.map(|replica| replica.broker).filter(|id| ids.insert(*id));
+        brokers.extend(missing.map(|id| Broker {
+            id,
+            ..Broker::default()
+        }));
+        brokers.sort_by_key(|broker| broker.id);
+        partitions.sort_by(|a, b| a.name.cmp(&b.name));
+        Self { brokers, partitions }
+    }
+
+    pub(super) fn broker(&self, id: i32) -> Option<&Broker> {
+        let position = self.brokers.binary_search_by_key(&id, |broker| broker.id);
+        self.brokers.get(position.ok()?)
+    }
+
+    pub(super) fn is_live(&self, id: i32) -> bool {
+        self.broker(id).is_some_and(|broker| broker.is_live)
+    }
+
+    pub(super) fn live_brokers(&self) -> BTreeSet<i32> {
+        self.brokers
+            .iter()
+            .filter(|it| it.is_live)
+            .map(|it| it.id)
+            .collect()
+    }
+
+    pub(super) fn partition(&self, name: &TopicPartition) -> Option<&Partition> {
+        let position = self.partitions.binary_search_by(|each| each.name.cmp(name));
+        self.partitions.get(position.ok()?)
+    }
+
+    pub(super) fn disk_of(&self, replica: &Replica) -> Option<&Disk> {
+        self.broker(replica.broker)?.disks.get(replica.disk?)
+    }
+
+    /// The partitions whose preferred leader could lead, but does not.
+    pub(crate) fn due_elections(&self, drain: &Drain) -> Vec<TopicPartition> {
+        let is_due = |partition: &&Partition| {
+            partition.replicas.first().is_some_and(|first| {
+                partition.leader.is_some_and(|leader| leader != first.broker)
+                    && partition.isr.contains(&first.broker)
+                    && !first.is_offline
+                    && !drain.covers(self, first)
+            })
+        };
+        let due = self.partitions.iter().filter(is_due).filter(|it| !it.is_moving());
+        due.map(|partition| partition.name.clone()).collect()
+    }
+}
+
+impl Disk {
+    pub(super) fn is_open(&self) -> bool {
+        !self.is_offline && !self.is_cordoned
+    }
+
+    /// True if other files take over half of the file system, as when brokers share one.
+    pub(super) fn is_shared(&self) -> bool {
+        self.total_bytes.is_some_and(|total| self.other_bytes > total / 2)
+    }
+
+    /// The bytes of replicas that fill the disk to `percent`. Of a shared disk only the part counts that the
+    /// other files leave, since moving every replica away might not bring it below the mark.
+    pub(super) fn limit(&self, percent: u64) -> u64 {
+        match self.total_bytes {
+            None => u64::MAX,
+            Some(total) if self.is_shared() => total.saturating_sub(self.other_bytes) / 100 * percent,
+            Some(total) => (total / 100 * percent).saturating_sub(self.other_bytes),
+        }
+    }
+
+    pub(super) fn percent_with(&self, replica_bytes: u64) -> Option<u64> {
+        let used = self.other_bytes.saturating_add(replica_bytes);
+        used.saturating_mul(100).checked_div(self.total_bytes?)
+    }
+}
+
+impl Partition {
+    pub(super) fn brokers(&self) -> Vec<i32> {
+        self.replicas.iter().map(|replica| replica.broker).collect()
+    }
+
+    pub(super) fn all_replicas(&self) -> impl Iterator<Item = &Replica> {
+        self.replicas.iter().chain(&self.removing)
+    }
+
+    pub(super) fn is_reassigning(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
+    pub(super) fn is_moving(&self) -> bool {
+        self.is_reassigning() || self.replicas.iter().any(|replica| replica.future.is_some())
+    }
+}
+
+impl Drain {
+    pub(super) fn is_active(&self) -> bool {
+        !self.brokers.is_empty()
+    }
+
+    pub(super) fn covers_disk(&self, broker: i32, disk: &Disk) -> bool {
+        self.brokers.contains(&broker) && (self.paths.is_empty() || self.paths.contains(&disk.path))
+    }
+
+    pub(super) fn covers(&self, layout: &Layout, replica: &Replica) -> bool {
+        if !self.brokers.contains(&replica.broker) || self.paths.is_empty() {
+            return self.brokers.contains(&replica.broker);
+        }
+        if let Some(disk) = layout.disk_of(replica) {
+            return self.paths.contains(&disk.path);
+        }
+        // A broker does not say which of its failed disks had a replica.
+        let mut disks = layout.broker(replica.broker).into_iter().flat_map(|it| &it.disks);
+        replica.is_offline && disks.any(|disk| disk.is_offline && self.paths.contains(&disk.path))
+    }
+}

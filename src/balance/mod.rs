@@ -1,0 +1,33 @@
+//! `kavka balance` and `kavka drain`, which Apache Kafka has no tools for.
+//!
+//! ```text
+//! flags, command  the command line, and the course of a run
+//! report          a plan as text and as JSON
+//! planner/        decides where replicas should be
+//! executor/       takes them there, and leaves no throttle behind
+//! real_site       the executor's door to the cluster and the user
+//! state_file      keeps the executor's journal
+//! cordon          keeps new replicas off what is drained
+//! emptiness       decides whether a drain is complete
+//! survey, layout  ask where the replicas are, and hold the answer
+//! ```
+
+mod command;
+mod cordon;
+mod emptiness;
+mod executor;
+mod flags;
+pub(crate) mod layout;
+pub(crate) mod planner;
+mod real_site;
+pub(crate) mod report;
+mod state_file;
+pub(crate) mod survey;
+#[cfg(test)]
+mod test_support;
+
+use crate::tools::shell::Tool;
+
+pub(crate) use flags::MIN_DIFFERENCE_BYTES;
+
+pub(crate) const TOOLS: &[Tool] = &[flags::BALANCE, flags::DRAIN];

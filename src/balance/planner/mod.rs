@@ -1,0 +1,155 @@
+//! Decides where replicas should be. Pure.
+//!
+//! ```text
+//! state       the placement that is being improved, and what may move where
+//! placing     goals 1 to 3: drains, racks and full disks
+//! counts      goal 4: the replicas of each topic, then those of each broker
+//! swaps       goal 5: bytes
+//! leaders     goal 6: preferred leaders
+//! unmet       explains the goals that the result misses
+//! ```
+//!
+//! Each step improves one goal and harms no earlier one, so the steps come to an end. The plan is the
+//! difference between the first placement and the last, so a replica moves at most once. Whether a step
+//! exists depends on the placement alone and never on the way to it, so a second plan is empty. The way only
+//! decides which step is cheapest.
+
+mod counts;
+mod leaders;
+mod placing;
+mod state;
+mod swaps;
+mod unmet;
+
+use state::State;
+use swaps::Strictness;
+
+use super::layout::{Drain, Layout};
+use crate::common::TopicPartition;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Wishes {
+    /// A drain copies only what it has to. Without one, any replica may move.
+    pub(crate) drain: Drain,
+    /// A broker whose bytes are this close to the mean is even, however small the mean is.
+    pub(crate) min_difference_bytes: u64,
+}
+
+/// In the order of their rank.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Goal {
+    Drain,
+    Racks,
+    DiskSpace,
+    TopicReplicas,
+    BrokerReplicas,
+    Bytes,
+    Leaders,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Plan {
+    pub(crate) changes: Vec<Change>,
+    pub(crate) unmet: Vec<Unmet>,
+    /// For each broker of the layout, its load before and after.
+    pub(crate) loads: Vec<[Load; 2]>,
+    /// Why the drain can never finish with these brokers.
+    pub(crate) refusal: Option<String>,
+}
+
+/// All that happens to one partition. Without moves, it only gets another preferred leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Change {
+    pub(crate) partition: TopicPartition,
+    pub(crate) bytes: u64,
+    pub(crate) before: Vec<i32>,
+    pub(crate) after: Vec<i32>,
+    pub(crate) moves: Vec<Move>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Move {
+    pub(crate) from: Place,
+    pub(crate) to: Place,
+    pub(crate) reason: Goal,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) broker: i32,
+    /// It is named only if the broker has several.
+    pub(crate) log_dir: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Unmet {
+    pub(crate) goal: Goal,
+    pub(crate) explanation: String,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Load {
+    pub(crate) replicas: usize,
+    pub(crate) leaders: usize,
+    pub(crate) bytes: u64,
+    pub(crate) fullest_disk_percent: Option<u64>,
+}
+
+impl Goal {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Drain => "drain",
+            Self::Racks => "racks",
+            Self::DiskSpace => "disk_space",
+            Self::TopicReplicas => "topic_replicas",
+            Self::BrokerReplicas => "broker_replicas",
+            Self::Bytes => "bytes",
+            Self::Leaders => "leaders",
+        }
+    }
+}
+
+impl Change {
+    pub(crate) fn bytes_to_copy(&self) -> u64 {
+        self.bytes.saturating_mul(self.moves.len() as u64)
+    }
+}
+
+pub(crate) fn plan(layout: &Layout, wishes: &Wishes) -> Plan {
+    plan_while(layout, wishes, &|| true).unwrap_or_default()
+}
+
+/// Gives up, and returns no plan, once `has_time` is false. From then on it must stay false.
+pub(crate) fn plan_while(layout: &Layout, wishes: &Wishes, has_time: &dyn Fn() -> bool) -> Option<Plan> {
+    let mut state = State::new(layout, wishes);
+    state.has_time = has_time;
+    let before = state.loads();
+    let mut strictness = Strictness::Loose;
+    while has_time() {
+        let has_moved = [
+            placing::drain(&mut state),
+            placing::spread_over_racks(&mut state),
+            placing::relieve_full_disks(&mut state),
+            counts::even_out_topics(&mut state),
+            counts::even_out_brokers(&mut state),
+        ];
+        if !has_moved.contains(&true) && !swaps::even_out_bytes(&mut state, strictness) {
+            break;
+        }
+        strictness = Strictness::Tight;
+    }
+    leaders::even_out(&mut state);
+    has_time().then(|| Plan {
+        changes: state.changes(),
+        unmet: unmet::explain(&state),
+        loads: before
+            .into_iter()
+            .zip(state.loads())
+            .map(<[Load; 2]>::from)
+            .collect(),
+        refusal: unmet::too_few_brokers(&state),
+    })
+}
+
+#[cfg(test)]
+mod planner_test;

@@ -1,0 +1,183 @@
+//! Explains the goals that a placement misses. Pure.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use super::state::{Obstacle, Slot, State};
+use super::swaps::{Band, Strictness};
+use super::{Goal, Unmet, counts, placing};
+use crate::balance::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
+use crate::tools::shell::units::{bytes, counted, listed};
+
+pub(super) fn explain(state: &State<'_>) -> Vec<Unmet> {
+    let mut found = vec![
+        (Goal::Drain, drain(state)),
+        (Goal::Racks, racks(state)),
+        (Goal::DiskSpace, disks(state)),
+    ];
+    // A drain does not set out to balance the cluster.
+    if !state.wishes.drain.is_active() {
+        let topics = state.topics.iter().filter_map(|topic| {
+            let name = &state.layout.partitions[topic.start].name.topic;
+            uneven_counts(state, topic, &format!("replicas of {name}"))
+        });
+        let brokers = uneven_counts(state, &(0..state.slots.len()), "replicas");
+        found.extend([
+            (Goal::TopicReplicas, topics.collect()),
+            (Goal::BrokerReplicas, Vec::from_iter(brokers)),
+            (Goal::Bytes, uneven_bytes(state)),
+            (Goal::Leaders, Vec::from_iter(uneven_leaders(state))),
+        ]);
+    }
+    let each = |(goal, texts): (Goal, Vec<String>)| {
+        texts
+            .into_iter()
+            .map(move |explanation| Unmet { goal, explanation })
+    };
+    found.into_iter().flat_map(each).collect()
+}
+
+fn undrained<'a>(state: &'a State<'_>) -> impl Iterator<Item = usize> + 'a {
+    (0..state.slots.len()).filter(|it| state.slots[*it].iter().any(Slot::must_leave))
+}
+
+pub(super) fn too_few_brokers(state: &State<'_>) -> Option<String> {
+    undrained(state).find_map(|partition| {
+        let slots = &state.slots[partition];
+        let stays_down = |it: &&Slot| !it.is_drained && !state.layout.brokers[it.at.broker].is_live;
+        // A broker whose disk has failed cannot take the replicas of that disk again.
+        let is_lost =
+            |it: &&Slot| it.is_drained && it.at.disk.is_none() && state.brokers[it.at.broker].is_open;
+        let left =
+            state.open.len() + slots.iter().filter(stays_down).count() - slots.iter().filter(is_lost).count();
+        let name = &state.layout.partitions[partition].name.topic;
+        (left < slots.len()).then(|| {
+            let (needed, left) = (counted(slots.len(), "replica"), counted(left, "broker"));
+            format!("Each partition of {name} has {needed}, but only {left} would remain for them")
+        })
+    })
+}
+
+fn drain(state: &State<'_>) -> Vec<String> {
+    let explain = |index: usize| {
+        let partition = &state.layout.partitions[index];
+        let (name, brokers) = (&partition.name, listed(partition.brokers()));
+        match state.holds[index] {
+            Some(Obstacle::NoLeader) if partition.replicas.len() == 1 => {
+                format!(
+                    "{name} has its only replica on broker {brokers}, where it is offline. Bring it back, or delete the topic."
+                )
+            }
+            Some(Obstacle::NoLeader) => {
+                format!(
+                    "{name} has no leader, and any of its replicas on {brokers} may be the last with all records."
+                )
+            }
+            Some(_) => format!("{name} is being moved already, and has to finish that first."),
+            None => format!(
+                "{name} ({}) fits on no other broker without filling a disk beyond {BRIM_PERCENT} %.",
+                bytes(partition.bytes)
+            ),
+        }
+    };
+    undrained(state).map(explain).collect()
+}
+
+fn racks(state: &State<'_>) -> Vec<String> {
+    let racks = placing::open_racks(state);
+    let explain = |partition: usize| {
+        let slot = state.slot(partition, placing::doubled_in_rack(state, partition, &racks)?)?;
+        let obstacle = state.hold(partition, slot).unwrap_or(Obstacle::NoRoom);
+        let name = &state.layout.partitions[partition].name;
+        (obstacle != Obstacle::NotDrained)
+            .then(|| format!("{name} could be in more racks, but {}.", cause(obstacle)))
+    };
+    (0..state.slots.len()).filter_map(explain).collect()
+}
+
+fn disks(state: &State<'_>) -> Vec<String> {
+    let mut texts = Vec::new();
+    for (index, broker) in state.layout.brokers.iter().enumerate() {
+        for (position, disk) in broker.disks.iter().enumerate() {
+            let percent = disk
+                .percent_with(state.brokers[index].disks[position].bytes)
+                .unwrap_or(0);
+            let cause = match placing::excess(state, index, position, FULL_PERCENT) {
+                0 if percent <= FULL_PERCENT => continue,
+                0 => "other files than its replicas fill it".to_owned(),
+                _ if state.wishes.drain.is_active() => cause(Obstacle::NotDrained),
+                _ if !state.brokers[index].is_open => cause(Obstacle::Cordoned),
+                _ => format!("none of its replicas may move to a disk that stays below {FILL_PERCENT} %"),
+            };
+            texts.push(format!(
+                "{} of broker {} will be {percent} % full: {cause}.",
+                disk.path, broker.id
+            ));
+        }
+    }
+    texts
+}
+
+fn uneven_counts(state: &State<'_>, partitions: &Range<usize>, what: &str) -> Option<String> {
+    let [(from, most), (to, fewest)] = counts::uneven_pair(state, partitions)?;
+    let here = partitions
+        .clone()
+        .filter(|it| state.slot(*it, from).is_some() && state.slot(*it, to).is_none());
+    let obstacles: BTreeSet<Option<Obstacle>> = here.map(|it| state.way(it, from, to).err()).collect();
+    let text = |it: Option<Obstacle>| it.map_or("a move would make a topic less even".to_owned(), cause);
+    let causes: Vec<String> = obstacles.into_iter().map(text).collect();
+    let (from, to) = (state.layout.brokers[from].id, state.layout.brokers[to].id);
+    Some(format!(
+        "Broker {from} will have {most} {what} and broker {to} {fewest}: {}.",
+        causes.join(", or ")
+    ))
+}
+
+fn uneven_bytes(state: &State<'_>) -> Vec<String> {
+    let band = Band::of(state, Strictness::Loose);
+    let explain = |broker: &usize| {
+        format!(
+            "Broker {} will have {} where the mean is {}: each swap that the earlier goals allow gains too little for what it copies.",
+            state.layout.brokers[*broker].id,
+            bytes(state.brokers[*broker].bytes),
+            bytes(band.mean)
+        )
+    };
+    state
+        .open
+        .iter()
+        .filter(|it| !band.holds(state.brokers[**it].bytes))
+        .map(explain)
+        .collect()
+}
+
+fn uneven_leaders(state: &State<'_>) -> Option<String> {
+    let loads = state.loads();
+    let counted = || {
+        state
+            .open
+            .iter()
+            .map(|it| (loads[*it].leaders, state.layout.brokers[*it].id))
+    };
+    let ((most, from), (fewest, to)) = (counted().max()?, counted().min()?);
+    (most > fewest + 1).then(|| {
+        format!(
+            "Broker {from} will be the preferred leader of {most} partitions and broker {to} of {fewest}: \
+             the partitions that may change have no replicas that could take over."
+        )
+    })
+}
+
+fn cause(obstacle: Obstacle) -> String {
+    let text = match obstacle {
+        Obstacle::NoLeader => "a partition without a leader is left alone",
+        Obstacle::Moving => "a partition that is being moved is left alone",
+        Obstacle::Offline => "a partition with an offline replica is left alone",
+        Obstacle::Cordoned => "a partition with a replica on a cordoned broker is left alone",
+        Obstacle::NotDrained => "a drain moves only what it drains",
+        Obstacle::Present => "the other broker has the partition already",
+        Obstacle::Racks => "a move would leave a partition in fewer racks",
+        Obstacle::NoRoom => return format!("a move would fill a disk beyond {FILL_PERCENT} %"),
+    };
+    text.to_owned()
+}

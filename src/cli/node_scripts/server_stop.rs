@@ -1,0 +1,106 @@
+//! `kafka-server-stop.sh` sends a signal to nodes on this machine, and does not wait for them.
+//!
+//! It must never hit a tool, or a node of another user or container.
+
+use std::collections::BTreeMap;
+
+use rustix::process::{Signal, kill_process};
+
+use crate::cli::running_nodes;
+use crate::config::value::split_list;
+use crate::tools::shell::flags::value;
+use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "server-stop",
+    classes: &[],
+    summary: "stops your nodes on this machine with SIGTERM, or with the signal in $SIGNAL",
+    syntax: Syntax::Jopt,
+    old_spellings: &[],
+    has_json: false,
+    flags: |command| {
+        command.args([
+            value("node-id", "ID", "Stops only this node."),
+            value(
+                "process-role",
+                "ROLES",
+                "Stops only nodes with exactly these process.roles.",
+            ),
+        ])
+    },
+    main: |call| Box::pin(async { run(call) }),
+};
+
+const SIGNALS: [(&str, Signal); 9] = [
+    ("TERM", Signal::TERM),
+    ("KILL", Signal::KILL),
+    ("INT", Signal::INT),
+    ("HUP", Signal::HUP),
+    ("QUIT", Signal::QUIT),
+    ("STOP", Signal::STOP),
+    ("CONT", Signal::CONT),
+    ("USR1", Signal::USR1),
+    ("USR2", Signal::USR2),
+];
+
+fn run(call: &Call) -> ToolResult {
+    let signal = signal()?;
+    let (node_id, roles) = (call.flags.text("node-id")?, call.flags.text("process-role")?);
+    if node_id.is_some() && roles.is_some() {
+        say!(
+            call,
+            "When both node-id and process-role are provided, the value for node-id will take precedence"
+        );
+    }
+    let nodes = running_nodes::find()?;
+    let mut chosen = Vec::new();
+    for node in &nodes {
+        match &node.properties {
+            _ if node_id.is_none() && roles.is_none() => chosen.push(node.pid),
+            Ok(properties) => chosen.extend(is_chosen(properties, node_id, roles).then_some(node.pid)),
+            Err(error) => fail!("Cannot tell which node process {} is: {}", node.pid, error.0),
+        }
+    }
+    // Kafka's script is silent if nodes run but none is chosen.
+    if nodes.is_empty() || (chosen.is_empty() && call.manner == Manner::Kavka) {
+        say!(call, "No kafka server to stop");
+        return Err(ToolError::Exit(1));
+    }
+    for pid in chosen {
+        match kill_process(pid, signal) {
+            Ok(()) | Err(rustix::io::Errno::SRCH) => {}
+            Err(error) => fail!("Cannot stop process {pid}: {error}"),
+        }
+    }
+    Ok(())
+}
+
+fn signal() -> ToolResult<Signal> {
+    let text = std::env::var("SIGNAL").unwrap_or_default().to_uppercase();
+    let wanted = match text.trim_start_matches("SIG") {
+        "" => "TERM",
+        name => name,
+    };
+    let is_wanted =
+        |(name, signal): &(&str, Signal)| *name == wanted || wanted.parse() == Ok(signal.as_raw());
+    match SIGNALS.into_iter().find(is_wanted) {
+        Some((_, signal)) => Ok(signal),
+        None => fail!(
+            "SIGNAL={text} is none of {}.",
+            SIGNALS.map(|(name, _)| name).join(", ")
+        ),
+    }
+}
+
+fn is_chosen(properties: &BTreeMap<String, String>, node_id: Option<&str>, roles: Option<&str>) -> bool {
+    let property = |key: &str| properties.get(key).map(|text| text.trim());
+    let sorted = |roles: &str| {
+        let mut roles = split_list(roles);
+        roles.sort();
+        roles
+    };
+    match node_id {
+        Some(_) => property("node.id").or(property("broker.id")) == node_id,
+        None => property("process.roles").map(sorted) == roles.map(sorted),
+    }
+}

@@ -1,9 +1,0 @@
-//! The commands that fit kavka into a machine: links with the names of Kafka's scripts, and completion.
-
-mod completion;
-mod links;
-mod topic_names;
-
-use super::shell::Tool;
-
-pub(super) const TOOLS: &[Tool] = &[links::TOOL, completion::TOOL];

@@ -1,0 +1,183 @@
+//! `kavka console`: serves the console for any Kafka cluster.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::TcpListener;
+
+use clap::{Command, ValueHint};
+
+use super::gate::entrance::PASSWORD_MECHANISMS;
+use super::gate::{Entrance, ListenAddress, Site, SiteSettings, secret};
+use super::server::{self, Backend, Port};
+use super::{CLIENT_ID, DEFAULT_ADDRESS, machine_name};
+use crate::cluster_client::{ClientSettings, Properties};
+use crate::config::SecurityProtocol;
+use crate::config::java::jvm_options::system_property;
+use crate::io::http::TlsSource;
+use crate::io::signals::StopSignals;
+use crate::metrics;
+use crate::security::tls::HttpsServerTls;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "console",
+    classes: &[],
+    summary: "serves web pages that show and change a cluster",
+    syntax: Syntax::Plain,
+    old_spellings: &[],
+    has_json: false,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+const PROTOCOL: &str = "security.protocol";
+const PATH_CHARS: usize = 16;
+
+fn flags(command: Command) -> Command {
+    command
+        .args([
+            value(
+                "listen",
+                "HOST:PORT",
+                "Where to serve. The default is localhost:9280, or else a free port.",
+            ),
+            switch("read-only", "Refuses all changes."),
+            value(
+                "tls-certificate",
+                "FILE",
+                "Serves https with this chain of certificates, in PEM.",
+            )
+            .value_hint(ValueHint::FilePath)
+            .requires("tls-key"),
+            value("tls-key", "FILE", "The private key of that certificate, in PEM.")
+                .value_hint(ValueHint::FilePath)
+                .requires("tls-certificate"),
+            value(
+                "host-name",
+                "NAME",
+                "A further name under which browsers reach this machine.",
+            ),
+            value(
+                "proxy-url",
+                "URL",
+                "The address under which a reverse proxy serves the console.",
+            ),
+            switch(
+                "allow-insecure",
+                "Serves other machines although the way is not encrypted.",
+            ),
+        ])
+        .args(broker_flags())
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let mut signals = StopSignals::listen()?;
+    let mut port = port(call)?;
+    let mut properties = call.client_properties()?;
+    properties.set_if_absent("client.id", CLIENT_ID);
+    let (entrance, client) = entrance(call, properties, port.site.is_local())?;
+    if let Err(error) = port.site.check_exposure(true)
+        && !call.flags.has("allow-insecure")
+    {
+        misuse!("At this address, {error}. Give --tls-certificate and --tls-key, or --allow-insecure.");
+    }
+    match &entrance {
+        Entrance::Token(token) => {
+            port.site.hide_pages_below(&secret()?[..PATH_CHARS]);
+            say!(call, "The console is at {}?token={token}", port.site.url());
+        }
+        Entrance::Open | Entrance::Password(_) => say!(call, "The console is at {}", port.site.url()),
+    }
+    call.out.flush();
+    crate::telemetry::logging::init();
+    let backend = Backend {
+        entrance,
+        client,
+        node: None,
+        is_read_only: call.flags.has("read-only"),
+    };
+    tokio::select! {
+        result = server::serve(port, async { backend }) => Ok(result?),
+        () = signals.received() => Ok(()),
+    }
+}
+
+fn port(call: &Call) -> ToolResult<Port> {
+    let given = call.flags.text("listen")?;
+    let Some(mut address) = ListenAddress::parse(given.unwrap_or(DEFAULT_ADDRESS)) else {
+        misuse!("--listen takes HOST:PORT, or :PORT for every interface.");
+    };
+    let tls = tls(call)?;
+    if address.uses_tls && tls.is_none() {
+        misuse!("https needs --tls-certificate and --tls-key.");
+    }
+    address.uses_tls = tls.is_some();
+    let listener: io::Result<TcpListener> = match metrics::bind(&address.host_and_port) {
+        Err(_) if given.is_none() => metrics::bind("localhost:0"),
+        bound => bound,
+    };
+    let cannot_bind =
+        |error| ToolError::Failed(format!("Cannot listen on {}: {error}", address.host_and_port));
+    let listener = listener.map_err(cannot_bind)?;
+    let settings = SiteSettings {
+        address,
+        own_names: vec![machine_name()],
+        more_names: call.flags.texts("host-name").to_vec(),
+        proxy_url: call.flags.text("proxy-url")?.map(str::to_owned),
+    };
+    let site = Site::new(settings, listener.local_addr()?);
+    let site = site.map_err(|error| ToolError::Usage(format!("--proxy-url: {error}")))?;
+    Ok(Port { listener, tls, site })
+}
+
+fn tls(call: &Call) -> ToolResult<Option<TlsSource>> {
+    let Some((chain, key)) = call
+        .flags
+        .text("tls-certificate")?
+        .zip(call.flags.text("tls-key")?)
+    else {
+        return Ok(None);
+    };
+    let read =
+        |path| std::fs::read_to_string(path).map_err(|error| ToolError::Failed(format!("{path}: {error}")));
+    let properties = BTreeMap::from([
+        ("ssl.keystore.type".to_owned(), "PEM".to_owned()),
+        ("ssl.keystore.certificate.chain".to_owned(), read(chain)?),
+        ("ssl.keystore.key".to_owned(), read(key)?),
+    ]);
+    let tls = HttpsServerTls::new(&properties, None)
+        .map_err(|error| ToolError::Failed(format!("Cannot serve https with {chain} and {key}: {error}")))?;
+    Ok(Some(Box::new(move || tls.config())))
+}
+
+/// Only a client that has nothing to lend, neither a login nor an address, is open to all who reach it.
+fn entrance(
+    call: &Call,
+    mut properties: Properties,
+    is_local: bool,
+) -> ToolResult<(Entrance, ClientSettings)> {
+    let protocol = SecurityProtocol::from_name(properties.text(PROTOCOL).unwrap_or("PLAINTEXT"));
+    let mechanism = PASSWORD_MECHANISMS
+        .into_iter()
+        .find(|it| properties.text("sasl.mechanism") == Some(it));
+    let has_own_login = system_property("java.security.auth.login.config").is_some()
+        || properties
+            .0
+            .keys()
+            .any(|key| key.ends_with("sasl.jaas.config") || key.contains("ssl.keystore."));
+    let entrance = match (protocol, mechanism) {
+        (Some(protocol), Some(mechanism)) if protocol.uses_sasl() && !has_own_login => {
+            properties.set(PROTOCOL, if protocol.uses_tls() { "SSL" } else { "PLAINTEXT" });
+            Entrance::Password(vec![mechanism])
+        }
+        (Some(protocol), _) if is_local && !protocol.uses_sasl() && !protocol.uses_tls() => Entrance::Open,
+        _ => Entrance::Token(secret()?),
+    };
+    let client = call.cluster_with(&properties)?.settings().clone();
+    if client.uses_controllers {
+        misuse!("The console needs the address of a broker, and not that of a controller.");
+    }
+    Ok((entrance, client))
+}

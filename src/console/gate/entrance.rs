@@ -1,0 +1,174 @@
+//! Logins with a password or a token, and their pages.
+
+use std::rc::Rc;
+
+use axum::http::{HeaderMap, header};
+use maud::{Markup, html};
+
+use super::sessions::LIFETIME_MS;
+use super::{Browser, Session};
+use crate::cluster_client::{ClientSettings, ClusterError};
+use crate::console::fields::Fields;
+use crate::console::link::Link;
+use crate::console::reply::{Outcome, Problem, ProblemKind};
+use crate::console::server::Console;
+use crate::console::view::{Tone, forms, widgets};
+use crate::security::sasl::{SaslClient, secrets_are_equal};
+use crate::telemetry::log_limiter::LogLimiter;
+
+/// The mechanisms that take a name and a password, in the order in which the form offers them.
+pub(crate) const PASSWORD_MECHANISMS: [&str; 3] = ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"];
+/// A browser has more than one cookie of a name only if another program on the host has set them.
+const COOKIES_MAX: usize = 4;
+static REFUSALS: LogLimiter = LogLimiter::new(10, 10_000);
+
+pub(crate) enum Entrance {
+    /// The client has no login. All who reach the console share one session.
+    Open,
+    /// The client has the login of the person who started the console, and who was told this token.
+    Token(String),
+    /// Each user logs in to the brokers with one of these mechanisms.
+    Password(Vec<&'static str>),
+}
+
+pub(crate) fn session_of(console: &Console, headers: &HeaderMap, browser: Browser) -> Option<Rc<Session>> {
+    if let Some(shared) = &console.shared_session {
+        return Some(shared.clone());
+    }
+    let name = format!("{}=", console.site.cookie_name());
+    let lines = headers.get_all(header::COOKIE).into_iter();
+    // The cookie of another program on this host need not be text.
+    let cookies = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    let values = cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&name));
+    values
+        .take(COOKIES_MAX)
+        .find_map(|value| console.sessions.find(value, browser, console.monotonic_ms()))
+}
+
+/// Returns the cookie of the new session.
+pub(crate) fn log_in_with_token(console: &Console, given: &str, browser: Browser) -> Outcome<String> {
+    match &console.entrance {
+        Entrance::Token(token) if secrets_are_equal(token.as_bytes(), given.as_bytes()) => Ok(begin(
+            console,
+            new_session(console, None, browser, console.client.clone())?,
+        )),
+        _ => Err(Problem::new(
+            ProblemKind::LoggedOut,
+            "This token is not the one of this console.",
+        )),
+    }
+}
+
+/// Returns the cookie of the new session, once a broker has accepted the password.
+pub(crate) async fn log_in_with_password(
+    console: &Console,
+    form: &Fields,
+    browser: Browser,
+) -> Outcome<String> {
+    let Entrance::Password(offered) = &console.entrance else {
+        return Err(Problem::not_found("This console takes no passwords."));
+    };
+    let (user, password) = (form.required("user")?.trim(), form.required("password")?);
+    // PLAIN separates its fields with NUL, so a broker could read another name than the console has noted.
+    let is_plain_text = |text: &str| !text.is_empty() && !text.contains('\0');
+    if !is_plain_text(user) || !is_plain_text(password) {
+        return Err(Problem::invalid("Give your user name and your password."));
+    }
+    let mechanism = form.text("mechanism").or(offered.first().copied());
+    let login = mechanism
+        .filter(|name| offered.contains(name))
+        .and_then(|name| SaslClient::with_password(name, user, password))
+        .ok_or_else(|| Problem::invalid("The console does not offer this mechanism."))?;
+    let mut settings = console.client.clone();
+    settings.connector = settings.connector.with_sasl(Some(login));
+    let session = new_session(console, Some(user.to_owned()), browser, settings)?;
+    let _turn = console.logins.acquire().await;
+    let cluster = console.sessions.cluster_of(&session, console.monotonic_ms());
+    match cluster.make_first_contact().await {
+        Ok(()) => Ok(begin(console, session)),
+        Err(ClusterError::Login(reason)) if reason.contains("it answered") => {
+            // The broker's own line names the address of the console.
+            if REFUSALS.admits_now() {
+                tracing::info!(%browser, "the brokers refused a login to the console");
+            }
+            Err(Problem::new(
+                ProblemKind::LoggedOut,
+                match offered.len() {
+                    1 => "The brokers refused this name or password.",
+                    _ => "The brokers refused this name or password. Your user may have another mechanism.",
+                },
+            ))
+        }
+        Err(error) => Err(Problem::unavailable(format!(
+            "The console cannot log in to the brokers: {error}"
+        ))),
+    }
+}
+
+fn new_session(
+    console: &Console,
+    user: Option<String>,
+    browser: Browser,
+    settings: ClientSettings,
+) -> Outcome<Session> {
+    Session::new(user, Some(browser), settings, console.monotonic_ms())
+        .map_err(|error| Problem::unavailable(error.to_string()))
+}
+
+fn begin(console: &Console, session: Session) -> String {
+    let cookie = console.site.cookie(&session.cookie, LIFETIME_MS / 1000);
+    console.sessions.add(Rc::new(session));
+    cookie
+}
+
+/// What a browser without a session sees in place of the page at `wanted`.
+pub(crate) struct LoginPage<'a> {
+    pub(crate) wanted: &'a Link,
+    pub(crate) sent: &'a Fields,
+    pub(crate) failure: Option<&'a Problem>,
+    /// A browser keeps the cookie to itself when it follows a link of another site.
+    pub(crate) comes_from_elsewhere: bool,
+}
+
+impl LoginPage<'_> {
+    pub(crate) fn of(&self, entrance: &Entrance) -> Markup {
+        html! {
+            @if let Some(failure) = self.failure { (widgets::notice(Tone::Bad, html! { (failure.message) })) }
+            @if self.comes_from_elsewhere {
+                (widgets::notice(Tone::Plain, html! {
+                    "Are you logged in already? " a href=(self.wanted) { "Continue to the page" } "."
+                }))
+            }
+            @match entrance {
+                Entrance::Password(mechanisms) => (self.form(mechanisms)),
+                Entrance::Token(_) | Entrance::Open => p {
+                    "This console acts for the person who started it. Open the address that "
+                    code { "kavka console" } " has printed, with its token."
+                },
+            }
+        }
+    }
+
+    fn form(&self, mechanisms: &[&str]) -> Markup {
+        let action = Link::to("login")
+            .with("to", self.wanted.path())
+            .with_all(self.wanted.query().to_vec());
+        let options = Vec::from_iter(mechanisms.iter().map(|name| (*name, *name)));
+        html! {
+            form.stack method="post" action=(action) {
+                p.muted { "Use the name and the password of your Kafka user. You can do here what that user may." }
+                (forms::field("User", None, html! {
+                    input name="user" value=[self.sent.exact("user")] autocomplete="username"
+                        autocapitalize="none" spellcheck="false" required autofocus;
+                }))
+                (forms::field("Password", None, html! {
+                    input type="password" name="password" autocomplete="current-password" required;
+                }))
+                @if mechanisms.len() > 1 {
+                    (forms::field("Mechanism", None, forms::select("mechanism", &options, self.sent.text("mechanism"))))
+                }
+                button.primary { "Log in" }
+            }
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Who is logged in, behind which cookie, and with which client. All of it lives in memory only.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+
+use super::{Browser, secret};
+use crate::cluster_client::{ClientSettings, Cluster};
+use crate::console::history::Samples;
+use crate::security::sasl::secrets_are_equal;
+
+pub(super) const LIFETIME_MS: i64 = 12 * 3_600_000;
+const IDLE_MS_MAX: i64 = 3_600_000;
+/// A broker checks a password only when a connection is made. New connections find out that it was changed.
+const CLIENT_LIFETIME_MS: i64 = 30_000;
+const SESSIONS_MAX: usize = 256;
+/// So one user cannot push out the others.
+const SESSIONS_OF_A_USER_MAX: usize = 16;
+/// All sessions reach the brokers from one address, whose number of connections may be limited.
+const CLIENTS_MAX: usize = 8;
+const NOTICES_MAX: usize = 16;
+
+/// Its times are those of the monotonic clock.
+pub(crate) struct Session {
+    /// It is `None` if no password was asked for.
+    pub(crate) user: Option<String>,
+    /// Each form must bring it back. Another site cannot read it.
+    pub(crate) form_token: String,
+    pub(crate) samples: RefCell<Samples>,
+    pub(super) cookie: String,
+    /// A browser also gives the cookie to other programs on the console's host, so it counts only from here.
+    browser: Option<Browser>,
+    settings: ClientSettings,
+    client: RefCell<Option<(i64, Cluster)>>,
+    notices: RefCell<VecDeque<(u64, String)>>,
+    began_ms: i64,
+    last_used_ms: Cell<i64>,
+}
+
+impl Session {
+    pub(crate) fn new(
+        user: Option<String>,
+        browser: Option<Browser>,
+        settings: ClientSettings,
+        now_ms: i64,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            user,
+            form_token: secret()?,
+            samples: RefCell::default(),
+            cookie: secret()?,
+            browser,
+            settings,
+            client: RefCell::default(),
+            notices: RefCell::default(),
+            began_ms: now_ms,
+            last_used_ms: Cell::new(now_ms),
+        })
+    }
+
+    fn cluster(&self, now_ms: i64) -> Cluster {
+        self.drop_old_client(now_ms);
+        let mut client = self.client.borrow_mut();
+        client
+            .get_or_insert_with(|| (now_ms, Cluster::new(self.settings.clone())))
+            .1
+            .clone()
+    }
+
+    pub(crate) fn drop_old_client(&self, now_ms: i64) {
+        self.client
+            .borrow_mut()
+            .take_if(|(began_ms, _)| now_ms - *began_ms >= CLIENT_LIFETIME_MS);
+    }
+
+    /// Keeps a sentence for the next page. Only its number is in the address, so no link can forge one.
+    pub(crate) fn leave_notice(&self, text: String) -> u64 {
+        let (mut notices, number) = (self.notices.borrow_mut(), fastrand::u64(..));
+        if notices.len() == NOTICES_MAX {
+            notices.pop_front();
+        }
+        notices.push_back((number, text));
+        number
+    }
+
+    pub(crate) fn take_notice(&self, number: u64) -> Option<String> {
+        let mut notices = self.notices.borrow_mut();
+        let index = notices.iter().position(|(each, _)| *each == number)?;
+        notices.remove(index).map(|(_, text)| text)
+    }
+
+    fn has_expired(&self, now_ms: i64) -> bool {
+        now_ms - self.began_ms >= LIFETIME_MS || now_ms - self.last_used_ms.get() >= IDLE_MS_MAX
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Sessions(RefCell<Vec<Rc<Session>>>);
+
+impl Sessions {
+    /// At a limit, the session that has been idle longest ends.
+    pub(super) fn add(&self, session: Rc<Session>) {
+        let mut all = self.0.borrow_mut();
+        all.sort_by_key(|each| each.last_used_ms.get());
+        let of_user = |each: &Rc<Session>| each.user == session.user;
+        if all.iter().filter(|each| of_user(each)).count() >= SESSIONS_OF_A_USER_MAX {
+            let idlest = all.iter().position(of_user).unwrap_or(0);
+            all.remove(idlest);
+        } else if all.len() >= SESSIONS_MAX {
+            all.remove(0);
+        }
+        all.push(session);
+    }
+
+    pub(super) fn find(&self, cookie: &str, browser: Browser, now_ms: i64) -> Option<Rc<Session>> {
+        let all = self.0.borrow();
+        let mut living = all
+            .iter()
+            .filter(|each| each.browser == Some(browser) && !each.has_expired(now_ms));
+        let found = living.find(|each| secrets_are_equal(each.cookie.as_bytes(), cookie.as_bytes()))?;
+        found.last_used_ms.set(now_ms);
+        Some(found.clone())
+    }
+
+    /// At the limit, the session that has been idle longest gives up its client.
+    pub(crate) fn cluster_of(&self, session: &Session, now_ms: i64) -> Cluster {
+        let all = self.0.borrow();
+        let with_client = || all.iter().filter(|each| each.client.borrow().is_some());
+        if session.client.borrow().is_none()
+            && with_client().count() >= CLIENTS_MAX
+            && let Some(idlest) = with_client().min_by_key(|each| each.last_used_ms.get())
+        {
+            idlest.client.take();
+        }
+        session.cluster(now_ms)
+    }
+
+    pub(crate) fn end(&self, session: &Rc<Session>) {
+        self.0.borrow_mut().retain(|each| !Rc::ptr_eq(each, session));
+    }
+
+    /// Forgets the passwords of expired sessions, and closes old connections.
+    pub(crate) fn tidy(&self, now_ms: i64) {
+        let mut all = self.0.borrow_mut();
+        all.retain(|each| !each.has_expired(now_ms));
+        all.iter().for_each(|each| each.drop_old_client(now_ms));
+    }
+}
+
+#[cfg(test)]
+mod sessions_test {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::client::Connector;
+
+    const HERE: Browser = Browser::OnThisMachine;
+
+    fn log_in(sessions: &Sessions, user: &str, now_ms: i64) -> String {
+        let settings = ClientSettings::without_bootstrap(Connector::new("", Duration::ZERO), Duration::ZERO);
+        let session = Rc::new(Session::new(Some(user.to_owned()), Some(HERE), settings, now_ms).unwrap());
+        sessions.cluster_of(&session, now_ms);
+        sessions.add(session.clone());
+        session.cookie.clone()
+    }
+
+    #[test]
+    fn session_ends_when_idle_and_when_old() {
+        let sessions = Sessions::default();
+        let [idle, busy] = ["a", "b"].map(|user| log_in(&sessions, user, 0));
+        assert!(sessions.find("", HERE, 0).is_none() && sessions.find(&idle, HERE, IDLE_MS_MAX).is_none());
+        let mut times = (0..).map(|step| step * IDLE_MS_MAX / 2);
+        assert_eq!(
+            times.find(|now_ms| sessions.find(&busy, HERE, *now_ms).is_none()),
+            Some(LIFETIME_MS)
+        );
+        sessions.tidy(LIFETIME_MS);
+        assert!(sessions.0.borrow().is_empty());
+    }
+
+    #[test]
+    fn one_user_pushes_out_only_own_sessions() {
+        let sessions = Sessions::default();
+        let other = log_in(&sessions, "other", 0);
+        let own = Vec::from_iter((1..300).map(|now_ms| log_in(&sessions, "own", now_ms)));
+        assert!(sessions.find(&other, HERE, 300).is_some() && sessions.find(&own[0], HERE, 300).is_none());
+        assert_eq!(sessions.0.borrow().len(), SESSIONS_OF_A_USER_MAX + 1);
+        (0..300).for_each(|index| drop(log_in(&sessions, &index.to_string(), 400)));
+        assert_eq!(sessions.0.borrow().len(), SESSIONS_MAX);
+        let clients = sessions
+            .0
+            .borrow()
+            .iter()
+            .filter(|each| each.client.borrow().is_some())
+            .count();
+        assert_eq!(clients, CLIENTS_MAX);
+    }
+}

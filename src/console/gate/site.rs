@@ -1,0 +1,318 @@
+//! Says where the console is served, and whether a request comes from its own pages. Pure.
+//!
+//! Any web page can make a browser send requests to loopback, and can point a name of its own there (DNS
+//! rebinding). So a request must name a known host, and one that changes something must name our origin.
+
+use core::fmt;
+use core::net::{IpAddr, SocketAddr};
+
+use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
+
+use crate::console::reply::{Outcome, Problem};
+use crate::io::http::ConnectionEnds;
+
+const PROXY_HEADERS: [&str; 5] = [
+    "forwarded",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-real-ip",
+    "via",
+];
+
+/// `[https://]host:port`, where an empty host means every interface.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ListenAddress {
+    pub(crate) uses_tls: bool,
+    pub(crate) host_and_port: String,
+}
+
+impl ListenAddress {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let text = text.trim().trim_end_matches('/').to_ascii_lowercase();
+        let (scheme, rest) = text.split_once("://").unwrap_or(("http", &text));
+        rest.rsplit_once(':')?.1.parse::<u16>().ok()?;
+        ["http", "https"].contains(&scheme).then(|| Self {
+            uses_tls: scheme == "https",
+            host_and_port: rest.to_owned(),
+        })
+    }
+
+    fn host(&self) -> &str {
+        without_port(&self.host_and_port)
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct SiteSettings {
+    pub(crate) address: ListenAddress,
+    /// The names of this machine that need no setting.
+    pub(crate) own_names: Vec<String>,
+    pub(crate) more_names: Vec<String>,
+    pub(crate) proxy_url: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SiteError {
+    #[error("expected an address such as https://example.com/kafka/")]
+    ProxyUrl,
+    #[error("other machines could use the console, but it has no login")]
+    NoLogin,
+    #[error("other machines could use the console, but not all of the way to it is encrypted")]
+    NoTls,
+}
+
+#[derive(Debug, Clone)]
+struct Proxy {
+    host: String,
+    origin: String,
+    /// It begins and ends with a slash.
+    path: String,
+}
+
+impl Proxy {
+    fn parse(text: &str) -> Option<Self> {
+        let url: Uri = text.trim().parse().ok()?;
+        let (scheme, host) = (
+            url.scheme_str()?.to_ascii_lowercase(),
+            url.host()?.to_ascii_lowercase(),
+        );
+        let default_port = [("http", 80), ("https", 443)]
+            .into_iter()
+            .find(|it| it.0 == scheme)?
+            .1;
+        let port = url.port_u16().filter(|port| *port != default_port);
+        let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+        let path = format!("{}/", url.path().trim_end_matches('/'));
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%".contains(&byte);
+        let is_sound = path.bytes().all(is_plain) && !path.contains("//") && url.query().is_none();
+        is_sound.then(|| Self {
+            origin: format!("{scheme}://{host}{port}"),
+            host,
+            path,
+        })
+    }
+}
+
+/// Where a request has come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Browser {
+    /// A tool that ran there would reach the brokers from the same address as the console.
+    OnThisMachine,
+    At(IpAddr),
+    BehindProxy,
+}
+
+impl fmt::Display for Browser {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OnThisMachine => formatter.write_str("local"),
+            Self::At(address) => write!(formatter, "{address}"),
+            Self::BehindProxy => formatter.write_str("unknown"),
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Site {
+    settings: SiteSettings,
+    bound: SocketAddr,
+    proxy: Option<Proxy>,
+    /// The path of the pages below that of the proxy, with a slash at each end.
+    own_path: String,
+}
+
+impl Site {
+    pub(crate) fn new(mut settings: SiteSettings, bound: SocketAddr) -> Result<Self, SiteError> {
+        for name in settings.own_names.iter_mut().chain(&mut settings.more_names) {
+            // People copy the name from the address bar.
+            let bare = name
+                .trim()
+                .rsplit("://")
+                .next()
+                .unwrap_or_default()
+                .trim_end_matches('/');
+            *name = without_port(bare).to_ascii_lowercase();
+        }
+        let proxy = settings
+            .proxy_url
+            .as_deref()
+            .map(|url| Proxy::parse(url).ok_or(SiteError::ProxyUrl));
+        Ok(Self {
+            proxy: proxy.transpose()?,
+            settings,
+            bound,
+            own_path: "/".to_owned(),
+        })
+    }
+
+    /// A browser gives a cookie to each port of a host, but only below the cookie's path. So another program
+    /// on this machine cannot get the cookie of a path that it does not know.
+    pub(crate) fn hide_pages_below(&mut self, secret: &str) {
+        self.own_path = format!("/{secret}/");
+    }
+
+    /// True if only this machine can use the console. A further name for loopback is that of a proxy.
+    pub(crate) fn is_local(&self) -> bool {
+        self.is_on_loopback() && self.proxy.is_none() && self.settings.more_names.is_empty()
+    }
+
+    fn is_on_loopback(&self) -> bool {
+        self.bound.ip().to_canonical().is_loopback()
+    }
+
+    /// A console that other machines can use needs a login, and TLS on each hop between machines.
+    pub(crate) fn check_exposure(&self, has_login: bool) -> Result<(), SiteError> {
+        match self.is_encrypted() && (self.settings.address.uses_tls || self.is_on_loopback()) {
+            _ if self.is_local() => Ok(()),
+            _ if !has_login => Err(SiteError::NoLogin),
+            true => Ok(()),
+            false => Err(SiteError::NoTls),
+        }
+    }
+
+    /// True if the browser's address begins with `https`.
+    fn is_encrypted(&self) -> bool {
+        match &self.proxy {
+            Some(proxy) => proxy.origin.starts_with("https:"),
+            None => self.settings.address.uses_tls,
+        }
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.settings.address.uses_tls {
+            "https"
+        } else {
+            "http"
+        }
+    }
+
+    /// The address that a person opens.
+    pub(crate) fn url(&self) -> String {
+        if let Some(proxy) = &self.proxy {
+            return format!("{}{}", proxy.origin, proxy.path);
+        }
+        let mut names = self.settings.more_names.iter().chain(&self.settings.own_names);
+        let host = match self.bound.ip().is_unspecified() {
+            true => names
+                .find(|name| !name.is_empty())
+                .map_or("localhost", String::as_str),
+            false => self.settings.address.host(),
+        };
+        format!("{}://{host}:{}/", self.scheme(), self.bound.port())
+    }
+
+    /// Browsers share cookies between the ports of a host, so each console needs a name of its own.
+    pub(crate) fn cookie_name(&self) -> String {
+        let prefix = if self.is_encrypted() { "__Secure-" } else { "" };
+        format!("{prefix}kavka-{}", self.bound.port())
+    }
+
+    pub(crate) fn cookie(&self, value: &str, seconds: i64) -> String {
+        let (name, path) = (self.cookie_name(), self.path());
+        let secure = if self.is_encrypted() { "; Secure" } else { "" };
+        format!("{name}={value}; Path={path}; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}")
+    }
+
+    /// The path under which the browser sees the pages, with a slash at each end.
+    pub(crate) fn path(&self) -> String {
+        format!("{}{}", self.path_of_proxy(), self.own_path)
+    }
+
+    fn path_of_proxy(&self) -> &str {
+        self.proxy
+            .as_ref()
+            .map_or("", |proxy| proxy.path.trim_end_matches('/'))
+    }
+
+    /// The name of the page. A proxy may or may not have taken its own path away.
+    pub(crate) fn page_of<'a>(&self, path: &'a str) -> &'a str {
+        let folders = [
+            self.path(),
+            format!("{}/", self.path_of_proxy()),
+            self.own_path.clone(),
+            "/".to_owned(),
+        ];
+        folders
+            .iter()
+            .find_map(|folder| path.strip_prefix(folder))
+            .unwrap_or(path)
+    }
+
+    /// Refuses what another site has made the browser send.
+    pub(crate) fn admit(
+        &self,
+        method: &Method,
+        headers: &HeaderMap,
+        ends: ConnectionEnds,
+    ) -> Outcome<Browser> {
+        let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        let authority = only(headers, header::HOST)
+            .unwrap_or_default()
+            .to_ascii_lowercase();
+        let host = without_port(&authority);
+        let is_further_name = self.settings.more_names.iter().any(|name| name == host);
+        if host.is_empty() || !(self.is_own_name(host) || is_further_name) {
+            return Err(Problem::denied(
+                "The console does not know the host name in this address. Add it to kavka.console.host.names, \
+                 or give it to `kavka console` with --host-name.",
+            ));
+        }
+        if self.proxy.is_none() && PROXY_HEADERS.iter().any(|name| headers.contains_key(*name)) {
+            return Err(Problem::denied(
+                "This request came through a proxy that the console does not know. Name it in \
+                 kavka.console.proxy.url, or give it to `kavka console` with --proxy-url.",
+            ));
+        }
+        let is_foreign = text("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none");
+        let follows_a_link = method == Method::GET && text("sec-fetch-dest") == Some("document");
+        let is_own_origin = only(headers, header::ORIGIN).is_some_and(|origin| {
+            origin == format!("{}://{authority}", self.scheme()) && self.proxy.is_none()
+                || self.proxy.as_ref().is_some_and(|proxy| origin == proxy.origin)
+        });
+        let only_reads = method == Method::GET || method == Method::HEAD;
+        if (is_foreign && !follows_a_link) || !(only_reads || is_own_origin) {
+            return Err(Problem::denied(
+                "This request does not come from a page of the console.",
+            ));
+        }
+        let (peer, local) = (ends.peer.ip().to_canonical(), ends.local.ip().to_canonical());
+        Ok(match peer == local {
+            _ if self.proxy.is_some() => Browser::BehindProxy,
+            // A proxy on this machine that adds no header looks like this, whatever host it names.
+            true if !self.settings.more_names.is_empty() => Browser::BehindProxy,
+            true => Browser::OnThisMachine,
+            false => Browser::At(peer),
+        })
+    }
+
+    /// Nobody can point an IP address or `localhost` elsewhere. Only a proxy leads other names to loopback.
+    fn is_own_name(&self, host: &str) -> bool {
+        let address = host
+            .trim_start_matches('[')
+            .trim_end_matches(']')
+            .parse::<IpAddr>();
+        let is_known = address.is_ok() || self.settings.own_names.iter().any(|name| name == host);
+        host == "localhost"
+            || address.is_ok_and(|address| address.to_canonical().is_loopback())
+            || is_known && !self.is_on_loopback()
+            || host == self.settings.address.host()
+            || self.proxy.as_ref().is_some_and(|proxy| proxy.host == host)
+    }
+}
+
+/// The value of a header that must not be repeated.
+fn only(headers: &HeaderMap, name: HeaderName) -> Option<&str> {
+    let mut values = headers.get_all(name).into_iter();
+    values.next().filter(|_| values.next().is_none())?.to_str().ok()
+}
+
+fn without_port(authority: &str) -> &str {
+    match authority.rsplit_once(':') {
+        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
+        _ => authority,
+    }
+}
+
+#[cfg(test)]
+#[path = "site_test.rs"]
+mod site_test;

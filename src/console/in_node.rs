@@ -1,0 +1,353 @@
+//! The console that a node serves: its `kavka.console.` settings, its thread, and its way to the brokers.
+//!
+//! It never uses the node's own login or certificate. It is a client of one listener, like any other.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::DEFAULT_ADDRESS;
+use super::gate::entrance::PASSWORD_MECHANISMS;
+use super::gate::{Entrance, ListenAddress, Site, SiteError, SiteSettings};
+use super::server::{self, Backend, CALL_TIMEOUT, OwnNode, Port};
+use crate::client::{Address, Connector};
+use crate::cluster_client::ClientSettings;
+use crate::common::node_view::{NodeView, Observer};
+use crate::config::{ConfigError, Endpoint, KafkaConfig, ListenerSettings, authorizer_config};
+use crate::io::http::TlsSource;
+use crate::io::threads;
+use crate::metrics::{self, lower_priority};
+use crate::security::acl::Authorizer;
+use crate::security::tls::{HttpsServerTls, TlsClient};
+
+const LISTENER: &str = "kavka.console.listener";
+const BROKER_LISTENER: &str = "kavka.console.broker.listener.name";
+const HOST_NAMES: &str = "kavka.console.host.names";
+const PROXY_URL: &str = "kavka.console.proxy.url";
+const READ_ONLY: &str = "kavka.console.read.only";
+const ALLOW_INSECURE: &str = "kavka.console.allow.insecure";
+/// The console's own `ssl.` keys look like those of a listener with this name.
+const TLS_NAME: &str = "console";
+const TLS_PREFIX: &str = "listener.name.console.";
+const CLIENT_AUTH: &str = "ssl.client.auth";
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConsoleError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error("cannot serve the console on {address}: {source}")]
+    Port { address: String, source: io::Error },
+}
+
+/// A console whose port is bound and whose settings are sound.
+pub(crate) struct NodeConsole {
+    port: Port,
+    listener_name: String,
+    entrance: Entrance,
+    connector: Connector,
+    authorizer: Option<Authorizer>,
+    is_read_only: bool,
+}
+
+impl NodeConsole {
+    /// With `is_default`, a node without the setting has a console too, unless something is in the way.
+    pub(crate) fn open(config: &KafkaConfig, is_default: bool) -> Result<Option<Self>, ConsoleError> {
+        refuse_misspelled_keys(config)?;
+        match config.original(LISTENER).map(str::trim) {
+            Some("") => Ok(None),
+            Some(address) => Self::at(config, address).map(Some),
+            None if is_default && config.is_broker() => {
+                let without = |error: &_| tracing::info!("The node runs without its console: {error}");
+                Ok(Self::at(config, DEFAULT_ADDRESS).inspect_err(without).ok())
+            }
+            None => Ok(None),
+        }
+    }
+
+    fn at(config: &KafkaConfig, text: &str) -> Result<Self, ConsoleError> {
+        let malformed = || ConfigError::invalid(LISTENER, text, "expected host:port or https://host:port");
+        let address = ListenAddress::parse(text).ok_or_else(malformed)?;
+        let cannot_bind = |source| ConsoleError::Port {
+            address: text.to_owned(),
+            source,
+        };
+        let listener = metrics::bind(&address.host_and_port).map_err(cannot_bind)?;
+        let own_store = format!("{TLS_PREFIX}ssl.keystore.");
+        if !address.uses_tls
+            && config
+                .file_properties()
+                .keys()
+                .any(|key| key.starts_with(&own_store))
+        {
+            tracing::warn!("{own_store}* is not used, because {LISTENER} does not begin with https://.");
+        }
+        let tls = address.uses_tls.then(|| tls_of_port(config)).transpose()?;
+        let advertised = config
+            .advertised_broker_listeners
+            .iter()
+            .map(|it| it.host.clone());
+        let proxy_url = config.original(PROXY_URL).filter(|url| !url.trim().is_empty());
+        let settings = SiteSettings {
+            address,
+            own_names: advertised.chain([super::machine_name()]).collect(),
+            more_names: config.get(HOST_NAMES)?,
+            proxy_url: proxy_url.map(str::to_owned),
+        };
+        let site = Site::new(settings, listener.local_addr().map_err(cannot_bind)?);
+        let site = site
+            .map_err(|error| ConfigError::invalid(PROXY_URL, proxy_url.unwrap_or(""), error.to_string()))?;
+        let (endpoint, entrance) = broker_listener(config, site.is_local())?;
+        if let Err(error) = site.check_exposure(!matches!(entrance, Entrance::Open)) {
+            refuse_unless_waived(config, &error)?;
+        }
+        Ok(Self {
+            port: Port { listener, tls, site },
+            listener_name: endpoint.listener_name.clone(),
+            entrance,
+            connector: connector(config, endpoint)?,
+            authorizer: Authorizer::from_config(config),
+            is_read_only: config.get(READ_ONLY)?,
+        })
+    }
+
+    /// Serves the port until the process ends. The pages work once the node has called the observer.
+    pub(crate) fn start(self) -> io::Result<Observer> {
+        let (sender, observed) = oneshot::channel::<Box<dyn NodeView>>();
+        let url = self.port.site.url();
+        let backend = async move {
+            let Ok(observation) = observed.await else {
+                return std::future::pending().await;
+            };
+            let mut client = ClientSettings::without_bootstrap(self.connector, CALL_TIMEOUT);
+            let endpoints = observation
+                .advertised()
+                .iter()
+                .filter(|it| it.listener_name == self.listener_name);
+            client.bootstrap = endpoints.map(|it| Address::new(&it.host, it.port)).collect();
+            Backend {
+                entrance: self.entrance,
+                client,
+                node: Some(OwnNode {
+                    observation,
+                    authorizer: self.authorizer,
+                }),
+                is_read_only: self.is_read_only,
+            }
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let port = self.port;
+        threads::spawn("kavka-console", move || {
+            lower_priority();
+            if let Err(error) = runtime.block_on(server::serve(port, backend)) {
+                tracing::warn!("The console has stopped: {error}");
+            }
+        })?;
+        Ok(Box::new(move |observation| {
+            let _ = sender.send(observation);
+            tracing::info!("The console is at {url}");
+        }))
+    }
+}
+
+/// Other unknown keys only get a warning. A misspelled one of these could leave the console writable.
+fn refuse_misspelled_keys(config: &KafkaConfig) -> Result<(), ConfigError> {
+    let known = [
+        LISTENER,
+        BROKER_LISTENER,
+        HOST_NAMES,
+        PROXY_URL,
+        READ_ONLY,
+        ALLOW_INSECURE,
+    ];
+    let mut keys = config.file_properties().keys();
+    match keys.find(|key| key.starts_with("kavka.console.") && !known.contains(&key.as_str())) {
+        Some(key) => Err(ConfigError::rule(format!(
+            "The console has no setting {key}. It has {} and {TLS_PREFIX}ssl.*.",
+            known.join(", ")
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn refuse_unless_waived(config: &KafkaConfig, error: &SiteError) -> Result<(), ConfigError> {
+    if config.get(ALLOW_INSECURE)? {
+        tracing::warn!("{ALLOW_INSECURE} accepts that {error}.");
+        return Ok(());
+    }
+    Err(ConfigError::rule(format!(
+        "With these settings, {error}. Either set {LISTENER} to localhost, without {HOST_NAMES} and \
+         {PROXY_URL}, or to https://host:port with a listener that has PLAIN or SCRAM. {ALLOW_INSECURE}=true \
+         accepts the risk."
+    )))
+}
+
+/// The listener through which the console reaches the brokers, and how its users log in there.
+fn broker_listener(config: &KafkaConfig, is_local: bool) -> Result<(&Endpoint, Entrance), ConfigError> {
+    let is_advertised = |it: &&Endpoint| {
+        config
+            .advertised_broker_listeners
+            .iter()
+            .any(|each| each.listener_name == it.listener_name)
+    };
+    let mut endpoints = Vec::from_iter(config.broker_listeners().filter(is_advertised));
+    let names = Vec::from_iter(endpoints.iter().map(|it| it.listener_name.as_str())).join(", ");
+    match config
+        .original(BROKER_LISTENER)
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+    {
+        _ if !config.is_broker() => {
+            return Err(ConfigError::rule(format!(
+                "{LISTENER} is set, but only a broker serves the console."
+            )));
+        }
+        Some(name) => endpoints.retain(|it| it.listener_name.eq_ignore_ascii_case(name)),
+        // A guess could lead other machines to a listener that a firewall keeps from them.
+        None if endpoints.len() > 1 && !is_local => endpoints.clear(),
+        None => {}
+    }
+    let mut refusal = ConfigError::rule(format!(
+        "{BROKER_LISTENER} must name the listener through which the console reaches the brokers, one of {names}."
+    ));
+    for endpoint in endpoints {
+        match entrance_of(config, endpoint) {
+            Ok(entrance) => return Ok((endpoint, entrance)),
+            Err(error) => refusal = error,
+        }
+    }
+    Err(refusal)
+}
+
+fn entrance_of(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Entrance, ConfigError> {
+    let (name, protocol) = (&endpoint.listener_name, endpoint.security_protocol);
+    let refuse = |reason: &str| {
+        Err(ConfigError::rule(format!(
+            "The console cannot use the listener {name}, because {reason}. {BROKER_LISTENER} names another, and \
+             `kavka console` runs with a login of your own."
+        )))
+    };
+    let settings = ListenerSettings::new(config, name);
+    // With SASL, only the listener's own key counts.
+    let asks_for_certificates = protocol.uses_tls()
+        && !(protocol.uses_sasl() && settings.name_in_force(CLIENT_AUTH) == CLIENT_AUTH)
+        && settings
+            .text(CLIENT_AUTH)
+            .is_some_and(|it| it.eq_ignore_ascii_case("required"));
+    let enabled: Vec<String> = settings.get("sasl.enabled.mechanisms")?;
+    let offered = Vec::from_iter(
+        PASSWORD_MECHANISMS
+            .into_iter()
+            .filter(|it| enabled.iter().any(|each| each == it)),
+    );
+    match protocol.uses_sasl() {
+        _ if asks_for_certificates => {
+            refuse("it requires a certificate, and the console never shows the node's")
+        }
+        true if offered.is_empty() => refuse("it offers neither PLAIN nor SCRAM"),
+        true => Ok(Entrance::Password(offered)),
+        false if authorizer_config::is_enabled(config) => {
+            refuse("there is an authorizer, but it has no SASL")
+        }
+        false => Ok(Entrance::Open),
+    }
+}
+
+fn connector(config: &KafkaConfig, endpoint: &Endpoint) -> Result<Connector, ConfigError> {
+    let connector = Connector::new(super::CLIENT_ID, CALL_TIMEOUT);
+    if !endpoint.security_protocol.uses_tls() {
+        return Ok(connector);
+    }
+    let own_trust = format!("{TLS_PREFIX}ssl.truststore.");
+    let has_own_trust = config
+        .file_properties()
+        .keys()
+        .any(|key| key.starts_with(&own_trust));
+    let name = if has_own_trust {
+        TLS_NAME
+    } else {
+        &endpoint.listener_name
+    };
+    let tls = TlsClient::without_certificate(&ListenerSettings::new(config, name))?;
+    Ok(connector.with_tls(Arc::new(tls)))
+}
+
+/// The console's own `ssl.` keys win over those without a prefix.
+fn tls_of_port(config: &KafkaConfig) -> Result<TlsSource, ConfigError> {
+    let all = || {
+        config
+            .file_properties()
+            .iter()
+            .map(|(key, value)| (key.as_str(), value))
+    };
+    // As on a listener with SASL, the plain key does not make the port ask for certificates.
+    let plain = all().filter(|(key, _)| *key != CLIENT_AUTH);
+    let own = all().filter_map(|(key, value)| Some((key.strip_prefix(TLS_PREFIX)?, value)));
+    let keys = plain.chain(own).filter(|(key, _)| key.starts_with("ssl."));
+    let properties = BTreeMap::from_iter(keys.map(|(key, value)| (key.to_owned(), value.clone())));
+    if !["ssl.keystore.location", "ssl.keystore.key"]
+        .iter()
+        .any(|key| properties.contains_key(*key))
+    {
+        return Err(ConfigError::rule(format!(
+            "{LISTENER} asks for https, but neither {TLS_PREFIX}ssl.keystore.location nor ssl.keystore.location is set."
+        )));
+    }
+    let tls = HttpsServerTls::new(&properties, None)
+        .map_err(|error| ConfigError::rule(format!("The console cannot serve https: {error}")))?;
+    Ok(Box::new(move || tls.config()))
+}
+
+#[cfg(test)]
+mod in_node_test {
+    use super::*;
+
+    const AUTHORIZER: (&str, &str) = ("authorizer.class.name", authorizer_config::STANDARD_AUTHORIZER);
+    const TWO_LISTENERS: [(&str, &str); 3] = [
+        (
+            "listeners",
+            "PLAINTEXT://localhost:1,SASL_PLAINTEXT://localhost:2,CONTROLLER://localhost:9093",
+        ),
+        (
+            "listener.security.protocol.map",
+            "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+        ),
+        ("sasl.enabled.mechanisms", "GSSAPI,PLAIN"),
+    ];
+
+    /// The name of the chosen listener, or the refusal.
+    fn choice(is_local: bool, settings: &[(&str, &str)]) -> String {
+        let config = KafkaConfig::development_with(&[&TWO_LISTENERS, settings].concat()).unwrap();
+        broker_listener(&config, is_local).map_or_else(|it| it.to_string(), |it| it.0.listener_name.clone())
+    }
+
+    #[test]
+    fn listener_is_guessed_only_for_this_machine() {
+        assert_eq!(choice(true, &[]), "PLAINTEXT");
+        assert_eq!(choice(true, &[AUTHORIZER]), "SASL_PLAINTEXT");
+        assert!(choice(false, &[]).ends_with("one of PLAINTEXT, SASL_PLAINTEXT."));
+        assert_eq!(
+            choice(false, &[(BROKER_LISTENER, "sasl_plaintext")]),
+            "SASL_PLAINTEXT"
+        );
+        assert!(choice(true, &[(BROKER_LISTENER, "CONTROLLER")]).contains("must name the listener"));
+    }
+
+    #[test]
+    fn listener_that_would_need_an_identity_of_the_node_is_refused() {
+        assert!(choice(true, &[AUTHORIZER, (BROKER_LISTENER, "PLAINTEXT")]).contains("it has no SASL"));
+        assert!(choice(true, &[AUTHORIZER, ("sasl.enabled.mechanisms", "GSSAPI")]).contains("neither PLAIN"));
+        let tls = (
+            "listener.security.protocol.map",
+            "PLAINTEXT:SSL,SASL_PLAINTEXT:SASL_SSL,CONTROLLER:PLAINTEXT",
+        );
+        let required = (CLIENT_AUTH, "required");
+        assert!(
+            choice(true, &[tls, required, (BROKER_LISTENER, "PLAINTEXT")]).contains("requires a certificate")
+        );
+        assert_eq!(choice(true, &[tls, required]), "SASL_PLAINTEXT");
+    }
+}

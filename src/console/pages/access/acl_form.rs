@@ -1,0 +1,173 @@
+//! Adds ACLs: one for each chosen operation of one principal on one resource.
+
+use maud::html;
+
+use super::acls::in_words;
+use super::{ACLS, form_page};
+use crate::console::fields::Fields;
+use crate::console::link::Link;
+use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::view::{Page, forms, text};
+use crate::console::visit::Visit;
+use crate::security::acl::{AccessControlEntry, CLUSTER_NAME, ResourceType, codes};
+use crate::tools::security::acl_text::{RESOURCE_TYPES, operation_name};
+
+fn operations_of(types: impl Iterator<Item = ResourceType>) -> Vec<i8> {
+    let mut operations = Vec::from_iter(types.flat_map(ResourceType::operations).map(|it| *it as i8));
+    operations.push(codes::ALL_OPERATIONS);
+    operations.sort_unstable();
+    operations.dedup();
+    operations
+}
+
+pub(super) async fn form(visit: &Visit) -> Outcome {
+    Ok(page(visit).into())
+}
+
+fn page(visit: &Visit) -> Page {
+    let typed = |name| visit.form.exact(name);
+    let input = |name, example| {
+        html! {
+            input name=(name) value=[typed(name)] placeholder=(example) spellcheck="false";
+        }
+    };
+    let select = |name, options: &[(&str, &str)]| forms::select(name, options, typed(name));
+    let labels = RESOURCE_TYPES.map(|(_, name)| (name, in_words(name)));
+    let types = Vec::from_iter(labels.iter().map(|(name, label)| (*name, label.as_str())));
+    let operations = operations_of(RESOURCE_TYPES.into_iter().map(|(it, _)| it));
+    let form = forms::post(
+        visit,
+        &Link::to("acl-add"),
+        html! {
+            .row {
+                (forms::field("Principal", Some("User:* stands for all."), input("principal", "User:alice")))
+                (forms::field("Permission", Some("A denial always wins."),
+                    select("permission", &[("allow", "allow"), ("deny", "deny")])))
+                (forms::field("Host", Some("The client's IP address."), input("host", "*")))
+            }
+            .row {
+                (forms::field("Resource", None, select("type", &types)))
+                (forms::field("Name", Some("* stands for all. The cluster needs none."), input("name", "")))
+                (forms::field("Pattern", None,
+                    select("pattern", &[("literal", "literal"), ("prefixed", "prefixed")])))
+            }
+            .field role="group" aria-label="Operations" {
+                span { "Operations" }
+                .buttons {
+                    @for name in operations.into_iter().map(operation_name) {
+                        @let is_chosen = visit.form.all("operation").any(|it| it == name);
+                        label.check {
+                            input type="checkbox" name="operation" value=(name)
+                                checked[is_chosen];
+                            (in_words(name))
+                        }
+                    }
+                }
+                small {
+                    "A producer needs write on its topic. A consumer needs read on its topic and on its "
+                    "group."
+                }
+            }
+            (forms::submit("Add", &Link::to(ACLS.0)))
+        },
+    );
+    form_page(ACLS, "Add ACLs", form)
+}
+
+fn acls_of(form: &Fields) -> Outcome<Vec<AccessControlEntry>> {
+    let choice = |name, options: &[(&str, i8)]| {
+        let found = options.iter().find(|(it, _)| form.exact(name) == Some(it));
+        found
+            .map(|(_, code)| *code)
+            .ok_or_else(|| Problem::invalid(format!("Choose a {name}.")))
+    };
+    let found = RESOURCE_TYPES
+        .into_iter()
+        .find(|(_, it)| form.exact("type") == Some(it));
+    let (resource_type, type_name) = found.ok_or_else(|| Problem::invalid("Choose a resource."))?;
+    let pattern_type = choice(
+        "pattern",
+        &[("literal", codes::LITERAL), ("prefixed", codes::PREFIXED)],
+    )?;
+    let name = match (resource_type, form.text("name"), pattern_type) {
+        (ResourceType::Cluster, None | Some(CLUSTER_NAME), codes::LITERAL) => CLUSTER_NAME,
+        (ResourceType::Cluster, ..) => {
+            return Err(Problem::invalid("The cluster takes no name and no prefix."));
+        }
+        (_, name, _) => name.ok_or_else(|| Problem::invalid("Name the resource."))?,
+    };
+    let principal = form.text("principal").filter(|it| it.contains(':'));
+    let principal = principal.ok_or_else(|| Problem::invalid("Write the principal like User:alice."))?;
+    let permission_type = choice("permission", &[("allow", codes::ALLOW), ("deny", codes::DENY)])?;
+    let valid = operations_of([resource_type].into_iter());
+    let acl = |chosen: &str| {
+        let operation = valid.iter().copied().find(|it| operation_name(*it) == chosen);
+        let unfit = || {
+            format!(
+                "A {} has no operation \"{}\".",
+                in_words(type_name),
+                in_words(chosen)
+            )
+        };
+        Ok(AccessControlEntry {
+            resource_type: resource_type as i8,
+            resource_name: name.into(),
+            pattern_type,
+            principal: principal.into(),
+            host: form.text("host").unwrap_or("*").into(),
+            operation: operation.ok_or_else(|| Problem::invalid(unfit()))?,
+            permission_type,
+        })
+    };
+    let chosen = std::collections::BTreeSet::from_iter(form.all("operation"));
+    if chosen.is_empty() {
+        return Err(Problem::invalid("Choose at least one operation."));
+    }
+    chosen.into_iter().map(acl).collect()
+}
+
+pub(super) async fn add(visit: &Visit) -> Outcome {
+    let adding = async {
+        let acls = acls_of(&visit.form)?;
+        visit.cluster.create_acls(&acls).await?;
+        visit.cluster.settle().await;
+        Ok(Reply::Done(
+            Link::to(ACLS.0),
+            format!("Added {}.", text::counted(acls.len(), "ACL")),
+        ))
+    };
+    adding
+        .await
+        .or_else(|problem| Ok(page(visit).failed(problem).into()))
+}
+
+#[cfg(test)]
+mod acl_form_test {
+    use super::*;
+
+    #[test]
+    fn a_form_gives_only_what_it_names() {
+        let read = |form: &str| {
+            let form = format!("{form}&principal=User:a&pattern=literal&permission=deny");
+            acls_of(&Fields::parse(form.as_bytes()))
+        };
+        let acls = read("type=TOPIC&name=t&operation=READ&operation=WRITE").unwrap();
+        assert_eq!(
+            Vec::from_iter(acls.iter().map(|it| operation_name(it.operation))),
+            ["READ", "WRITE"]
+        );
+        assert_eq!((&*acls[0].host, acls[0].permission_type), ("*", codes::DENY));
+        assert_eq!(
+            &*read("type=CLUSTER&operation=ALL").unwrap()[0].resource_name,
+            CLUSTER_NAME
+        );
+        for form in [
+            "type=TOPIC&name=t",
+            "type=TOPIC&operation=READ",
+            "type=GROUP&name=g&operation=WRITE",
+            "type=CLUSTER&name=t&operation=ALL",
+        ] {
+            assert!(read(form).is_err(), "{form}");
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The list of ACLs, and the deletion of exactly one.
+
+use maud::{Markup, html};
+
+use super::{ACLS, form_page, list_page};
+use crate::console::link::Link;
+use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::view::lists::Listing;
+use crate::console::view::{Tone, forms, text, widgets};
+use crate::console::visit::Visit;
+use crate::protocol::ErrorCode;
+use crate::security::acl::{AccessControlEntry, AclFilter, codes};
+use crate::tools::security::ALL_ACLS;
+use crate::tools::security::acl_text::{operation_name, permission_type_name, resource_type_name};
+
+/// Writes `DESCRIBE_CONFIGS` as "describe configs".
+pub(super) fn in_words(name: &str) -> String {
+    name.to_lowercase().replace('_', " ")
+}
+
+pub(super) async fn list(visit: &Visit) -> Outcome {
+    let list = match visit.cluster.describe_acls(ALL_ACLS).await {
+        Err(error) if error.code() == ErrorCode::SecurityDisabled => {
+            let advice = html! {
+                p { "So everyone who can connect may do everything. To use ACLs, restart each node with:" }
+                pre {
+                    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n"
+                    "super.users=User:admin"
+                }
+                p {
+                    "The super users must include you and the users as which the nodes connect to each other."
+                }
+            };
+            let body = html! { .card { (widgets::empty("This cluster has no authorizer", advice)) } };
+            return list_page(visit, ACLS, None, Ok(body));
+        }
+        acls => acls.map(|acls| table(visit, Vec::from_iter(acls))),
+    };
+    list_page(
+        visit,
+        ACLS,
+        Some(("acl-add", "Add ACLs")),
+        list.map_err(Problem::from),
+    )
+}
+
+fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Markup {
+    let listing = Listing::of(&visit.here, &visit.query);
+    acls.retain(|it| {
+        [&it.principal, &it.resource_name, &it.host]
+            .iter()
+            .any(|it| listing.matches(it))
+    });
+    acls.sort_by(|a, b| a.principal.cmp(&b.principal));
+    let rows = html! {
+        @for acl in listing.shown(&acls) {
+            tr {
+                td.wide { (text::name(&acl.principal)) }
+                td { (permission(acl)) }
+                td.nowrap { (in_words(operation_name(acl.operation))) }
+                td.wide { (resource(acl)) }
+                td { (text::name(&acl.host)) }
+                td.number { @if visit.may_change() { a.danger href=(link(acl)) { "Delete" } } }
+            }
+        }
+    };
+    html! {
+        (listing.search_form("Search principals, names and hosts", &[], html! {}))
+        .card {
+            @if !acls.is_empty() {
+                (widgets::table(&["Principal", "Permission", "Operation", "Resource", "Host", "#"], rows))
+                (listing.pager(acls.len()))
+            } @else if listing.is_searching() {
+                (widgets::empty("No ACL matches", html! {}))
+            } @else {
+                (widgets::empty("No ACLs yet", html! {
+                    p {
+                        "Only super users have access, unless " code { "allow.everyone.if.no.acl.found" }
+                        " is set."
+                    }
+                }))
+            }
+        }
+    }
+}
+
+fn permission(acl: &AccessControlEntry) -> Markup {
+    let tone = if acl.permission_type == codes::ALLOW {
+        Tone::Good
+    } else {
+        Tone::Bad
+    };
+    widgets::badge(tone, in_words(permission_type_name(acl.permission_type)))
+}
+
+fn resource(acl: &AccessControlEntry) -> Markup {
+    html! {
+        span.muted { (in_words(resource_type_name(acl.resource_type))) } " " (text::name(&acl.resource_name))
+        @if acl.pattern_type == codes::PREFIXED { " " (widgets::badge(Tone::Plain, "prefix")) }
+    }
+}
+
+fn link(acl: &AccessControlEntry) -> Link {
+    Link::to("acl-delete")
+        .with("type", acl.resource_type)
+        .with("name", &acl.resource_name)
+        .with("pattern", acl.pattern_type)
+        .with("principal", &acl.principal)
+        .with("host", &acl.host)
+        .with("operation", acl.operation)
+        .with("permission", acl.permission_type)
+}
+
+fn filter_of(acl: &AccessControlEntry) -> AclFilter<'_> {
+    AclFilter {
+        resource_type: acl.resource_type,
+        resource_name: Some(&acl.resource_name),
+        pattern_type: acl.pattern_type,
+        principal: Some(&acl.principal),
+        host: Some(&acl.host),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    }
+}
+
+/// The ACL must exist as the address spells it. So no code for "any" can widen the filter of a deletion.
+async fn named(visit: &Visit) -> Outcome<AccessControlEntry> {
+    let missing = || Problem::not_found("There is no such ACL.");
+    let code = |name| visit.query.number::<i8>(name)?.ok_or_else(missing);
+    let acl = AccessControlEntry {
+        resource_type: code("type")?,
+        resource_name: visit.query.required("name")?.into(),
+        pattern_type: code("pattern")?,
+        principal: visit.query.required("principal")?.into(),
+        host: visit.query.required("host")?.into(),
+        operation: code("operation")?,
+        permission_type: code("permission")?,
+    };
+    let found = visit.cluster.describe_acls(filter_of(&acl)).await?;
+    (found.len() == 1 && found.contains(&acl))
+        .then_some(acl)
+        .ok_or_else(missing)
+}
+
+pub(super) async fn preview(visit: &Visit) -> Outcome {
+    let acl = named(visit).await?;
+    let form = forms::post(
+        visit,
+        &link(&acl),
+        html! {
+            (widgets::facts(&[
+                ("Principal", text::name(&acl.principal)),
+                ("Permission", permission(&acl)),
+                ("Operation", html! { (in_words(operation_name(acl.operation))) }),
+                ("Resource", resource(&acl)),
+                ("Host", text::name(&acl.host)),
+            ]))
+            (widgets::notice(Tone::Warn, html! {
+                @if acl.permission_type == codes::ALLOW {
+                    "The principal loses this right, unless another ACL gives it."
+                }
+                @else { "The principal gains this right if another ACL allows it." }
+                " With " code { "allow.everyone.if.no.acl.found" } ", a resource without ACLs is open to all."
+            }))
+            (forms::confirm("Delete the ACL", &Link::to(ACLS.0)))
+        },
+    );
+    Ok(form_page(ACLS, "Delete this ACL?", form).into())
+}
+
+pub(super) async fn delete(visit: &Visit) -> Outcome {
+    let acl = named(visit).await?;
+    visit.cluster.delete_acls(&[filter_of(&acl)]).await?;
+    visit.cluster.settle().await;
+    Ok(Reply::Done(
+        Link::to(ACLS.0),
+        format!("The ACL of {} was deleted.", acl.principal),
+    ))
+}

@@ -1,0 +1,65 @@
+//! Who may do what, and how much of it.
+//!
+//! ```text
+//! acls       the list of ACLs, and the deletion of one
+//! acl_form   adds ACLs
+//! users      SCRAM credentials
+//! quotas     the quotas of users, client ids and IP addresses
+//! ```
+
+mod acl_form;
+mod acls;
+mod quotas;
+mod users;
+
+use maud::{Markup, html};
+
+use super::Route;
+use crate::console::link::Link;
+use crate::console::reply::{Outcome, Problem};
+use crate::console::view::Section::Access;
+use crate::console::view::{Page, widgets};
+use crate::console::visit::Visit;
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::shows("access", Access, |visit| Box::pin(acls::list(visit))),
+    Route::prepares("acl-add", Access, |visit| Box::pin(acl_form::form(visit))),
+    Route::changes("acl-add", Access, |visit| Box::pin(acl_form::add(visit))),
+    Route::prepares("acl-delete", Access, |visit| Box::pin(acls::preview(visit))),
+    Route::changes("acl-delete", Access, |visit| Box::pin(acls::delete(visit))),
+    Route::shows("users", Access, |visit| Box::pin(users::list(visit))),
+    Route::prepares("user-password", Access, |visit| Box::pin(users::form(visit))),
+    Route::changes("user-password", Access, |visit| Box::pin(users::set(visit))),
+    Route::prepares("user-delete", Access, |visit| Box::pin(users::preview(visit))),
+    Route::changes("user-delete", Access, |visit| Box::pin(users::delete(visit))),
+    Route::shows("quotas", Access, |visit| Box::pin(quotas::list(visit))),
+    Route::prepares("quota-set", Access, |visit| Box::pin(quotas::form(visit))),
+    Route::changes("quota-set", Access, |visit| Box::pin(quotas::set(visit))),
+    Route::prepares("quota-delete", Access, |visit| Box::pin(quotas::preview(visit))),
+    Route::changes("quota-delete", Access, |visit| Box::pin(quotas::delete(visit))),
+];
+
+/// The path and the name of a tab.
+type Tab = (&'static str, &'static str);
+
+const ACLS: Tab = ("access", "ACLs");
+const USERS: Tab = ("users", "SCRAM users");
+const QUOTAS: Tab = ("quotas", "Quotas");
+
+/// `addition` is the path and the label of the form that adds to the list.
+fn list_page(visit: &Visit, tab: Tab, addition: Option<Tab>, list: Result<Markup, Problem>) -> Outcome {
+    let tabs = [ACLS, USERS, QUOTAS].map(|(path, name)| (Link::to(path), name));
+    let tabs = widgets::tabs(&tabs, tab.1);
+    let mut page = match list {
+        Ok(list) => Page::new("Access", html! { (tabs) (list) }),
+        Err(problem) => Page::new("Access", tabs).failed(problem),
+    };
+    if let Some((path, label)) = addition.filter(|_| visit.may_change()) {
+        page = page.with_actions(html! { a.button.primary href=(Link::to(path)) { (label) } });
+    }
+    Ok(page.into())
+}
+
+fn form_page((path, name): Tab, title: &str, form: Markup) -> Page {
+    Page::new(title, html! { .card.narrow { .padded { (form) } } }).under(Link::to(path), name)
+}

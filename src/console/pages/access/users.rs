@@ -1,0 +1,203 @@
+//! SCRAM credentials. A password comes only in a form, and no page shows it again.
+
+use std::collections::HashSet;
+
+use maud::{Markup, html};
+
+use super::{USERS, form_page, list_page};
+use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
+use crate::cluster_client::admin::scram::{NewCredential, ScramUser};
+use crate::console::fields::Fields;
+use crate::console::link::Link;
+use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::view::lists::Listing;
+use crate::console::view::{Page, Tone, forms, text, widgets};
+use crate::console::visit::Visit;
+use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
+
+pub(super) async fn list(visit: &Visit) -> Outcome {
+    // `kavka configs --describe` asks for the same two things about users, so it needs the same permissions.
+    let list = tokio::try_join!(
+        visit.cluster.describe_scram_users(None),
+        visit.cluster.describe_quotas(&[("user", QuotaMatch::Any)]),
+    );
+    let list = list.map(|(users, quotas)| table(visit, users, &quotas));
+    list_page(
+        visit,
+        USERS,
+        Some(("user-password", "Add a user")),
+        list.map_err(Problem::from),
+    )
+}
+
+fn link(path: &'static str, user: &str, mechanism: ScramMechanism) -> Link {
+    Link::to(path)
+        .with("user", user)
+        .with("mechanism", mechanism.name())
+}
+
+fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> Markup {
+    let names = quotas
+        .iter()
+        .flat_map(|it| it.entity.values().filter_map(Option::as_deref));
+    let limited = HashSet::<&str>::from_iter(names);
+    let listing = Listing::of(&visit.here, &visit.query);
+    users.retain(|it| listing.matches(&it.name));
+    users.sort_by(|a, b| a.name.cmp(&b.name));
+    let rows = html! {
+        @for user in listing.shown(&users) {
+            @if let Err(error) = &user.credentials {
+                tr { td.wide { (text::name(&user.name)) } td colspan="3" { (widgets::unread(error)) } }
+            }
+            @for (mechanism, iterations) in user.credentials.iter().flatten() {
+                tr {
+                    td.wide {
+                        (text::name(&user.name))
+                        @if limited.contains(user.name.as_str()) {
+                            " · " a href=(Link::to("quotas").with("q", &user.name)) { "has quotas" }
+                        }
+                    }
+                    td.nowrap { (text::or_unknown(mechanism.map(ScramMechanism::name))) }
+                    td.number { (text::number(iterations)) }
+                    td.number {
+                        @if let Some(it) = mechanism.filter(|_| visit.may_change()) {
+                            a href=(link("user-password", &user.name, it).with("iterations", iterations)) {
+                                "Set password"
+                            }
+                            " · " a.danger href=(link("user-delete", &user.name, it)) { "Delete" }
+                        }
+                    }
+                }
+            }
+        }
+    };
+    html! {
+        (listing.search_form("Search users", &[], html! {}))
+        .card {
+            @if !users.is_empty() {
+                (widgets::table(&["User", "Mechanism", "#Iterations", "#"], rows))
+                (listing.pager(users.len()))
+            } @else if listing.is_searching() {
+                (widgets::empty("No user matches", html! {}))
+            } @else {
+                (widgets::empty("No SCRAM users yet", html! {
+                    p {
+                        "Such a user logs in with a password at a listener that has SCRAM among its SASL "
+                        "mechanisms."
+                    }
+                }))
+            }
+        }
+    }
+}
+
+fn mechanism_of(fields: &Fields) -> Outcome<ScramMechanism> {
+    let mechanism = ScramMechanism::from_name(fields.required("mechanism")?);
+    mechanism.ok_or_else(|| Problem::invalid("The mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512."))
+}
+
+pub(super) async fn form(visit: &Visit) -> Outcome {
+    Ok(page(visit).into())
+}
+
+fn page(visit: &Visit) -> Page {
+    let typed = |name| visit.form.exact(name).or(visit.query.exact(name));
+    let user = visit.query.exact("user");
+    let action = user
+        .iter()
+        .fold(Link::to("user-password"), |link, user| link.with("user", user));
+    let mechanisms = ScramMechanism::ALL.map(|it| (it.name(), it.name()));
+    let hint = "It replaces the user's password for this mechanism. One for the other mechanism stays valid.";
+    let form = forms::post(
+        visit,
+        &action,
+        html! {
+            @match user {
+                Some(user) => (widgets::facts(&[("User", text::name(user))])),
+                None => (forms::field("User", None, html! {
+                    input name="user" value=[typed("user")] autocomplete="off" spellcheck="false" required;
+                })),
+            }
+            (forms::field("Password", Some(hint), html! {
+                input type="password" name="password" autocomplete="new-password" required;
+            }))
+            .row {
+                (forms::field("Mechanism", None, forms::select("mechanism", &mechanisms, typed("mechanism"))))
+                (forms::field("Iterations", None, html! {
+                    input type="number" name="iterations"
+                        value=[typed("iterations")] placeholder=(MIN_ITERATIONS)
+                        min=(MIN_ITERATIONS) max=(MAX_ITERATIONS);
+                }))
+            }
+            (forms::submit("Set the password", &Link::to(USERS.0)))
+        },
+    );
+    form_page(
+        USERS,
+        if user.is_some() {
+            "Set a password"
+        } else {
+            "Add a user"
+        },
+        form,
+    )
+}
+
+pub(super) async fn set(visit: &Visit) -> Outcome {
+    let setting = async {
+        let user = visit.query.exact("user").or(visit.form.text("user"));
+        let user = user.ok_or_else(|| Problem::invalid("Name the user."))?;
+        let mechanism = mechanism_of(&visit.form)?;
+        let credential = NewCredential {
+            mechanism,
+            iterations: visit.form.number("iterations")?.unwrap_or(MIN_ITERATIONS),
+            password: visit.form.required("password")?,
+        };
+        visit.cluster.alter_scram_user(user, &[credential], &[]).await?;
+        visit.cluster.settle().await;
+        Ok(Reply::Done(
+            Link::to(USERS.0),
+            format!("The {} password of {user} was set.", mechanism.name()),
+        ))
+    };
+    setting
+        .await
+        .or_else(|problem| Ok(page(visit).failed(problem).into()))
+}
+
+pub(super) async fn preview(visit: &Visit) -> Outcome {
+    let (user, mechanism) = (visit.query.required("user")?, mechanism_of(&visit.query)?);
+    let found = visit.cluster.describe_scram_users(Some(user)).await?.pop();
+    let credentials = found.map(|it| it.credentials).transpose()?.unwrap_or_default();
+    if !credentials.iter().any(|(it, _)| *it == Some(mechanism)) {
+        return Err(Problem::not_found(format!(
+            "{user} has no password for {}.",
+            mechanism.name()
+        )));
+    }
+    let form = forms::post(
+        visit,
+        &link("user-delete", user, mechanism),
+        html! {
+            (widgets::facts(&[("User", text::name(user)), ("Mechanism", html! { (mechanism.name()) })]))
+            (widgets::notice(Tone::Warn, html! {
+                @if credentials.len() > 1 { "The user can still log in with the other mechanism." }
+                @else { "The user can no longer log in with SCRAM." }
+                " Open connections, ACLs and quotas stay."
+                @if visit.session.user.as_deref() == Some(user) { " " strong { "This is your own user." } }
+            }))
+            (forms::confirm("Delete the password", &Link::to(USERS.0)))
+        },
+    );
+    Ok(form_page(USERS, "Delete this password?", form).into())
+}
+
+pub(super) async fn delete(visit: &Visit) -> Outcome {
+    let (user, mechanism) = (visit.query.required("user")?, mechanism_of(&visit.query)?);
+    visit.cluster.alter_scram_user(user, &[], &[mechanism]).await?;
+    visit.cluster.settle().await;
+    Ok(Reply::Done(
+        Link::to(USERS.0),
+        format!("The {} password of {user} was deleted.", mechanism.name()),
+    ))
+}

@@ -1,0 +1,242 @@
+//! The list of brokers, and one broker with its disks, its configs and its restart check.
+
+use maud::{Markup, html};
+
+use super::findings::DISK_SHARE_MAX;
+use super::overview::as_far_as_allowed;
+use crate::cluster_client::admin::log_dirs::LogDir;
+use crate::common::ConfigResource;
+use crate::console::link::Link;
+use crate::console::pages::configs;
+use crate::console::reply::{Outcome, Problem};
+use crate::console::view::lists::Listing;
+use crate::console::view::{Page, Tone, text, widgets};
+use crate::console::visit::Visit;
+use crate::tools::health::overview::{Broker, BrokerState, stored_bytes};
+use crate::tools::health::restart_check;
+use crate::tools::health::status::{self, Depth};
+use crate::tools::health::verdict::Verdict;
+
+pub(super) async fn list(visit: &Visit) -> Outcome {
+    let answers = status::ask(
+        &visit.cluster,
+        Depth {
+            replicas: true,
+            lags: false,
+        },
+    )
+    .await?;
+    let (overview, is_limited) = as_far_as_allowed(answers);
+    let count = |count: usize| text::or_unknown(overview.partitions.as_ref().map(|_| text::number(count)));
+    let rows = html! {
+        @for (id, broker) in &overview.brokers {
+            @let node = broker.node.as_ref();
+            tr {
+                td.nowrap { a href=(Link::broker(*id)) { "Broker " (id) } }
+                td { (state(broker)) }
+                td.nowrap { (text::or_unknown(node.map(|it| text::name(&it.address.to_string())))) }
+                td { (text::or_unknown(node.and_then(|it| it.rack.as_deref()).map(text::name))) }
+                td.number { (count(broker.leaders)) }
+                td.number { (count(broker.replicas)) }
+                td.number { (text::or_unknown(broker.bytes().map(text::bytes))) }
+                td {
+                    @for directory in broker.log_dirs.iter().flatten() { div { (fill(directory)) } }
+                    @if broker.log_dirs.is_none() { (text::unknown()) }
+                }
+            }
+        }
+    };
+    let columns = [
+        "Broker",
+        "State",
+        "Address",
+        "Rack",
+        "#Leaders",
+        "#Replicas",
+        "#Data",
+        "Disks",
+    ];
+    let body = html! {
+        (widgets::live("brokers", html! { .card { (widgets::table(&columns, rows)) } }))
+        @if is_limited {
+            p.muted { "Your user may not describe the cluster, so the disks are hidden. The counts cover the topics that you may see." }
+        }
+    };
+    Ok(Page::new("Brokers", body).refreshed_every(15).into())
+}
+
+fn state(broker: &Broker) -> Markup {
+    match broker.state {
+        BrokerState::Running => widgets::badge(Tone::Good, "running"),
+        BrokerState::Silent => widgets::badge(Tone::Bad, "does not answer"),
+        BrokerState::Fenced | BrokerState::Missing => widgets::badge(Tone::Bad, "down"),
+    }
+}
+
+fn fill(directory: &LogDir) -> Markup {
+    let meter = |share: f64| {
+        let tone = if share >= DISK_SHARE_MAX {
+            Tone::Warn
+        } else {
+            Tone::Plain
+        };
+        widgets::meter(tone, share, format!("{:.0} %", (share * 100.0).floor()))
+    };
+    html! {
+        @if directory.error.is_some() { (widgets::badge(Tone::Bad, "failed")) }
+        @else { (text::or_unknown(directory.used_share().map(meter))) }
+        @if directory.is_cordoned { " " (widgets::badge(Tone::Plain, "cordoned")) }
+    }
+}
+
+fn id_of(visit: &Visit) -> Outcome<i32> {
+    visit
+        .query
+        .number("id")?
+        .ok_or_else(|| Problem::invalid("The address names no broker."))
+}
+
+/// Fails at once for a broker that is down, which a call would wait for.
+async fn running(visit: &Visit, id: i32) -> Outcome<crate::cluster_client::Node> {
+    let node = visit
+        .cluster
+        .nodes()
+        .await?
+        .into_iter()
+        .find(|node| node.id == id);
+    node.ok_or_else(|| Problem::unavailable(format!("Broker {id} is not among the brokers that run.")))
+}
+
+fn page(id: i32, tab: &str, body: Markup) -> Page {
+    let to = |path| Link::to(path).with("id", id);
+    let tabs = [
+        (to("broker"), "Disks"),
+        (to("broker-configs"), "Configs"),
+        (to("broker-restart"), "Restart check"),
+    ];
+    let body = html! { (widgets::tabs(&tabs, tab)) (body) };
+    Page::new(format!("Broker {id}"), body).under(Link::to("brokers"), "Brokers")
+}
+
+fn or_unread(part: Outcome<Markup>) -> Markup {
+    part.unwrap_or_else(|problem| html! { .card { (widgets::unread(problem)) } })
+}
+
+pub(super) async fn disks(visit: &Visit) -> Outcome {
+    let id = id_of(visit)?;
+    let node = match running(visit, id).await {
+        Ok(node) => node,
+        Err(problem) => return Ok(page(id, "Disks", or_unread(Err(problem))).into()),
+    };
+    let log_dirs = visit
+        .cluster
+        .only_at(node.address.clone())
+        .describe_log_dirs(id)
+        .await;
+    let body =
+        log_dirs.map(|log_dirs| html! { (directories(&log_dirs)) (largest_replicas(visit, &log_dirs)) });
+    let subtitle = html! {
+        (text::name(&node.address.to_string())) @if let Some(rack) = &node.rack { ", in rack " (text::name(rack)) }
+    };
+    Ok(page(id, "Disks", or_unread(body.map_err(Problem::from)))
+        .with_subtitle(subtitle)
+        .into())
+}
+
+fn directories(log_dirs: &[LogDir]) -> Markup {
+    let rows = html! {
+        @for directory in log_dirs {
+            tr {
+                td.wide { (text::name(&directory.path)) }
+                td { (fill(directory)) }
+                td.number { (text::number(directory.replicas.len())) }
+                td.number { (text::bytes(stored_bytes(directory))) }
+                td.number { (text::or_unknown(directory.usable_bytes.map(text::bytes))) }
+                td.number { (text::or_unknown(directory.total_bytes.map(text::bytes))) }
+            }
+        }
+    };
+    let columns = ["Path", "Used", "#Replicas", "#Data", "#Free", "#Disk"];
+    widgets::card("Log directories", widgets::table(&columns, rows))
+}
+
+fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
+    let mut all = Vec::from_iter(
+        log_dirs
+            .iter()
+            .flat_map(|it| it.replicas.iter().map(move |replica| (it, replica))),
+    );
+    all.sort_by_key(|(_, replica)| (std::cmp::Reverse(replica.size_bytes), &replica.partition));
+    let listing = Listing::of(&visit.here, &visit.query);
+    let rows = html! {
+        @for (directory, replica) in listing.shown(&all) {
+            tr {
+                td.wide {
+                    a href=(Link::topic(&replica.partition.topic)) { (text::name(&replica.partition.to_string())) }
+                    @if replica.is_future { " " (widgets::badge(Tone::Plain, "being copied")) }
+                }
+                td.muted { (text::name(&directory.path)) }
+                td.number { (text::bytes(replica.size_bytes.max(0).cast_unsigned())) }
+            }
+        }
+    };
+    widgets::card(
+        "Replicas, the largest first",
+        html! {
+            @if all.is_empty() {
+                (widgets::empty("This broker holds no replicas", html! {
+                    p { "New topics get some, and a " a href=(Link::to("moves")) { "balance" } " brings those of others." }
+                }))
+            } @else {
+                (widgets::table(&["Partition", "Directory", "#Size"], rows)) (listing.pager(all.len()))
+            }
+        },
+    )
+}
+
+pub(super) async fn configs(visit: &Visit) -> Outcome {
+    let id = id_of(visit)?;
+    running(visit, id).await?;
+    Ok(page(
+        id,
+        "Configs",
+        configs::list(visit, &ConfigResource::broker(id)).await?,
+    )
+    .into())
+}
+
+pub(super) async fn restart(visit: &Visit) -> Outcome {
+    let id = id_of(visit)?;
+    let _turn = visit.turn_at_heavy_work().await?;
+    let verdict = Verdict::of(restart_check::investigate(&visit.cluster, id).await?, id, true);
+    let reasons = verdict.reasons();
+    let (tone, answer, meaning) = match verdict.can_stop() {
+        true if reasons.is_empty() => (
+            Tone::Good,
+            "It can stop now.",
+            "Each partition and the quorum can do without it.",
+        ),
+        true => (
+            Tone::Warn,
+            "It can stop now, but read on.",
+            "No record would be lost.",
+        ),
+        false => (
+            Tone::Bad,
+            "It cannot stop now.",
+            "Wait until the other replicas are in sync, and check again.",
+        ),
+    };
+    let body = html! {
+        (widgets::notice(tone, html! { strong { (answer) } " " (meaning) }))
+        @for (heading, entries) in reasons {
+            (widgets::card(heading, html! { .padded { ul { @for entry in entries { li { (text::name(&entry)) } } } } }))
+        }
+        p.muted {
+            "This was checked at " (text::time(visit.now_ms)) " UTC. In a script, "
+            code { "kavka restart-check --node " (id) " --wait" } " waits for the right moment."
+        }
+    };
+    let again = html! { a.button href=(visit.here) { "Check again" } };
+    Ok(page(id, "Restart check", body).with_actions(again).into())
+}

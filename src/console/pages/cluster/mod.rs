@@ -1,0 +1,28 @@
+//! The cluster as a whole, and its brokers.
+//!
+//! ```text
+//! overview   the first page
+//! findings   says in words what is wrong, and what to do about it
+//! graphs     throughput, latency and lag
+//! brokers    the list, and one broker with its disks, its configs and its restart check
+//! ```
+
+mod brokers;
+mod findings;
+mod graphs;
+mod overview;
+
+use super::Route;
+use crate::console::view::Section::{Brokers, Overview};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::shows("", Overview, |visit| Box::pin(overview::show(visit))),
+    Route::shows("brokers", Brokers, |visit| Box::pin(brokers::list(visit))),
+    Route::shows("broker", Brokers, |visit| Box::pin(brokers::disks(visit))),
+    Route::shows("broker-configs", Brokers, |visit| {
+        Box::pin(brokers::configs(visit))
+    }),
+    Route::shows("broker-restart", Brokers, |visit| {
+        Box::pin(brokers::restart(visit))
+    }),
+];

@@ -1,0 +1,258 @@
+//! The configs of a topic or a broker: their list, and the change of one, after a look at its effect.
+
+use maud::{Markup, html};
+
+use super::Route;
+use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use crate::common::{ConfigResource, ConfigResourceType};
+use crate::config::describe::ConfigSource;
+use crate::console::link::Link;
+use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::view::lists::Listing;
+use crate::console::view::{Page, Section, Tone, forms, text, widgets};
+use crate::console::visit::Visit;
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::prepares("config", Section::None, |visit| Box::pin(form(visit))),
+    Route::prepares("config-preview", Section::None, |visit| Box::pin(preview(visit))),
+    Route::changes("config", Section::None, |visit| Box::pin(change(visit))),
+];
+
+const SOURCES: [(ConfigSource, &str); 5] = [
+    (ConfigSource::TopicConfig, "this topic"),
+    (ConfigSource::DynamicBrokerConfig, "this broker"),
+    (ConfigSource::DynamicDefaultBrokerConfig, "all brokers"),
+    (ConfigSource::StaticBrokerConfig, "broker's file"),
+    (ConfigSource::DefaultConfig, "default"),
+];
+
+/// The body of a page that lists the configs. Those that are not at their default come first.
+pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> Outcome<Markup> {
+    let listing = Listing::of(&visit.here, &visit.query);
+    let mut entries = visit.cluster.configs_of(resource).await?;
+    entries.retain(|entry| listing.matches(&entry.name));
+    entries.sort_by(|a, b| (a.config_source, &a.name).cmp(&(b.config_source, &b.name)));
+    let rows = html! {
+        @for entry in listing.shown(&entries) {
+            tr {
+                td.wide { (text::name(&entry.name)) }
+                td.wide { (value(&entry.name, entry.value.as_deref(), entry.is_sensitive)) }
+                td { (source(entry.config_source)) }
+                td.number {
+                    @if visit.may_change() && !entry.read_only {
+                        a href=(link("config", resource, &entry.name)) aria-label={ "Change " (entry.name.as_str()) } { "Change" }
+                    }
+                }
+            }
+        }
+    };
+    Ok(html! {
+        (listing.search_form("Search configs", &[], html! {}))
+        .card {
+            @if entries.is_empty() {
+                (widgets::empty("No config has this in its name", html! {}))
+            } @else {
+                (widgets::table(&["Config", "Value", "Set for", "#"], rows)) (listing.pager(entries.len()))
+            }
+        }
+    })
+}
+
+/// Times and sizes also get their meaning.
+fn value(key: &str, value: Option<&str>, is_sensitive: bool) -> Markup {
+    let number = value
+        .and_then(|text| text.parse::<i64>().ok())
+        .filter(|it| (1024..i64::MAX).contains(it));
+    html! {
+        @match value {
+            _ if is_sensitive => em.muted { "secret" },
+            Some(value) => span.mono { (text::name(value)) },
+            None => em.muted { "not set" },
+        }
+        @if let Some(number) = number {
+            @if key.ends_with(".ms") { " " span.muted.nowrap { "(" (text::duration(number)) ")" } }
+            @if key.ends_with(".bytes") { " " span.muted.nowrap { "(" (text::bytes(number.cast_unsigned())) ")" } }
+        }
+    }
+}
+
+fn source(code: i8) -> Markup {
+    match SOURCES.iter().find(|(source, _)| *source as i8 == code) {
+        Some((ConfigSource::DefaultConfig, name)) => html! { span.muted { (name) } },
+        Some((_, name)) => widgets::badge(Tone::Plain, name),
+        None => text::unknown(),
+    }
+}
+
+fn link(path: &'static str, resource: &ConfigResource, key: &str) -> Link {
+    let kind = if resource.resource_type == ConfigResourceType::Topic {
+        "topic"
+    } else {
+        "broker"
+    };
+    Link::to(path).with(kind, &resource.name).with("key", key)
+}
+
+/// One config, as the address names it.
+struct Subject<'a> {
+    resource: ConfigResource,
+    key: &'a str,
+    /// The page that lists it, and the name of its topic or broker.
+    back: (Link, String),
+    own_source: ConfigSource,
+}
+
+impl<'a> Subject<'a> {
+    fn of(visit: &'a Visit) -> Outcome<Self> {
+        let key = visit.query.required("key")?;
+        Ok(
+            match (visit.query.exact("topic"), visit.query.number("broker")?) {
+                (Some(topic), None) => Self {
+                    resource: ConfigResource::topic(topic),
+                    key,
+                    back: (Link::to("topic-configs").with("name", topic), topic.to_owned()),
+                    own_source: ConfigSource::TopicConfig,
+                },
+                (None, Some(id)) => Self {
+                    resource: ConfigResource::broker(id),
+                    key,
+                    back: (Link::to("broker-configs").with("id", id), format!("Broker {id}")),
+                    own_source: ConfigSource::DynamicBrokerConfig,
+                },
+                _ => return Err(Problem::invalid("The address must name one topic or one broker.")),
+            },
+        )
+    }
+
+    async fn entry(&self, visit: &Visit) -> Outcome<ConfigEntry> {
+        let mut entries = visit.cluster.configs_of(&self.resource).await?.into_iter();
+        let missing = || Problem::not_found(format!("There is no config {}.", self.key));
+        entries
+            .find(|entry| entry.name.as_str() == self.key)
+            .ok_or_else(missing)
+    }
+
+    fn link(&self, path: &'static str) -> Link {
+        link(path, &self.resource, self.key)
+    }
+
+    fn page(&self, content: Markup) -> Page {
+        let body = html! { .card.narrow { .padded { (content) } } };
+        let is_topic = self.own_source == ConfigSource::TopicConfig;
+        let (path, name) = if is_topic {
+            ("topics", "Topics")
+        } else {
+            ("brokers", "Brokers")
+        };
+        Page::new(self.key, body)
+            .under(Link::to(path), name)
+            .under(self.back.0.clone(), &self.back.1)
+    }
+}
+
+async fn form(visit: &Visit) -> Outcome {
+    let subject = Subject::of(visit)?;
+    let entry = subject.entry(visit).await?;
+    let is_own = entry.config_source == subject.own_source as i8
+        && entry.synonyms.iter().any(|it| it.name == entry.name);
+    let buttons = |label| {
+        html! {
+            .buttons {
+                button.primary { (label) }
+                @if is_own { a.button href=(subject.link("config-preview")) { "Return to the default" } }
+                a.button href=(subject.back.0) { "Cancel" }
+            }
+        }
+    };
+    let typed = visit.query.exact("value").or(entry.value.as_deref());
+    Ok(subject.page(html! {
+        (widgets::facts(&[
+            ("Now", value(subject.key, entry.value.as_deref(), entry.is_sensitive)),
+            ("Set for", source(entry.config_source)),
+        ]))
+        // A secret must not stand in an address, so it goes without the preview.
+        @if entry.is_sensitive {
+            (forms::post(visit, &subject.link("config"), html! {
+                (forms::field("New value", None, html! { textarea name="value" rows="3" autocomplete="off" spellcheck="false" required {} }))
+                (buttons("Change it"))
+            }))
+        } @else {
+            form.stack action=(Link::to("config-preview")) {
+                @for (key, value) in subject.link("").query() { input type="hidden" name=(key) value=(value); }
+                (forms::field("New value", None, html! { input name="value" value=[typed] spellcheck="false" autofocus; }))
+                (buttons("Preview"))
+            }
+        }
+    }).into())
+}
+
+/// Without a value, the config returns to its default.
+async fn preview(visit: &Visit) -> Outcome {
+    let subject = Subject::of(visit)?;
+    let entry = subject.entry(visit).await?;
+    let new = visit.query.exact("value").map(str::trim);
+    let inherited = entry
+        .synonyms
+        .iter()
+        .find(|it| it.source != subject.own_source as i8 || it.name != entry.name);
+    let after = match (new, inherited) {
+        (Some(new), _) => value(subject.key, Some(new), false),
+        (None, Some(it)) => html! {
+            (value(&it.name, it.value.as_deref(), entry.is_sensitive)) span.muted { ", from " (text::name(&it.name)) }
+        },
+        (None, None) => html! { "the default" },
+    };
+    let warning = warning(subject.key);
+    let back = new
+        .iter()
+        .fold(subject.link("config"), |link, new| link.with("value", new));
+    Ok(subject.page(forms::post(visit, &subject.link("config"), html! {
+        (widgets::facts(&[("Now", value(subject.key, entry.value.as_deref(), entry.is_sensitive)), ("Afterwards", after)]))
+        @match new {
+            Some(new) => { input type="hidden" name="value" value=(new); },
+            None => { input type="hidden" name="default" value="true"; },
+        }
+        @match warning {
+            Some(warning) => { (widgets::notice(Tone::Warn, html! { (warning) })) (forms::confirm("Change it", &back)) },
+            None => (forms::submit("Change it", &back)),
+        }
+    })).into())
+}
+
+fn warning(key: &str) -> Option<&'static str> {
+    match key {
+        _ if key.contains("retention.") => {
+            Some("What lies beyond the new limit is deleted at the next check, and does not come back.")
+        }
+        _ if key.ends_with("cleanup.policy") => Some(
+            "With compact, only the last record of each key is kept. With delete, all records beyond the retention \
+             go. What is deleted does not come back.",
+        ),
+        "unclean.leader.election.enable" => {
+            Some("With true, a replica that lacks acknowledged records may come to lead.")
+        }
+        "min.insync.replicas" => Some(
+            "A lower value acknowledges records that have fewer copies. A higher one refuses producers with \
+             acks=all while fewer replicas are in sync.",
+        ),
+        _ => None,
+    }
+}
+
+async fn change(visit: &Visit) -> Outcome {
+    let subject = Subject::of(visit)?;
+    let key = subject.key.to_owned();
+    let (change, done) = match visit.form.exact("default") {
+        Some(_) => (ConfigChange::Delete(key), "has returned to its default"),
+        None => (
+            ConfigChange::Set(key, visit.form.required("value")?.replace("\r\n", "\n")),
+            "was changed",
+        ),
+    };
+    visit
+        .cluster
+        .alter_configs_of(&subject.resource, vec![change])
+        .await?;
+    visit.cluster.settle().await;
+    Ok(Reply::Done(subject.back.0, format!("{} {done}.", subject.key)))
+}

@@ -1,0 +1,120 @@
+//! Carries what a preview has shown to its confirmation, which must do that and no more. Pure.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::str::FromStr;
+
+use maud::{Markup, html};
+
+use crate::cluster_client::ByPartition;
+use crate::common::TopicPartition;
+use crate::console::fields::Fields;
+use crate::console::reply::{Outcome, Problem};
+use crate::console::view::text;
+
+/// So many fit into a form, even with the longest names.
+pub(super) const PARTITIONS_MAX: usize = 10_000;
+const ENTRY: &str = "entry";
+const SEEN: &str = "seen";
+
+pub(super) fn fingerprint(state: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    state.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The hidden field for [`require_unchanged`].
+pub(super) fn seen(fingerprint: u64) -> Markup {
+    html! { input type="hidden" name=(SEEN) value=(fingerprint); }
+}
+
+pub(super) fn require_unchanged(form: &Fields, fingerprint: u64) -> Outcome<()> {
+    match form.number(SEEN)? == Some(fingerprint) {
+        true => Ok(()),
+        false => Err(Problem::invalid(
+            "What the preview showed has changed since, so nothing was done. Load the preview again.",
+        )),
+    }
+}
+
+/// The hidden field for one of [`entries`].
+pub(super) fn entry(partition: &TopicPartition, value: impl Display) -> Markup {
+    html! { input type="hidden" name=(ENTRY) value=(format!("{partition}:{value}")); }
+}
+
+/// The partitions of a preview, each with its value. There is at least one.
+pub(super) fn entries<T: FromStr>(form: &Fields) -> Outcome<BTreeMap<TopicPartition, T>> {
+    let entries: Option<BTreeMap<_, _>> = form.all(ENTRY).map(parse_entry).collect();
+    entries
+        .filter(|entries| (1..=PARTITIONS_MAX).contains(&entries.len()))
+        .ok_or_else(|| Problem::invalid("The form does not list the partitions of a preview."))
+}
+
+fn parse_entry<T: FromStr>(entry: &str) -> Option<(TopicPartition, T)> {
+    let (partition, value) = entry.rsplit_once(':')?;
+    let (topic, index) = partition.rsplit_once('-')?;
+    Some((
+        TopicPartition::new(topic, index.parse().ok()?),
+        value.parse().ok()?,
+    ))
+}
+
+/// The topics of partitions that come in their order.
+pub(super) fn topics_of<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> Vec<&'a str> {
+    let mut topics = Vec::from_iter(partitions.into_iter().map(|it| &*it.topic));
+    topics.dedup();
+    topics
+}
+
+/// Fails with the first refusal, and says for how many partitions the change was made all the same.
+pub(super) fn require_all(results: &ByPartition<()>) -> Outcome<()> {
+    let mut failures = results
+        .iter()
+        .filter_map(|(it, result)| Some((it, result.as_ref().err()?)));
+    let Some((partition, error)) = failures.next() else {
+        return Ok(());
+    };
+    let Problem { kind, message } = error.into();
+    let done = text::number(results.len() - 1 - failures.count());
+    let all = text::counted(results.len(), "partition");
+    Err(Problem::new(
+        kind,
+        format!("The change was made for {done} of {all}. {partition}: {message}"),
+    ))
+}
+
+#[cfg(test)]
+mod confirmation_test {
+    use super::*;
+    use crate::protocol::ErrorCode;
+
+    proptest::proptest! {
+        #[test]
+        fn an_entry_comes_back(topic in "[a-z0-9._:-]{1,9}", index in 0..i32::MAX, value: i64) {
+            let partition = TopicPartition::new(topic, index);
+            assert_eq!(parse_entry(&format!("{partition}:{value}")), Some((partition, value)));
+        }
+    }
+
+    #[test]
+    fn a_form_without_its_preview_is_refused() {
+        for form in ["", "entry=a-0:1&entry=a:1", "seen=2"] {
+            let form = Fields::parse(form.as_bytes());
+            assert!(entries::<i64>(&form).is_err() && require_unchanged(&form, 1).is_err());
+        }
+    }
+
+    #[test]
+    fn a_partial_change_is_told_as_one() {
+        let results = ByPartition::from([
+            (TopicPartition::new("a", 0), Ok(())),
+            (
+                TopicPartition::new("b", 0),
+                Err(ErrorCode::TopicAuthorizationFailed.into()),
+            ),
+        ]);
+        let message = require_all(&results).unwrap_err().message;
+        assert!(message.starts_with("The change was made for 1 of 2 partitions. b-0: "));
+    }
+}

@@ -1,0 +1,180 @@
+//! What is known of one group, whatever its type, and its lag. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::{Markup, html};
+
+use crate::cluster_client::admin::group_members::{GroupDescription, GroupMember};
+use crate::cluster_client::{ByPartition, ClusterResult};
+use crate::common::TopicPartition;
+use crate::console::pages::confirmation;
+use crate::console::reply::{Outcome, Problem};
+use crate::console::view::text;
+use crate::tools::groups::{Kind, is_inactive};
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Position {
+    /// The committed offset, or the start offset of a share group.
+    pub(super) offset: Option<i64>,
+    /// Only the coordinator of a share group knows it, since records are acknowledged one by one.
+    pub(super) share_lag: Option<i64>,
+}
+
+pub(super) struct Group {
+    pub(super) id: String,
+    pub(super) kind: Kind,
+    pub(super) description: ClusterResult<GroupDescription>,
+    /// Only a streams group has them.
+    pub(super) input_topics: BTreeSet<String>,
+    pub(super) positions: ClusterResult<ByPartition<Position>>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Lag {
+    /// The sum over the partitions whose lag is known. It is `None` if there are none.
+    pub(super) records: Option<i64>,
+    /// The partitions whose offset or end could not be read.
+    pub(super) unknown: usize,
+    /// The partitions that have records, but no offset yet.
+    pub(super) unstarted: usize,
+}
+
+impl Group {
+    pub(super) fn members(&self) -> &[GroupMember] {
+        self.description.as_ref().map_or(&[], |it| &it.members)
+    }
+
+    /// The partitions that have an offset or a member.
+    pub(super) fn partitions(&self) -> BTreeSet<&TopicPartition> {
+        let assigned = self.members().iter().flat_map(|it| &it.assignment);
+        self.positions
+            .iter()
+            .flat_map(BTreeMap::keys)
+            .chain(assigned)
+            .collect()
+    }
+
+    pub(super) fn topics(&self) -> Vec<&str> {
+        confirmation::topics_of(self.partitions())
+    }
+
+    pub(super) fn position(&self, partition: &TopicPartition) -> ClusterResult<Position> {
+        let positions = self.positions.as_ref().map_err(Clone::clone)?;
+        positions
+            .get(partition)
+            .cloned()
+            .unwrap_or(Ok(Position::default()))
+    }
+
+    pub(super) fn lag_of(&self, partition: &TopicPartition, end: Option<i64>) -> Option<i64> {
+        let position = self.position(partition).ok()?;
+        match position.offset {
+            None => end.filter(|end| *end == 0),
+            Some(_) if self.kind == Kind::Share => position.share_lag,
+            Some(offset) => Some(end?.saturating_sub(offset).max(0)),
+        }
+    }
+
+    pub(super) fn lag(&self, end_of: impl Fn(&TopicPartition) -> Option<i64>) -> Lag {
+        let mut lag = Lag::default();
+        for partition in self.partitions() {
+            match self.lag_of(partition, end_of(partition)) {
+                Some(records) => lag.records = Some(lag.records.unwrap_or(0).saturating_add(records)),
+                None if self.position(partition).is_ok_and(|it| it.offset.is_none()) => lag.unstarted += 1,
+                None => lag.unknown += 1,
+            }
+        }
+        lag
+    }
+
+    /// It changes with the group's type, and with each offset of the topics that `counts` accepts.
+    pub(super) fn fingerprint(&self, counts: impl Fn(&str) -> bool) -> u64 {
+        let positions = self
+            .positions
+            .iter()
+            .flatten()
+            .filter(|(it, _)| counts(&it.topic));
+        let offsets = positions.map(|(it, position)| (it, position.as_ref().ok().map(|it| it.offset)));
+        confirmation::fingerprint((self.kind.name(), self.positions.is_ok(), Vec::from_iter(offsets)))
+    }
+
+    /// `change` completes the sentence "Only a group without members can ...".
+    pub(super) fn require_inactive(&self, change: &str) -> Outcome<()> {
+        let description = self.description.as_ref()?;
+        if is_inactive(&description.state) {
+            return Ok(());
+        }
+        let (state, members) = (
+            &description.state,
+            text::counted(description.members.len(), "member"),
+        );
+        Err(Problem::invalid(format!(
+            "Only a group without members can {change}, but this one is {state} and has {members}. Stop \
+             them first."
+        )))
+    }
+}
+
+impl Lag {
+    /// A sum that lacks partitions is marked as a lower bound.
+    pub(super) fn shown(&self) -> Markup {
+        let missing = self.unknown + self.unstarted;
+        html! {
+            @match self.records {
+                None => (text::unknown()),
+                Some(records) if missing == 0 => (text::number(records)),
+                Some(records) => span title={ "This lacks " (text::counted(missing, "partition")) "." } {
+                    "≥ " (text::number(records))
+                },
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod group_test {
+    use super::*;
+    use crate::protocol::ErrorCode;
+
+    fn group(kind: Kind, offsets: &[Option<i64>]) -> Group {
+        let position = |offset| {
+            Ok(Position {
+                offset,
+                share_lag: Some(1),
+            })
+        };
+        let positions = (0..)
+            .zip(offsets)
+            .map(|(index, it)| (TopicPartition::new("t", index), position(*it)));
+        Group {
+            id: "g".to_owned(),
+            kind,
+            description: Err(ErrorCode::TopicAuthorizationFailed.into()),
+            input_topics: BTreeSet::new(),
+            positions: Ok(positions.collect()),
+        }
+    }
+
+    #[test]
+    fn a_lag_that_lacks_partitions_says_so() {
+        let offsets = [Some(3), Some(12), None, Some(0)];
+        let end_of = |it: &TopicPartition| (it.partition < 3).then_some(10);
+        let lag = group(Kind::Consumer, &offsets).lag(end_of);
+        assert_eq!((lag.records, lag.unknown, lag.unstarted), (Some(7), 1, 1));
+        assert!(lag.shown().into_string().contains("≥ 7"));
+        assert_eq!(group(Kind::Share, &offsets).lag(end_of).records, Some(3));
+    }
+
+    #[test]
+    fn a_commit_changes_the_fingerprint_of_its_topic_alone() {
+        let [before, after] = [1, 2].map(|offset| group(Kind::Consumer, &[Some(offset)]));
+        assert_ne!(
+            before.fingerprint(|it| it == "t"),
+            after.fingerprint(|it| it == "t")
+        );
+        assert_eq!(
+            before.fingerprint(|it| it == "u"),
+            after.fingerprint(|it| it == "u")
+        );
+    }
+}

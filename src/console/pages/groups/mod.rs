@@ -1,0 +1,70 @@
+//! Groups of all types.
+//!
+//! ```text
+//! reading    asks about groups, and gives all types one form
+//! group      what is known of one group, and its lag
+//! list       all groups
+//! detail     one group, with its partitions and its members
+//! reset      the form, the preview and the confirmation of a reset
+//! deletion   deletes a group, or its offsets of one topic
+//! ```
+
+mod deletion;
+mod detail;
+mod group;
+mod list;
+mod reading;
+mod reset;
+
+use maud::{Markup, html};
+
+use super::Route;
+use crate::console::link::Link;
+use crate::console::view::Section::Groups;
+use crate::console::view::{Page, Tone, text, widgets};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::shows("groups", Groups, |visit| Box::pin(list::show(visit))),
+    Route::shows("group", Groups, |visit| Box::pin(detail::partitions(visit))),
+    Route::shows("group-members", Groups, |visit| Box::pin(detail::members(visit))),
+    Route::prepares("group-reset", Groups, |visit| Box::pin(reset::form(visit))),
+    Route::prepares("group-reset-preview", Groups, |visit| {
+        Box::pin(reset::preview(visit))
+    }),
+    Route::changes("group-reset", Groups, |visit| Box::pin(reset::commit(visit))),
+    Route::prepares("group-offsets-delete", Groups, |visit| {
+        Box::pin(deletion::preview_offsets(visit))
+    }),
+    Route::changes("group-offsets-delete", Groups, |visit| {
+        Box::pin(deletion::delete_offsets(visit))
+    }),
+    Route::prepares("group-delete", Groups, |visit| {
+        Box::pin(deletion::preview_group(visit))
+    }),
+    Route::changes("group-delete", Groups, |visit| {
+        Box::pin(deletion::delete_group(visit))
+    }),
+];
+
+fn link(path: &'static str, id: &str) -> Link {
+    Link::to(path).with("id", id)
+}
+
+fn page_under(id: &str, title: &str, body: Markup) -> Page {
+    Page::new(title, body)
+        .under(Link::to("groups"), "Groups")
+        .under(Link::group(id), id)
+}
+
+fn state_badge(state: &str) -> Markup {
+    let tone = match state {
+        "Stable" => Tone::Good,
+        "Empty" | "Dead" => Tone::Plain,
+        _ => Tone::Warn,
+    };
+    widgets::badge(tone, text::name(state))
+}
+
+fn topic_link(topic: &str) -> Markup {
+    html! { a href=(Link::topic(topic)) { (text::name(topic)) } }
+}

@@ -1,0 +1,104 @@
+//! Asks about groups, and gives all types one form.
+
+use std::collections::BTreeSet;
+
+use super::group::{Group, Position};
+use crate::cluster_client::admin::group_members::GroupDescription;
+use crate::cluster_client::admin::groups::GroupOffsets;
+use crate::cluster_client::{ByGroup, ByPartition, Cluster, ClusterResult, take_group};
+use crate::common::TopicPartition;
+use crate::console::reply::{Outcome, Problem};
+use crate::console::visit::Visit;
+use crate::protocol::ErrorCode;
+use crate::tools::groups::Kind;
+use crate::tools::groups::logs::Logs;
+
+pub(super) const KINDS: [Kind; 3] = [Kind::Consumer, Kind::Share, Kind::Streams];
+
+/// The group that the address names. No request tells the type of one group, so each is tried.
+pub(super) async fn named(visit: &Visit) -> Outcome<Group> {
+    let id = visit.query.required("id")?;
+    for kind in KINDS {
+        let Some(group) = of_kind(&visit.cluster, kind, &[id.to_owned()]).await.pop() else {
+            continue;
+        };
+        match &group.description {
+            Ok(description) if description.state == "Dead" => {}
+            Ok(_) => return Ok(group),
+            Err(error) => match error.code() {
+                ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion => {}
+                // The members read a topic that the user may not see, but the other offsets can be shown.
+                ErrorCode::TopicAuthorizationFailed => return Ok(group),
+                _ => return Err(error.into()),
+            },
+        }
+    }
+    Err(Problem::not_found(format!("There is no group {id}.")))
+}
+
+pub(super) async fn of_kind(cluster: &Cluster, kind: Kind, ids: &[String]) -> Vec<Group> {
+    let (mut described, mut positions) =
+        tokio::join!(describe(cluster, kind, ids), positions(cluster, kind, ids));
+    let group = |id: &String| {
+        let (description, input_topics) = match take_group(&mut described, id) {
+            Ok((description, topics)) => (Ok(description), topics),
+            Err(error) => (Err(error), BTreeSet::new()),
+        };
+        Group {
+            id: id.clone(),
+            kind,
+            description,
+            input_topics,
+            positions: take_group(&mut positions, id),
+        }
+    };
+    ids.iter().map(group).collect()
+}
+
+async fn describe(
+    cluster: &Cluster,
+    kind: Kind,
+    ids: &[String],
+) -> ByGroup<(GroupDescription, BTreeSet<String>)> {
+    let without_topics = |description| (description, BTreeSet::new());
+    match kind {
+        Kind::Consumer => mapped(cluster.describe_consumer_groups(ids).await, without_topics),
+        Kind::Share => mapped(cluster.describe_share_groups(ids).await, without_topics),
+        Kind::Streams => mapped(cluster.describe_streams_groups(ids, false).await, |it| {
+            (it.description(), it.input_topics().map(str::to_owned).collect())
+        }),
+    }
+}
+
+async fn positions(cluster: &Cluster, kind: Kind, ids: &[String]) -> ByGroup<ByPartition<Position>> {
+    match kind {
+        Kind::Share => as_positions(cluster.share_offsets(ids).await, |it| Position {
+            offset: it.start_offset,
+            share_lag: it.lag,
+        }),
+        _ => as_positions(cluster.offsets_of_groups(ids).await, |it| Position {
+            offset: Some(it.offset),
+            share_lag: None,
+        }),
+    }
+}
+
+fn as_positions<T>(
+    groups: ByGroup<GroupOffsets<T>>,
+    position: fn(T) -> Position,
+) -> ByGroup<ByPartition<Position>> {
+    mapped(groups, |offsets| {
+        offsets
+            .into_iter()
+            .map(|(it, offset)| (it, offset.map(position)))
+            .collect()
+    })
+}
+
+fn mapped<T, U>(groups: ByGroup<T>, change: impl Fn(T) -> U) -> ByGroup<U> {
+    groups.into_iter().map(|(id, it)| (id, it.map(&change))).collect()
+}
+
+pub(super) fn end_in(logs: &ClusterResult<Logs>, partition: &TopicPartition) -> Option<i64> {
+    logs.as_ref().ok()?.end(partition).ok()?
+}

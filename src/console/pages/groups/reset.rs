@@ -1,0 +1,326 @@
+//! Resets the offsets of a group by the rules of the tools. The confirmation commits the offsets that the
+//! preview has shown, and only if the group's own are still those that it has shown.
+
+use std::collections::BTreeSet;
+
+use maud::{Markup, html};
+
+use super::group::Group;
+use super::{link, page_under, reading, topic_link};
+use crate::cluster_client::Metadata;
+use crate::cluster_client::admin::group_members::is_consumer_protocol;
+use crate::common::TopicPartition;
+use crate::console::fields::Fields;
+use crate::console::link::Link;
+use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
+use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::view::lists::Listing;
+use crate::console::view::{Page, Tone, forms, text, widgets};
+use crate::console::visit::Visit;
+use crate::tools::groups::Kind;
+use crate::tools::groups::logs::{Logs, Wanted, partitions_of};
+use crate::tools::groups::plan::{LogRange, Step, Target};
+
+const TARGETS: [(&str, &str); 5] = [
+    ("earliest", "The earliest offset"),
+    ("latest", "The latest offset"),
+    ("time", "A time"),
+    ("offset", "An offset"),
+    ("shift", "A shift by some records"),
+];
+
+struct Row {
+    partition: TopicPartition,
+    old: Option<i64>,
+    step: Step,
+    log: LogRange,
+}
+
+impl Row {
+    /// The records that are skipped, or if negative, read again. Only those in the log count.
+    fn distance(&self) -> Option<i64> {
+        Some(
+            self.step
+                .offset
+                .saturating_sub(self.old?.max(self.log.start).min(self.log.end)),
+        )
+    }
+}
+
+fn require_fit(group: &Group) -> Outcome<()> {
+    let protocol = &group.description.as_ref()?.protocol_type;
+    if group.kind == Kind::Consumer && !is_consumer_protocol(protocol) {
+        return Err(Problem::invalid(format!(
+            "This is a {protocol} group, and not one of consumers."
+        )));
+    }
+    group.require_inactive("have its offsets reset")
+}
+
+pub(super) async fn form(visit: &Visit) -> Outcome {
+    let group = reading::named(visit).await?;
+    let warning = require_fit(&group).err();
+    Ok(form_page(visit, &group, warning).into())
+}
+
+fn form_page(visit: &Visit, group: &Group, warning: Option<Problem>) -> Page {
+    let typed = |name| visit.query.exact(name);
+    let targets = TARGETS
+        .into_iter()
+        .filter(|(it, _)| *it != "shift" || group.kind != Kind::Share);
+    let all = if group.kind == Kind::Streams {
+        "All its input topics"
+    } else {
+        "All its topics"
+    };
+    let hint = "Only for a time (2026-01-31 08:00, in UTC), an offset (1500) or a shift (-100).";
+    let body = html! {
+        @if let Some(warning) = warning { (widgets::notice(Tone::Warn, text::name(&warning.message))) }
+        .card.narrow { .padded { form.stack action=(Link::to("group-reset-preview")) {
+            input type="hidden" name="id" value=(group.id);
+            .row {
+                (forms::field("Topic", None, html! {
+                    input name="topic" value=[typed("topic")] placeholder=(all) list="topics"
+                        autocomplete="off";
+                }))
+                (forms::field("Partition", None, html! {
+                    input name="partition" value=[typed("partition")] placeholder="All" inputmode="numeric";
+                }))
+            }
+            datalist #topics { @for topic in group.topics() { option value=(topic) {} } }
+            .row {
+                (forms::field("Reset to", None, forms::select("to", &Vec::from_iter(targets), typed("to"))))
+                (forms::field("Value", Some(hint), html! { input name="value" value=[typed("value")]; }))
+            }
+            (forms::submit("Preview", &Link::group(&group.id)))
+        } } }
+    };
+    page_under(&group.id, "Reset offsets", body)
+}
+
+fn target_of(query: &Fields, kind: Kind) -> Outcome<Target> {
+    let number = || {
+        query
+            .number("value")?
+            .ok_or_else(|| Problem::invalid("This target needs a value."))
+    };
+    match query.required("to")? {
+        "earliest" => Ok(Target::Earliest),
+        "latest" => Ok(Target::Latest),
+        "offset" => number().map(Target::Offset),
+        "shift" if kind != Kind::Share => number().map(Target::Shift),
+        "time" => {
+            let time = query.text("value").and_then(text::parse_time).map(Target::Time);
+            time.ok_or_else(|| Problem::invalid("Write the time like 2026-01-31 08:00."))
+        }
+        other => Err(Problem::invalid(format!(
+            "A {} group has no target \"{other}\".",
+            kind.name()
+        ))),
+    }
+}
+
+fn about(subject: impl std::fmt::Display, problem: impl Into<Problem>) -> Problem {
+    let problem = problem.into();
+    Problem::new(problem.kind, format!("{subject}: {}", problem.message))
+}
+
+async fn scope(visit: &Visit, group: &Group) -> Outcome<Vec<TopicPartition>> {
+    let known = group.positions.as_ref()?;
+    let partitions = match (visit.query.text("topic"), visit.query.number("partition")?) {
+        (Some(topic), Some(index)) => vec![TopicPartition::new(topic, index)],
+        (Some(topic), None) => partitions_of(&visit.cluster.metadata(Some(&[topic])).await?, topic)
+            .map_err(|it| about(topic, it))?,
+        (None, Some(_)) => return Err(Problem::invalid("Name the topic of this partition.")),
+        (None, None) => {
+            let counts =
+                |it: &&TopicPartition| group.kind != Kind::Streams || group.input_topics.contains(&*it.topic);
+            known.keys().filter(counts).cloned().collect()
+        }
+    };
+    match partitions
+        .iter()
+        .find(|it| group.kind == Kind::Streams && !known.contains_key(it))
+    {
+        Some(stranger) => Err(Problem::invalid(format!(
+            "{stranger} is not part of this streams group."
+        ))),
+        None if partitions.is_empty() => Err(Problem::invalid("This group has no offsets. Name a topic.")),
+        None if partitions.len() > PARTITIONS_MAX => Err(Problem::invalid(format!(
+            "The console resets at most {} at once. Name a topic, or use the tool.",
+            text::counted(PARTITIONS_MAX, "partition")
+        ))),
+        None => Ok(partitions),
+    }
+}
+
+async fn plan(visit: &Visit, group: &Group) -> Outcome<(Vec<Row>, u64)> {
+    require_fit(group)?;
+    let target = target_of(&visit.query, group.kind)?;
+    let partitions = scope(visit, group).await?;
+    let wanted = Wanted {
+        time_ms: target.time_ms(),
+        ..Wanted::RANGES
+    };
+    let logs = Logs::read(&visit.cluster, &partitions, wanted).await?;
+    let seen = fingerprint(group, &confirmation::topics_of(&partitions), &logs.metadata);
+    let mut rows = Vec::new();
+    for partition in partitions {
+        let log = logs.range(&partition)?;
+        let old = group
+            .position(&partition)
+            .map_err(|error| about(&partition, error))?
+            .offset;
+        let step = target.step(old, log);
+        let step = step.ok_or_else(|| Problem::invalid(format!("{partition} has no offset to shift.")))?;
+        rows.push(Row {
+            partition,
+            old,
+            step,
+            log,
+        });
+    }
+    Ok((rows, seen))
+}
+
+/// The offsets of a preview mean nothing in a topic that was created again.
+fn fingerprint(group: &Group, topics: &[&str], metadata: &Metadata) -> u64 {
+    let ids = Vec::from_iter(topics.iter().map(|it| metadata.topic(it).ok().map(|it| it.id)));
+    let topics = BTreeSet::from_iter(topics.iter().copied());
+    confirmation::fingerprint((ids, group.fingerprint(|topic| topics.contains(topic))))
+}
+
+pub(super) async fn preview(visit: &Visit) -> Outcome {
+    let group = reading::named(visit).await?;
+    let (rows, seen) = match plan(visit, &group).await {
+        Ok(plan) => plan,
+        Err(problem) => return Ok(form_page(visit, &group, None).failed(problem).into()),
+    };
+    let sum = |sign: i128| {
+        let distances = rows
+            .iter()
+            .filter_map(Row::distance)
+            .map(|it| (sign * i128::from(it)).max(0));
+        html! { (text::number(distances.sum::<i128>())) }
+    };
+    let new = rows.iter().filter(|it| it.old.is_none()).count();
+    let listing = Listing::of(&visit.here, &visit.query);
+    let columns = ["Topic", "#Partition", "#Now", "#Afterwards", "Effect"];
+    let back = Link::to("group-reset").with_all(visit.query.pairs().to_vec());
+    let body = html! {
+        (widgets::figures(&[
+            ("Partitions", html! { (text::number(rows.len())) }, html! {
+                @if new > 0 { (text::number(new)) " without an offset so far" }
+            }),
+            ("Skipped", sum(1), html! { "records that the group will not read" }),
+            ("Read again", sum(-1), html! { "records that it will read once more" }),
+        ]))
+        .card {
+            (widgets::table(&columns, html! { @for it in listing.shown(&rows) { (row(it)) } }))
+            (listing.pager(rows.len()))
+        }
+        @match group.kind {
+            Kind::Share => p.muted { "The group also forgets which later records it has acknowledged." },
+            Kind::Streams => p.muted {
+                "The application's internal topics and local state stay as they are."
+            },
+            Kind::Consumer => {},
+        }
+        (forms::post(visit, &link("group-reset", &group.id), html! {
+            (confirmation::seen(seen))
+            @for it in &rows { (confirmation::entry(&it.partition, it.step.offset)) }
+            (forms::confirm(&format!("Reset {}", text::counted(rows.len(), "offset")), &back))
+        }))
+    };
+    Ok(page_under(&group.id, "Reset these offsets?", body).into())
+}
+
+fn row(row: &Row) -> Markup {
+    html! {
+        tr {
+            td.wide { (topic_link(&row.partition.topic)) }
+            td.number { (row.partition.partition) }
+            td.number { (text::or_unknown(row.old.map(text::number))) }
+            td.number { strong { (text::number(row.step.offset)) } }
+            td.wide {
+                @match row.distance() {
+                    Some(0) => "No record is skipped or read again.",
+                    Some(count @ 1..) => { "Skips " (text::counted(count, "record")) "." },
+                    Some(count) => { "Reads " (text::counted(count.unsigned_abs(), "record")) " again." },
+                    None => {
+                        "Leaves " (text::counted(row.log.end.saturating_sub(row.step.offset), "record"))
+                        " to read."
+                    },
+                }
+                @if let Some(asked) = row.step.asked.filter(|asked| *asked != row.step.offset) {
+                    span.muted { " The log has no offset " (text::number(asked)) "." }
+                }
+                @if row.step.has_no_record { span.muted { " No record is that new." } }
+            }
+        }
+    }
+}
+
+pub(super) async fn commit(visit: &Visit) -> Outcome {
+    let offsets = Vec::from_iter(confirmation::entries::<i64>(&visit.form)?);
+    if offsets.iter().any(|(_, offset)| *offset < 0) {
+        return Err(Problem::invalid("An offset cannot be negative."));
+    }
+    let group = reading::named(visit).await?;
+    require_fit(&group)?;
+    let topics = confirmation::topics_of(offsets.iter().map(|(it, _)| it));
+    let metadata = visit.cluster.metadata(Some(&topics)).await?;
+    confirmation::require_unchanged(&visit.form, fingerprint(&group, &topics, &metadata))?;
+    confirmation::require_all(&match group.kind {
+        Kind::Share => visit.cluster.alter_share_offsets(&group.id, &offsets).await?,
+        _ => visit.cluster.alter_committed_offsets(&group.id, &offsets).await?,
+    })?;
+    let done = format!(
+        "The group was reset for {}.",
+        text::counted(offsets.len(), "partition")
+    );
+    Ok(Reply::Done(Link::group(&group.id), done))
+}
+
+#[cfg(test)]
+mod reset_test {
+    use super::*;
+
+    #[test]
+    fn a_share_group_takes_all_targets_but_a_shift() {
+        let target = |query: &str, kind| target_of(&Fields::parse(query.as_bytes()), kind).ok();
+        assert_eq!(
+            target("to=shift&value=-1,000", Kind::Streams),
+            Some(Target::Shift(-1000))
+        );
+        assert_eq!(
+            target("to=time&value=1970-01-02", Kind::Share),
+            Some(Target::Time(86_400_000))
+        );
+        for query in ["to=shift&value=1", "to=offset", "to=time&value=-2", ""] {
+            assert_eq!(target(query, Kind::Share), None, "{query}");
+        }
+    }
+
+    #[test]
+    fn records_that_retention_has_taken_are_not_skipped() {
+        let log = LogRange {
+            start: 10,
+            end: 20,
+            at_time: None,
+        };
+        let distance = |target: Target, old| {
+            let (partition, step) = (TopicPartition::new("t", 0), target.step(old, log).unwrap());
+            Row {
+                partition,
+                old,
+                step,
+                log,
+            }
+            .distance()
+        };
+        assert_eq!(distance(Target::Latest, Some(3)), Some(10));
+        assert_eq!(distance(Target::Earliest, Some(15)), Some(-5));
+        assert_eq!(distance(Target::Earliest, None), None);
+    }
+}

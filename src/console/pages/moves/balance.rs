@@ -1,0 +1,190 @@
+//! Shows what `kavka balance` would do. The console never carries it out, since that takes a process that
+//! stays to pace the moves and to remove its throttles.
+
+use std::time::{Duration, Instant};
+
+use maud::{Markup, html};
+
+use super::{brokers, page, partition_link};
+use crate::balance::layout::{Drain, Layout};
+use crate::balance::planner::{self, Change, Goal, Load, Move, Place, Plan, Wishes};
+use crate::balance::{MIN_DIFFERENCE_BYTES, report, survey};
+use crate::console::link::Link;
+use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::view::lists::Listing;
+use crate::console::view::{Tone, text, widgets};
+use crate::console::visit::Visit;
+
+const PLANNING_TIME_MAX: Duration = Duration::from_secs(5);
+const REPLICAS_MAX: usize = 300_000;
+const UNMET_SHOWN_MAX: usize = 20;
+
+async fn plan(visit: &Visit) -> Outcome<(Layout, Plan)> {
+    let _turn = visit.turn_at_heavy_work().await?;
+    let too_large = || Problem::invalid("This cluster is too large to plan here. Run `kavka balance`.");
+    let metadata = visit.cluster.metadata(None).await?;
+    let partitions = metadata.known_topics().flat_map(|(_, topic)| &topic.partitions);
+    if partitions.map(|it| it.replicas.len()).sum::<usize>() > REPLICAS_MAX {
+        return Err(too_large());
+    }
+    drop(metadata);
+    let layout = survey::look(&visit.cluster).await?;
+    let deadline = Instant::now() + PLANNING_TIME_MAX;
+    let planning = tokio::task::spawn_blocking(move || {
+        let wishes = Wishes {
+            min_difference_bytes: MIN_DIFFERENCE_BYTES,
+            ..Wishes::default()
+        };
+        planner::plan_while(&layout, &wishes, &|| Instant::now() < deadline).map(|plan| (layout, plan))
+    });
+    let planned = planning
+        .await
+        .map_err(|_| Problem::unavailable("The planner has failed."))?;
+    let (layout, plan) = planned.ok_or_else(too_large)?;
+    match &plan.refusal {
+        Some(refusal) => Err(Problem::invalid(format!("{refusal}. Add a broker first."))),
+        None => Ok((layout, plan)),
+    }
+}
+
+pub(super) async fn download(visit: &Visit) -> Outcome {
+    let document = report::reassignment_json(&plan(visit).await?.1);
+    Ok(Reply::Download(
+        "reassignment.json".to_owned(),
+        format!("{document}\n").into_bytes(),
+    ))
+}
+
+pub(super) async fn show(visit: &Visit) -> Outcome {
+    let (layout, plan) = match plan(visit).await {
+        Ok(planned) => planned,
+        Err(problem) => return Ok(page("Balance", html! {}).failed(problem).into()),
+    };
+    let count = |count: usize| html! { (text::number(count)) };
+    let elections = layout.due_elections(&Drain::default()).len();
+    let body = html! {
+        @if plan.changes.is_empty() {
+            (widgets::notice(if plan.unmet.is_empty() { Tone::Good } else { Tone::Plain }, html! {
+                strong { "No replica has to move." } " Moves that run already count as arrived."
+            }))
+        } @else {
+            (widgets::figures(&[
+                ("Replicas to move", count(report::moves(&plan).count()),
+                    html! { "besides those that move now" }),
+                ("To copy", html! { (text::bytes(report::bytes_to_copy(&plan))) }, html! {}),
+                ("New preferred leaders", count(report::reorders(&plan).count()),
+                    html! { "which copy nothing" }),
+                ("Elections due", count(elections), html! {}),
+            ]))
+        }
+        (widgets::card("Brokers, now and afterwards", loads(&layout, &plan)))
+        @if !plan.unmet.is_empty() {
+            (widgets::card("Goals that the plan misses", html! { .padded { ul {
+                @for it in plan.unmet.iter().take(UNMET_SHOWN_MAX) { li { (text::name(&it.explanation)) } }
+                @if plan.unmet.len() > UNMET_SHOWN_MAX {
+                    li {
+                        code { "kavka balance --output json" } " lists all " (text::number(plan.unmet.len()))
+                        "."
+                    }
+                }
+            } } }))
+        }
+        @if !plan.changes.is_empty() {
+            (command(visit)) (widgets::card("Moves, the largest first", moves(visit, &plan)))
+        }
+    };
+    Ok(page("Balance", body).into())
+}
+
+fn command(visit: &Visit) -> Markup {
+    let server = visit
+        .cluster
+        .settings()
+        .bootstrap
+        .first()
+        .map(ToString::to_string)
+        .unwrap_or_default();
+    let download = html! { a href=(Link::to("balance-plan")) { "Download as reassignment JSON" } };
+    widgets::card_with(
+        "Carry it out",
+        download,
+        html! {
+            .padded {
+                pre { "kavka balance --bootstrap-server " (server) " --execute --throttle 50MB" }
+                p.muted {
+                    "Nothing was changed. This command plans again, limits each broker to 50 MB a second, "
+                    "and removes its throttles in the end. Add " code.nowrap { "--command-config" }
+                    " if the listener needs a login."
+                }
+            }
+        },
+    )
+}
+
+fn loads(layout: &Layout, plan: &Plan) -> Markup {
+    let change = |loads: &[Load; 2], show: fn(Load) -> String| {
+        let [before, after] = loads.map(show);
+        html! {
+            td.number {
+                @if before == after { (before) } @else { span.muted { (before) " → " } strong { (after) } }
+            }
+        }
+    };
+    let rows = html! {
+        @for (broker, loads) in layout.brokers.iter().zip(&plan.loads) {
+            @let state = report::state(broker, &Drain::default());
+            tr {
+                td.nowrap {
+                    a href=(Link::broker(broker.id)) { "Broker " (broker.id) }
+                    @if state != "up" { " " (widgets::badge(Tone::Warn, state)) }
+                }
+                td { (text::or_unknown(broker.rack.as_deref().map(text::name))) }
+                (change(loads, |it| text::number(it.replicas)))
+                (change(loads, |it| text::number(it.leaders)))
+                (change(loads, |it| text::bytes(it.bytes)))
+                (change(loads, |it| it.fullest_disk_percent.map_or("–".to_owned(), |it| format!("{it} %"))))
+            }
+        }
+    };
+    widgets::table(
+        &[
+            "Broker",
+            "Rack",
+            "#Replicas",
+            "#Leaders",
+            "#Data",
+            "#Fullest disk",
+        ],
+        rows,
+    )
+}
+
+fn moves(visit: &Visit, plan: &Plan) -> Markup {
+    let mut all: Vec<(&Change, Option<&Move>)> = report::moves(plan).map(|(it, a)| (it, Some(a))).collect();
+    all.sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
+    all.extend(report::reorders(plan).map(|change| (change, None)));
+    let listing = Listing::of(&visit.here, &visit.query);
+    let place = |it: &Place| {
+        html! {
+            td {
+                (brokers(&[it.broker])) @if let Some(path) = &it.log_dir { span.muted { (text::name(path)) } }
+            }
+        }
+    };
+    let rows = html! {
+        @for (change, step) in listing.shown(&all) {
+            tr {
+                td.wide { (partition_link(&change.partition)) }
+                td.number { (text::or_unknown(step.map(|_| text::bytes(change.bytes)))) }
+                @match step {
+                    Some(it) => { (place(&it.from)) (place(&it.to)) },
+                    None => { td { (brokers(&change.before)) } td { (brokers(&change.after)) } },
+                }
+                td.wide { (report::reason(step.map_or(Goal::Leaders, |it| it.reason))) }
+            }
+        }
+    };
+    html! {
+        (widgets::table(&["Partition", "#To copy", "From", "To", "Reason"], rows)) (listing.pager(all.len()))
+    }
+}

@@ -1,0 +1,61 @@
+//! Replicas and leaderships that move, or should.
+//!
+//! ```text
+//! running     the reassignments and the copies between log directories, with their progress
+//! cancel      cancels reassignments
+//! balance     what `kavka balance` would do
+//! elections   hands partitions back to their preferred leaders
+//! ```
+
+mod balance;
+mod cancel;
+mod elections;
+mod running;
+
+use maud::{Markup, html};
+
+use super::Route;
+use crate::cluster_client::admin::reassignments::Reassignment;
+use crate::common::TopicPartition;
+use crate::console::link::Link;
+use crate::console::view::Section::Moves;
+use crate::console::view::{Page, text, widgets};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::shows("moves", Moves, |visit| Box::pin(running::show(visit))),
+    Route::prepares("moves-cancel", Moves, |visit| Box::pin(cancel::preview(visit))),
+    Route::changes("moves-cancel", Moves, |visit| Box::pin(cancel::cancel(visit))),
+    Route::shows("balance", Moves, |visit| Box::pin(balance::show(visit))),
+    Route::shows("balance-plan", Moves, |visit| Box::pin(balance::download(visit))),
+    Route::shows("leaders", Moves, |visit| Box::pin(elections::preview(visit))),
+    Route::changes("leaders", Moves, |visit| Box::pin(elections::elect(visit))),
+];
+
+fn page(tab: &str, body: Markup) -> Page {
+    let tabs = [
+        ("moves", "Running"),
+        ("balance", "Balance"),
+        ("leaders", "Preferred leaders"),
+    ];
+    let tabs = tabs.map(|(path, name)| (Link::to(path), name));
+    Page::new("Moves", html! { (widgets::tabs(&tabs, tab)) (body) })
+}
+
+fn partition_link(partition: &TopicPartition) -> Markup {
+    html! { a href=(Link::topic(&partition.topic)) { (text::name(&partition.to_string())) } }
+}
+
+fn brokers(ids: &[i32]) -> Markup {
+    widgets::brokers(ids, |_| false)
+}
+
+/// The replicas before a reassignment, and after it.
+fn ends_of(it: &Reassignment) -> [Vec<i32>; 2] {
+    [&it.adding, &it.removing].map(|others| {
+        it.replicas
+            .iter()
+            .copied()
+            .filter(|id| !others.contains(id))
+            .collect()
+    })
+}

@@ -1,0 +1,161 @@
+//! What an address asks of the list of records. Pure.
+
+use std::fmt::{self, Display};
+use std::ops::Range;
+
+use super::filter::Filter;
+use super::payload::Format;
+use super::search::Direction;
+use crate::cluster_client::admin::offsets::IsolationLevel;
+use crate::console::fields::Fields;
+use crate::console::reply::{Outcome, Problem};
+use crate::console::view::text;
+
+/// An address holds an offset for each partition, and must pass through proxies.
+pub(super) const PARTITIONS_MAX: usize = 500;
+pub(super) const BEFORE: &str = "before";
+pub(super) const AFTER: &str = "after";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Newest,
+    Beginning,
+    Offset(i64),
+    Time(i64),
+}
+
+/// An offset for each chosen partition. It lacks one for a partition that no page could read so far.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Cursor(pub(super) Vec<Option<i64>>);
+
+impl Cursor {
+    fn parse(text: &str) -> Option<Self> {
+        let offset = |text: &str| match text {
+            "_" => Some(None),
+            _ => text.parse().ok().filter(|offset: &i64| *offset >= 0).map(Some),
+        };
+        text.split('.').map(offset).collect::<Option<_>>().map(Self)
+    }
+
+    /// A partition that was added since the cursor was made has only newer records.
+    pub(super) fn offset(&self, position: usize) -> Option<i64> {
+        self.0.get(position).copied().unwrap_or(Some(0))
+    }
+}
+
+impl Display for Cursor {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let offsets = self
+            .0
+            .iter()
+            .map(|it| it.map_or("_".to_owned(), |offset| offset.to_string()));
+        formatter.write_str(&Vec::from_iter(offsets).join("."))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) partitions: Range<usize>,
+    pub(super) origin: Origin,
+    pub(super) cursor: Option<Cursor>,
+    pub(super) direction: Direction,
+    pub(super) filter: Option<Filter>,
+    pub(super) isolation_level: IsolationLevel,
+    pub(super) format: Format,
+}
+
+impl Choice {
+    pub(super) fn of(query: &Fields, partition_count: usize) -> Outcome<Self> {
+        let origin = match query.text("from").unwrap_or("newest") {
+            "newest" => Some(Origin::Newest),
+            "beginning" => Some(Origin::Beginning),
+            "offset" => query
+                .number("at")
+                .ok()
+                .flatten()
+                .filter(|it: &i64| *it >= 0)
+                .map(Origin::Offset),
+            "time" => query.text("at").and_then(text::parse_time).map(Origin::Time),
+            _ => None,
+        };
+        let advice = "Say where to start: at an offset such as 1200, or at a time such as 2026-01-31 14:30.";
+        let origin = origin.ok_or_else(|| Problem::invalid(advice))?;
+        let (direction, cursor) = match (query.text(BEFORE), query.text(AFTER)) {
+            (_, Some(cursor)) => (Direction::Newer, Some(cursor)),
+            (None, None) if origin != Origin::Newest => (Direction::Newer, None),
+            (cursor, None) => (Direction::Older, cursor),
+        };
+        let damaged = || Problem::invalid("The offsets in this address are damaged.");
+        Ok(Self {
+            partitions: partitions(query.text("partition"), partition_count)?,
+            origin,
+            cursor: cursor
+                .map(|it| Cursor::parse(it).ok_or_else(damaged))
+                .transpose()?,
+            direction,
+            filter: query
+                .exact("q")
+                .filter(|it| !it.is_empty())
+                .map(Filter::new)
+                .transpose()?,
+            isolation_level: match query.text("isolation") {
+                Some("committed") => IsolationLevel::ReadCommitted,
+                _ => IsolationLevel::ReadUncommitted,
+            },
+            format: Format::named(query.text("format")),
+        })
+    }
+}
+
+/// Reads `3` or `500-999`.
+fn partitions(text: Option<&str>, count: usize) -> Outcome<Range<usize>> {
+    let Some(text) = text else {
+        return Ok(0..count.min(PARTITIONS_MAX));
+    };
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.parse::<usize>(), last.parse::<usize>()) {
+        (Ok(first), Ok(last)) if first <= last && last < count && last - first < PARTITIONS_MAX => {
+            Ok(first..last + 1)
+        }
+        _ => Err(Problem::not_found(format!("The topic has no partition {text}."))),
+    }
+}
+
+#[cfg(test)]
+mod choice_test {
+    use super::*;
+
+    #[test]
+    fn address_chooses_partitions_and_a_direction() {
+        let read = |query: &str| {
+            Choice::of(&Fields::parse(query.as_bytes()), 600).map(|it| (it.partitions, it.direction))
+        };
+        assert_eq!(read(""), Ok((0..500, Direction::Older)));
+        assert_eq!(
+            read("partition=500-599&after=1._"),
+            Ok((500..600, Direction::Newer))
+        );
+        assert_eq!(
+            read("partition=7&from=offset&at=1,000"),
+            Ok((7..8, Direction::Newer))
+        );
+        for query in [
+            "partition=600",
+            "partition=0-500",
+            "from=time",
+            "from=offset&at=-1",
+            "before=1..2",
+            "after=-1",
+        ] {
+            assert!(read(query).is_err(), "{query}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn cursor_comes_back(offsets in proptest::collection::vec(proptest::option::of(0..=i64::MAX), 1..9)) {
+            let cursor = Cursor(offsets);
+            assert_eq!(Cursor::parse(&cursor.to_string()), Some(cursor));
+        }
+    }
+}

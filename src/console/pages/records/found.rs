@@ -1,0 +1,143 @@
+//! Where a search begins in each partition, where it has ended, and what it could not read.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use maud::{Markup, html};
+
+use super::choice::{AFTER, BEFORE, Choice, Cursor, Origin};
+use super::search::{Direction, Search};
+use crate::common::TopicPartition;
+use crate::console::link::Link;
+use crate::console::pages::topics::measures::{offsets_at, spans};
+use crate::console::pages::topics::subject::Subject;
+use crate::console::view::{Tone, text, widgets};
+use crate::console::visit::Visit;
+
+const NAMED_PARTITIONS_MAX: usize = 10;
+
+/// Where a page begins in one partition.
+pub(super) struct Start {
+    pub(super) partition: TopicPartition,
+    /// It is `None` if the partition cannot be read now.
+    pub(super) span: Option<Range<i64>>,
+    pub(super) offset: Option<i64>,
+}
+
+impl Start {
+    pub(super) fn towards(&self, direction: Direction) -> Range<i64> {
+        let (Some(span), Some(offset)) = (&self.span, self.offset) else {
+            return 0..0;
+        };
+        let offset = offset.max(span.start).min(span.end);
+        if direction == Direction::Newer {
+            offset..span.end
+        } else {
+            span.start..offset
+        }
+    }
+}
+
+pub(super) async fn starts(visit: &Visit, subject: &Subject<'_>, choice: &Choice) -> Vec<Start> {
+    let chosen = subject
+        .topic
+        .partitions
+        .get(choice.partitions.clone())
+        .unwrap_or_default();
+    let chosen = Vec::from_iter(chosen.iter().map(|it| (subject.id_of(it), it)));
+    let at_time = async {
+        match choice.origin {
+            Origin::Time(time_ms) => offsets_at(visit, &chosen, time_ms, choice.isolation_level).await,
+            _ => BTreeMap::new(),
+        }
+    };
+    let (mut spans, at_time) = tokio::join!(spans(visit, &chosen, choice.isolation_level), at_time);
+    let start = |(position, (partition, _))| {
+        let span = spans.remove(&partition);
+        let origin = span.as_ref().and_then(|span| match choice.origin {
+            Origin::Newest => Some(span.end),
+            Origin::Beginning => Some(span.start),
+            Origin::Offset(offset) => Some(offset.min(span.end)),
+            Origin::Time(_) => at_time
+                .get(&partition)
+                .map(|it| if *it < 0 { span.end } else { *it }),
+        });
+        let offset = choice
+            .cursor
+            .as_ref()
+            .and_then(|it| it.offset(position))
+            .or(origin);
+        Start {
+            partition,
+            span: span.filter(|_| offset.is_some()),
+            offset,
+        }
+    };
+    chosen.into_iter().enumerate().map(start).collect()
+}
+
+/// A search that has ended.
+pub(super) struct Found {
+    pub(super) starts: Vec<Start>,
+    pub(super) search: Search,
+    /// The name of the bound that has stopped it.
+    pub(super) bound: Option<&'static str>,
+}
+
+impl Found {
+    pub(super) fn began(&self) -> Cursor {
+        Cursor(self.starts.iter().map(|it| it.offset).collect())
+    }
+
+    /// The page that goes on where the search stands, if offsets are left.
+    pub(super) fn onward(&self, choice: &Choice, first_page: &Link) -> Option<Link> {
+        let lanes = self.starts.iter().zip(&self.search.lanes);
+        let stands = lanes.map(|(start, lane)| match start.span {
+            Some(_) => Some(self.search.position(lane)),
+            None => start.offset,
+        });
+        let field = if choice.direction == Direction::Older {
+            BEFORE
+        } else {
+            AFTER
+        };
+        (self.search.offsets_left() > 0).then(|| first_page.clone().with(field, Cursor(stands.collect())))
+    }
+
+    /// The page that goes the other way from where the search began, if there are offsets.
+    pub(super) fn backward(&self, choice: &Choice, first_page: &Link) -> Option<Link> {
+        let (field, direction) = match choice.direction {
+            Direction::Older => (AFTER, Direction::Newer),
+            Direction::Newer => (BEFORE, Direction::Older),
+        };
+        let has_offsets = self.starts.iter().any(|it| !it.towards(direction).is_empty());
+        has_offsets.then(|| first_page.clone().with(field, self.began()))
+    }
+
+    /// Says what could not be read.
+    pub(super) fn gaps(&self) -> Markup {
+        let failures = Vec::from_iter(self.starts.iter().zip(&self.search.lanes).filter_map(
+            |(start, lane)| {
+                let silent = start.span.is_none().then_some("It has no leader that answers.");
+                Some((start.partition.partition, silent.or(lane.failure.as_deref())?))
+            },
+        ));
+        let batches = &self.search.unread_batches;
+        let unnamed = failures.len().saturating_sub(NAMED_PARTITIONS_MAX) + self.search.unread_batch_count
+            - batches.len();
+        html! {
+            @if !failures.is_empty() || !batches.is_empty() {
+                (widgets::notice(Tone::Warn, html! {
+                    strong { "Some records could not be read." }
+                    ul {
+                        @for (index, reason) in failures.iter().take(NAMED_PARTITIONS_MAX) {
+                            li { "Partition " (index) ": " (text::name(reason)) }
+                        }
+                        @for batch in batches { li { (text::name(batch)) } }
+                        @if unnamed > 0 { li { "There are " (text::number(unnamed)) " more." } }
+                    }
+                }))
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! A topic's records per second. It needs no store: the offsets at past times tell how many came between.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use maud::{Markup, html};
+
+use super::measures::{Measures, offsets_at};
+use super::subject::Subject;
+use crate::cluster_client::admin::offsets::IsolationLevel::ReadUncommitted;
+use crate::console::history::{Point, rates};
+use crate::console::view::chart::Chart;
+use crate::console::view::{text, widgets};
+use crate::console::visit::Visit;
+
+const HOUR_MS: i64 = 3_600_000;
+const TIMES_MAX: usize = 60;
+const TIMES_MIN: usize = 4;
+/// Each look-up of a time in a partition makes its broker read from the log.
+const LOOK_UPS_MAX: usize = 2400;
+const REQUESTS_AT_ONCE: usize = 3;
+const TIME_MAX: Duration = Duration::from_secs(2);
+
+pub(super) async fn card(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Markup {
+    let (title, span_ms, other, label) = match visit.query.text("span") {
+        Some("day") => (
+            "Records in the last day",
+            24 * HOUR_MS,
+            "hour",
+            "Show the last hour",
+        ),
+        _ => ("Records in the last hour", HOUR_MS, "day", "Show the last day"),
+    };
+    let counts = tokio::time::timeout(TIME_MAX, counts(visit, subject, measures, span_ms)).await;
+    let counts = match counts.unwrap_or(Err("The brokers took too long to look up past offsets.")) {
+        Ok(counts) => counts,
+        Err(reason) => return widgets::card(title, html! { p.unread { (reason) } }),
+    };
+    let mut points = rates(&counts);
+    // The first rate holds from the beginning of its interval on.
+    let first = points.first().map(|(_, rate)| (visit.now_ms - span_ms, *rate));
+    points.splice(..0, first);
+    let chart = Chart {
+        title,
+        lines: vec![("latest", points)],
+        unit: |records| format!("{}/s", text::amount(records)),
+        while_empty: "The offsets have changed while they were read.",
+    };
+    html! {
+        (chart.card(visit.now_ms))
+        p.muted.caption {
+            "It goes by the timestamps of the records. "
+            a href=(visit.here.clone().with("span", other)) { (label) }
+        }
+    }
+}
+
+/// For each time, the number of offsets since then, negated so that it grows.
+async fn counts(
+    visit: &Visit,
+    subject: &Subject<'_>,
+    measures: &Measures,
+    span_ms: i64,
+) -> Result<Vec<Point>, &'static str> {
+    let unread = "A partition could not be read, so the graph would be incomplete.";
+    let mut partitions = subject.partitions();
+    if measures.spans.len() < partitions.len() {
+        return Err(unread);
+    }
+    partitions.retain(|(id, _)| measures.spans.get(id).is_some_and(|span| !span.is_empty()));
+    let count = (LOOK_UPS_MAX / partitions.len().max(1)).min(TIMES_MAX);
+    if count < TIMES_MIN {
+        return Err("The topic has so many partitions with records that a graph would burden the brokers.");
+    }
+    let partitions = &partitions;
+    let point = |time_ms: i64| async move {
+        let offsets = offsets_at(visit, partitions, time_ms.max(0), ReadUncommitted).await;
+        let since = partitions
+            .iter()
+            .map(|(id, _)| match (*offsets.get(id)?, measures.spans.get(id)?) {
+                (..0, _) => Some(0.0),
+                (offset, span) => Some((span.end - offset).max(0) as f64),
+            });
+        Some((time_ms, -since.sum::<Option<f64>>()?))
+    };
+    let times = (1..=count as i64)
+        .rev()
+        .map(|step| visit.now_ms - span_ms * step / count as i64);
+    let points: Vec<_> = stream::iter(times)
+        .map(point)
+        .buffered(REQUESTS_AT_ONCE)
+        .collect()
+        .await;
+    points
+        .into_iter()
+        .chain([Some((visit.now_ms, 0.0))])
+        .collect::<Option<_>>()
+        .ok_or(unread)
+}

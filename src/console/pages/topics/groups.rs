@@ -1,0 +1,157 @@
+//! The groups that have committed on a topic. No request names them, so the groups are asked one by one.
+
+use std::time::Duration;
+
+use maud::{Markup, html};
+use tokio::time::Instant;
+
+use super::measures::{Total, impatient, offsets_at};
+use super::subject::Subject;
+use crate::cluster_client::admin::offsets::IsolationLevel;
+use crate::console::link::Link;
+use crate::console::reply::Outcome;
+use crate::console::view::lists::Listing;
+use crate::console::view::{Tone, text, widgets};
+use crate::console::visit::Visit;
+use crate::protocol::ErrorCode;
+use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
+use crate::protocol::special_timestamps::LATEST;
+
+const GROUPS_AT_ONCE: usize = 500;
+const GROUPS_MAX: usize = 20_000;
+/// No further groups are asked after this time.
+const TIME_MAX: Duration = Duration::from_millis(700);
+
+pub(super) struct Reader {
+    pub(super) id: String,
+    state: String,
+    partitions: usize,
+    lag: Total,
+}
+
+#[derive(Default)]
+pub(super) struct Readers {
+    /// Those with the most lag come first.
+    pub(super) found: Vec<Reader>,
+    listed: usize,
+    looked_at: usize,
+    /// The first group that was not looked at.
+    next: Option<String>,
+    has_failures: bool,
+}
+
+impl Readers {
+    /// Looks at the groups in the order of their ids, from `first` on.
+    pub(super) async fn of(visit: &Visit, subject: &Subject<'_>, first: &str) -> Outcome<Self> {
+        let _turn = visit.turn_at_heavy_work().await?;
+        let (cluster, partitions) = (impatient(visit), subject.partitions());
+        let (listed, ends, coordinators) = tokio::join!(
+            cluster.list_reachable_groups(),
+            offsets_at(visit, &partitions, LATEST, IsolationLevel::ReadUncommitted),
+            cluster.metadata(Some(&[GROUP_METADATA_TOPIC])),
+        );
+        let (mut groups, failures) = listed?;
+        groups.retain(|it| !it.group_type.eq_ignore_ascii_case("share"));
+        // No broker lists the groups of a partition that has no leader.
+        let mut stores = coordinators
+            .iter()
+            .flat_map(|it| it.known_topics())
+            .flat_map(|(_, it)| &it.partitions);
+        let has_failures = !failures.is_empty() || stores.any(|it| it.leader.is_none());
+        let mut readers = Self {
+            listed: groups.len(),
+            has_failures,
+            ..Self::default()
+        };
+        groups.retain(|it| it.group_id.as_str() >= first);
+        groups.sort_unstable_by(|a, b| a.group_id.cmp(&b.group_id));
+        let began = Instant::now();
+        for some in groups.chunks(GROUPS_AT_ONCE) {
+            if began.elapsed() >= TIME_MAX || readers.looked_at >= GROUPS_MAX {
+                readers.next = some.first().map(|it| it.group_id.clone());
+                break;
+            }
+            readers.looked_at += some.len();
+            let ids = Vec::from_iter(some.iter().map(|it| it.group_id.clone()));
+            let mut answers = cluster.offsets_of_groups(&ids).await;
+            for group in some {
+                let mut commits = match answers.remove(&group.group_id) {
+                    Some(Ok(commits)) => commits,
+                    Some(Err(error)) if error.code() == ErrorCode::GroupIdNotFound => continue,
+                    _ => {
+                        readers.has_failures = true;
+                        continue;
+                    }
+                };
+                commits.retain(|(id, _)| *id.topic == *subject.name);
+                let lags = commits
+                    .iter()
+                    .map(|(id, it)| Some(ends.get(id)?.saturating_sub(it.as_ref().ok()?.offset)));
+                readers.found.extend((!commits.is_empty()).then(|| Reader {
+                    id: group.group_id.clone(),
+                    state: group.state.clone(),
+                    partitions: commits.len(),
+                    lag: lags.collect(),
+                }));
+            }
+        }
+        readers.found.sort_by_key(|it| std::cmp::Reverse(it.lag.sum));
+        Ok(readers)
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        !self.has_failures && self.looked_at == self.listed
+    }
+}
+
+pub(super) async fn show(visit: &Visit) -> Outcome {
+    let subject = Subject::of(visit, "name").await?;
+    let body = match Readers::of(visit, &subject, visit.query.exact("from").unwrap_or_default()).await {
+        Ok(readers) => list(visit, &subject, &readers),
+        Err(problem) => html! { .card { (widgets::unread(problem)) } },
+    };
+    Ok(subject.tab(visit, "Groups", body).into())
+}
+
+fn list(visit: &Visit, subject: &Subject<'_>, readers: &Readers) -> Markup {
+    let listing = Listing::of(&visit.here, &visit.query);
+    let rows = html! {
+        @for reader in listing.shown(&readers.found) {
+            tr {
+                td.wide { a href=(Link::group(&reader.id)) { (text::name(&reader.id)) } }
+                td {
+                    @let tone = if reader.state == "Stable" { Tone::Good } else { Tone::Plain };
+                    (widgets::badge(tone, text::name(&reader.state)))
+                }
+                td.number {
+                    (text::number(reader.partitions)) " of " (text::number(subject.topic.partitions.len()))
+                }
+                td.number { (reader.lag.number()) }
+            }
+        }
+    };
+    html! {
+        @if readers.has_failures {
+            (widgets::notice(Tone::Warn, html! { "Some groups could not be read, and may be missing." }))
+        }
+        @if readers.looked_at < readers.listed {
+            (widgets::notice(Tone::Plain, html! {
+                "This page has looked at " (text::number(readers.looked_at)) " of "
+                (text::counted(readers.listed, "group")) ". "
+                @if let Some(next) = &readers.next {
+                    a href=(subject.link("topic-groups").with("from", next)) { "Look at the next ones" }
+                }
+            }))
+        }
+        .card {
+            @if readers.found.is_empty() {
+                (widgets::empty("No group was found that has committed on this topic", html! {
+                    p { "A group that you may describe appears here after its first commit." }
+                }))
+            } @else {
+                (widgets::table(&["Group", "State", "#Partitions", "#Lag"], rows))
+                (listing.pager(readers.found.len()))
+            }
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The offsets, sizes and health of partitions, as far as they can be read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use maud::{Markup, html};
+
+use crate::cluster_client::admin::offsets::IsolationLevel;
+use crate::cluster_client::{Cluster, Node, Partition};
+use crate::common::TopicPartition;
+use crate::console::view::{Tone, text, widgets};
+use crate::console::visit::Visit;
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
+
+/// A broker that has just died still leads, and a page does not wait for its successor.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+type Partitions<'a> = [(TopicPartition, &'a Partition)];
+
+pub(in crate::console::pages) fn impatient(visit: &Visit) -> Cluster {
+    visit.cluster.with_timeouts(PATIENCE, PATIENCE)
+}
+
+/// A partition without a leader, or whose leader does not tell, is left out.
+pub(in crate::console::pages) async fn offsets_at(
+    visit: &Visit,
+    partitions: &Partitions<'_>,
+    timestamp: i64,
+    isolation_level: IsolationLevel,
+) -> BTreeMap<TopicPartition, i64> {
+    let led = partitions
+        .iter()
+        .filter(|(_, it)| it.leader.is_some())
+        .map(|(id, _)| id.clone());
+    let offsets = impatient(visit)
+        .list_offsets(led, timestamp, isolation_level)
+        .await;
+    offsets
+        .into_iter()
+        .flatten()
+        .filter_map(|(id, offset)| Some((id, offset.ok()?)))
+        .collect()
+}
+
+/// The offsets from the first record to the end, for the partitions of which both are known.
+pub(in crate::console::pages) async fn spans(
+    visit: &Visit,
+    partitions: &Partitions<'_>,
+    isolation_level: IsolationLevel,
+) -> BTreeMap<TopicPartition, Range<i64>> {
+    let at = |timestamp| offsets_at(visit, partitions, timestamp, isolation_level);
+    let (starts, ends) = tokio::join!(at(EARLIEST), at(LATEST));
+    let span = |(id, end): (TopicPartition, i64)| {
+        let start = *starts.get(&id).filter(|start| **start >= 0 && end >= 0)?;
+        Some((id, start..end.max(start)))
+    };
+    ends.into_iter().filter_map(span).collect()
+}
+
+/// A sum of which some terms may be unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Total {
+    pub(super) sum: i64,
+    known: usize,
+    unknown: usize,
+}
+
+impl FromIterator<Option<i64>> for Total {
+    fn from_iter<I: IntoIterator<Item = Option<i64>>>(terms: I) -> Self {
+        let mut total = Self::default();
+        for term in terms {
+            total.sum = total.sum.saturating_add(term.unwrap_or(0).max(0));
+            total.known += usize::from(term.is_some());
+            total.unknown += usize::from(term.is_none());
+        }
+        total
+    }
+}
+
+impl Total {
+    pub(super) fn number(self) -> Markup {
+        self.shown_as(text::number(self.sum))
+    }
+
+    pub(super) fn bytes(self) -> Markup {
+        self.shown_as(text::bytes(self.sum.unsigned_abs()))
+    }
+
+    fn shown_as(self, sum: String) -> Markup {
+        match (self.known, self.unknown) {
+            (_, 0) => html! { (sum) },
+            (0, _) => text::unknown(),
+            _ => html! { span title="A part could not be read." { "≥ " (sum) } },
+        }
+    }
+}
+
+pub(super) struct Measures {
+    pub(super) spans: BTreeMap<TopicPartition, Range<i64>>,
+    /// The size of each replica, by its broker.
+    sizes: BTreeMap<(i32, TopicPartition), i64>,
+}
+
+impl Measures {
+    pub(super) async fn of(visit: &Visit, brokers: &[Node], partitions: &Partitions<'_>) -> Self {
+        let sizes_on = async |broker: &Node| {
+            let held = partitions
+                .iter()
+                .filter(|(_, it)| it.replicas.contains(&broker.id));
+            let held = Vec::from_iter(held.map(|(id, _)| id));
+            if held.is_empty() {
+                return Vec::new();
+            }
+            let cluster = impatient(visit).only_at(broker.address.clone());
+            let log_dirs = cluster.describe_log_dirs_with(broker.id, &held).await;
+            let replicas = log_dirs.into_iter().flatten().flat_map(|it| it.replicas);
+            Vec::from_iter(
+                replicas
+                    .filter(|it| !it.is_future)
+                    .map(|it| ((broker.id, it.partition), it.size_bytes)),
+            )
+        };
+        let (spans, sizes) = tokio::join!(
+            spans(visit, partitions, IsolationLevel::ReadUncommitted),
+            join_all(brokers.iter().map(sizes_on))
+        );
+        Self {
+            spans,
+            sizes: sizes.into_iter().flatten().collect(),
+        }
+    }
+
+    /// The number of offsets. Compaction and transaction markers make it larger than that of the records.
+    pub(super) fn offsets(&self, partitions: &Partitions<'_>) -> Total {
+        partitions
+            .iter()
+            .map(|(id, _)| self.spans.get(id).map(|it| it.end - it.start))
+            .collect()
+    }
+
+    /// The bytes of all replicas.
+    pub(super) fn size(&self, partitions: &Partitions<'_>) -> Total {
+        let replicas = partitions
+            .iter()
+            .flat_map(|(id, it)| it.replicas.iter().map(move |broker| (*broker, id.clone())));
+        replicas
+            .map(|replica| self.sizes.get(&replica).copied())
+            .collect()
+    }
+}
+
+pub(super) fn health(partitions: &[Partition]) -> Markup {
+    let offline = partitions.iter().filter(|it| it.leader.is_none()).count();
+    let behind = partitions
+        .iter()
+        .filter(|it| it.isr.len() < it.replicas.len())
+        .count();
+    match (offline, behind) {
+        (0, 0) => widgets::badge(Tone::Good, "in sync"),
+        (0, _) => widgets::badge(Tone::Warn, format!("{} under-replicated", text::number(behind))),
+        _ => widgets::badge(Tone::Bad, format!("{} offline", text::number(offline))),
+    }
+}
+
+/// During a move, partitions differ in their number of replicas.
+pub(super) fn replication_factor(partitions: &[Partition]) -> Markup {
+    let counts = BTreeSet::from_iter(partitions.iter().map(|it| it.replicas.len()));
+    match counts.first().zip(counts.last()) {
+        Some((least, most)) => html! { (least) @if most != least { "–" (most) } },
+        None => text::unknown(),
+    }
+}
+
+#[cfg(test)]
+mod measures_test {
+    use super::*;
+
+    #[test]
+    fn sum_with_an_unknown_term_is_not_shown_as_whole() {
+        let shown = |terms: &[Option<i64>]| Total::from_iter(terms.iter().copied()).number().into_string();
+        assert_eq!(shown(&[Some(1000), Some(1)]), "1,001");
+        assert!(shown(&[Some(7), None]).contains("≥ 7"));
+        assert_eq!(shown(&[None]), text::unknown().into_string());
+    }
+}

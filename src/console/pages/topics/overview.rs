@@ -1,0 +1,113 @@
+//! One topic's figures and partitions, and its configs.
+
+use maud::{Markup, html};
+
+use super::graph;
+use super::measures::{self, Measures};
+use super::subject::Subject;
+use crate::common::ConfigResource;
+use crate::console::link::Link;
+use crate::console::pages::configs;
+use crate::console::reply::Outcome;
+use crate::console::view::lists::Listing;
+use crate::console::view::{Tone, text, widgets};
+use crate::console::visit::Visit;
+
+/// The graph costs many requests, and has no more than a point in a minute.
+const REFRESH_SECONDS: u32 = 60;
+
+pub(super) async fn show(visit: &Visit) -> Outcome {
+    let subject = Subject::of(visit, "name").await?;
+    let (all, states) = (subject.partitions(), &subject.topic.partitions);
+    let measures = Measures::of(visit, &subject.brokers, &all).await;
+    let figures = widgets::figures(&[
+        (
+            "Partitions",
+            html! { (text::number(all.len())) },
+            measures::health(states),
+        ),
+        (
+            "Replicas",
+            measures::replication_factor(states),
+            html! { "of each partition" },
+        ),
+        (
+            "Offsets",
+            measures.offsets(&all).number(),
+            html! { "from first record to end" },
+        ),
+        (
+            "Size on disk",
+            measures.size(&all).bytes(),
+            html! { "of all replicas" },
+        ),
+    ]);
+    let body = html! {
+        (widgets::live("figures", figures))
+        (widgets::live("graph", graph::card(visit, &subject, &measures).await))
+        (widgets::live("partitions", partitions(visit, &subject, &measures)))
+        @if visit.may_change() {
+            .buttons {
+                a.button href=(subject.link("topic-grow")) { "Add partitions" }
+                a.button.danger href=(subject.link("records-delete")) { "Delete records" }
+                a.button.danger href=(subject.link("topic-delete")) { "Delete the topic" }
+            }
+        }
+    };
+    Ok(subject
+        .tab(visit, "Overview", body)
+        .refreshed_every(REFRESH_SECONDS)
+        .into())
+}
+
+fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Markup {
+    let (listing, all) = (Listing::of(&visit.here, &visit.query), subject.partitions());
+    let rows = html! {
+        @for row @ (id, partition) in listing.shown(&all) {
+            @let (span, row) = (measures.spans.get(id), std::slice::from_ref(row));
+            tr {
+                td.nowrap {
+                    a href=(Link::records(subject.name).with("partition", id.partition)) {
+                        "Partition " (id.partition)
+                    }
+                }
+                td {
+                    @match partition.leader {
+                        Some(leader) => (widgets::brokers(&[leader], |_| false)),
+                        None => (widgets::badge(Tone::Bad, "none")),
+                    }
+                }
+                td.nowrap {
+                    (widgets::brokers(&partition.replicas, |broker| !partition.isr.contains(&broker)))
+                    @if partition.isr.len() < partition.replicas.len() {
+                        span.muted { " (" (partition.isr.len()) " in sync)" }
+                    }
+                }
+                td.number { (text::or_unknown(span.map(|it| text::number(it.start)))) }
+                td.number { (text::or_unknown(span.map(|it| text::number(it.end)))) }
+                td.number { (measures.size(row).bytes()) }
+            }
+        }
+    };
+    let columns = [
+        "Partition",
+        "Leader",
+        "Replicas",
+        "#First offset",
+        "#End offset",
+        "#Size on disk",
+    ];
+    widgets::card(
+        "Partitions",
+        html! { (widgets::table(&columns, rows)) (listing.pager(all.len())) },
+    )
+}
+
+pub(super) async fn configs(visit: &Visit) -> Outcome {
+    let subject = Subject::of(visit, "name").await?;
+    let page = match configs::list(visit, &ConfigResource::topic(subject.name)).await {
+        Ok(body) => subject.tab(visit, "Configs", body),
+        Err(problem) => subject.tab(visit, "Configs", html! {}).failed(problem),
+    };
+    Ok(page.into())
+}

@@ -1,0 +1,112 @@
+//! The topic that an address names, and the frame of its pages.
+
+use maud::{Markup, html};
+
+use crate::cluster_client::{Node, Partition, Topic};
+use crate::common::TopicPartition;
+use crate::console::link::Link;
+use crate::console::reply::{Outcome, Problem};
+use crate::console::view::{Page, text, widgets};
+use crate::console::visit::Visit;
+use crate::protocol::ErrorCode;
+
+const TOPIC_ID: &str = "topic-id";
+const NAME_BYTES_MAX: usize = 249;
+
+pub(in crate::console::pages) struct Subject<'a> {
+    pub(in crate::console::pages) name: &'a str,
+    pub(in crate::console::pages) topic: Topic,
+    pub(super) brokers: Vec<Node>,
+}
+
+impl<'a> Subject<'a> {
+    /// The topic whose name is in this field of the query.
+    pub(in crate::console::pages) async fn of(visit: &'a Visit, field: &str) -> Outcome<Self> {
+        let name = visit.query.required(field)?;
+        let missing = || Problem::not_found(format!("There is no topic \"{name}\"."));
+        if name.is_empty() || name.len() > NAME_BYTES_MAX {
+            return Err(missing());
+        }
+        let mut metadata = visit.cluster.metadata(Some(&[name])).await?;
+        let topic = metadata.topics.remove(name).ok_or_else(missing)?;
+        let topic = topic.map_err(|error| match error.code() {
+            ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException => missing(),
+            _ => error.into(),
+        })?;
+        Ok(Self {
+            name,
+            topic,
+            brokers: metadata.brokers,
+        })
+    }
+
+    pub(in crate::console::pages) fn partition(&self, index: i32) -> Outcome<&Partition> {
+        let found = self.topic.partitions.iter().find(|it| it.index == index);
+        found.ok_or_else(|| Problem::not_found(format!("The topic has no partition {index}.")))
+    }
+
+    pub(in crate::console::pages) fn id_of(&self, partition: &Partition) -> TopicPartition {
+        TopicPartition::new(self.name, partition.index)
+    }
+
+    pub(super) fn partitions(&self) -> Vec<(TopicPartition, &Partition)> {
+        self.topic
+            .partitions
+            .iter()
+            .map(|it| (self.id_of(it), it))
+            .collect()
+    }
+
+    pub(super) fn link(&self, path: &'static str) -> Link {
+        Link::to(path).with("name", self.name)
+    }
+
+    /// Ties a form to this topic, as opposed to a later one of the same name.
+    pub(super) fn id_field(&self) -> Markup {
+        html! { input type="hidden" name=(TOPIC_ID) value=(self.topic.id.to_string()); }
+    }
+
+    pub(super) fn check_id_field(&self, visit: &Visit) -> Outcome<()> {
+        if visit.form.required(TOPIC_ID)? == self.topic.id.to_string() {
+            return Ok(());
+        }
+        Err(Problem::invalid(
+            "The topic was deleted and created again since this form was shown. Nothing was changed.",
+        ))
+    }
+
+    pub(in crate::console::pages) fn tab(&self, visit: &Visit, tab: &str, body: Markup) -> Page {
+        let tabs = [
+            (Link::topic(self.name), "Overview"),
+            (Link::records(self.name), "Records"),
+            (self.link("topic-groups"), "Groups"),
+            (self.link("topic-configs"), "Configs"),
+        ];
+        let actions = html! {
+            @if visit.may_change() && !self.topic.is_internal {
+                a.button.primary href=(Link::to("produce").with("topic", self.name)) { "Produce" }
+            }
+        };
+        let kind = if self.topic.is_internal {
+            "Internal topic"
+        } else {
+            "Topic"
+        };
+        Page::new(self.name, html! { (widgets::tabs(&tabs, tab)) (body) })
+            .under(Link::to("topics"), "Topics")
+            .with_subtitle(
+                html! { (kind) " with " (text::counted(self.topic.partitions.len(), "partition")) },
+            )
+            .with_actions(actions)
+    }
+
+    pub(in crate::console::pages) fn page_below(&self, title: &str, body: Markup) -> Page {
+        Page::new(title, body)
+            .under(Link::to("topics"), "Topics")
+            .under(Link::topic(self.name), self.name)
+    }
+
+    pub(in crate::console::pages) fn form_page(&self, title: &str, form: Markup) -> Page {
+        self.page_below(title, html! { .card.narrow { .padded { (form) } } })
+    }
+}

@@ -1,0 +1,174 @@
+//! Deletes the oldest records of a topic. The confirmation carries the offsets that the preview has shown,
+//! so records that arrive in between stay.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use maud::{Markup, html};
+
+use super::measures::{Total, spans};
+use super::subject::Subject;
+use crate::cluster_client::admin::offsets::IsolationLevel;
+use crate::common::TopicPartition;
+use crate::console::link::Link;
+use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::view::{Page, Tone, forms, text, widgets};
+use crate::console::visit::Visit;
+
+const TITLE: &str = "Delete records";
+
+pub(super) async fn form(visit: &Visit) -> Outcome {
+    Ok(form_page(visit, &Subject::of(visit, "name").await?).into())
+}
+
+fn form_page(visit: &Visit, subject: &Subject<'_>) -> Page {
+    let number = |label, hint, name: &str, absent: &str| {
+        let typed = visit.query.exact(name);
+        let input = html! { input name=(name) value=[typed] inputmode="numeric" placeholder=(absent); };
+        forms::field(label, Some(hint), input)
+    };
+    let form = html! {
+        form.stack action=(Link::to("records-delete-preview")) {
+            input type="hidden" name="name" value=(subject.name);
+            .row {
+                (number("Partition", "Leave it empty for the whole topic.", "partition", "All partitions"))
+                (number("Before offset", "The record at this offset stays.", "offset", "All records"))
+            }
+            (forms::submit("Preview", &Link::topic(subject.name)))
+        }
+    };
+    subject.form_page(TITLE, form)
+}
+
+pub(super) async fn preview(visit: &Visit) -> Outcome {
+    let subject = Subject::of(visit, "name").await?;
+    Ok(match plan(visit, &subject).await {
+        Ok((doomed, unread)) => subject.form_page(TITLE, confirmation(visit, &subject, &doomed, unread)),
+        Err(problem) => form_page(visit, &subject).failed(problem),
+    }
+    .into())
+}
+
+/// The offsets that would go, and the number of partitions that could not be read.
+async fn plan(
+    visit: &Visit,
+    subject: &Subject<'_>,
+) -> Outcome<(BTreeMap<TopicPartition, Range<i64>>, usize)> {
+    let mut partitions = subject.partitions();
+    if let Some(index) = visit.query.number("partition")? {
+        subject.partition(index)?;
+        partitions.retain(|(id, _)| id.partition == index);
+    }
+    let offset = visit.query.number::<i64>("offset")?;
+    let mut doomed = spans(visit, &partitions, IsolationLevel::ReadUncommitted).await;
+    let unread = partitions.len().saturating_sub(doomed.len());
+    for (id, span) in &mut doomed {
+        if offset.is_some_and(|offset| !(0..=span.end).contains(&offset)) {
+            let (index, end) = (id.partition, text::number(span.end));
+            return Err(Problem::invalid(format!(
+                "The offset must lie between 0 and {end}, where partition {index} ends."
+            )));
+        }
+        span.end = offset.unwrap_or(span.end);
+    }
+    doomed.retain(|_, span| !span.is_empty());
+    match (doomed.len(), unread) {
+        (0, 0) => Err(Problem::invalid(
+            "There are no such records, so there is nothing to delete.",
+        )),
+        (0, _) => Err(Problem::unavailable(
+            "The offsets cannot be read, because a leader does not answer.",
+        )),
+        _ => Ok((doomed, unread)),
+    }
+}
+
+fn confirmation(
+    visit: &Visit,
+    subject: &Subject<'_>,
+    doomed: &BTreeMap<TopicPartition, Range<i64>>,
+    unread: usize,
+) -> Markup {
+    let total = Total::from_iter(doomed.values().map(|it| Some(it.end - it.start)));
+    let offsets = Vec::from_iter(
+        doomed
+            .iter()
+            .map(|(id, span)| format!("{}:{}", id.partition, span.end)),
+    );
+    let rows = html! {
+        @for (id, span) in doomed {
+            tr {
+                td { (id.partition) }
+                td.number { (text::number(span.start)) }
+                td.number { (text::number(span.end)) }
+                td.number { (text::number(span.end - span.start)) }
+            }
+        }
+    };
+    let fields = html! {
+        (subject.id_field())
+        input type="hidden" name="offsets" value=(offsets.join(","));
+        (widgets::notice(Tone::Warn, html! {
+            strong { "This cannot be undone." } " Up to " (text::counted(total.sum, "record")) " in "
+            (text::counted(doomed.len(), "partition")) " will go, whether groups have read them or not. "
+            "Records that arrive from now on stay."
+            @if unread > 0 {
+                p { (text::counted(unread, "partition")) " could not be read, and will be left alone." }
+            }
+        }))
+        .card { (widgets::table(&["Partition", "#Begins at", "#Afterwards", "#Deleted"], rows)) }
+        (forms::confirm("Delete the records", &Link::topic(subject.name)))
+    };
+    forms::post(visit, &subject.link("records-delete"), fields)
+}
+
+/// A negative offset is refused, because to a broker -1 means all that is there by then.
+fn parse_offsets(topic: &str, text: &str) -> Option<BTreeMap<TopicPartition, i64>> {
+    let entry = |entry: &str| {
+        let (partition, offset) = entry.split_once(':')?;
+        let offset = offset.parse().ok().filter(|offset: &i64| *offset >= 0)?;
+        Some((TopicPartition::new(topic, partition.parse().ok()?), offset))
+    };
+    text.split(',').map(entry).collect()
+}
+
+pub(super) async fn delete(visit: &Visit) -> Outcome {
+    let subject = Subject::of(visit, "name").await?;
+    subject.check_id_field(visit)?;
+    let offsets = parse_offsets(subject.name, visit.form.required("offsets")?);
+    let offsets =
+        offsets.ok_or_else(|| Problem::invalid("The form does not hold the offsets of a preview."))?;
+    let results = visit.cluster.delete_records(&offsets).await?;
+    let failures = Vec::from_iter(
+        results
+            .iter()
+            .filter_map(|(id, it)| Some((id, it.as_ref().err()?))),
+    );
+    let done = text::counted(results.len() - failures.len(), "partition");
+    let Some((id, error)) = failures.first() else {
+        return Ok(Reply::Done(
+            Link::topic(subject.name),
+            format!("The records were deleted from {done}."),
+        ));
+    };
+    let Problem { kind, message } = Problem::from(*error);
+    let (failed, index) = (text::number(failures.len()), id.partition);
+    let summary =
+        format!("The deletion is confirmed for {done}, and not for {failed}. Partition {index}: {message}");
+    Err(Problem::new(kind, summary))
+}
+
+#[cfg(test)]
+mod truncation_test {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn only_exact_offsets_are_accepted(partition: i32, offset: i64, noise in "[-0-9:,]{0,12}") {
+            let entry = (TopicPartition::new("t", partition), offset);
+            let expected = (offset >= 0).then(|| BTreeMap::from([entry]));
+            assert_eq!(parse_offsets("t", &format!("{partition}:{offset}")), expected);
+            assert!(parse_offsets("t", &noise).iter().flatten().all(|(_, offset)| *offset >= 0));
+        }
+    }
+}

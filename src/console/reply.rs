@@ -1,0 +1,126 @@
+//! What a route returns. Pure.
+
+use axum::http::StatusCode;
+use maud::Markup;
+
+use super::link::Link;
+use super::view::Page;
+use crate::cluster_client::ClusterError;
+use crate::protocol::ErrorCode;
+use crate::tools::shell::ToolError;
+
+pub(super) type Outcome<T = Reply> = Result<T, Problem>;
+
+pub(super) enum Reply {
+    Page(Page),
+    /// A piece of a page that the script has asked for.
+    Fragment(Markup),
+    /// A change was made. The browser goes to the link, where it is told this sentence.
+    Done(Link, String),
+    /// The browser saves the bytes under this name, which holds only letters, digits and `._-`.
+    Download(String, Vec<u8>),
+}
+
+impl From<Page> for Reply {
+    fn from(page: Page) -> Self {
+        Self::Page(page)
+    }
+}
+
+/// The reason why a page, or a part of it, cannot be shown, or why a change was not made.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct Problem {
+    pub(super) kind: ProblemKind,
+    pub(super) message: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ProblemKind {
+    Invalid,
+    /// The brokers no longer accept the login.
+    LoggedOut,
+    Denied,
+    NotFound,
+    Unavailable,
+}
+
+impl Problem {
+    pub(super) fn new(kind: ProblemKind, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+        }
+    }
+
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ProblemKind::Invalid, message)
+    }
+
+    pub(super) fn denied(message: impl Into<String>) -> Self {
+        Self::new(ProblemKind::Denied, message)
+    }
+
+    pub(super) fn not_found(message: impl Into<String>) -> Self {
+        Self::new(ProblemKind::NotFound, message)
+    }
+
+    pub(super) fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(ProblemKind::Unavailable, message)
+    }
+
+    pub(super) fn status(&self) -> StatusCode {
+        match self.kind {
+            ProblemKind::Invalid => StatusCode::BAD_REQUEST,
+            ProblemKind::LoggedOut => StatusCode::UNAUTHORIZED,
+            ProblemKind::Denied => StatusCode::FORBIDDEN,
+            ProblemKind::NotFound => StatusCode::NOT_FOUND,
+            ProblemKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+
+    pub(super) fn title(&self) -> &'static str {
+        match self.kind {
+            ProblemKind::Invalid => "That did not work",
+            ProblemKind::LoggedOut => "You are not logged in",
+            ProblemKind::Denied => "Not allowed",
+            ProblemKind::NotFound => "Not found",
+            ProblemKind::Unavailable => "No answer",
+        }
+    }
+}
+
+impl From<&ClusterError> for Problem {
+    fn from(error: &ClusterError) -> Self {
+        let lacks = |what: &str| Self::denied(format!("Your user lacks a permission for this on {what}."));
+        let kind = match (error, error.code()) {
+            (ClusterError::Login(_), _) => ProblemKind::LoggedOut,
+            (ClusterError::Tls(_), _) => ProblemKind::Unavailable,
+            (_, ErrorCode::TopicAuthorizationFailed) => return lacks("the topic"),
+            (_, ErrorCode::GroupAuthorizationFailed) => return lacks("the group"),
+            (_, ErrorCode::ClusterAuthorizationFailed) => return lacks("the cluster"),
+            (
+                _,
+                ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId | ErrorCode::GroupIdNotFound,
+            ) => ProblemKind::NotFound,
+            (_, code) if code.is_retriable() => ProblemKind::Unavailable,
+            _ => ProblemKind::Invalid,
+        };
+        Self::new(kind, error.to_string())
+    }
+}
+
+impl From<ClusterError> for Problem {
+    fn from(error: ClusterError) -> Self {
+        Self::from(&error)
+    }
+}
+
+impl From<ToolError> for Problem {
+    fn from(error: ToolError) -> Self {
+        match error {
+            ToolError::Cluster(error) => error.into(),
+            error => Self::invalid(error.to_string()),
+        }
+    }
+}

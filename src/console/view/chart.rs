@@ -1,0 +1,129 @@
+//! Graphs over time, as SVG that stretches with its card. The labels are HTML, so they do not stretch. Pure.
+
+use maud::{Markup, html};
+
+use super::text;
+use crate::console::history::Point;
+
+const WIDTH: f64 = 600.0;
+const HEIGHT: f64 = 100.0;
+/// The axis covers at least this, so that the first few samples do not fill the graph.
+const SPAN_MIN_MS: i64 = 60_000;
+const COLOURS: [&str; 2] = ["first", "second"];
+
+pub(crate) struct Chart<'a> {
+    pub(crate) title: &'a str,
+    /// One or two, each with its name. The points are in the order of their times.
+    pub(crate) lines: Vec<(&'a str, Vec<Point>)>,
+    /// Writes a value with its unit.
+    pub(crate) unit: fn(f64) -> String,
+    /// It is shown until a line has two points.
+    pub(crate) while_empty: &'a str,
+}
+
+impl Chart<'_> {
+    /// The graph as a card. Several stand side by side in a `.grid`.
+    pub(crate) fn card(&self, now_ms: i64) -> Markup {
+        let legend = html! {
+            @for ((name, points), colour) in self.lines.iter().zip(COLOURS) {
+                @if let Some((_, value)) = points.last() {
+                    span class={ "legend " (colour) } { (name) " " strong { ((self.unit)(*value)) } }
+                }
+            }
+        };
+        let content = match self.lines.iter().any(|(_, points)| points.len() > 1) {
+            true => self.graph(now_ms),
+            false => html! { p.waiting { (self.while_empty) } },
+        };
+        super::widgets::card_with(self.title, legend, content)
+    }
+
+    fn graph(&self, now_ms: i64) -> Markup {
+        let points = || self.lines.iter().flat_map(|(_, points)| points);
+        let first_ms = points().map(|point| point.0).min().unwrap_or(now_ms);
+        let span_ms = now_ms.saturating_sub(first_ms).max(SPAN_MIN_MS);
+        let top = round_up(points().map(|point| point.1).fold(0.0, f64::max));
+        let x = |time_ms: i64| {
+            (WIDTH * (1.0 - now_ms.saturating_sub(time_ms) as f64 / span_ms as f64)).min(WIDTH)
+        };
+        let y = |value: f64| HEIGHT * (1.0 - value.max(0.0) / top);
+        let path = |points: &[Point]| {
+            Vec::from_iter(
+                points
+                    .iter()
+                    .map(|(time_ms, value)| format!("{:.1},{:.1}", x(*time_ms), y(*value))),
+            )
+            .join(" ")
+        };
+        let area = |points: &[Point]| {
+            let (first, last) = (x(points.first()?.0), x(points.last()?.0));
+            Some(format!("{first:.1},{HEIGHT} {} {last:.1},{HEIGHT}", path(points)))
+        };
+        let ticks = self.lines.first().map_or(&[][..], |(_, points)| points);
+        html! {
+            .chart {
+                .values { @for share in [1.0, 0.5, 0.0] { span { ((self.unit)(top * share)) } } }
+                svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label=(self.title) {
+                    @for height in [0.0, HEIGHT / 2.0, HEIGHT] { line x1="0" x2=(WIDTH) y1=(height) y2=(height) {} }
+                    @for ((_, points), colour) in self.lines.iter().zip(COLOURS) {
+                        g class=(colour) { polygon points=[area(points)] {} polyline points=(path(points)) {} }
+                    }
+                    @for (before, (time_ms, _)) in ticks.iter().zip(ticks.iter().skip(1)) {
+                        rect x=(format!("{:.1}", x(before.0))) width=(format!("{:.1}", (x(*time_ms) - x(before.0)).max(0.0)))
+                            height=(HEIGHT) { title { (self.tip(*time_ms)) } }
+                    }
+                }
+                .times { span { (text::duration(span_ms)) " ago" } span { "now" } }
+            }
+        }
+    }
+
+    fn tip(&self, time_ms: i64) -> String {
+        let mut tip = format!(
+            "{} UTC",
+            text::time(time_ms).split('.').next().unwrap_or_default()
+        );
+        for (name, points) in &self.lines {
+            if let Some((_, value)) = points.iter().find(|point| point.0 == time_ms) {
+                tip.push_str(&format!("\n{name} {}", (self.unit)(*value)));
+            }
+        }
+        tip
+    }
+}
+
+/// The next value that makes a good top of an axis, and whose half is round too.
+fn round_up(value: f64) -> f64 {
+    if value <= 0.0 {
+        return 2.0;
+    }
+    let power = 10_f64.powf(value.log10().floor());
+    [1.0, 2.0, 4.0, 6.0, 8.0]
+        .into_iter()
+        .map(|step| step * power)
+        .find(|top| *top >= value)
+        .unwrap_or(10.0 * power)
+}
+
+#[cfg(test)]
+mod chart_test {
+    use super::*;
+
+    #[test]
+    fn line_spans_the_graph_and_ends_at_its_round_top() {
+        let points = vec![(0, 0.0), (60_000, 15.0), (120_000, 40.0)];
+        let chart = Chart {
+            title: "Lag",
+            lines: vec![("lag", points)],
+            unit: text::amount,
+            while_empty: "none",
+        };
+        assert!(
+            chart
+                .card(120_000)
+                .into_string()
+                .contains(r#"points="0.0,100.0 300.0,62.5 600.0,0.0""#)
+        );
+        assert_eq!([0.0, 0.3, 41.0, 900.0].map(round_up), [2.0, 0.4, 60.0, 1000.0]);
+    }
+}

@@ -1,0 +1,207 @@
+//! A page, and the frame around it. Pure.
+
+use axum::http::StatusCode;
+use maud::{DOCTYPE, Markup, html};
+
+use super::{Tone, text, widgets};
+use crate::console::dispatch::FORM_TOKEN;
+use crate::console::link::Link;
+use crate::console::reply::{Problem, ProblemKind};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Section {
+    Overview,
+    Brokers,
+    Topics,
+    Groups,
+    Moves,
+    Access,
+    None,
+}
+
+const NAVIGATION: [(Section, &str, &str); 6] = [
+    (Section::Overview, "", "Overview"),
+    (Section::Brokers, "brokers", "Brokers"),
+    (Section::Topics, "topics", "Topics"),
+    (Section::Groups, "groups", "Groups"),
+    (Section::Moves, "moves", "Moves"),
+    (Section::Access, "access", "Access"),
+];
+
+#[derive(Default)]
+pub(crate) struct Page {
+    title: String,
+    /// The pages above this one, from the top.
+    trail: Vec<(Link, String)>,
+    subtitle: Option<Markup>,
+    actions: Option<Markup>,
+    body: Markup,
+    refresh_seconds: Option<u32>,
+    problem: Option<Problem>,
+}
+
+impl Page {
+    pub(crate) fn new(title: impl Into<String>, body: Markup) -> Self {
+        Self {
+            title: title.into(),
+            body,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn under(mut self, link: Link, name: impl Into<String>) -> Self {
+        self.trail.push((link, name.into()));
+        self
+    }
+
+    pub(crate) fn with_subtitle(self, subtitle: Markup) -> Self {
+        Self {
+            subtitle: Some(subtitle),
+            ..self
+        }
+    }
+
+    /// Links that look like buttons, beside the title.
+    pub(crate) fn with_actions(self, actions: Markup) -> Self {
+        Self {
+            actions: Some(actions),
+            ..self
+        }
+    }
+
+    /// While the page is in view, the script loads it again and replaces each [`widgets::live`] part.
+    pub(crate) fn refreshed_every(self, seconds: u32) -> Self {
+        Self {
+            refresh_seconds: Some(seconds),
+            ..self
+        }
+    }
+
+    /// Says above the page what went wrong, and gives it that status. So a refused form keeps its input.
+    pub(crate) fn failed(self, problem: Problem) -> Self {
+        Self {
+            problem: Some(problem),
+            ..self
+        }
+    }
+
+    pub(crate) fn of_problem(problem: Problem, is_of_a_change: bool) -> Self {
+        let advice = match problem.kind {
+            ProblemKind::Unavailable => "The overview says which brokers are down.",
+            ProblemKind::NotFound => "It may have been deleted, or the address may be mistyped.",
+            ProblemKind::Invalid | ProblemKind::LoggedOut | ProblemKind::Denied => "",
+        };
+        let body = html! {
+            p.muted { (advice) }
+            .buttons {
+                button type="button" data-back { "Go back" }
+                a.button href=(Link::to("")) { "Overview" }
+            }
+        };
+        let is_passing = problem.kind == ProblemKind::Unavailable && !is_of_a_change;
+        Self {
+            refresh_seconds: is_passing.then_some(5),
+            ..Self::new(problem.title(), body).failed(problem)
+        }
+    }
+
+    pub(crate) fn status(&self) -> StatusCode {
+        self.problem.as_ref().map_or(StatusCode::OK, Problem::status)
+    }
+}
+
+pub(crate) struct Frame<'a> {
+    pub(crate) section: Section,
+    pub(crate) user: Option<&'a str>,
+    /// It is `None` if there is no session to end.
+    pub(crate) form_token: Option<&'a String>,
+    pub(crate) is_read_only: bool,
+    pub(crate) notice: Option<String>,
+}
+
+pub(crate) fn page(frame: &Frame<'_>, page: Page) -> Markup {
+    let body = html! {
+        a.skip href="#content" { "Skip to the content" }
+        (bar(frame))
+        main #content tabindex="-1" data-refresh=[page.refresh_seconds] data-failed[page.problem.is_some()] {
+            .heading {
+                div {
+                    @if !page.trail.is_empty() {
+                        nav.trail aria-label="Pages above this one" {
+                            @for (link, name) in &page.trail { a href=(link) { (text::name(name)) } }
+                        }
+                    }
+                    h1 { (text::name(&page.title)) }
+                    @if let Some(subtitle) = &page.subtitle { p.muted { (subtitle) } }
+                }
+                @if let Some(actions) = &page.actions { .buttons { (actions) } }
+            }
+            p.notice.warn #stale role="status" hidden { "The console does not answer. This page may be out of date." }
+            @if let Some(notice) = &frame.notice { (widgets::notice(Tone::Good, text::name(notice))) }
+            @if let Some(problem) = &page.problem { (widgets::notice(Tone::Bad, text::name(&problem.message))) }
+            (page.body)
+        }
+    };
+    document(&page.title, body)
+}
+
+/// A page for a browser that is not inside yet. If it `waits`, the script loads it again until it changes.
+pub(crate) fn porch(title: &str, content: Markup, waits: bool) -> Markup {
+    let body = html! {
+        main.porch data-refresh=[waits.then_some(1)] data-failed[waits] {
+            p.brand { (brand()) }
+            .card { .padded { h1 { (title) } (content) } }
+        }
+    };
+    document(title, body)
+}
+
+fn bar(frame: &Frame<'_>) -> Markup {
+    html! {
+        header.bar {
+            a.brand href=(Link::to("")) { (brand()) }
+            nav aria-label="Sections" {
+                @for (section, path, name) in NAVIGATION {
+                    a href=(Link::to(path)) aria-current=[(section == frame.section).then_some("page")] { (name) }
+                }
+            }
+            .account {
+                @if frame.is_read_only { (widgets::badge(Tone::Plain, "read-only")) }
+                @if let Some(user) = frame.user { span.user { (text::name(user)) } }
+                @if let Some(token) = frame.form_token {
+                    form method="post" action=(Link::to("logout")) {
+                        input type="hidden" name=(FORM_TOKEN) value=(token);
+                        button.quiet { "Log out" }
+                    }
+                }
+                button.quiet #theme type="button" title="Light or dark" aria-label="Switch between light and dark" {
+                    svg viewBox="0 0 16 16" width="16" height="16" aria-hidden="true" {
+                        circle cx="8" cy="8" r="6.25" fill="none" stroke="currentColor" stroke-width="1.5" {}
+                        path d="M8 2a6 6 0 0 1 0 12z" fill="currentColor" {}
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn brand() -> Markup {
+    html! { img src="./icon.svg" alt="" width="24" height="24"; "kavka" }
+}
+
+fn document(title: &str, body: Markup) -> Markup {
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (text::printable(title)) " · kavka" }
+                link rel="icon" href="./icon.svg";
+                link rel="stylesheet" href="./console.css";
+                script src="./console.js" {}
+            }
+            body { (body) }
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Numbers, sizes, times and hostile names as text. Pure.
+
+use std::fmt::Display;
+
+use maud::{Markup, html};
+
+pub(crate) use crate::tools::shell::units::bytes;
+
+/// Stands for a value that is not known.
+pub(crate) fn unknown() -> Markup {
+    html! { span.muted { "–" } }
+}
+
+pub(crate) fn or_unknown(value: Option<impl maud::Render>) -> Markup {
+    value.map_or_else(unknown, |value| value.render())
+}
+
+/// A whole number with all its digits, in groups of three.
+pub(crate) fn number(number: impl Display) -> String {
+    let mut text = number.to_string();
+    let first_digit = usize::from(text.starts_with('-'));
+    for position in (first_digit + 1..text.len().saturating_sub(2)).rev().step_by(3) {
+        text.insert(position, ',');
+    }
+    text
+}
+
+/// Writes "1 topic" or "2,000 topics".
+pub(crate) fn counted(count: impl Display, noun: &str) -> String {
+    let count = number(count);
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// A measured amount with about three digits, as in `0.25`, `12` or `3.4 M`.
+pub(crate) fn amount(amount: f64) -> String {
+    let units = [(1e12, " T"), (1e9, " G"), (1e6, " M"), (1e3, " k")];
+    let (size, unit) = units
+        .into_iter()
+        .find(|(size, _)| amount >= *size)
+        .unwrap_or((1.0, ""));
+    let digits = match amount / size {
+        ..1.0 => 2,
+        ..100.0 => 1,
+        _ => 0,
+    };
+    let text = format!("{:.digits$}", amount / size);
+    format!(
+        "{}{unit}",
+        if digits > 0 {
+            text.trim_end_matches('0').trim_end_matches('.')
+        } else {
+            &text
+        }
+    )
+}
+
+pub(crate) fn duration(milliseconds: i64) -> String {
+    let of = |size: i64, unit: &str| format!("{} {unit}", amount(milliseconds as f64 / size as f64));
+    match milliseconds {
+        ..1000 => format!("{milliseconds} ms"),
+        1000..120_000 => of(1000, "s"),
+        120_000..7_200_000 => of(60_000, "min"),
+        7_200_000..172_800_000 => of(3_600_000, "h"),
+        _ => of(86_400_000, "days"),
+    }
+}
+
+/// In UTC, so that an address that is shared shows the same to all. A number that is no date stays a number.
+pub(crate) fn time(timestamp_ms: i64) -> String {
+    match jiff::Timestamp::from_millisecond(timestamp_ms) {
+        Ok(time) if timestamp_ms >= 0 => time.strftime("%Y-%m-%d %H:%M:%S%.3f").to_string(),
+        _ => timestamp_ms.to_string(),
+    }
+}
+
+/// Reads a time as people write it: a date with or without a time and a zone, or milliseconds since 1970.
+/// Without a zone it is UTC.
+pub(crate) fn parse_time(text: &str) -> Option<i64> {
+    let text = text.trim().trim_end_matches("UTC").trim_end();
+    let in_utc = || {
+        text.parse::<jiff::civil::DateTime>()
+            .ok()?
+            .to_zoned(jiff::tz::TimeZone::UTC)
+            .ok()
+    };
+    let time = || {
+        text.parse::<jiff::Timestamp>()
+            .ok()
+            .or_else(|| Some(in_utc()?.timestamp()))
+    };
+    text.parse()
+        .ok()
+        .or_else(|| Some(time()?.as_millisecond()))
+        .filter(|ms| *ms >= 0)
+}
+
+/// True for what is invisible, or turns the text around it back to front.
+pub(crate) fn is_hidden(letter: char) -> bool {
+    letter.is_control()
+        || matches!(letter, '\u{61c}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Spells out the hidden characters, so that two names that differ look different.
+pub(crate) fn printable(name: &str) -> String {
+    let mut text = String::with_capacity(name.len());
+    for letter in name.chars() {
+        match is_hidden(letter) {
+            true => text.extend(letter.escape_default()),
+            false => text.push(letter),
+        }
+    }
+    text
+}
+
+/// Text that somebody else has chosen, such as the id of a group or of a client.
+pub(crate) fn name(name: &str) -> Markup {
+    html! { @if name.is_empty() { em.muted { "empty" } } @else { bdi { (printable(name)) } } }
+}
+
+#[cfg(test)]
+mod text_test {
+    use super::*;
+
+    #[test]
+    fn whole_numbers_stay_exact() {
+        assert_eq!(number(i64::MAX), "9,223,372,036,854,775,807");
+        assert_eq!(
+            [0, 999, 1000, -100, -100_000].map(number),
+            ["0", "999", "1,000", "-100", "-100,000"]
+        );
+        assert_eq!(
+            [0.0, 0.25, 10.0, 100.0, 3_440_000.0].map(amount),
+            ["0", "0.25", "10", "100", "3.4 M"]
+        );
+    }
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        let noon = 1_700_049_600_000;
+        for text in [
+            &*time(noon),
+            "2023-11-15T12:00",
+            "2023-11-15 13:00+01:00",
+            "2023-11-15 12:00 UTC",
+            "1700049600000",
+        ] {
+            assert_eq!(parse_time(text), Some(noon), "{text}");
+        }
+        assert_eq!(parse_time("2023-11-15"), Some(noon - 12 * 3_600_000));
+        assert_eq!([parse_time("-2"), parse_time("noon")], [None, None]);
+        assert_eq!([time(-1), time(i64::MAX)], ["-1", "9223372036854775807"]);
+    }
+
+    #[test]
+    fn markup_and_hidden_characters_in_a_name_stay_text() {
+        assert_eq!(
+            name("<b>\"\n\u{202e}é").into_string(),
+            r"<bdi>&lt;b&gt;&quot;\n\u{202e}é</bdi>"
+        );
+    }
+}

@@ -1,0 +1,162 @@
+//! `kafka-broker-api-versions.sh`, and the list of versions that `kafka-cluster.sh api-versions` shares.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use crate::cluster_client::{Cluster, ClusterError, Node, Route};
+use crate::protocol::ApiKey;
+use crate::protocol::messages::api_versions_response::ApiVersion;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, sort_by_hash};
+use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "broker-api-versions",
+    classes: &[
+        "org.apache.kafka.tools.BrokerApiVersionsCommand",
+        "kafka.admin.BrokerApiVersionsCommand",
+    ],
+    summary: "lists the versions of requests that each broker serves",
+    syntax: Syntax::Jopt,
+    old_spellings: &[],
+    has_json: true,
+    flags: |command| command.args(broker_flags()),
+    main: |call| Box::pin(run(call)),
+};
+
+/// `Boolean.hashCode(false)`
+const HASH_OF_FALSE: u32 = 1237;
+
+async fn run(call: &Call) -> ToolResult {
+    let mut properties = call.client_properties()?;
+    // Health checks run this tool, and Kafka's gives up at its first failure instead of trying for a minute.
+    properties.set_if_absent("request.timeout.ms", 5000);
+    properties.set_if_absent("default.api.timeout.ms", 2000);
+    let cluster = call.cluster_with(&properties)?;
+    let mut brokers = cluster.nodes().await?;
+    sort_by_hash(&mut brokers, DEFAULT_CAPACITY, node_hash);
+    show(call, &cluster, &brokers, |error| match error {
+        ClusterError::Unanswered(_) => "org.apache.kafka.common.errors.DisconnectException".to_owned(),
+        _ => error.java_text(),
+    })
+    .await;
+    Ok(())
+}
+
+/// Asks each node once. One that does not answer gets a line with `error_text`, and the exit code stays 0.
+pub(super) async fn show(
+    call: &Call,
+    cluster: &Cluster,
+    nodes: &[Node],
+    error_text: fn(&ClusterError) -> String,
+) {
+    let ask = async |node: &Node| {
+        cluster
+            .only_at(node.address.clone())
+            .api_versions(Route::Any)
+            .await
+    };
+    let mut documents = Vec::new();
+    for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(ask)).await) {
+        let Node { id, address, rack } = node;
+        if let Err(error) = &answer {
+            call.out
+                .problem_on_stderr(&format!("Cannot ask node {id}: {error}"));
+        }
+        if call.out.is_json() {
+            let apis = answer
+                .as_ref()
+                .ok()
+                .map(|it| Value::from_iter(it.api_keys.iter().map(api_json)));
+            let error = answer.err().map(|error| error.to_string());
+            documents.push(json!({
+                "id": id, "host": address.host, "port": address.port, "rack": rack, "apis": apis,
+                "error": error,
+            }));
+            continue;
+        }
+        let versions = match &answer {
+            Ok(response) => versions_text(&response.api_keys),
+            Err(error) => format!("ERROR: {}", error_text(error)),
+        };
+        let (host, port, rack) = (&address.host, address.port, rack.as_deref().unwrap_or("null"));
+        say!(
+            call,
+            "{host}:{port} (id: {id} rack: {rack} isFenced: false) -> {versions}"
+        );
+    }
+    if call.out.is_json() {
+        documents.sort_by_key(|node| node["id"].as_i64());
+        call.out.json(&json!({ "nodes": documents }));
+    }
+}
+
+/// `Node.hashCode`
+fn node_hash(node: &Node) -> u32 {
+    let fields = [
+        java_hash(&node.address.host),
+        node.id.cast_unsigned(),
+        node.address.port.into(),
+        node.rack.as_deref().map_or(0, java_hash),
+        HASH_OF_FALSE,
+    ];
+    fields
+        .into_iter()
+        .fold(1, |hash, field| hash.wrapping_mul(31).wrapping_add(field))
+}
+
+fn api_json(api: &ApiVersion) -> Value {
+    let name = ApiKey::from_code(api.api_key).map(ApiKey::name);
+    json!({
+        "key": api.api_key, "name": name, "min_version": api.min_version,
+        "max_version": api.max_version,
+    })
+}
+
+fn versions_text(offered: &[ApiVersion]) -> String {
+    let of_clients = ApiKey::all().filter(|key| key.info().on_broker);
+    let unsupported = |key: ApiKey| (key.code(), format!("{}({}): UNSUPPORTED", key.name(), key.code()));
+    let mut lines: BTreeMap<i16, String> = of_clients.map(unsupported).collect();
+    lines.extend(offered.iter().map(|api| (api.api_key, api_text(api))));
+    format!("(\n\t{}\n)", joined(lines.values(), ",\n\t"))
+}
+
+fn api_text(api: &ApiVersion) -> String {
+    let (code, min, max) = (api.api_key, api.min_version, api.max_version);
+    let range = if min == max {
+        min.to_string()
+    } else {
+        format!("{min} to {max}")
+    };
+    let Some(known) = ApiKey::from_code(code).map(ApiKey::info) else {
+        return format!("UNKNOWN({code}): {range}");
+    };
+    let verdict = if known.max_version < min {
+        "unusable: node too new".to_owned()
+    } else if max < known.min_version {
+        "unusable: node too old".to_owned()
+    } else {
+        format!("usable: {}", max.min(known.max_version))
+    };
+    format!("{}({code}): {range} [{verdict}]", known.name)
+}
+
+#[cfg(test)]
+mod api_versions_test {
+    use super::*;
+
+    #[test]
+    fn versions_of_other_releases_are_judged() {
+        for (key, min, max, expected) in [
+            (0, 0, 2, "Produce(0): 0 to 2 [unusable: node too old]"),
+            (64, 0, 9, "UnregisterBroker(64): 0 to 9 [usable: 0]"),
+            (64, 1, 1, "UnregisterBroker(64): 1 [unusable: node too new]"),
+            (999, 0, 1, "UNKNOWN(999): 0 to 1"),
+        ] {
+            let api = ApiVersion::default().with_api_key(key).with_min_version(min);
+            assert_eq!(api_text(&api.with_max_version(max)), expected);
+        }
+    }
+}

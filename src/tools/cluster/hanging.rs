@@ -1,0 +1,165 @@
+//! `kafka-transactions.sh find-hanging`.
+//!
+//! A transaction hangs if it is open in a partition, but no coordinator has that partition in a transaction
+//! of its producer. Nothing will end it, so consumers with `read_committed` cannot pass it.
+
+use std::collections::{HashMap, HashSet};
+
+use serde_json::{Value, json};
+
+use super::now_ms;
+use super::table::table;
+use super::transactions::{failed_to, producer_json};
+use crate::cluster_client::admin::transactions::{ProducerState, TransactionFilter};
+use crate::cluster_client::{Cluster, ClusterResult};
+use crate::common::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::tools::shell::java_style::{
+    DEFAULT_CAPACITY, partition_hash, sort_as_java_hash_map, sort_by_hash,
+};
+use crate::tools::shell::{Call, ToolResult};
+
+const PARTITIONS_PER_REQUEST: usize = 500;
+const MINUTE_MS: i64 = 60_000;
+
+type OpenTransaction = (TopicPartition, ProducerState);
+
+pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
+    let (topic, broker) = (call.flags.text("topic")?, call.flags.number("broker-id")?);
+    let minutes: i32 = call.flags.number("max-transaction-timeout")?.unwrap_or(15);
+    let partitions = match (topic, call.flags.number("partition")?) {
+        (None, _) if broker.is_none() => {
+            misuse!(
+                "The `find-hanging` command requires either --topic or --broker-id to limit the \
+                 scope of the search"
+            )
+        }
+        (None, Some(_)) => misuse!("The --partition argument requires --topic to be provided"),
+        (Some(topic), Some(index)) => vec![TopicPartition::new(topic, index)],
+        (topic, None) => partitions_of(cluster, topic, broker)
+            .await
+            .map_err(failed_to("describe topics"))?,
+    };
+    let written_before_ms = now_ms() - i64::from(minutes) * MINUTE_MS;
+    let open = open_transactions(cluster, partitions, broker, written_before_ms).await;
+    let mut open = open.map_err(failed_to("describe producers"))?;
+    let tracked = tracked_by_coordinators(cluster, &open)
+        .await
+        .map_err(failed_to("describe transactions"))?;
+    sort_as_java_does(&mut open);
+    open.retain(|(partition, producer)| !tracked.contains(&(producer.producer_id.0, partition.clone())));
+    print(call, &open);
+    Ok(())
+}
+
+async fn partitions_of(
+    cluster: &Cluster,
+    topic: Option<&str>,
+    broker: Option<i32>,
+) -> ClusterResult<Vec<TopicPartition>> {
+    let metadata = cluster.metadata(topic.as_ref().map(std::slice::from_ref)).await?;
+    let mut topics = Vec::from_iter(metadata.topics);
+    sort_as_java_hash_map(&mut topics, |(name, _)| name);
+    let mut found = Vec::new();
+    for (name, topic) in topics {
+        let partitions = topic?.partitions.into_iter();
+        let hosted = partitions.filter(|it| broker.is_none_or(|id| it.replicas.contains(&id)));
+        found.extend(hosted.map(|it| TopicPartition::new(name.as_str(), it.index)));
+    }
+    Ok(found)
+}
+
+async fn open_transactions(
+    cluster: &Cluster,
+    mut partitions: Vec<TopicPartition>,
+    broker: Option<i32>,
+    written_before_ms: i64,
+) -> ClusterResult<Vec<OpenTransaction>> {
+    let mut open = Vec::new();
+    for some in partitions.chunks_mut(PARTITIONS_PER_REQUEST) {
+        sort_by_hash(some, some.len(), partition_hash);
+        let mut described = cluster.describe_producers(some, broker).await?;
+        for partition in &*some {
+            let producers = described.remove(partition).transpose()?.into_iter().flatten();
+            let old = producers
+                .filter(|it| it.current_txn_start_offset >= 0 && it.last_timestamp < written_before_ms);
+            open.extend(old.map(|producer| (partition.clone(), producer)));
+        }
+    }
+    Ok(open)
+}
+
+/// The producer ids and partitions of the transactions that coordinators have for these producers.
+async fn tracked_by_coordinators(
+    cluster: &Cluster,
+    open: &[OpenTransaction],
+) -> ClusterResult<HashSet<(i64, TopicPartition)>> {
+    let producer_ids: HashSet<i64> = open.iter().map(|(_, producer)| producer.producer_id.0).collect();
+    let mut tracked = HashSet::new();
+    if producer_ids.is_empty() {
+        return Ok(tracked);
+    }
+    let filter = TransactionFilter {
+        producer_ids: producer_ids.into_iter().collect(),
+        ..Default::default()
+    };
+    for listed in cluster.list_transactions(&filter).await?.values().flatten() {
+        match cluster.describe_transaction(&listed.transactional_id).await {
+            Ok(found) => tracked.extend(found.partitions.into_iter().map(|it| (listed.producer_id, it))),
+            Err(error) if error.code() == ErrorCode::TransactionalIdNotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(tracked)
+}
+
+/// Kafka's tool groups them with `computeIfAbsent`, which puts a new key at the front of its bucket.
+fn sort_as_java_does(open: &mut [OpenTransaction]) {
+    let mut seen = HashSet::new();
+    let mut ids: Vec<i64> = open.iter().map(|(_, producer)| producer.producer_id.0).collect();
+    ids.retain(|id| seen.insert(*id));
+    ids.reverse();
+    sort_by_hash(&mut ids, DEFAULT_CAPACITY, |id| (id ^ (id >> 32)) as u32);
+    let ranks: HashMap<i64, usize> = ids.into_iter().zip(0..).collect();
+    open.sort_by_key(|(_, producer)| ranks.get(&producer.producer_id.0));
+}
+
+fn print(call: &Call, hanging: &[OpenTransaction]) {
+    let now_ms = now_ms();
+    let duration_ms = |producer: &ProducerState| now_ms.saturating_sub(producer.last_timestamp);
+    if call.out.is_json() {
+        let transactions = hanging.iter().map(|(partition, producer)| {
+            let mut document = producer_json(producer);
+            document["topic"] = json!(&*partition.topic);
+            document["partition"] = json!(partition.partition);
+            document["duration_ms"] = json!(duration_ms(producer));
+            document
+        });
+        return call
+            .out
+            .json(&json!({ "transactions": Value::from_iter(transactions) }));
+    }
+    let headers = [
+        "Topic",
+        "Partition",
+        "ProducerId",
+        "ProducerEpoch",
+        "CoordinatorEpoch",
+        "StartOffset",
+        "LastTimestamp",
+        "Duration(min)",
+    ];
+    let rows = hanging.iter().map(|(partition, it)| {
+        [
+            partition.topic.to_string(),
+            partition.partition.to_string(),
+            it.producer_id.0.to_string(),
+            it.producer_epoch.to_string(),
+            it.coordinator_epoch.max(-1).to_string(),
+            it.current_txn_start_offset.to_string(),
+            it.last_timestamp.to_string(),
+            (duration_ms(it) / MINUTE_MS).to_string(),
+        ]
+    });
+    call.out.print(&table(headers, rows));
+}

@@ -1,0 +1,36 @@
+//! The stock tools for the cluster as a whole: its nodes, its quorum, its features and its transactions.
+
+mod api_versions;
+pub(crate) mod feature_levels;
+pub(crate) mod features;
+mod hanging;
+mod nodes;
+mod quorum;
+mod quorum_description;
+mod table;
+mod transactions;
+
+use super::shell::{Call, Tool, ToolError, ToolResult};
+use crate::io::clock::{Clock, SystemClock};
+
+pub(crate) const TOOLS: &[Tool] = &[
+    api_versions::TOOL,
+    nodes::TOOL,
+    features::TOOL,
+    quorum::TOOL,
+    transactions::TOOL,
+];
+
+fn now_ms() -> i64 {
+    SystemClock::new().now_ms()
+}
+
+fn required_number<T: std::str::FromStr>(call: &Call, name: &str) -> ToolResult<T> {
+    let missing = || ToolError::Usage(format!("argument --{name} is required"));
+    call.flags.number(name)?.ok_or_else(missing)
+}
+
+/// The protocol has -1 for what is missing, where JSON has null.
+fn present(value: impl Into<i64>) -> Option<i64> {
+    Some(value.into()).filter(|value| *value >= 0)
+}

@@ -1,0 +1,224 @@
+//! `kafka-metadata-quorum.sh`: its command line, and the changes of voters.
+
+use std::path::Path;
+
+use clap::Command;
+use uuid::Uuid;
+
+use super::{quorum_description, required_number};
+use crate::client::Address;
+use crate::cluster_client::{ClusterError, Properties};
+use crate::common::ids::{directory_id_text, parse_directory_id};
+use crate::common::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
+use crate::config::SecurityProtocol;
+use crate::config::listeners::parse_endpoints;
+use crate::protocol::ErrorCode;
+use crate::tools::shell::connection::{broker_flags, controller_flag};
+use crate::tools::shell::files::read_text;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::java_style::joined;
+use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "metadata-quorum",
+    classes: &[
+        "org.apache.kafka.tools.MetadataQuorumCommand",
+        "kafka.admin.MetadataQuorumCommand",
+    ],
+    summary: "describes the quorum of controllers, and adds and removes voters",
+    syntax: Syntax::Argparse,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+const DOUBT: &str = "Is this a valid controller configuration file?";
+
+fn flags(command: Command) -> Command {
+    let dry_run = switch("dry-run", "Only prints what would be done.");
+    command
+        .args(broker_flags())
+        .arg(controller_flag())
+        .subcommand_required(true)
+        .subcommands([
+            Command::new("describe").about("Describes the quorum.").args([
+                switch("status", "Prints a summary."),
+                switch("replication", "Prints how far each voter and observer is."),
+                switch(
+                    "human-readable",
+                    "With --replication, prints ages in place of timestamps.",
+                ),
+            ]),
+            Command::new("add-controller")
+                .about("Gives a vote to the running controller whose properties --command-config names.")
+                .arg(&dry_run),
+            Command::new("remove-controller")
+                .about("Takes the vote from a controller.")
+                .args([
+                    value("controller-id", "ID", "The node id of the controller.")
+                        .short('i')
+                        .required(true),
+                    value(
+                        "controller-directory-id",
+                        "ID",
+                        "Its directory id, as describe prints it.",
+                    )
+                    .short('d')
+                    .allow_hyphen_values(true)
+                    .required(true),
+                    switch("unregister", "Also removes its registration."),
+                    dry_run,
+                ]),
+        ])
+}
+
+async fn run(call: &Call) -> ToolResult {
+    match call.flags.subcommand().unwrap_or_default() {
+        "describe" => quorum_description::describe(call).await,
+        "add-controller" => add_controller(call).await,
+        _ => remove_controller(call).await,
+    }
+}
+
+async fn add_controller(call: &Call) -> ToolResult {
+    let properties = call.client_properties()?;
+    if !call.flags.has("command-config") {
+        misuse!(
+            "You must supply the configuration file of the controller you are adding when using \
+             add-controller."
+        );
+    }
+    let cluster = call.cluster_with(&properties)?;
+    let (id, directory_id) = (controller_id(&properties)?, metadata_directory_id(&properties)?);
+    let listeners = controller_listeners(&properties)?;
+    let is_dry_run = call.flags.has("dry-run");
+    if !is_dry_run {
+        cluster.add_voter(id, directory_id, &listeners).await?;
+        cluster.settle().await;
+    }
+    let verb = if is_dry_run { "DRY RUN of adding" } else { "Added" };
+    let endpoints = joined(
+        listeners
+            .iter()
+            .map(|(name, address)| format!("{name}://{address}")),
+        ", ",
+    );
+    let directory_id = directory_id_text(directory_id);
+    say!(
+        call,
+        "{verb} controller {id} with directory id {directory_id} and endpoints: {endpoints}"
+    );
+    Ok(())
+}
+
+fn controller_id(properties: &Properties) -> ToolResult<i32> {
+    let roles = properties.text("process.roles").unwrap_or_default();
+    match properties.number("node.id")? {
+        None => fail!("node.id not found in configuration file. {DOUBT}"),
+        Some(..0) => fail!("node.id was negative in configuration file. {DOUBT}"),
+        Some(id) if roles.contains("controller") => Ok(id),
+        Some(_) => fail!("process.roles did not contain 'controller' in configuration file. {DOUBT}"),
+    }
+}
+
+fn metadata_directory_id(properties: &Properties) -> ToolResult<Uuid> {
+    let Some(directory) = properties
+        .text("metadata.log.dir")
+        .or(entries(properties, "log.dirs").next())
+    else {
+        fail!("Neither metadata.log.dir nor log.dirs were found. {DOUBT}");
+    };
+    let unreadable = |cause| {
+        ToolError::Failed(format!(
+            "Unable to read meta.properties from {directory}: {cause}"
+        ))
+    };
+    let text = read_text(&Path::new(directory).join(META_PROPERTIES_NAME).to_string_lossy());
+    let stored = MetaProperties::parse(&text.map_err(|error| unreadable(error.to_string()))?);
+    let missing = || ToolError::Failed(format!("No directory id found in {directory}"));
+    stored.map_err(unreadable)?.directory_id.ok_or_else(missing)
+}
+
+fn entries<'a>(properties: &'a Properties, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let entries = properties.text(key).unwrap_or_default().split(',');
+    entries.map(str::trim).filter(|entry| !entry.is_empty())
+}
+
+fn controller_listeners(properties: &Properties) -> ToolResult<Vec<(String, Address)>> {
+    let mut endpoints = Vec::new();
+    for key in ["advertised.listeners", "listeners"] {
+        let entries: Vec<String> = entries(properties, key).map(str::to_owned).collect();
+        // The quorum stores no security protocol, so the file need not have one for each listener.
+        let names = entries.iter().filter_map(|entry| entry.split_once("://"));
+        let protocols = names.map(|(name, _)| (name.to_uppercase(), SecurityProtocol::Plaintext));
+        endpoints.extend(parse_endpoints(key, &entries, &protocols.collect())?);
+    }
+    let mut listeners = Vec::new();
+    for name in entries(properties, "controller.listener.names").map(str::to_uppercase) {
+        let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.listener_name == name) else {
+            fail!("Cannot find information about controller listener name: {name}");
+        };
+        let host = if endpoint.host.is_empty() {
+            "localhost"
+        } else {
+            &endpoint.host
+        };
+        let listener = (name, Address::new(host, endpoint.port));
+        if !listeners.contains(&listener) {
+            listeners.push(listener);
+        }
+    }
+    if listeners.is_empty() {
+        fail!("controller.listener.names was not found. {DOUBT}");
+    }
+    Ok(listeners)
+}
+
+async fn remove_controller(call: &Call) -> ToolResult {
+    let (cluster, id) = (call.cluster()?, required_number::<i32>(call, "controller-id")?);
+    if id < 0 {
+        misuse!("Invalid negative --controller-id: {id}");
+    }
+    let typed = call.flags.required("controller-directory-id")?;
+    let Some(directory_id) = parse_directory_id(typed) else {
+        misuse!(
+            "Failed to parse --controller-directory-id: `{typed}` is not an id of 22 characters in base64."
+        );
+    };
+    let controller = format!(
+        "KRaft controller {id} with directory id {}",
+        directory_id_text(directory_id)
+    );
+    let unregisters = call.flags.has("unregister");
+    if call.flags.has("dry-run") {
+        say!(call, "DRY RUN of removing {controller}");
+        if unregisters {
+            say!(call, "DRY RUN of unregistering KRaft controller {id}");
+        }
+        return Ok(());
+    }
+    let with_advice = |step: &str, error: ClusterError| {
+        ToolError::Failed(format!(
+            "Failed to {step} {id}: {error}. To unregister the controller from the cluster, run \
+             `kafka-cluster.sh unregister-controller --id {id}`."
+        ))
+    };
+    cluster
+        .remove_voter(id, directory_id)
+        .await
+        .map_err(|error| match error.code() {
+            ErrorCode::UnsupportedVersion | ErrorCode::VoterNotFound if unregisters => {
+                with_advice("remove KRaft voter", error)
+            }
+            _ => error.into(),
+        })?;
+    say!(call, "Removed {controller}");
+    if unregisters {
+        let result = cluster.unregister_controller(id).await;
+        result.map_err(|error| with_advice("unregister controller", error))?;
+        say!(call, "Unregistered KRaft controller {id}");
+    }
+    cluster.settle().await;
+    Ok(())
+}

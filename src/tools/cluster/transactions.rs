@@ -1,0 +1,304 @@
+//! `kafka-transactions.sh`: lists, describes and aborts transactions.
+
+use clap::Command;
+use serde_json::{Value, json};
+
+use super::table::table;
+use super::{hanging, now_ms, present, required_number};
+use crate::cluster_client::admin::transactions::{AbortMarker, ProducerState, TransactionFilter};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind};
+use crate::common::TopicPartition;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
+use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "transactions",
+    classes: &["org.apache.kafka.tools.TransactionsCommand"],
+    summary: "lists and describes transactions, and finds and aborts those that hang",
+    syntax: Syntax::Argparse,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+fn flags(command: Command) -> Command {
+    let place = [
+        value("topic", "TOPIC", "The topic."),
+        value("partition", "INDEX", "The partition of that topic."),
+    ];
+    let required_place = place.clone().map(|flag| flag.required(true));
+    let broker = value(
+        "broker-id",
+        "ID",
+        "Asks the replicas on this broker, in place of the leaders.",
+    );
+    let version = switch(
+        "version",
+        "Prints the version of Apache Kafka that this tool follows.",
+    );
+    command.args(broker_flags()).arg(version.short('v')).subcommands([
+        Command::new("list").about("Lists the transactional ids.").args([
+            value(
+                "duration-filter",
+                "MS",
+                "Only transactions that have run for longer than this.",
+            ),
+            value("transactional-id-pattern", "REGEX", "Only ids that match this."),
+        ]),
+        Command::new("describe")
+            .about("Describes the transaction of one id.")
+            .arg(value("transactional-id", "ID", "The transactional id.").required(true)),
+        Command::new("describe-producers")
+            .about("Lists the producers that a partition knows.")
+            .args(&required_place)
+            .arg(&broker),
+        Command::new("abort")
+            .about("Aborts a hanging transaction in one partition.")
+            .args(required_place)
+            .args([
+                value(
+                    "start-offset",
+                    "OFFSET",
+                    "Where the transaction begins, as find-hanging prints it.",
+                ),
+                value(
+                    "producer-id",
+                    "ID",
+                    "In place of --start-offset, together with both epochs.",
+                ),
+                value("producer-epoch", "EPOCH", "The epoch of that producer."),
+                value("coordinator-epoch", "EPOCH", "The epoch of its coordinator."),
+            ]),
+        Command::new("find-hanging")
+            .about("Lists open transactions that no coordinator will end. It needs --topic or --broker-id.")
+            .args(place)
+            .arg(broker)
+            .arg(value(
+                "max-transaction-timeout",
+                "MINUTES",
+                "Skips transactions that wrote within this time. The default is 15.",
+            )),
+        Command::new("forceTerminateTransaction")
+            .about("Aborts the open transaction of one id, and fences its producer.")
+            .arg(value("transactionalId", "ID", "The transactional id.").required(true)),
+    ])
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let Some(subcommand) = call.flags.subcommand() else {
+        misuse!("A subcommand is required, such as list or find-hanging.");
+    };
+    let cluster = call.cluster()?;
+    match subcommand {
+        "list" => list(call, &cluster).await,
+        "describe" => describe(call, &cluster).await,
+        "describe-producers" => describe_producers(call, &cluster).await,
+        "abort" => abort(call, &cluster).await,
+        "find-hanging" => hanging::find(call, &cluster).await,
+        _ => {
+            let id = call.flags.required("transactionalId")?;
+            let result = cluster.fence_producer(id).await;
+            result.map_err(failed_to(format!("force terminate transactionalId `{id}`")))
+        }
+    }
+}
+
+pub(super) fn failed_to(step: impl std::fmt::Display) -> impl FnOnce(ClusterError) -> ToolError {
+    move |error| ToolError::Failed(format!("Failed to {step}: {error}"))
+}
+
+fn or_none(value: Option<i64>) -> String {
+    value.map_or("None".to_owned(), |value| value.to_string())
+}
+
+async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
+    let pattern = call.flags.text("transactional-id-pattern")?;
+    let filter = TransactionFilter {
+        producer_ids: Vec::new(),
+        longer_than_ms: call.flags.number::<i64>("duration-filter")?.and_then(present),
+        pattern: pattern.filter(|pattern| !pattern.is_empty()).map(str::to_owned),
+    };
+    let lists = cluster.list_transactions(&filter).await;
+    let mut lists = Vec::from_iter(lists.map_err(failed_to("list transactions"))?);
+    sort_by_hash(&mut lists, DEFAULT_CAPACITY, |(broker, _)| broker.cast_unsigned());
+    let listed = lists
+        .iter()
+        .flat_map(|(broker, list)| list.iter().map(move |it| (broker, it)));
+    if call.out.is_json() {
+        let transactions = listed.map(|(broker, it)| {
+            json!({
+                "transactional_id": it.transactional_id, "coordinator_id": broker,
+                "producer_id": it.producer_id,
+                "state": it.state,
+            })
+        });
+        call.out
+            .json(&json!({ "transactions": Value::from_iter(transactions) }));
+        return Ok(());
+    }
+    let rows = listed.map(|(broker, it)| {
+        [
+            it.transactional_id.clone(),
+            broker.to_string(),
+            it.producer_id.to_string(),
+            it.state.clone(),
+        ]
+    });
+    call.out.print(&table(
+        ["TransactionalId", "Coordinator", "ProducerId", "TransactionState"],
+        rows,
+    ));
+    Ok(())
+}
+
+async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
+    let id = call.flags.required("transactional-id")?;
+    let described = cluster.describe_transaction(id).await;
+    let mut it = described.map_err(failed_to(format!(
+        "describe transaction state of transactional-id `{id}`"
+    )))?;
+    let coordinator = cluster.coordinator(CoordinatorKind::Transaction, id).await?.id;
+    let duration_ms = it.start_time_ms.map(|start| now_ms() - start);
+    if call.out.is_json() {
+        it.partitions.sort();
+        let partitions = it
+            .partitions
+            .iter()
+            .map(|it| json!({ "topic": &*it.topic, "partition": it.partition }));
+        call.out.json(&json!({
+            "coordinator_id": coordinator, "transactional_id": id, "producer_id": it.producer_id,
+            "producer_epoch": it.producer_epoch, "state": it.state, "timeout_ms": it.timeout_ms,
+            "start_time_ms": it.start_time_ms, "duration_ms": duration_ms,
+            "partitions": Value::from_iter(partitions),
+        }));
+        return Ok(());
+    }
+    sort_by_hash(&mut it.partitions, DEFAULT_CAPACITY, partition_hash);
+    let columns = [
+        ("CoordinatorId", coordinator.to_string()),
+        ("TransactionalId", id.to_owned()),
+        ("ProducerId", it.producer_id.to_string()),
+        ("ProducerEpoch", it.producer_epoch.to_string()),
+        ("TransactionState", it.state),
+        ("TransactionTimeoutMs", it.timeout_ms.to_string()),
+        ("CurrentTransactionStartTimeMs", or_none(it.start_time_ms)),
+        ("TransactionDurationMs", or_none(duration_ms)),
+        ("TopicPartitions", joined(&it.partitions, ",")),
+    ];
+    call.out.print(&table(
+        columns.each_ref().map(|(header, _)| *header),
+        [columns.map(|(_, cell)| cell)],
+    ));
+    Ok(())
+}
+
+fn named_partition(call: &Call) -> ToolResult<TopicPartition> {
+    Ok(TopicPartition::new(
+        call.flags.required("topic")?,
+        required_number(call, "partition")?,
+    ))
+}
+
+async fn producers_of(
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    broker: Option<i32>,
+) -> ClusterResult<Vec<ProducerState>> {
+    let mut described = cluster
+        .describe_producers(std::slice::from_ref(partition), broker)
+        .await?;
+    described.remove(partition).unwrap_or(Ok(Vec::new()))
+}
+
+pub(super) fn producer_json(it: &ProducerState) -> Value {
+    json!({
+        "producer_id": it.producer_id.0, "producer_epoch": it.producer_epoch,
+        "coordinator_epoch": present(it.coordinator_epoch), "last_sequence": present(it.last_sequence),
+        "last_timestamp": present(it.last_timestamp), "start_offset": present(it.current_txn_start_offset),
+    })
+}
+
+async fn describe_producers(call: &Call, cluster: &Cluster) -> ToolResult {
+    let (partition, broker) = (named_partition(call)?, call.flags.number("broker-id")?);
+    let replica = broker.map_or("leader".to_owned(), |id| format!("broker {id}"));
+    let producers = producers_of(cluster, &partition, broker).await;
+    let producers = producers.map_err(failed_to(format!(
+        "describe producers for partition {partition} on {replica}"
+    )))?;
+    if call.out.is_json() {
+        call.out
+            .json(&json!({ "producers": Value::from_iter(producers.iter().map(producer_json)) }));
+        return Ok(());
+    }
+    let headers = [
+        "ProducerId",
+        "ProducerEpoch",
+        "LatestCoordinatorEpoch",
+        "LastSequence",
+        "LastTimestamp",
+        "CurrentTransactionStartOffset",
+    ];
+    let rows = producers.iter().map(|it| {
+        [
+            it.producer_id.0.to_string(),
+            it.producer_epoch.to_string(),
+            it.coordinator_epoch.max(-1).to_string(),
+            it.last_sequence.to_string(),
+            it.last_timestamp.to_string(),
+            or_none(present(it.current_txn_start_offset)),
+        ]
+    });
+    call.out.print(&table(headers, rows));
+    Ok(())
+}
+
+async fn abort(call: &Call, cluster: &Cluster) -> ToolResult {
+    let partition = named_partition(call)?;
+    let marker = match (
+        call.flags.number("start-offset")?,
+        call.flags.number("producer-id")?,
+    ) {
+        (Some(offset), _) => marker_for(cluster, &partition, offset).await?,
+        (None, Some(producer_id)) => AbortMarker {
+            producer_id,
+            producer_epoch: required_number(call, "producer-epoch")?,
+            coordinator_epoch: required_number::<i32>(call, "coordinator-epoch")?.max(0),
+        },
+        (None, None) => misuse!(
+            "The transaction to abort must be identified either with --start-offset or with --producer-id, \
+             --producer-epoch, and --coordinator-epoch"
+        ),
+    };
+    let result = cluster.write_abort_marker(&partition, marker).await;
+    result.map_err(failed_to(format!(
+        "abort transaction of producer {} in {partition}",
+        marker.producer_id
+    )))
+}
+
+async fn marker_for(
+    cluster: &Cluster,
+    partition: &TopicPartition,
+    start_offset: i64,
+) -> ToolResult<AbortMarker> {
+    let producers = producers_of(cluster, partition, None).await;
+    let producers = producers.map_err(failed_to(format!(
+        "validate producer state for partition {partition}"
+    )))?;
+    let Some(found) = producers
+        .iter()
+        .find(|it| present(it.current_txn_start_offset) == Some(start_offset))
+    else {
+        fail!(
+            "Could not find any open transactions starting at offset {start_offset} on partition {partition}"
+        );
+    };
+    Ok(AbortMarker {
+        producer_id: found.producer_id.0,
+        producer_epoch: found.producer_epoch.try_into().unwrap_or(i16::MAX),
+        coordinator_epoch: found.coordinator_epoch.max(0),
+    })
+}

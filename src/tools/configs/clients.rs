@@ -1,0 +1,246 @@
+//! Describes and changes quotas and SCRAM credentials.
+
+use serde_json::{Map, Value, json};
+
+use super::changes::Changes;
+use super::entity::{Entity, EntityType, Kind};
+use crate::cluster_client::Cluster;
+use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
+use crate::cluster_client::admin::scram::{NewCredential, ScramUser};
+use crate::common::client_quotas::{
+    CLIENT_ID, CONNECTION_CREATION_RATE, CONSUMER_BYTE_RATE, CONTROLLER_MUTATION_RATE, ClientQuotaEntity, IP,
+    PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE, USER,
+};
+use crate::config::value::java_double;
+use crate::security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
+use crate::tools::shell::java_style::{java_hash, joined, sort_by_hash};
+use crate::tools::shell::{Call, ToolError, ToolResult};
+
+const CLIENT_QUOTAS: &[&str] = &[
+    PRODUCER_BYTE_RATE,
+    CONSUMER_BYTE_RATE,
+    REQUEST_PERCENTAGE,
+    CONTROLLER_MUTATION_RATE,
+];
+
+/// The types in requests, and their words in the output.
+const TYPE_WORDS: [(&str, &str); 3] = [(USER, "user-principal"), (CLIENT_ID, "client-id"), (IP, "ip")];
+
+pub(super) async fn alter(cluster: &Cluster, entity: &Entity<'_>, changes: &Changes) -> ToolResult {
+    let mut valid = match entity.first_type {
+        EntityType::IPS => vec![CONNECTION_CREATION_RATE],
+        _ => CLIENT_QUOTAS.to_vec(),
+    };
+    if entity.types == [EntityType::USERS] {
+        valid.extend(ScramMechanism::ALL.map(ScramMechanism::name));
+    }
+    let unknown = Vec::from_iter(changes.keys().filter(|key| !valid.contains(key)));
+    if !unknown.is_empty() {
+        let (unknown, valid) = (unknown.join(","), valid.join(", "));
+        fail!("Unexpected config names: {unknown}. This entity takes {valid}.");
+    }
+    let is_scram = |key: &str| ScramMechanism::from_name(key).is_some();
+    if !changes.keys().any(is_scram) {
+        return alter_quotas(cluster, entity, changes).await;
+    }
+    let Some(user) = entity.given_name() else {
+        fail!("The use of --entity-default or --user-defaults is not allowed with User SCRAM Credentials.");
+    };
+    if !changes.keys().all(is_scram) {
+        fail!("Cannot alter both quota and SCRAM credential configs simultaneously.");
+    }
+    let added = changes.added.iter();
+    let added = added.filter_map(|(key, value)| Some(credential(ScramMechanism::from_name(key)?, value)));
+    let added = added.collect::<ToolResult<Vec<_>>>()?;
+    let deleted = Vec::from_iter(
+        changes
+            .deleted
+            .iter()
+            .filter_map(|key| ScramMechanism::from_name(key)),
+    );
+    Ok(cluster.alter_scram_user(user, &added, &deleted).await?)
+}
+
+/// Reads `iterations=8192,password=secret`, where the iterations may be left out.
+fn credential(mechanism: ScramMechanism, text: &str) -> ToolResult<NewCredential<'_>> {
+    let with_iterations = text
+        .strip_prefix("iterations=")
+        .and_then(|rest| rest.split_once(','));
+    let (iterations, rest) = with_iterations.unwrap_or(("-1", text));
+    let (Ok(iterations), Some(password)) = (iterations.parse(), rest.strip_prefix("password=")) else {
+        let name = mechanism.name();
+        fail!("Invalid credential property {name}. Write {name}=[iterations=8192,password=...].");
+    };
+    Ok(NewCredential {
+        mechanism,
+        iterations: if iterations == -1 {
+            MIN_ITERATIONS
+        } else {
+            iterations
+        },
+        password,
+    })
+}
+
+async fn alter_quotas(cluster: &Cluster, entity: &Entity<'_>, changes: &Changes) -> ToolResult {
+    let mut operations = Vec::new();
+    for (key, text) in &changes.added {
+        let invalid = |_| {
+            ToolError::Failed(format!(
+                "Cannot parse quota configuration value for {key}: {text}"
+            ))
+        };
+        operations.push((key.as_str(), Some(text.trim().parse().map_err(invalid)?)));
+    }
+    operations.extend(changes.deleted.iter().map(|key| (key.as_str(), None)));
+    let filter = filter_of(entity);
+    // Kafka's tool needs the right to describe even where it only adds, and fails without it.
+    let present = cluster.describe_quotas(&filter).await?;
+    let is_set = |key: &str| {
+        present
+            .iter()
+            .flat_map(|it| &it.values)
+            .any(|(each, _)| each == key)
+    };
+    let unset = Vec::from_iter(changes.deleted.iter().filter(|key| !is_set(key)));
+    if !unset.is_empty() {
+        fail!(
+            "Invalid config(s): {}. Only a quota that is set can be deleted.",
+            joined(unset, ",")
+        );
+    }
+    let parts = filter.iter().map(|(entity_type, wanted)| match wanted {
+        QuotaMatch::Name(name) => (entity_type.to_string(), Some(name.to_string())),
+        QuotaMatch::Default | QuotaMatch::Any => (entity_type.to_string(), None),
+    });
+    Ok(cluster.alter_quotas(&parts.collect(), &operations).await?)
+}
+
+fn filter_of<'a>(entity: &Entity<'a>) -> Vec<(&'static str, QuotaMatch<'a>)> {
+    let parts = entity
+        .types
+        .iter()
+        .enumerate()
+        .filter_map(|(index, entity_type)| {
+            let Kind::Quota(type_in_requests) = entity_type.kind else {
+                return None;
+            };
+            let wanted = match entity.names.get(index).copied() {
+                None => QuotaMatch::Any,
+                Some("") => QuotaMatch::Default,
+                Some(name) => QuotaMatch::Name(name),
+            };
+            Some((type_in_requests, wanted))
+        });
+    parts.collect()
+}
+
+pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>) -> ToolResult {
+    let mut quotas = cluster.describe_quotas(&filter_of(entity)).await?;
+    if !call.out.is_json() {
+        let count = quotas.len();
+        sort_by_hash(&mut quotas, count, |it| entity_hash(&it.entity));
+        call.out.print(&String::from_iter(quotas.iter().map(quotas_line)));
+    }
+    let mut users = Vec::new();
+    if entity.types == [EntityType::USERS] && !entity.names.contains(&"") {
+        users = cluster.describe_scram_users(entity.given_name()).await?;
+    }
+    let credentials = Vec::from_iter(users.iter().flat_map(|user| show_credentials(call, user)));
+    if call.out.is_json() {
+        quotas.sort_by(|one, other| one.entity.cmp(&other.entity));
+        let quotas = Vec::from_iter(quotas.iter().map(quotas_json));
+        call.out
+            .json(&json!({ "quotas": quotas, "scram_credentials": credentials }));
+    }
+    Ok(())
+}
+
+/// Prints the user's line, or with `--output json` returns the entries for the document.
+fn show_credentials(call: &Call, user: &ScramUser) -> Vec<Value> {
+    let subject = format!("SCRAM credential configs for user-principal '{}'", user.name);
+    let credentials = match &user.credentials {
+        Ok(credentials) => credentials.iter(),
+        Err(error) => {
+            let cause = error.java_text();
+            call.out.problem(&format!(
+                "Error retrieving {subject}: ExecutionException: {cause}"
+            ));
+            return Vec::new();
+        }
+    };
+    let named = credentials.map(|(it, iterations)| (it.map_or("UNKNOWN", ScramMechanism::name), iterations));
+    if call.out.is_json() {
+        let entry = |(name, count)| json!({ "user": user.name, "mechanism": name, "iterations": count });
+        return named.map(entry).collect();
+    }
+    let texts = named.map(|(name, iterations)| format!("{name}=iterations={iterations}"));
+    say!(call, "{subject} are {}", joined(texts, ", "));
+    Vec::new()
+}
+
+/// `ClientQuotaEntity.hashCode`.
+fn entity_hash(entity: &ClientQuotaEntity) -> u32 {
+    let parts = entity
+        .iter()
+        .map(|(key, name)| java_hash(key) ^ name.as_deref().map_or(0, java_hash));
+    parts.fold(31, u32::wrapping_add)
+}
+
+fn quotas_line(quotas: &EntityQuotas) -> String {
+    let parts = TYPE_WORDS.iter().filter_map(|(entity_type, word)| {
+        Some(match quotas.entity.get(*entity_type)?.as_deref() {
+            None | Some("") => format!("the default {word}"),
+            Some(name) => format!("{word} '{name}'"),
+        })
+    });
+    let mut values = Vec::from_iter(&quotas.values);
+    sort_by_hash(&mut values, quotas.values.len(), |(key, _)| java_hash(key));
+    let values = values
+        .iter()
+        .map(|(key, value)| format!("{key}={}", java_double(*value)));
+    format!(
+        "Quota configs for {} are {}\n",
+        joined(parts, ", "),
+        joined(values, ", ")
+    )
+}
+
+fn quotas_json(quotas: &EntityQuotas) -> Value {
+    let entity = quotas
+        .entity
+        .iter()
+        .map(|(entity_type, name)| (entity_type.replace('-', "_"), json!(name)));
+    let values = quotas
+        .values
+        .iter()
+        .map(|(key, value)| (key.clone(), json!(value)));
+    json!({ "entity": Map::from_iter(entity), "values": Map::from_iter(values) })
+}
+
+#[cfg(test)]
+mod clients_test {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_password_may_hold_anything(
+            password in "[a,=]{0,9}|.{0,9}",
+            iterations in prop::option::of(4096..9999),
+        ) {
+            let prefix = iterations.map(|count| format!("iterations={count},")).unwrap_or_default();
+            let text = format!("{prefix}password={password}");
+            let read = credential(ScramMechanism::Sha256, &text).unwrap();
+            prop_assert_eq!(read.iterations, iterations.unwrap_or(4096));
+            prop_assert_eq!(read.password, &password);
+        }
+
+        #[test]
+        fn a_refusal_does_not_repeat_the_text(text in "(iterations=.{0,4},?)?#.{0,9}") {
+            let refusal = credential(ScramMechanism::Sha512, &text).err().unwrap().to_string();
+            prop_assert!(!refusal.contains('#'));
+        }
+    }
+}

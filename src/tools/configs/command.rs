@@ -1,0 +1,155 @@
+//! The flags of `configs`, and which of them go together.
+
+use std::net::IpAddr;
+
+use clap::{Command, ValueHint};
+
+use super::changes::{self, Changes};
+use super::entity::{Entity, EntityType, Kind};
+use super::{clients, resources};
+use crate::tools::shell::connection::{broker_flags, controller_flag};
+use crate::tools::shell::files::read_properties;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "configs",
+    classes: &[
+        "org.apache.kafka.tools.ConfigCommand",
+        "kafka.admin.ConfigCommand",
+    ],
+    summary: "describes and changes configs, quotas, SCRAM credentials and log levels",
+    syntax: Syntax::Jopt,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+fn flags(command: Command) -> Command {
+    let actions = [
+        switch(
+            "describe",
+            "Prints what is set for an entity, or for all of its type.",
+        ),
+        switch(
+            "all",
+            "Also prints the configs that come from a file or a default.",
+        ),
+        switch("alter", "Adds and deletes configs."),
+        value(
+            "add-config",
+            "KEY=VALUE,...",
+            "A value with a comma or an equals sign needs brackets: KEY=[a,b].",
+        ),
+        value(
+            "add-config-file",
+            "FILE",
+            "Reads the new configs from this file of KEY=VALUE lines.",
+        )
+        .value_hint(ValueHint::FilePath),
+        value("delete-config", "KEY,...", "The configs to delete."),
+    ];
+    let entity = [
+        value(
+            "entity-type",
+            "TYPE",
+            "topics, brokers, broker-loggers, groups, client-metrics, users, clients or ips. Give both users \
+             and clients for the clients of a user.",
+        ),
+        value("entity-name", "NAME", "One name for each type, in their order."),
+        // Unlike a switch, this keeps the position of each use.
+        value(
+            "entity-default",
+            "",
+            "In place of a name: the default of brokers, users, clients or ips.",
+        )
+        .value_name(None)
+        .num_args(0)
+        .allow_negative_numbers(false)
+        .default_missing_value(""),
+    ];
+    let short_forms = [
+        value("topic", "NAME", "A topic."),
+        value(
+            "broker",
+            "ID",
+            "A broker, or with --bootstrap-controller a controller.",
+        ),
+        switch("broker-defaults", "All brokers."),
+        value("broker-logger", "ID", "The log levels of a node."),
+        value("group", "ID", "A group."),
+        value(
+            "client-metrics",
+            "NAME",
+            "A subscription to the metrics of clients.",
+        ),
+        value("user", "NAME", "A user's quotas and SCRAM credentials."),
+        switch("user-defaults", "The quotas of users who have none."),
+        value("client", "ID", "The quotas of a client id."),
+        switch("client-defaults", "The quotas of client ids that have none."),
+        value("ip", "ADDRESS", "The rate of new connections from an address."),
+        switch("ip-defaults", "That rate for addresses that have none."),
+    ];
+    command
+        .args(actions.map(|flag| flag.help_heading("Actions")))
+        .args(entity.map(|flag| flag.help_heading("The entity")))
+        .args(short_forms.map(|flag| flag.help_heading("The entity, in short")))
+        .args(broker_flags())
+        .arg(controller_flag())
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let action = call.flags.exactly_one(&["describe", "alter"])?;
+    call.flags.exclude("describe", &["add-config", "delete-config"])?;
+    let entity = Entity::of(&call.flags)?;
+    let cluster = call.cluster()?;
+    if let (EntityType::IPS, Some(host)) = (entity.first_type, entity.given_name())
+        && host.parse::<IpAddr>().is_err()
+        && tokio::net::lookup_host(format!("{host}:0")).await.is_err()
+    {
+        fail!("The entity name for ips must be a valid IP or resolvable host, but it is: {host}");
+    }
+    if action == "describe" {
+        entity.check_for_describe(&call.flags)?;
+        return match entity.first_type.kind {
+            Kind::Resource(kind) => resources::describe(call, &cluster, kind, &entity).await,
+            Kind::Quota(_) => clients::describe(call, &cluster, &entity).await,
+        };
+    }
+    entity.check_for_alter()?;
+    let changes = read_changes(call)?;
+    match entity.first_type.kind {
+        Kind::Resource(kind) => resources::alter(call, &cluster, kind, &entity, changes).await?,
+        Kind::Quota(_) => clients::alter(&cluster, &entity, &changes).await?,
+    }
+    cluster.settle().await;
+    let entity_type = entity.first_type;
+    match entity.given_name() {
+        Some(name) => say!(
+            call,
+            "Completed updating config for {} {name}.",
+            entity_type.singular()
+        ),
+        None => say!(
+            call,
+            "Completed updating default config for {} in the cluster.",
+            entity_type.name
+        ),
+    }
+    Ok(())
+}
+
+fn read_changes(call: &Call) -> ToolResult<Changes> {
+    let added = match (
+        call.flags.text("add-config")?,
+        call.flags.text("add-config-file")?,
+    ) {
+        (Some(_), Some(_)) => misuse!("Only one of --add-config or --add-config-file must be specified"),
+        (Some(text), None) => changes::parse_added(text, |warning| call.out.note(warning))?,
+        (None, Some(path)) => read_properties(path)?,
+        (None, None) if call.flags.has("delete-config") => Default::default(),
+        (None, None) => misuse!("--alter needs --add-config, --add-config-file or --delete-config."),
+    };
+    Changes::new(added, call.flags.texts("delete-config"))
+}

@@ -1,0 +1,21 @@
+//! The tools `configs` and `client-metrics`.
+//!
+//! ```text
+//! command           the flags of `configs`, and which of them go together
+//! entity            what the flags point at: a topic, a broker, a user with a client, ...
+//! changes           reads what is to be added and deleted
+//! resources         the configs of topics, brokers, loggers, groups and subscriptions to metrics
+//! clients           quotas and SCRAM credentials
+//! client_metrics    the tool `client-metrics`
+//! ```
+
+mod changes;
+mod client_metrics;
+mod clients;
+mod command;
+mod entity;
+mod resources;
+
+use super::shell::Tool;
+
+pub(crate) const TOOLS: &[Tool] = &[command::TOOL, client_metrics::TOOL];

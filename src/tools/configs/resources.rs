@@ -1,0 +1,248 @@
+//! Describes and changes the configs of topics, brokers, loggers, groups and subscriptions to metrics.
+
+use std::collections::BTreeSet;
+
+use indexmap::IndexSet;
+use serde_json::{Value, json};
+
+use super::changes::Changes;
+use super::entity::{Entity, EntityType};
+use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
+use crate::common::{ConfigResource, ConfigResourceType, topic_name};
+use crate::config::describe::ConfigSource;
+use crate::protocol::ErrorCode;
+use crate::tools::shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
+use crate::tools::shell::{Call, Manner, ToolError, ToolResult};
+
+/// The names in Java's admin client, by their numbers in DescribeConfigs.
+const SOURCES: [&str; 9] = [
+    "UNKNOWN",
+    "DYNAMIC_TOPIC_CONFIG",
+    "DYNAMIC_BROKER_CONFIG",
+    "DYNAMIC_DEFAULT_BROKER_CONFIG",
+    "STATIC_BROKER_CONFIG",
+    "DEFAULT_CONFIG",
+    "DYNAMIC_BROKER_LOGGER_CONFIG",
+    "DYNAMIC_CLIENT_METRICS_CONFIG",
+    "DYNAMIC_GROUP_CONFIG",
+];
+
+pub(super) async fn alter(
+    call: &Call,
+    cluster: &Cluster,
+    kind: ConfigResourceType,
+    entity: &Entity<'_>,
+    changes: Changes,
+) -> ToolResult {
+    let resource = ConfigResource::new(kind, entity.given_name().unwrap_or_default());
+    // The controllers store a broker's configs without asking it.
+    if kind == ConfigResourceType::BrokerLogger || !cluster.settings().uses_controllers {
+        require_running(call, cluster, entity).await?;
+    }
+    if kind == ConfigResourceType::BrokerLogger {
+        let loggers = cluster.configs_of(&resource).await?;
+        let loggers: BTreeSet<&str> = loggers.iter().map(|it| it.name.as_str()).collect();
+        let unknown = Vec::from_iter(changes.keys().filter(|key| !loggers.contains(key)));
+        if !unknown.is_empty() {
+            fail!("Invalid broker logger(s): {}", unknown.join(","));
+        }
+    }
+    let deleted = changes.deleted.into_iter().map(ConfigChange::Delete);
+    let added = changes
+        .added
+        .into_iter()
+        .map(|(key, value)| ConfigChange::Set(key, value));
+    Ok(cluster
+        .alter_configs_of(&resource, deleted.chain(added).collect())
+        .await?)
+}
+
+pub(super) async fn describe(
+    call: &Call,
+    cluster: &Cluster,
+    kind: ConfigResourceType,
+    entity: &Entity<'_>,
+) -> ToolResult {
+    let (entity_type, shows_all) = (entity.first_type, call.flags.has("all"));
+    let names = chosen_names(call, cluster, kind, entity).await?;
+    let resources = Vec::from_iter(names.iter().map(|name| ConfigResource::new(kind, name)));
+    let mut described = cluster.describe_configs(&resources, None, true).await;
+    let mut documents = Vec::new();
+    for resource in &resources {
+        // Kafka's tool prints the heading even if the rest fails.
+        if !call.out.is_json() {
+            call.out.line(&heading(entity_type, &resource.name, shows_all));
+        }
+        let described = described.as_mut().map_err(|error| error.clone())?;
+        let mut configs = described.remove(resource).transpose()?.unwrap_or_default();
+        configs.retain(|it| shows_all || it.config_source == own_source(resource) as i8);
+        configs.sort_by(|one, other| one.name.cmp(&other.name));
+        if call.out.is_json() {
+            documents.push(json!({
+                "entity_type": entity_type.name,
+                "entity_name": Some(&*resource.name).filter(|name| !name.is_empty()),
+                "configs": Vec::from_iter(configs.iter().map(config_json)),
+            }));
+        } else {
+            call.out
+                .print(&String::from_iter(configs.iter().map(config_line)));
+        }
+    }
+    if call.out.is_json() {
+        documents.sort_by(|one, other| one["entity_name"].as_str().cmp(&other["entity_name"].as_str()));
+        call.out.json(&json!({ "entities": documents }));
+    }
+    Ok(())
+}
+
+async fn chosen_names(
+    call: &Call,
+    cluster: &Cluster,
+    kind: ConfigResourceType,
+    entity: &Entity<'_>,
+) -> ToolResult<Vec<String>> {
+    let Some(&name) = entity.names.first() else {
+        let listing = list(cluster, kind).await?;
+        if let Some(refusal) = listing.refusal {
+            call.out.problem_on_stderr(&format!(
+                "Groups that have only configs may be missing: {refusal}"
+            ));
+        }
+        return Ok(listing.names);
+    };
+    if kind == ConfigResourceType::Topic {
+        topic_name::validate(name).map_err(ToolError::Failed)?;
+    }
+    if call.flags.has("all") {
+        require_running(call, cluster, entity).await?;
+        return Ok(vec![name.to_owned()]);
+    }
+    let listing = list(cluster, kind).await?;
+    if listing.refusal.is_none() && !listing.names.iter().any(|each| each == name) {
+        let singular = entity.first_type.singular();
+        call.out.problem(&format!(
+            "The {singular} '{name}' doesn't exist and doesn't have dynamic config."
+        ));
+        return Ok(Vec::new());
+    }
+    Ok(vec![name.to_owned()])
+}
+
+/// A script may rely on the wait for a node that is starting. A person has more likely mistyped the id.
+async fn require_running(call: &Call, cluster: &Cluster, entity: &Entity<'_>) -> ToolResult {
+    let id = entity.given_name().and_then(|name| name.parse::<i32>().ok());
+    let Some(id) = id.filter(|_| entity.first_type.is_node() && call.manner == Manner::Kavka) else {
+        return Ok(());
+    };
+    let running: BTreeSet<i32> = cluster.nodes().await?.iter().map(|node| node.id).collect();
+    if !running.contains(&id) {
+        fail!(
+            "Node {id} is not among the running nodes, which are {}.",
+            joined(running, ", ")
+        );
+    }
+    Ok(())
+}
+
+struct Listing {
+    /// In the order of Kafka's tool.
+    names: Vec<String>,
+    /// Why groups that have only configs may be missing.
+    refusal: Option<ClusterError>,
+}
+
+async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<Listing> {
+    let in_hash_order = |mut names: Vec<String>| {
+        sort_as_java_hash_map(&mut names, |name| name);
+        names
+    };
+    let mut refusal = None;
+    let names = match kind {
+        ConfigResourceType::Topic => in_hash_order(cluster.list_topics().await?),
+        ConfigResourceType::Broker | ConfigResourceType::BrokerLogger => {
+            let mut nodes = cluster.nodes().await?;
+            sort_by_hash(&mut nodes, DEFAULT_CAPACITY, |node| node.id.cast_unsigned());
+            nodes
+                .iter()
+                .map(|node| node.id.to_string())
+                .chain([String::new()])
+                .collect()
+        }
+        ConfigResourceType::Group => {
+            let groups = cluster
+                .list_groups()
+                .await?
+                .into_iter()
+                .map(|group| group.group_id);
+            let mut names: IndexSet<String> = in_hash_order(groups.collect()).into_iter().collect();
+            let refusals = [
+                ErrorCode::UnsupportedVersion,
+                ErrorCode::ClusterAuthorizationFailed,
+            ];
+            match cluster.list_config_resources(kind).await {
+                Err(error) if refusals.contains(&error.code()) => refusal = Some(error),
+                configured => names.extend(configured?),
+            }
+            names.into_iter().collect()
+        }
+        ConfigResourceType::ClientMetrics | ConfigResourceType::Unknown => {
+            cluster.list_config_resources(kind).await?
+        }
+    };
+    Ok(Listing { names, refusal })
+}
+
+/// The source of the configs that were set for the resource itself.
+fn own_source(resource: &ConfigResource) -> ConfigSource {
+    match resource.resource_type {
+        ConfigResourceType::Topic => ConfigSource::TopicConfig,
+        ConfigResourceType::Broker if resource.name.is_empty() => ConfigSource::DynamicDefaultBrokerConfig,
+        ConfigResourceType::Broker => ConfigSource::DynamicBrokerConfig,
+        ConfigResourceType::BrokerLogger => ConfigSource::DynamicBrokerLoggerConfig,
+        ConfigResourceType::ClientMetrics => ConfigSource::ClientMetricsConfig,
+        ConfigResourceType::Group => ConfigSource::GroupConfig,
+        ConfigResourceType::Unknown => ConfigSource::Unknown,
+    }
+}
+
+fn heading(entity_type: EntityType, name: &str, shows_all: bool) -> String {
+    let which = if shows_all { "All" } else { "Dynamic" };
+    match name {
+        "" => format!("Default configs for {} in the cluster are:", entity_type.name),
+        _ => format!("{which} configs for {} {name} are:", entity_type.singular()),
+    }
+}
+
+fn source_name(source: i8) -> &'static str {
+    let known = usize::try_from(source).ok().and_then(|index| SOURCES.get(index));
+    known.unwrap_or(&SOURCES[0])
+}
+
+fn config_line(config: &ConfigEntry) -> String {
+    let synonyms = config.synonyms.iter().map(|it| {
+        let value = it.value.as_deref().unwrap_or("null");
+        format!("{}:{}={value}", source_name(it.source), it.name)
+    });
+    format!(
+        "  {}={} sensitive={} synonyms={{{}}}\n",
+        config.name,
+        config.value.as_deref().unwrap_or("null"),
+        config.is_sensitive,
+        joined(synonyms, ", ")
+    )
+}
+
+fn config_json(config: &ConfigEntry) -> Value {
+    let synonyms = config.synonyms.iter().map(|it| {
+        json!({ "name": it.name.as_str(), "value": it.value.as_deref(), "source": source_name(it.source) })
+    });
+    json!({
+        "name": config.name.as_str(),
+        "value": config.value.as_deref(),
+        "source": source_name(config.config_source),
+        "is_sensitive": config.is_sensitive,
+        "is_read_only": config.read_only,
+        "synonyms": Vec::from_iter(synonyms),
+    })
+}

@@ -1,0 +1,102 @@
+//! The client and the subscription that a command line describes, and the signals that end a consumer.
+
+use std::time::Duration;
+
+use clap::Arg;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::cluster_client::consumer::{RecordSource, Subscription};
+use crate::cluster_client::{Cluster, ClusterResult, Properties};
+use crate::config::java::java_pattern;
+use crate::tools::shell::flags::value;
+use crate::tools::shell::{Call, Manner, ToolError, ToolResult};
+
+/// Java's consumers wait for their cluster for ever, and the scripts that start them rely on that.
+const STOCK_FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1 << 30);
+/// A shell reports a process that a signal has ended with 128 and the signal's number.
+const INTERRUPTED: u8 = 130;
+const TERMINATED: u8 = 143;
+
+pub(super) fn topic_flag() -> Arg {
+    value("topic", "TOPIC", "The topic to read.")
+}
+
+pub(super) fn subscription_flags() -> [Arg; 2] {
+    [
+        topic_flag(),
+        value(
+            "include",
+            "PATTERN",
+            "Reads all topics whose whole name matches this regular expression.",
+        ),
+    ]
+}
+
+pub(super) fn subscription(call: &Call) -> ToolResult<Subscription> {
+    if call.flags.exactly_one(&["topic", "include"])? == "topic" {
+        return Ok(Subscription::Topic(topic(call)?.to_owned()));
+    }
+    let pattern = call.flags.required("include")?;
+    match java_pattern::compile_whole(pattern).filter(|_| !pattern.is_empty()) {
+        Some(expression) => Ok(Subscription::Pattern(expression)),
+        None => misuse!("`{pattern}` is not a regular expression that kavka can run."),
+    }
+}
+
+pub(super) fn topic(call: &Call) -> ToolResult<&str> {
+    match call.flags.required("topic")? {
+        topic if topic.trim().is_empty() => misuse!("The name of the topic is empty."),
+        topic => Ok(topic),
+    }
+}
+
+pub(super) fn cluster(call: &Call, properties: &Properties) -> ToolResult<Cluster> {
+    let mut settings = call.cluster_with(properties)?.settings().clone();
+    if call.manner == Manner::Stock && properties.text("default.api.timeout.ms").is_none() {
+        settings.first_contact_timeout = STOCK_FIRST_CONTACT_TIMEOUT;
+    }
+    let buffer_bytes: Option<i32> = properties.number("receive.buffer.bytes")?;
+    let buffer_bytes = buffer_bytes.and_then(|bytes| u32::try_from(bytes).ok());
+    settings.connector = settings.connector.with_receive_buffer(buffer_bytes);
+    Ok(Cluster::new(settings))
+}
+
+/// From its creation on, Ctrl-C and SIGTERM no longer end the process.
+pub(super) struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    pub(super) fn new() -> std::io::Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
+    }
+
+    /// Waits for a signal, and returns the exit code that stands for it.
+    pub(super) async fn next(&mut self) -> u8 {
+        tokio::select! {
+            _ = self.interrupt.recv() => INTERRUPTED,
+            _ = self.terminate.recv() => TERMINATED,
+        }
+    }
+}
+
+/// Runs `source` while `work` uses it. `work` must end at the first signal. A second one ends the tool even
+/// if the cluster does not answer the last commit.
+pub(super) async fn drive<T>(
+    source: &impl RecordSource,
+    work: impl Future<Output = T>,
+) -> ToolResult<(T, ClusterResult<()>)> {
+    let mut signals = Signals::new()?;
+    let second_signal = async {
+        signals.next().await;
+        signals.next().await
+    };
+    tokio::select! {
+        ended = source.drive(work) => Ok(ended),
+        code = second_signal => Err(ToolError::Exit(code)),
+    }
+}

@@ -1,0 +1,288 @@
+//! What the two console consumers share: their flags, and the loop that prints records.
+//!
+//! A record is confirmed to its source, and so committed or accepted, only after stdout has taken it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use clap::{Arg, ValueHint};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::client::{self, Signals};
+use super::formatter::{self, Formatter};
+use super::stdout::{self, Stdout};
+use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
+use crate::tools::shell::files::read_properties;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::{Call, ToolError, ToolResult, property_keys};
+
+/// After a signal, a write that is under way gets this long, so that its records are not printed again.
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_millis(500);
+/// A short `--timeout-ms` must not hide why a login fails.
+const FIRST_CONTACT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The bound keeps sums with the present time from overflowing.
+const IDLE_MS_MAX: u64 = 1 << 40;
+
+pub(super) fn flags() -> [Arg; 8] {
+    let properties = "One property of the formatter: print.timestamp, print.partition, print.offset, \
+        print.delivery, print.epoch, print.headers, print.key and print.value are true or false; \
+        key.separator, line.separator, headers.separator and null.literal are texts; key.deserializer, \
+        value.deserializer and headers.deserializer are classes.";
+    [
+        value("max-messages", "COUNT", "Ends after this many records."),
+        value("timeout-ms", "MS", "Ends when no record has come for this long."),
+        value(
+            "formatter",
+            "CLASS",
+            "One of Kafka's formatters, such as those of the internal topics.",
+        ),
+        value("formatter-property", "KEY=VALUE", properties),
+        value(
+            "formatter-config",
+            "FILE",
+            "A file with properties of the formatter.",
+        )
+        .value_hint(ValueHint::FilePath),
+        value(
+            "key-deserializer",
+            "CLASS",
+            "One of Kafka's deserializers, for keys.",
+        ),
+        value(
+            "value-deserializer",
+            "CLASS",
+            "One of Kafka's deserializers, for values.",
+        ),
+        switch("enable-systest-events", "Prints shutdown_complete at the end."),
+    ]
+}
+
+/// The group that the flag, the properties and the file agree on.
+pub(super) fn group_id(call: &Call, merged: &Properties) -> ToolResult<Option<String>> {
+    let mut ids: BTreeSet<String> = call.flags.text("group")?.map(str::to_owned).into_iter().collect();
+    let flagged = call
+        .flags
+        .key_values("command-property")
+        .any(|(key, _)| key == "group.id");
+    if let Some(path) = call.flags.text("command-config")?.filter(|_| flagged) {
+        ids.extend(read_properties(path)?.remove("group.id"));
+    }
+    ids.extend(merged.0.get("group.id").cloned());
+    if ids.len() > 1 {
+        let ids = Vec::from_iter(ids).join("', '");
+        misuse!("The group ids of --group, --command-property and --command-config do not match: '{ids}'");
+    }
+    Ok(ids.pop_first())
+}
+
+#[derive(Debug)]
+enum Ending {
+    Complete,
+    NoContact,
+    Idle,
+    Signal(u8),
+    ReaderLeft,
+    CannotWrite(io::Error),
+    CannotFormat(String),
+    Failed(ClusterError),
+}
+
+pub(super) struct Console<'a> {
+    call: &'a Call,
+    formatter: Formatter,
+    stdout: Stdout,
+    pub(super) max_records: Option<u64>,
+    idle_timeout: Duration,
+    /// If not, a record that cannot be formatted ends the tool.
+    rejects_on_error: bool,
+    record_count: u64,
+}
+
+impl<'a> Console<'a> {
+    pub(super) fn new(call: &'a Call, rejects_on_error: bool) -> ToolResult<Self> {
+        let max_records = call
+            .flags
+            .number::<i64>("max-messages")?
+            .filter(|count| *count != -1);
+        let idle_ms = call
+            .flags
+            .number::<i64>("timeout-ms")?
+            .and_then(|ms| u64::try_from(ms).ok());
+        let class = call.flags.text("formatter")?.unwrap_or(formatter::DEFAULT_CLASS);
+        let formatter = Formatter::new(class, &formatter_properties(call)?, call.out.is_json());
+        Ok(Self {
+            call,
+            formatter: formatter.map_err(ToolError::Failed)?,
+            stdout: Stdout::new()?,
+            max_records: max_records.map(|count| count.try_into().unwrap_or(0)),
+            idle_timeout: Duration::from_millis(idle_ms.unwrap_or(u64::MAX).min(IDLE_MS_MAX)),
+            rejects_on_error,
+            record_count: 0,
+        })
+    }
+
+    /// How long `--timeout-ms` lets one step before the first record take.
+    pub(super) fn patience(&self) -> Duration {
+        self.idle_timeout.max(FIRST_CONTACT_TIMEOUT_MIN)
+    }
+
+    /// Gives up on what must happen before the first record when `--timeout-ms` is over.
+    pub(super) async fn prepare<T>(&self, work: impl Future<Output = ClusterResult<T>>) -> ToolResult<T> {
+        match timeout(self.patience(), work).await {
+            Ok(result) => Ok(result?),
+            Err(_) => Err(ToolError::Failed(
+                "The offsets to read were not found within --timeout-ms.".to_owned(),
+            )),
+        }
+    }
+
+    /// Prints the records of `source`, and says on stderr how it has ended.
+    pub(super) async fn run(mut self, cluster: &Cluster, source: &impl RecordSource) -> ToolResult {
+        let call = self.call;
+        match timeout(
+            self.idle_timeout.max(FIRST_CONTACT_TIMEOUT_MIN),
+            cluster.make_first_contact(),
+        )
+        .await
+        {
+            Ok(Ok(())) => {}
+            Ok(Err(error @ (ClusterError::Login(_) | ClusterError::Tls(_)))) => {
+                return self.end(Ending::Failed(error));
+            }
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) => return self.end(Ending::NoContact),
+        }
+        let signals = Signals::new()?;
+        let (ending, committed) = client::drive(source, self.print_all(source, signals)).await?;
+        if let Err(error) = committed {
+            call.out
+                .problem_on_stderr(&format!("Some records may be delivered again: {error}"));
+        }
+        self.end(ending)
+    }
+
+    /// Kafka's tools exit with 0 after a timeout, and after any error of their consumer.
+    fn end(&self, ending: Ending) -> ToolResult {
+        let call = self.call;
+        let (problem, code) = match ending {
+            Ending::NoContact => (Some("No broker has answered within --timeout-ms.".to_owned()), 0),
+            Ending::ReaderLeft => return Ok(()),
+            Ending::Complete => (None, 0),
+            Ending::Signal(code) => (None, code),
+            Ending::Idle => (
+                Some(format!(
+                    "No record came for {} ms.",
+                    self.idle_timeout.as_millis()
+                )),
+                0,
+            ),
+            Ending::CannotWrite(error) => (Some(format!("Cannot write to stdout: {error}")), 1),
+            Ending::CannotFormat(reason) => (Some(reason), 1),
+            Ending::Failed(error) => (Some(error.to_string()), call.flags.has("exit-at-end").into()),
+        };
+        problem
+            .iter()
+            .for_each(|problem| call.out.problem_on_stderr(problem));
+        call.out
+            .note(&format!("Processed a total of {} messages", self.record_count));
+        if call.flags.has("enable-systest-events") {
+            say!(call, "shutdown_complete");
+        }
+        match code {
+            0 => Ok(()),
+            code => Err(ToolError::Exit(code)),
+        }
+    }
+
+    async fn print_all(&mut self, source: &impl RecordSource, mut signals: Signals) -> Ending {
+        let (mut closed, mut idle) = (
+            pin!(stdout::closed()),
+            pin!(sleep_until(Instant::now() + self.idle_timeout)),
+        );
+        while Some(self.record_count) != self.max_records {
+            tokio::select! {
+                biased;
+                code = signals.next() => return Ending::Signal(code),
+                () = &mut closed => return Ending::ReaderLeft,
+                ready = source.ready() => match ready {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    Err(error) => return Ending::Failed(error),
+                },
+                () = &mut idle => return Ending::Idle,
+            }
+            let (count_before, mut failure) = (self.record_count, None);
+            source.read(|record| self.format(record, &mut failure));
+            let mut write = pin!(self.stdout.write_piece());
+            tokio::select! {
+                written = &mut write => match written {
+                    Ok(()) => source.confirm(),
+                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ending::ReaderLeft,
+                    Err(error) => return Ending::CannotWrite(error),
+                },
+                code = signals.next() => {
+                    if let Ok(Ok(())) = timeout(LAST_WRITE_TIMEOUT, write).await {
+                        source.confirm();
+                    }
+                    return Ending::Signal(code);
+                }
+            }
+            if let Some(reason) = failure {
+                return Ending::CannotFormat(reason);
+            }
+            if self.record_count > count_before {
+                idle.as_mut().reset(Instant::now() + self.idle_timeout);
+            }
+        }
+        Ending::Complete
+    }
+
+    /// As in Java, the fields before one that fails are printed.
+    fn format(&mut self, record: &ConsumerRecord<'_>, failure: &mut Option<String>) -> Verdict {
+        if self.stdout.is_piece_full() || Some(self.record_count) == self.max_records {
+            return Verdict::Leave;
+        }
+        self.record_count += 1;
+        let Err(reason) = self.formatter.write(record, &mut self.stdout.piece) else {
+            return Verdict::Take;
+        };
+        let reason = format!(
+            "Cannot print offset {} of {}: {reason}",
+            record.offset, record.partition
+        );
+        if self.rejects_on_error {
+            self.call.out.problem_on_stderr(&reason);
+            return Verdict::Reject;
+        }
+        *failure = Some(reason);
+        Verdict::Leave
+    }
+}
+
+fn formatter_properties(call: &Call) -> ToolResult<Properties> {
+    let mut found = Properties::default();
+    if let Some(path) = call.flags.text("formatter-config")? {
+        found.0 = read_properties(path)?;
+    }
+    for (flag, key) in [
+        ("key-deserializer", "key.deserializer"),
+        ("value-deserializer", "value.deserializer"),
+    ] {
+        if let Some(class) = call.flags.text(flag)?.filter(|class| !class.is_empty()) {
+            found.set(key, class);
+        }
+    }
+    property_keys::warn_of_ignored(
+        call,
+        "formatter-property",
+        &formatter::keys(),
+        &formatter::DESERIALIZER_KEYS,
+    );
+    for (key, value) in call.flags.key_values("formatter-property") {
+        found.set(key, value);
+    }
+    Ok(found)
+}

@@ -1,0 +1,167 @@
+//! `kavka console-consumer`: prints the records of topics.
+
+use clap::Command;
+
+use super::client;
+use super::console::{self, Console};
+use crate::cluster_client::Properties;
+use crate::cluster_client::consumer::{Consumer, ConsumerSettings, OffsetReset, Plan, Start, Subscription};
+use crate::common::TopicPartition;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "console-consumer",
+    classes: &[
+        "org.apache.kafka.tools.consumer.ConsoleConsumer",
+        "kafka.tools.ConsoleConsumer",
+    ],
+    summary: "prints the records of topics",
+    syntax: Syntax::Jopt,
+    old_spellings: &[
+        ("consumer-property", "command-property"),
+        ("consumer.config", "command-config"),
+        ("property", "formatter-property"),
+        ("whitelist", "include"),
+    ],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+fn flags(command: Command) -> Command {
+    let own = [
+        value(
+            "group",
+            "GROUP",
+            "Shares the partitions with this group, and commits what was printed.",
+        ),
+        value(
+            "partition",
+            "INDEX",
+            "Reads only this partition of the topic, without a group.",
+        ),
+        value(
+            "offset",
+            "OFFSET",
+            "Where --partition begins: a number, earliest or latest (the default).",
+        ),
+        switch(
+            "from-beginning",
+            "Begins at the first record where the group has no offset, not at the end.",
+        ),
+        value(
+            "tail",
+            "COUNT",
+            "Begins with the last COUNT records of each partition.",
+        ),
+        switch(
+            "exit-at-end",
+            "Ends where the partitions ended when the tool began.",
+        ),
+        value(
+            "isolation-level",
+            "LEVEL",
+            "read_committed hides open and aborted transactions. The default is read_uncommitted.",
+        ),
+        switch(
+            "skip-message-on-error",
+            "Goes on after a record that cannot be formatted.",
+        ),
+    ];
+    command
+        .args(client::subscription_flags())
+        .args(own)
+        .args(console::flags())
+        .args(broker_flags())
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let mut plan = plan(call)?;
+    let tail: Option<usize> = call.flags.number("tail")?;
+    let properties = properties(call)?;
+    let console = Console::new(call, call.flags.has("skip-message-on-error"))?;
+    let (settings, cluster) = (
+        ConsumerSettings::new(&properties)?,
+        client::cluster(call, &properties)?,
+    );
+    if tail.is_some() || call.flags.has("exit-at-end") {
+        let ends = console
+            .prepare(cluster.log_ends(&plan.subscription, &settings))
+            .await?;
+        if let Some(count) = tail {
+            let starts = cluster
+                .tail_starts(&ends, count, &settings, console.patience())
+                .await?
+                .into_iter();
+            plan.starts = starts
+                .map(|(partition, offset)| (partition, Start::Offset(offset)))
+                .collect();
+        }
+        plan.ends = call.flags.has("exit-at-end").then_some(ends);
+    }
+    console
+        .run(&cluster, &Consumer::new(cluster.clone(), settings, plan))
+        .await
+}
+
+fn plan(call: &Call) -> ToolResult<Plan> {
+    let flags = &call.flags;
+    let subscription = client::subscription(call)?;
+    flags.exclude("tail", &["from-beginning", "offset"])?;
+    let (topic, index) = match (&subscription, flags.number::<i32>("partition")?) {
+        (_, None) if flags.has("offset") => misuse!("The partition is required when offset is specified."),
+        (_, None) => return Ok(Plan::new(subscription)),
+        (_, Some(index @ ..0)) => misuse!("There is no partition {index}: they are counted from 0."),
+        (Subscription::Topic(topic), Some(index)) => (topic.as_str(), index),
+        (_, Some(_)) => misuse!("The topic is required when partition is specified."),
+    };
+    let start = match (flags.text("offset")?, flags.has("from-beginning")) {
+        (Some(_), true) => misuse!("Options from-beginning and offset cannot be specified together."),
+        (Some(offset), false) => start_at(offset)?,
+        (None, true) => Start::Reset(OffsetReset::Earliest),
+        (None, false) => Start::Reset(OffsetReset::Latest),
+    };
+    let partition = TopicPartition::new(topic, index);
+    let mut plan = Plan::new(Subscription::Partitions([partition.clone()].into()));
+    plan.starts.insert(partition, start);
+    Ok(plan)
+}
+
+fn start_at(offset: &str) -> ToolResult<Start> {
+    match (offset.to_ascii_lowercase().as_str(), offset.parse()) {
+        ("earliest", _) => Ok(Start::Reset(OffsetReset::Earliest)),
+        ("latest", _) => Ok(Start::Reset(OffsetReset::Latest)),
+        (_, Ok(offset @ 0..)) => Ok(Start::Offset(offset)),
+        _ => misuse!(
+            "The provided offset value '{offset}' is incorrect. Give earliest, latest, or a number from 0 on."
+        ),
+    }
+}
+
+fn properties(call: &Call) -> ToolResult<Properties> {
+    let (flags, mut properties) = (&call.flags, call.client_properties()?);
+    if let Some(group) = console::group_id(call, &properties)? {
+        if let Some(flag) = ["partition", "tail"].into_iter().find(|flag| flags.has(flag)) {
+            misuse!("Options group and {flag} cannot be specified together.");
+        }
+        properties.set("group.id", group);
+    }
+    match (properties.text("auto.offset.reset"), flags.has("from-beginning")) {
+        (Some(reset), true) if reset != "earliest" => {
+            misuse!("Can't simultaneously specify --from-beginning and 'auto.offset.reset={reset}'.")
+        }
+        (_, true) => properties.set("auto.offset.reset", "earliest"),
+        // If retention takes the first records of the tail, the others are still wanted.
+        (None | Some("latest"), false) if flags.has("tail") => {
+            properties.set("auto.offset.reset", "earliest")
+        }
+        (_, false) => {}
+    }
+    if let Some(level) = flags.text("isolation-level")? {
+        properties.set("isolation.level", level);
+    }
+    properties.set_if_absent("client.id", "console-consumer");
+    Ok(properties)
+}

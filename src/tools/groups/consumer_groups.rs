@@ -1,0 +1,291 @@
+//! The tool `consumer-groups`, and how it describes classic and consumer groups.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+
+use clap::Command;
+use serde_json::{Value, json};
+
+use super::failure::{Failure, Outcome};
+use super::logs::{Logs, Wanted};
+use super::session::{Kind, Session, run_session};
+use super::table::{
+    CLIENT_ID, CONSUMER_ID, COORDINATOR, GROUP, HOST, MEMBER_COUNT, PARTITION, TOPIC, TRAILING_SPACE,
+    assignment_json, assignment_text, fixed, growing, or_blank,
+};
+use super::{deletion, listing, offset_deletion, reset, syntax};
+use crate::cluster_client::admin::group_members::{GroupDescription, GroupMember, is_consumer_protocol};
+use crate::cluster_client::admin::groups::CommittedOffset;
+use crate::cluster_client::{ClusterResult, take_group};
+use crate::common::TopicPartition;
+use crate::common::subscription_regex::SubscriptionRegex;
+use crate::tools::shell::flags::{optional_value, value};
+use crate::tools::shell::java_style::sort_as_java_hash_map;
+use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "consumer-groups",
+    classes: &[
+        "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+        "kafka.admin.ConsumerGroupCommand",
+    ],
+    summary: "lists, describes and deletes consumer groups, and resets their offsets",
+    syntax: Syntax::Jopt,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+type Groups = BTreeMap<String, GroupDescription>;
+type Committed = BTreeMap<TopicPartition, CommittedOffset>;
+
+fn flags(command: Command) -> Command {
+    syntax::common_flags(command, Kind::Consumer).args([
+        optional_value(
+            "type",
+            "TYPE,...",
+            "With --list, shows the type and filters by it: classic or consumer.",
+        ),
+        value(
+            "validate-regex",
+            "REGEX",
+            "Says whether a consumer could subscribe to this regular expression.",
+        ),
+    ])
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let action = call
+        .flags
+        .exactly_one(&[&syntax::ACTIONS[..], &["validate-regex"]].concat())?;
+    syntax::check(&call.flags, Kind::Consumer)?;
+    syntax::require(&call.flags, "type", &["list"])?;
+    if let Some(regex) = call.flags.text("validate-regex")? {
+        validate(call, regex);
+        return Ok(());
+    }
+    if action == "reset-offsets" && !call.flags.has("dry-run") && !call.flags.has("execute") {
+        call.out
+            .note("WARN: No action will be performed as the --execute option is missing.");
+    }
+    run_session(call, Kind::Consumer, async |session| {
+        match action {
+            "list" => listing::list(session).await?,
+            "describe" => describe(session).await?,
+            "delete" => deletion::delete(session).await?,
+            "reset-offsets" => reset::reset(session).await?,
+            _ => offset_deletion::delete_committed(session).await?,
+        }
+        Ok(0)
+    })
+    .await
+}
+
+fn validate(call: &Call, regex: &str) {
+    let error = SubscriptionRegex::new(regex).err().map(|error| error.to_string());
+    match &error {
+        None => say!(call, "The regular expression `{regex}` is valid."),
+        Some(error) => call
+            .out
+            .problem(&format!("The regular expression `{regex}` is invalid: {error}.")),
+    }
+    if call.out.is_json() {
+        call.out.json(&json!({"regex": regex, "error": error}));
+    }
+}
+
+pub(super) fn check_protocol(name: &str, group: &GroupDescription) -> Outcome {
+    match is_consumer_protocol(&group.protocol_type) {
+        true => Ok(()),
+        false => Err(Failure::Thrown(format!(
+            "java.lang.IllegalArgumentException: GroupId {name} is not a consumer group ({}).",
+            group.protocol_type
+        ))),
+    }
+}
+
+async fn describe(session: &Session<'_>) -> Outcome {
+    let names = session.chosen_groups().await?;
+    let mut described = Vec::from_iter(session.cluster.describe_consumer_groups(&names).await);
+    sort_as_java_hash_map(&mut described, |(name, _)| name);
+    let mut groups = Groups::new();
+    for (name, group) in described {
+        let group = group.map_err(|error| Failure::awaited(&error))?;
+        check_protocol(&name, &group)?;
+        groups.insert(name, group);
+    }
+    let mut offsets = match session.has("members") || session.has("state") {
+        true => BTreeMap::new(),
+        false => offset_rows(session, &groups)
+            .await
+            .map_err(|error| Failure::rethrown(&error))?,
+    };
+    let mut summaries = Vec::new();
+    for (name, group) in &groups {
+        let (exists, mut summary) = (
+            remark_on_state(session, name, group),
+            session.summary(name, group),
+        );
+        if let Some(rows) = offsets.remove(name) {
+            if exists && !rows.is_empty() {
+                print_offsets(session, &rows);
+            }
+            summary["offsets"] = rows.into();
+        } else if session.has("members") {
+            summary["members"] = print_members(session, name, group).into();
+        } else if exists {
+            print_state(session, &summary);
+        }
+        summaries.extend(exists.then_some(summary));
+    }
+    session.print_json("groups", summaries);
+    Ok(())
+}
+
+/// Returns false if the group does not exist.
+fn remark_on_state(session: &Session<'_>, name: &str, group: &GroupDescription) -> bool {
+    let (out, state) = (&session.call.out, session.kind.state(&group.state));
+    match state {
+        "Dead" => session.error(&format!("Consumer group '{name}' does not exist.")),
+        _ if out.is_json() => {}
+        "Stable" => {}
+        "Empty" => out.note(&format!("\nConsumer group '{name}' has no active members.")),
+        _ => out.note(&format!("\nWarning: Consumer group '{name}' is rebalancing.")),
+    }
+    state != "Dead"
+}
+
+async fn offset_rows(session: &Session<'_>, groups: &Groups) -> ClusterResult<BTreeMap<String, Vec<Value>>> {
+    let names: Vec<String> = groups.keys().cloned().collect();
+    let mut found = session.cluster.offsets_of_groups(&names).await;
+    let committed = names.iter().map(|name| {
+        let offsets = take_group(&mut found, name)?;
+        Ok(Committed::from_iter(session.readable(name, offsets)))
+    });
+    let committed = committed.collect::<ClusterResult<Vec<Committed>>>()?;
+    let assigned = groups
+        .values()
+        .flat_map(|group| &group.members)
+        .flat_map(|it| &it.assignment);
+    let partitions = assigned.chain(committed.iter().flat_map(Committed::keys));
+    let logs = Logs::read(&session.cluster, partitions, Wanted::ENDS).await?;
+    let rows = groups.iter().zip(&committed);
+    rows.map(|((name, group), committed)| Ok((name.clone(), rows_of(name, group, committed, &logs)?)))
+        .collect()
+}
+
+/// The member with the most partitions comes first, and the partitions without a member come last.
+fn rows_of(
+    name: &str,
+    group: &GroupDescription,
+    committed: &Committed,
+    logs: &Logs,
+) -> ClusterResult<Vec<Value>> {
+    let mut members: Vec<&GroupMember> = group.members.iter().collect();
+    members.sort_by_key(|member| Reverse(member.assignment.len()));
+    let assigned: HashSet<&TopicPartition> = members.iter().flat_map(|it| &it.assignment).collect();
+    let owned = members
+        .iter()
+        .flat_map(|member| member.assignment.iter().map(|it| (it, Some(*member))));
+    let unowned = committed
+        .keys()
+        .filter(|it| !assigned.contains(it))
+        .map(|it| (it, None));
+    let rows = owned.chain(unowned).map(|(partition, member)| {
+        let (commit, end) = (committed.get(partition), logs.end(partition)?);
+        Ok(json!({
+            "group": name,
+            "topic": &*partition.topic,
+            "partition": partition.partition,
+            "leader_epoch": commit.map(|it| it.leader_epoch).filter(|epoch| *epoch >= 0),
+            "current_offset": commit.map(|it| it.offset),
+            "log_end_offset": end,
+            "lag": end.zip(commit).map(|(end, it)| end.saturating_sub(it.offset)),
+            "member_id": member.map(|it| &it.member_id),
+            "host": member.map(|it| &it.host),
+            "client_id": member.map(|it| &it.client_id),
+        }))
+    });
+    rows.collect()
+}
+
+fn print_offsets(session: &Session<'_>, rows: &[Value]) {
+    let mut columns = vec![GROUP, TOPIC, PARTITION];
+    columns.extend(
+        session
+            .has("verbose")
+            .then_some(fixed("LEADER-EPOCH", "leader_epoch", 15)),
+    );
+    columns.extend([
+        fixed("CURRENT-OFFSET", "current_offset", 15),
+        fixed("LOG-END-OFFSET", "log_end_offset", 15),
+        fixed("LAG", "lag", 15),
+        CONSUMER_ID,
+        HOST,
+        fixed("CLIENT-ID", "client_id", 0),
+    ]);
+    session.print_table(&columns, rows);
+}
+
+/// Returns the rows.
+fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) -> Vec<Value> {
+    let rows = group.members.iter().map(|it| {
+        json!({
+            "group": name,
+            "member_id": it.member_id,
+            "instance_id": it.instance_id,
+            "host": it.host,
+            "client_id": it.client_id,
+            "partition_count": it.assignment.len(),
+            "epoch": it.epoch,
+            "assignment": assignment_json(&it.assignment),
+            "target_epoch": group.assignment_epoch,
+            "target_assignment": it.target_assignment.as_ref().map(assignment_json),
+            "upgraded": it.is_upgraded,
+        })
+    });
+    let rows: Vec<Value> = rows.collect();
+    let has_instance = group
+        .members
+        .iter()
+        .any(|it| it.instance_id.as_ref().is_some_and(|id| !id.is_empty()));
+    let mut columns = vec![GROUP, CONSUMER_ID];
+    columns
+        .extend(has_instance.then_some(growing("GROUP-INSTANCE-ID", "instance_id", 17).shown_as(or_blank)));
+    columns.extend([HOST, CLIENT_ID, fixed("#PARTITIONS", "partition_count", 15)]);
+    if session.has("verbose") {
+        let show = |it: &Value| {
+            Some(assignment_text(it))
+                .filter(|it| !it.is_empty())
+                .unwrap_or("-".to_owned())
+        };
+        columns.extend([
+            fixed("CURRENT-EPOCH", "epoch", 15),
+            growing("CURRENT-ASSIGNMENT", "assignment", 20).shown_as(show),
+            fixed("TARGET-EPOCH", "target_epoch", 15),
+            growing("TARGET-ASSIGNMENT", "target_assignment", 20).shown_as(show),
+        ]);
+        let has_member = |is_upgraded| group.members.iter().any(|it| it.is_upgraded == Some(is_upgraded));
+        columns.extend((has_member(true) && has_member(false)).then_some(fixed("UPGRADED", "upgraded", 0)));
+    } else {
+        columns.push(TRAILING_SPACE);
+    }
+    session.print_table(&columns, &rows);
+    rows
+}
+
+fn print_state(session: &Session<'_>, summary: &Value) {
+    let mut columns = vec![
+        GROUP,
+        COORDINATOR,
+        fixed("ASSIGNMENT-STRATEGY", "assignor", 20),
+        fixed("STATE", "state", 20),
+    ];
+    if session.has("verbose") {
+        columns.push(fixed("GROUP-EPOCH", "group_epoch", 15));
+        columns.push(fixed("TARGET-ASSIGNMENT-EPOCH", "assignment_epoch", 25));
+    }
+    columns.push(MEMBER_COUNT);
+    session.print_table(&columns, std::slice::from_ref(summary));
+}

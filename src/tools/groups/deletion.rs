@@ -1,0 +1,148 @@
+//! `--delete` for consumer, share and streams groups. A coordinator refuses to delete a group with members.
+
+use std::collections::HashMap;
+
+use serde_json::json;
+
+use super::failure::Outcome;
+use super::internal_topics;
+use super::names::distinct;
+use super::session::{Kind, Session};
+use crate::cluster_client::{ClusterError, take_group};
+use crate::protocol::ErrorCode;
+use crate::tools::shell::java_style::{
+    DEFAULT_CAPACITY, java_hash, joined, sort_as_java_hash_map, sort_by_hash,
+};
+
+/// Groups, each with the exception that kept it from being deleted.
+type Refusals = Vec<(String, String)>;
+
+pub(super) async fn delete(session: &Session<'_>) -> Outcome {
+    let mut groups = distinct(session.chosen_groups().await?);
+    let mut failed = match session.kind {
+        Kind::Consumer => Vec::new(),
+        _ => take_unfit(session, &mut groups).await?,
+    };
+    // The tool for share groups copies these into a map that is just large enough.
+    let capacity = if session.kind == Kind::Share && !failed.is_empty() {
+        0
+    } else {
+        DEFAULT_CAPACITY
+    };
+    sort_as_java_hash_map(&mut failed, |(group, _)| group);
+    sort_as_java_hash_map(&mut groups, |group| group);
+    let topics = match session.has("delete-all-internal-topics") {
+        true => internal_topics::of_groups(session, &groups).await,
+        false => HashMap::new(),
+    };
+    let (mut results, mut deleted) = (session.cluster.delete_groups(&groups).await, Vec::new());
+    for group in groups {
+        match take_group(&mut results, &group) {
+            Ok(()) => deleted.push(group),
+            Err(error) => failed.push((group, error.java_text())),
+        }
+    }
+    sort_as_java_hash_map(&mut deleted, |group| group);
+    sort_by_hash(&mut failed, capacity, |(group, _)| java_hash(group));
+    let topic_failures = internal_topics::delete_with_groups(session, &deleted, &topics).await;
+    report(session, &deleted, &failed);
+    if !topics.is_empty() && !deleted.is_empty() {
+        deleted.retain(|group| topics.contains_key(group));
+        report_topics(session, &deleted, topic_failures);
+    }
+    Ok(())
+}
+
+/// DeleteGroups deletes a group of any type, so the groups of other kinds must be kept from it.
+async fn take_unfit(session: &Session<'_>, groups: &mut Vec<String>) -> Outcome<Refusals> {
+    let listed = session.all_groups().await?;
+    let states: HashMap<&str, &str> = listed
+        .iter()
+        .map(|it| (&*it.group_id, session.kind.state(&it.state)))
+        .collect();
+    let mut refusals = Vec::new();
+    groups.retain(|group| {
+        let exception = match states.get(group.as_str()).copied() {
+            Some("Empty") => return true,
+            state => refusal(session.kind, group, state),
+        };
+        refusals.push((group.clone(), exception));
+        false
+    });
+    Ok(refusals)
+}
+
+/// `state` is missing if no group of this kind has the name.
+fn refusal(kind: Kind, group: &str, state: Option<&str>) -> String {
+    let title = if kind == Kind::Share { "Share" } else { "Streams" };
+    let (class, message) = match state {
+        Some("Dead") => (
+            "java.lang.IllegalStateException".to_owned(),
+            format!("{title} group '{group}' group state is DEAD."),
+        ),
+        Some(_) => (
+            ClusterError::from(ErrorCode::NonEmptyGroup).java_class(),
+            format!("{title} group '{group}' is not EMPTY."),
+        ),
+        None if kind == Kind::Share => (
+            ClusterError::from(ErrorCode::GroupIdNotFound).java_class(),
+            format!("Group '{group}' is not a share group."),
+        ),
+        None => (
+            "java.lang.IllegalArgumentException".to_owned(),
+            format!("Group '{group}' does not exist or is not a streams group."),
+        ),
+    };
+    format!("{class}: {message}")
+}
+
+fn report(session: &Session<'_>, deleted: &[String], failed: &Refusals) {
+    let (call, kind) = (session.call, session.kind.name());
+    let (names, end) = match session.kind {
+        Kind::Streams => (format!("'{}'", deleted.join("', '")), "."),
+        _ => (joined(deleted.iter().map(|group| format!("'{group}'")), ", "), ""),
+    };
+    if failed.is_empty() {
+        say!(
+            call,
+            "Deletion of requested {kind} groups ({names}) was successful."
+        );
+    } else {
+        session.error(&format!("Deletion of some {kind} groups failed:"));
+        for (group, exception) in failed {
+            say!(call, "* Group '{group}' could not be deleted due to: {exception}");
+        }
+        if !deleted.is_empty() {
+            say!(
+                call,
+                "\nThese {kind} groups were deleted successfully: {names}{end}"
+            );
+        }
+    }
+    let deleted = deleted.iter().map(|group| json!({"group": group, "error": null}));
+    let failed = failed
+        .iter()
+        .map(|(group, exception)| json!({"group": group, "error": exception}));
+    session.print_json("groups", deleted.chain(failed).collect());
+}
+
+fn report_topics(session: &Session<'_>, groups: &[String], mut failures: Vec<(String, ClusterError)>) {
+    let call = session.call;
+    if failures.is_empty() {
+        let names = groups.join("', '");
+        return say!(
+            call,
+            "Deletion of associated internal topics of the streams groups ('{names}') was successful."
+        );
+    }
+    call.out
+        .problem("Deletion of some associated internal topics failed:");
+    sort_as_java_hash_map(&mut failures, |(group, _)| group);
+    for (group, error) in failures {
+        let exception = error.java_text();
+        say!(
+            call,
+            "* Internal topics of the streams group '{group}' could not be deleted due to: {exception}"
+        );
+    }
+}

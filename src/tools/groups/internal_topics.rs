@@ -1,0 +1,169 @@
+//! Finds and deletes the topics that a Kafka Streams application has created for itself.
+//!
+//! Unless the user names it, a topic is deleted only if its name shows that it belongs to the application.
+
+use std::collections::{HashMap, HashSet};
+
+use super::names::distinct;
+use super::session::Session;
+use crate::cluster_client::admin::streams_groups::StreamsGroup;
+use crate::cluster_client::{Cluster, ClusterError};
+use crate::protocol::ErrorCode;
+use crate::tools::shell::java_style::sort_as_java_hash_map;
+
+const ENDINGS: [&str; 4] = [
+    "-changelog",
+    "-repartition",
+    "-subscription-registration-topic",
+    "-subscription-response-topic",
+];
+const JOIN_ENDINGS: [&str; 2] = [
+    "-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-",
+    "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-",
+];
+
+pub(super) fn is_internal(topic: &str, application: &str) -> bool {
+    let is_of_join = topic.strip_suffix("-topic").is_some_and(|numbered| {
+        let stem = numbered.trim_end_matches(|letter: char| letter.is_ascii_digit());
+        stem != numbered && JOIN_ENDINGS.iter().any(|ending| stem.ends_with(ending))
+    });
+    topic
+        .strip_prefix(application)
+        .is_some_and(|rest| rest.starts_with('-'))
+        && (is_of_join || ENDINGS.iter().any(|ending| topic.ends_with(ending)))
+}
+
+/// Returns the topics that were not deleted.
+pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String, ClusterError)> {
+    let names = distinct(topics.iter().map(String::as_str).collect());
+    if names.is_empty() {
+        return Vec::new();
+    }
+    let mut failures: Vec<(String, ClusterError)> = match cluster.delete_topics(&names).await {
+        Ok(mut results) => {
+            let failures = names.iter().filter_map(|name| {
+                let left_out = || Err(ClusterError::left_out(name));
+                let error = results.remove(*name).unwrap_or_else(left_out).err()?;
+                Some(((*name).to_owned(), error))
+            });
+            failures.collect()
+        }
+        Err(error) => names
+            .iter()
+            .map(|name| ((*name).to_owned(), error.clone()))
+            .collect(),
+    };
+    cluster.settle().await;
+    sort_as_java_hash_map(&mut failures, |(name, _)| name);
+    failures
+}
+
+fn of_group(session: &Session<'_>, group: &StreamsGroup) -> Vec<String> {
+    let (name, inputs) = (
+        group.described.group_id.as_str(),
+        group.input_topics().collect::<HashSet<_>>(),
+    );
+    let mut topics = Vec::new();
+    for subtopology in group.subtopologies() {
+        for declared in [
+            &subtopology.repartition_source_topics,
+            &subtopology.state_changelog_topics,
+        ] {
+            let mut declared: Vec<&str> = declared.iter().map(|topic| topic.name.as_str()).collect();
+            sort_as_java_hash_map(&mut declared, |topic| topic);
+            for topic in declared.into_iter().filter(|topic| !inputs.contains(topic)) {
+                match is_internal(topic, name) {
+                    true => topics.push(topic.to_owned()),
+                    false => session.error(&format!(
+                        "The internal topic '{topic}' is not inferred as internal and thus will not be \
+                         deleted with the group '{name}'."
+                    )),
+                }
+            }
+        }
+    }
+    topics
+}
+
+/// Groups without internal topics are left out.
+pub(super) async fn of_groups(session: &Session<'_>, groups: &[String]) -> HashMap<String, Vec<String>> {
+    let described = session.cluster.describe_streams_groups(groups, false).await;
+    if let Some(error) = described.values().find_map(|group| group.as_ref().err()) {
+        session.error(&format!(
+            "Retrieving internal topics failed due to {}",
+            error.java_text()
+        ));
+        return HashMap::new();
+    }
+    let topics = groups.iter().filter_map(|name| {
+        let topics = of_group(session, described.get(name)?.as_ref().ok()?);
+        (!topics.is_empty()).then(|| (name.clone(), topics))
+    });
+    topics.collect()
+}
+
+/// Returns the groups of which a topic is left, each with its first error.
+pub(super) async fn delete_with_groups(
+    session: &Session<'_>,
+    deleted_groups: &[String],
+    topics: &HashMap<String, Vec<String>>,
+) -> Vec<(String, ClusterError)> {
+    let mut failed_groups = Vec::new();
+    for (group, topics) in deleted_groups
+        .iter()
+        .filter_map(|group| topics.get_key_value(group))
+    {
+        let failures = delete(&session.cluster, topics).await;
+        for (topic, _) in &failures {
+            say!(session.call, "Failed to delete internal topic: {topic}");
+        }
+        failed_groups.extend(
+            failures
+                .into_iter()
+                .next()
+                .map(|(_, error)| (group.clone(), error)),
+        );
+    }
+    failed_groups
+}
+
+/// `is_whole` is false if the reset has missed a partition, whose offset would not fit an empty state.
+pub(super) async fn delete_after_reset(session: &Session<'_>, group: &StreamsGroup, is_whole: bool) {
+    let name = group.described.group_id.as_str();
+    let topics = match session.has("delete-all-internal-topics") {
+        true => of_group(session, group),
+        false => session.call.flags.texts("delete-internal-topic").to_vec(),
+    };
+    if !is_whole && !topics.is_empty() {
+        return session.call.out.problem_on_stderr(&format!(
+            "The internal topics of the group '{name}' are kept, because not all its partitions were reset."
+        ));
+    }
+    if let Some((_, error)) = delete(&session.cluster, &topics).await.first() {
+        let cause = match error.code() {
+            ErrorCode::UnknownTopicOrPartition => "because the topics do not exist.".to_owned(),
+            _ => format!("due to {}", error.java_text()),
+        };
+        session.error(&format!(
+            "Deleting internal topics for group '{name}' failed {cause}"
+        ));
+    }
+}
+
+#[cfg(test)]
+mod internal_topics_test {
+    use super::*;
+
+    #[test]
+    fn only_the_names_that_streams_gives_are_internal() {
+        for (topic, expected) in [
+            ("app-counts-changelog", true),
+            ("app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic", true),
+            ("app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE--topic", false),
+            ("app2-counts-changelog", false),
+            ("app-output", false),
+        ] {
+            assert_eq!(is_internal(topic, "app"), expected, "{topic}");
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Lists groups: the tool `groups` for all types, and `--list` of the tools for one kind.
+
+use clap::Command;
+use serde_json::{Value, json};
+
+use super::failure::{Failure, Outcome};
+use super::names::{TYPES, UNKNOWN, filter_of, spelled_as};
+use super::session::{Kind, Session};
+use super::table::{GROUP, TRAILING_SPACE, fixed, table, widest};
+use crate::cluster_client::admin::group_members::is_consumer_protocol;
+use crate::cluster_client::admin::groups::ListedGroup;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::java_style::sort_as_java_hash_map;
+use crate::tools::shell::{Call, Syntax, Tool, ToolError, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "groups",
+    classes: &["org.apache.kafka.tools.GroupsCommand"],
+    summary: "lists the groups of all types",
+    syntax: Syntax::Jopt,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+fn flags(command: Command) -> Command {
+    let flags = [
+        switch("list", "Lists the groups."),
+        value(
+            "group-type",
+            "TYPE",
+            "Only groups of this type: classic, consumer, share or streams.",
+        ),
+        value(
+            "protocol",
+            "PROTOCOL",
+            "Only groups with this protocol type, such as connect.",
+        ),
+        switch(
+            "consumer",
+            "Only the groups of consumers, whether classic or not.",
+        ),
+        switch("share", "Only share groups."),
+        switch("streams", "Only streams groups."),
+    ];
+    command.args(flags).args(broker_flags())
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let flags = &call.flags;
+    flags.exactly_one(&["list"])?;
+    for name in ["consumer", "share", "streams"] {
+        flags.exclude(name, &["consumer", "share", "streams", "group-type", "protocol"])?;
+    }
+    let group_type = flags
+        .text("group-type")?
+        .or(["share", "streams"].into_iter().find(|name| flags.has(name)));
+    let (group_type, protocol) = (
+        group_type.map(|name| spelled_as(&TYPES, name)),
+        flags.text("protocol")?,
+    );
+    if group_type == Some(UNKNOWN) {
+        misuse!("--group-type must be a valid group type.");
+    }
+    let mut groups = call.cluster()?.list_groups().await.map_err(|error| {
+        call.out
+            .problem(&format!("Error while executing groups command : {error}"));
+        ToolError::Exit(1)
+    })?;
+    sort_as_java_hash_map(&mut groups, |group| &group.group_id);
+    groups.retain(|group| {
+        group_type.is_none_or(|wanted| wanted == type_of(group))
+            && protocol.is_none_or(|wanted| wanted == group.protocol_type)
+            && (!flags.has("consumer") || is_consumer_protocol(&group.protocol_type))
+    });
+    let rows: Vec<Value> = groups.iter().map(row).collect();
+    if call.out.is_json() {
+        call.out.json(&json!({"groups": rows}));
+        return Ok(());
+    }
+    let width = widest(groups.iter().flat_map(|it| [&it.group_id, &it.protocol_type]), 20);
+    let columns = [
+        fixed("GROUP", "group", width),
+        fixed("TYPE", "type", width),
+        fixed("PROTOCOL", "protocol", width),
+        TRAILING_SPACE,
+    ];
+    // Only the titles lack the space at the end.
+    call.out.print(&table(&columns, &rows).replacen(" \n", "\n", 1));
+    Ok(())
+}
+
+fn type_of(group: &ListedGroup) -> &'static str {
+    spelled_as(&TYPES, &group.group_type)
+}
+
+fn row(group: &ListedGroup) -> Value {
+    json!({
+        "group": group.group_id,
+        "type": type_of(group),
+        "protocol": group.protocol_type,
+        "state": group.state,
+    })
+}
+
+pub(super) async fn list(session: &Session<'_>) -> Outcome {
+    let (call, kind) = (session.call, session.kind);
+    let filter = |name, valid| {
+        let list = call.flags.text(name).map_err(Failure::of_flag)?;
+        filter_of(name, list.unwrap_or_default(), valid)
+    };
+    let (types, states) = (
+        filter("type", &["Classic", "Consumer"][..])?,
+        filter("state", kind.states())?,
+    );
+    let is_wanted = |group: &ListedGroup| {
+        (types.is_empty() || types.contains(&type_of(group)))
+            && (states.is_empty() || states.contains(&kind.state(&group.state)))
+    };
+    let has_columns = session.has("type") || session.has("state");
+    let groups = match has_columns {
+        true => session
+            .listed(is_wanted)
+            .await
+            .map_err(|error| Failure::awaited(&error))?,
+        false => session.all_groups().await?,
+    };
+    let rows: Vec<Value> = groups.iter().map(row).collect();
+    let names = groups.iter().map(|group| &group.group_id);
+    if call.out.is_json() {
+        session.print_json("groups", rows);
+    } else if !has_columns {
+        call.out
+            .print(&names.flat_map(|name| [name, "\n"]).collect::<String>());
+    } else if kind == Kind::Consumer {
+        let mut columns = vec![fixed("GROUP", "group", widest(names, 15) + 10)];
+        columns.extend(session.has("type").then_some(fixed("TYPE", "type", 20)));
+        columns.extend(session.has("state").then_some(fixed("STATE", "state", 20)));
+        call.out.print(&table(&columns, &rows));
+    } else {
+        call.out
+            .print(&table(&[GROUP, fixed("STATE", "state", 0)], &rows));
+    }
+    Ok(())
+}

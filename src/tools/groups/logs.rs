@@ -1,0 +1,112 @@
+//! Asks once about the logs of all partitions that a command touches, however many groups read them.
+//!
+//! Nothing here waits for a partition that has no leader.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::{OptionFuture, join3};
+
+use super::plan::LogRange;
+use crate::cluster_client::admin::offsets::IsolationLevel;
+use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, Metadata};
+use crate::common::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::protocol::special_timestamps::{EARLIEST, LATEST};
+
+pub(crate) struct Logs {
+    pub(crate) metadata: Metadata,
+    starts: ByPartition<i64>,
+    ends: ByPartition<i64>,
+    at_time: ByPartition<i64>,
+}
+
+/// What to ask for besides the ends of the logs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Wanted {
+    pub(crate) starts: bool,
+    pub(crate) time_ms: Option<i64>,
+    pub(crate) isolation_level: IsolationLevel,
+}
+
+impl Wanted {
+    pub(crate) const ENDS: Self = Self {
+        starts: false,
+        time_ms: None,
+        isolation_level: IsolationLevel::ReadUncommitted,
+    };
+    pub(crate) const RANGES: Self = Self {
+        starts: true,
+        ..Self::ENDS
+    };
+}
+
+impl Logs {
+    pub(crate) async fn read(
+        cluster: &Cluster,
+        partitions: impl IntoIterator<Item = &TopicPartition>,
+        wanted: Wanted,
+    ) -> ClusterResult<Self> {
+        let mut partitions: BTreeSet<&TopicPartition> = partitions.into_iter().collect();
+        let mut topics: Vec<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
+        topics.dedup();
+        let metadata = cluster.metadata(Some(&topics)).await?;
+        partitions.retain(|it| metadata.partition(it).is_ok_and(|found| found.leader.is_some()));
+        let ask =
+            |time| cluster.list_offsets(partitions.iter().copied().cloned(), time, wanted.isolation_level);
+        let starts = OptionFuture::from(wanted.starts.then(|| ask(EARLIEST)));
+        let (starts, ends, at_time) =
+            join3(starts, ask(LATEST), OptionFuture::from(wanted.time_ms.map(ask))).await;
+        Ok(Self {
+            starts: starts.transpose()?.unwrap_or_default(),
+            ends: ends?,
+            at_time: at_time.transpose()?.unwrap_or_default(),
+            metadata,
+        })
+    }
+
+    /// `None` for a partition without a leader.
+    pub(crate) fn end(&self, partition: &TopicPartition) -> ClusterResult<Option<i64>> {
+        self.metadata.partition(partition)?;
+        self.ends.get(partition).cloned().transpose()
+    }
+
+    pub(crate) fn range(&self, partition: &TopicPartition) -> ClusterResult<LogRange> {
+        let offset = |offsets: &ByPartition<i64>| offsets.get(partition).cloned().transpose();
+        let (Some(start), Some(end)) = (offset(&self.starts)?, offset(&self.ends)?) else {
+            return Err(self.why_unknown(partition));
+        };
+        let at_time = offset(&self.at_time)?.filter(|offset| *offset >= 0);
+        Ok(LogRange { start, end, at_time })
+    }
+
+    fn why_unknown(&self, partition: &TopicPartition) -> ClusterError {
+        let topic = &partition.topic;
+        let cause = match (self.metadata.topic(topic), self.metadata.partition(partition)) {
+            (Err(error), _) if error.code() != ErrorCode::UnknownTopicOrPartition => return error,
+            (Err(_), _) => format!("metadata for topic `{topic}` could not be found"),
+            (Ok(_), Err(_)) => "the topic has no such partition".to_owned(),
+            (Ok(_), Ok(_)) => {
+                return ClusterError::api(
+                    ErrorCode::LeaderNotAvailable,
+                    format!("{partition} has no leader"),
+                );
+            }
+        };
+        let message = format!("Failed to fetch metadata for partition {partition} because {cause}");
+        ClusterError::api(ErrorCode::UnknownTopicOrPartition, message)
+    }
+}
+
+/// All partitions of a topic.
+pub(crate) fn partitions_of(metadata: &Metadata, topic: &str) -> ClusterResult<Vec<TopicPartition>> {
+    let name = std::sync::Arc::<str>::from(topic);
+    let partitions = metadata.topic(topic)?.partitions.iter();
+    Ok(partitions
+        .map(|it| TopicPartition::new(name.clone(), it.index))
+        .collect())
+}
+
+pub(crate) async fn metadata_of(cluster: &Cluster, topics: &[String]) -> ClusterResult<Metadata> {
+    let topics: Vec<&str> = topics.iter().map(String::as_str).collect();
+    cluster.metadata(Some(&topics)).await
+}

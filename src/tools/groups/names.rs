@@ -1,0 +1,120 @@
+//! Reads the names of states, types and partitions, and orders names as Kafka's tools do. Pure.
+
+use std::collections::HashSet;
+use std::hash::Hash;
+
+use super::failure::{Failure, Outcome};
+use crate::common::TopicPartition;
+use crate::tools::shell::java_style::{DEFAULT_CAPACITY, partition_hash, sort_by_hash};
+
+pub(super) const UNKNOWN: &str = "Unknown";
+pub(super) const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
+
+/// The one of `names` that `text` is in any case, or [`UNKNOWN`].
+pub(super) fn spelled_as(names: &[&'static str], text: &str) -> &'static str {
+    let found = names.iter().find(|name| name.eq_ignore_ascii_case(text));
+    found.copied().unwrap_or(UNKNOWN)
+}
+
+/// True for the states in which a group has no members.
+pub(crate) fn is_inactive(state: &str) -> bool {
+    matches!(state, "Empty" | "Dead")
+}
+
+/// Reads a list of states or of types, as `what` says. An empty list stands for all.
+pub(super) fn filter_of(what: &str, list: &str, valid: &[&'static str]) -> Outcome<Vec<&'static str>> {
+    let names: Vec<_> = parts(list, ',')
+        .map(|name| spelled_as(valid, name.trim()))
+        .collect();
+    match names.contains(&UNKNOWN) {
+        true => Err(Failure::Usage(format!(
+            "Invalid {what} list '{list}'. Valid are: {}",
+            valid.join(", ")
+        ))),
+        false => Ok(names),
+    }
+}
+
+/// Splits as Java does, which drops the empty parts at the end.
+fn parts(text: &str, separator: char) -> impl Iterator<Item = &str> {
+    text.trim_end_matches(separator).split_terminator(separator)
+}
+
+/// What the values of a flag such as `--topic` name: `TOPIC:0,1` or a whole topic.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Selection {
+    pub(super) partitions: Vec<TopicPartition>,
+    pub(super) topics: Vec<String>,
+}
+
+impl Selection {
+    pub(super) fn of(values: &[String]) -> Outcome<Self> {
+        let mut selection = Self::default();
+        for value in values {
+            if !value.contains(':') {
+                selection.topics.push(value.clone());
+                continue;
+            }
+            let [topic, indexes] = parts(value, ':').collect::<Vec<_>>()[..] else {
+                let message = format!("Invalid topic arg '{value}', expected topic name and partitions");
+                return Err(Failure::Usage(message));
+            };
+            for index in parts(indexes, ',') {
+                let invalid = |_| {
+                    Failure::Usage(format!(
+                        "Invalid partition '{index}' specified in topic arg '{value}'"
+                    ))
+                };
+                selection
+                    .partitions
+                    .push(TopicPartition::new(topic, index.parse().map_err(invalid)?));
+            }
+        }
+        selection.topics = distinct(selection.topics);
+        Ok(selection)
+    }
+}
+
+/// Keeps the first of equal values.
+pub(super) fn distinct<T: Clone + Eq + Hash>(mut values: Vec<T>) -> Vec<T> {
+    let mut seen = HashSet::new();
+    values.retain(|value| seen.insert(value.clone()));
+    values
+}
+
+/// Puts entries into the order of a `HashMap` whose keys are partitions.
+pub(super) fn sort_by_partition_hash<T>(entries: &mut [T], partition: impl Fn(&T) -> &TopicPartition) {
+    sort_by_hash(entries, DEFAULT_CAPACITY, |entry| {
+        partition_hash(partition(entry))
+    });
+}
+
+#[cfg(test)]
+mod names_test {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn topics_are_named_whole_or_with_partitions() {
+        let selection = Selection::of(&["a:2,0,", "b", "b"].map(String::from)).unwrap();
+        assert_eq!(
+            selection.partitions,
+            [2, 0].map(|index| TopicPartition::new("a", index))
+        );
+        assert_eq!(selection.topics, ["b"]);
+        for wrong in ["a:", "a:1:2", "a:x", "a:1,,2", "a:2147483648"] {
+            assert!(Selection::of(&[wrong.to_owned()]).is_err(), "{wrong}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_read_or_refused(text in "[a:,0-9ä -]{0,12}") {
+            if let Ok(selection) = Selection::of(std::slice::from_ref(&text)) {
+                prop_assert_eq!(selection.topics.is_empty(), text.contains(':'));
+            }
+            prop_assert_eq!(filter_of("types", &text, &TYPES).is_ok(), text.trim_matches(',').is_empty());
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! `--delete-offsets`. The coordinator refuses it for a topic that a member of the group reads.
+
+use std::collections::HashSet;
+
+use serde_json::{Value, json};
+
+use super::failure::{Failure, Outcome};
+use super::logs::{metadata_of, partitions_of};
+use super::names::{Selection, distinct, sort_by_partition_hash};
+use super::session::Session;
+use super::table::{Column, PARTITION, TOPIC, fixed};
+use crate::cluster_client::{ClusterError, ClusterResult, take_group};
+use crate::common::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::tools::shell::java_style::sort_as_java_hash_map;
+
+/// For consumer and streams groups.
+pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
+    let group = session.only_group()?;
+    let (mut partitions, mut results) = (Vec::new(), Vec::new());
+    if session.has("all-input-topics") {
+        partitions = input_partitions(session, group)
+            .await
+            .map_err(|error| Failure::rethrown(&error))?;
+    } else {
+        let selection = Selection::of(session.call.flags.texts(session.kind.topic_flags().0))?;
+        let metadata = metadata_of(&session.cluster, &selection.topics).await;
+        partitions.extend(selection.partitions);
+        for topic in &selection.topics {
+            match metadata
+                .as_ref()
+                .map_err(Clone::clone)
+                .and_then(|it| partitions_of(it, topic))
+            {
+                Ok(all) => partitions.extend(all),
+                Err(error) => results.push((TopicPartition::new(topic.as_str(), -1), Err(error))),
+            }
+        }
+    }
+    let mut partitions = distinct(partitions);
+    sort_by_partition_hash(&mut partitions, |partition| partition);
+    let answer = session.cluster.delete_committed_offsets(group, &partitions).await;
+    let mut first_error = answer.as_ref().err().cloned();
+    for partition in partitions {
+        let result = result_of(&answer, &partition);
+        first_error = first_error.or(result.clone().err());
+        results.push((partition, result));
+    }
+    match first_error.map(|error| error.code()) {
+        None => say!(
+            session.call,
+            "Request succeeded for deleting offsets from group {group}."
+        ),
+        Some(code) if is_about_group(code) => session.error(code.message()),
+        Some(code) if is_about_topic(code) || code == ErrorCode::GroupSubscribedToTopic => {
+            session.error("Encountered some partition-level error, see the follow-up details.");
+        }
+        Some(code) => session.error(&format!("Encountered some unknown error: {}", code.name())),
+    }
+    results.sort_by_cached_key(|(it, _)| format!("{}{}", it.topic, it.partition));
+    let rows = results.into_iter().map(|(it, result)| {
+        let (index, error) = (Some(it.partition).filter(|index| *index >= 0), result.err());
+        json!({"topic": &*it.topic, "partition": index, "error": error.map(|error| error.java_text())})
+    });
+    print(session, &[TOPIC, PARTITION, status(15)], rows.collect());
+    Ok(())
+}
+
+/// The partitions of a streams group's input topics for which it has offsets.
+async fn input_partitions(session: &Session<'_>, group: &str) -> ClusterResult<Vec<TopicPartition>> {
+    let (cluster, groups) = (&session.cluster, [group.to_owned()]);
+    let described = take_group(&mut cluster.describe_streams_groups(&groups, false).await, group)?;
+    let topics: HashSet<&str> = described.input_topics().collect();
+    let offsets = take_group(&mut cluster.offsets_of_groups(&groups).await, group)?;
+    let partitions = session
+        .readable(group, offsets)
+        .into_iter()
+        .map(|(partition, _)| partition);
+    Ok(partitions.filter(|it| topics.contains(&*it.topic)).collect())
+}
+
+/// For share groups, whose offsets are deleted by whole topics.
+pub(super) async fn delete_start_offsets(session: &Session<'_>) -> Outcome {
+    let group = session.only_group()?;
+    let mut topics = distinct(session.call.flags.texts("topic").to_vec());
+    sort_as_java_hash_map(&mut topics, |topic| topic);
+    let answer = session.cluster.delete_share_offsets(group, &topics).await;
+    match topics.iter().find_map(|topic| result_of(&answer, topic).err()) {
+        Some(error) if is_about_group(error.code()) => session.error(&error.to_string()),
+        Some(error) if !is_about_topic(error.code()) => {
+            session.error(&format!("Encounter some unknown error: {}", error.java_text()));
+        }
+        _ => {}
+    }
+    topics.sort();
+    let error_of = |topic| result_of(&answer, topic).err().map(|error| error.to_string());
+    let rows = topics
+        .iter()
+        .map(|topic| json!({"topic": topic, "error": error_of(topic)}));
+    print(session, &[TOPIC, status(0)], rows.collect());
+    Ok(())
+}
+
+fn result_of<K: Ord + std::fmt::Display>(
+    answer: &ClusterResult<std::collections::BTreeMap<K, ClusterResult<()>>>,
+    key: &K,
+) -> ClusterResult<()> {
+    let left_out = || ClusterError::left_out(key);
+    answer
+        .as_ref()
+        .map_err(Clone::clone)?
+        .get(key)
+        .cloned()
+        .ok_or_else(left_out)?
+}
+
+fn is_about_group(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::InvalidGroupId
+            | ErrorCode::GroupIdNotFound
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::NonEmptyGroup
+    )
+}
+
+fn is_about_topic(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::TopicAuthorizationFailed | ErrorCode::UnknownTopicOrPartition
+    )
+}
+
+fn status(width: usize) -> Column {
+    let show = |error: &Value| {
+        error
+            .as_str()
+            .map_or("Successful".to_owned(), |text| format!("Error: {text}"))
+    };
+    fixed("STATUS", "error", width).shown_as(show)
+}
+
+fn print(session: &Session<'_>, columns: &[Column], rows: Vec<Value>) {
+    session.print_table(columns, &rows);
+    if session.call.out.is_json() && rows.iter().any(|row| !row["error"].is_null()) {
+        session
+            .call
+            .out
+            .problem_on_stderr("Not all offsets were deleted.");
+    }
+    session.print_json("offsets", rows);
+}

@@ -1,0 +1,160 @@
+//! Writes and reads the CSV files of resets, whose lines are `[GROUP,]TOPIC,PARTITION,OFFSET`. Pure.
+//!
+//! A spreadsheet may have added titles and empty cells to a file, and changed its separator.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::plan::Offsets;
+use crate::common::TopicPartition;
+use crate::tools::shell::table::java_length;
+
+/// Kafka's tools quote each longer text.
+const UNQUOTED_LENGTH_MAX: usize = 24;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum PlanFileError {
+    #[error("it has no offsets")]
+    Empty,
+    #[error(
+        "line {0} is not of the form GROUP,TOPIC,PARTITION,OFFSET; with one group, GROUP may be left out"
+    )]
+    Malformed(usize),
+    #[error("line {0} has a negative offset")]
+    Negative(usize),
+}
+
+pub(super) fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> String {
+    let group = group.map(|group| quoted(group) + ",").unwrap_or_default();
+    format!(
+        "{group}{},{},{offset}\n",
+        quoted(&partition.topic),
+        partition.partition
+    )
+}
+
+fn quoted(text: &str) -> String {
+    match java_length(text) > UNQUOTED_LENGTH_MAX || text.contains(|letter| letter <= ',') {
+        true => format!("\"{}\"", text.replace('"', "\"\"")),
+        false => text.to_owned(),
+    }
+}
+
+/// Lines without a group belong to `only_group`. The last line for a partition counts.
+pub(super) fn parse(
+    text: &str,
+    only_group: Option<&str>,
+) -> Result<BTreeMap<String, Offsets>, PlanFileError> {
+    let mut reader = csv::ReaderBuilder::new();
+    reader
+        .has_headers(false)
+        .flexible(true)
+        .delimiter(separator(text));
+    let (mut plans, mut positions) = (BTreeMap::<String, Offsets>::new(), HashMap::new());
+    for record in reader.from_reader(text.as_bytes()).records().flatten() {
+        let number = || line_number(text, &record);
+        let mut cells: Vec<&str> = record.iter().collect();
+        while cells.pop_if(|cell| cell.trim().is_empty()).is_some() {}
+        let (group, topic, index, offset) = match (&cells[..], only_group) {
+            ([], _) => continue,
+            ([first, ..], _) if plans.is_empty() && first.starts_with("sep=") && cells.len() == 1 => continue,
+            ([.., title, _], _) if plans.is_empty() && title.trim().eq_ignore_ascii_case("partition") => {
+                continue;
+            }
+            (&[topic, index, offset], Some(group)) | (&[group, topic, index, offset], _) => {
+                (group, topic, index, offset)
+            }
+            _ => return Err(PlanFileError::Malformed(number())),
+        };
+        let (Ok(index), Ok(offset)) = (index.trim().parse(), offset.trim().parse::<i64>()) else {
+            return Err(PlanFileError::Malformed(number()));
+        };
+        if offset < 0 {
+            return Err(PlanFileError::Negative(number()));
+        }
+        let (partition, plan) = (
+            TopicPartition::new(topic.trim(), index),
+            plans.entry(group.to_owned()).or_default(),
+        );
+        let position = *positions
+            .entry((group.to_owned(), partition.clone()))
+            .or_insert(plan.len());
+        match plan.get_mut(position) {
+            Some(earlier) => earlier.1 = offset,
+            None => plan.push((partition, offset)),
+        }
+    }
+    Some(plans)
+        .filter(|plans| !plans.is_empty())
+        .ok_or(PlanFileError::Empty)
+}
+
+/// A group's name may hold any separator, but what stands before the last number of a file is the real one.
+fn separator(text: &str) -> u8 {
+    let before_number = text
+        .rfind(|letter: char| letter.is_ascii_digit())
+        .and_then(|end| text.get(..end));
+    let mut bytes = before_number.unwrap_or_default().bytes();
+    bytes.rfind(|byte| b",;\t".contains(byte)).unwrap_or(b',')
+}
+
+/// The position of a record lies before the empty lines that precede it.
+fn line_number(text: &str, record: &csv::StringRecord) -> usize {
+    let start = record.position().and_then(|it| usize::try_from(it.byte()).ok());
+    let (before, rest) = text.split_at_checked(start.unwrap_or(0)).unwrap_or_default();
+    let gap = rest.bytes().take_while(u8::is_ascii_whitespace);
+    1 + before.bytes().chain(gap).filter(|byte| *byte == b'\n').count()
+}
+
+#[cfg(test)]
+mod plan_file_test {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn files_are_read_as_spreadsheets_save_them() {
+        let offsets = vec![(TopicPartition::new("t", 1), 7), (TopicPartition::new("t", 0), 5)];
+        for text in [
+            "t,1,7\nt,0,5",
+            "t,1,2\r\n\r\nt, 0, 5\r\nt,1,7\r\n\r\n",
+            "sep=;\nTopic;Partition;Offset\nt;1;7;\n\"t\";\"0\";\"5\";\n;;;\n",
+            "GROUP\tTOPIC\tPARTITION\tNEW-OFFSET\rg\tt\t1\t7\rg\tt\t0\t5\r",
+        ] {
+            assert_eq!(
+                parse(text, Some("g")),
+                Ok([("g".to_owned(), offsets.clone())].into()),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_fault_is_named_with_its_line() {
+        assert_eq!(parse("t,0,1\n", None), Err(PlanFileError::Malformed(1)));
+        assert_eq!(
+            parse("t,0,1\r\n\r\nt,1,1.2E+11", Some("g")),
+            Err(PlanFileError::Malformed(3))
+        );
+        assert_eq!(parse("t,0,1\nt,1,-1", Some("g")), Err(PlanFileError::Negative(2)));
+        assert_eq!(parse("\n", Some("g")), Err(PlanFileError::Empty));
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_read_or_refused(text in "[t01ä,;\t\"\r\n -]{0,30}") {
+            let plans = parse(&text, Some("g")).unwrap_or_default();
+            prop_assert!(plans.values().flatten().all(|(_, offset)| *offset >= 0));
+        }
+
+        #[test]
+        fn an_export_is_read_back(
+            group in "[a-zä,;\t\"\n ]{1,30}",
+            topic in "[a-z.-]{1,30}",
+            offset in 0..i64::MAX,
+        ) {
+            let partition = TopicPartition::new(topic, 3);
+            let plans = parse(&line(Some(&group), &partition, offset), None);
+            prop_assert_eq!(plans, Ok([(group, vec![(partition, offset)])].into()));
+        }
+    }
+}

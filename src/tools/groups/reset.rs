@@ -1,0 +1,468 @@
+//! `--reset-offsets` for consumer, share and streams groups.
+//!
+//! All groups are planned before any is changed, and only `--execute` changes one. A group with members gets
+//! no plan. If one joins after the plan is made, the coordinator refuses the change.
+
+use std::collections::{BTreeMap, HashSet};
+
+use serde_json::{Value, json};
+
+use super::failure::{Failure, Outcome};
+use super::logs::{Logs, Wanted, metadata_of, partitions_of};
+use super::names::{Selection, distinct, is_inactive, sort_by_partition_hash};
+use super::plan::{Offsets, Target};
+use super::session::{Kind, Session};
+use super::table::{PARTITION, TOPIC, fixed, widest};
+use super::{consumer_groups, internal_topics, plan_file, target};
+use crate::cluster_client::admin::groups::GroupOffsets;
+use crate::cluster_client::admin::streams_groups::StreamsGroup;
+use crate::cluster_client::{ClusterError, ClusterResult, take_group};
+use crate::common::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::tools::shell::java_style::{java_hash, joined, list, sort_as_java_hash_map, sort_by_hash};
+
+/// The partitions that a group knows. A share group may know one and have no offset for it.
+type Positions = Vec<(TopicPartition, Option<i64>)>;
+
+struct Group {
+    name: String,
+    /// A group that does not exist is `Dead`, and the reset creates it.
+    state: Outcome<&'static str>,
+    positions: Outcome<Positions>,
+    /// The partitions for which the coordinator has answered with an error. They are not among `positions`.
+    unreadable: BTreeMap<TopicPartition, ClusterError>,
+    /// Only for streams groups.
+    streams: Option<ClusterResult<StreamsGroup>>,
+}
+
+/// What the command line asks for. As in Kafka's tools, a fault in it counts once a group can be reset.
+struct Request {
+    named_partitions: Outcome<Vec<TopicPartition>>,
+    target: Outcome<Target>,
+}
+
+pub(super) async fn reset(session: &Session<'_>) -> Outcome {
+    let mut names = match session.kind {
+        Kind::Share => vec![session.only_group()?.to_owned()],
+        _ => distinct(session.chosen_groups().await?),
+    };
+    sort_as_java_hash_map(&mut names, |name| name);
+    sort_by_hash(&mut names, 0, |name| java_hash(name));
+    let groups = read_groups(session, &names).await;
+    // Without this, a cluster that does not answer would make each further step wait for its timeout too.
+    if let Some(Err(failure)) = groups.first().map(|group| &group.state) {
+        return Err(failure.clone());
+    }
+    let request = Request::read(session).await;
+    let logs = read_logs(session, &request, &groups).await?;
+    let mut plans = Vec::new();
+    for group in &groups {
+        plans.push((group, plan(session, &request, group, &logs)?));
+    }
+    if session.has("execute") {
+        execute(session, &plans).await?;
+    }
+    let plans = plans
+        .into_iter()
+        .map(|(group, plan)| (&group.name, plan.unwrap_or_default()));
+    print(session, plans.collect());
+    Ok(())
+}
+
+async fn read_groups(session: &Session<'_>, names: &[String]) -> Vec<Group> {
+    let (cluster, kind) = (&session.cluster, session.kind);
+    let state_of = |found: ClusterResult<&str>| match found {
+        Ok(state) => Ok(kind.state(state)),
+        Err(error) if error.code() == ErrorCode::GroupIdNotFound => Ok("Dead"),
+        Err(error) if kind == Kind::Share => Err(Failure::Refused(error.to_string())),
+        Err(error) => Err(Failure::rethrown(&error)),
+    };
+    let mut groups = Vec::new();
+    let mut add = |name: &String, state, streams| {
+        groups.push(Group {
+            name: name.clone(),
+            state,
+            positions: Ok(Vec::new()),
+            unreadable: BTreeMap::new(),
+            streams,
+        });
+    };
+    if kind == Kind::Streams {
+        let mut described = cluster.describe_streams_groups(names, false).await;
+        for name in names {
+            let found = take_group(&mut described, name);
+            let state = found.as_ref().map(|it| it.described.group_state.as_str());
+            add(name, state_of(state.map_err(Clone::clone)), Some(found));
+        }
+    } else {
+        let mut described = match kind {
+            Kind::Share => cluster.describe_share_groups(names).await,
+            _ => cluster.describe_consumer_groups(names).await,
+        };
+        for name in names {
+            let found = take_group(&mut described, name);
+            let is_fit = match &found {
+                Ok(group) if kind == Kind::Consumer => consumer_groups::check_protocol(name, group),
+                _ => Ok(()),
+            };
+            let state = state_of(found.as_ref().map(|it| it.state.as_str()).map_err(Clone::clone));
+            add(name, is_fit.map_err(Failure::wrapped_again).and(state), None);
+        }
+    }
+    read_positions(session, &mut groups).await;
+    groups
+}
+
+async fn read_positions(session: &Session<'_>, groups: &mut [Group]) {
+    let inactive = groups
+        .iter_mut()
+        .filter(|it| it.state.as_deref().is_ok_and(is_inactive));
+    let groups: Vec<&mut Group> = inactive.collect();
+    let names: Vec<String> = groups.iter().map(|group| group.name.clone()).collect();
+    if session.kind == Kind::Share {
+        let mut offsets = session.cluster.share_offsets(&names).await;
+        for group in groups {
+            let found = take_group(&mut offsets, &group.name).map_err(|error| Failure::plain(&error));
+            group.set_positions(found, |it| it.start_offset);
+        }
+    } else {
+        let mut offsets = session.cluster.offsets_of_groups(&names).await;
+        for group in groups {
+            let found = take_group(&mut offsets, &group.name).map_err(|error| Failure::rethrown(&error));
+            group.set_positions(found, |it| Some(it.offset));
+        }
+    }
+}
+
+impl Group {
+    fn set_positions<T>(&mut self, found: Outcome<GroupOffsets<T>>, position: impl Fn(T) -> Option<i64>) {
+        self.positions = found.map(|offsets| {
+            let mut positions = Vec::new();
+            for (partition, offset) in offsets {
+                match offset {
+                    Ok(offset) => positions.push((partition, position(offset))),
+                    Err(error) => drop(self.unreadable.insert(partition, error)),
+                }
+            }
+            positions
+        });
+    }
+
+    /// For a streams group, only its input topics count, and perhaps its repartition topics.
+    fn positions(&self, with_repartition_topics: bool) -> Outcome<Positions> {
+        let mut positions = self.positions.clone()?;
+        sort_by_partition_hash(&mut positions, |(partition, _)| partition);
+        if let Some(streams) = &self.streams {
+            let streams = streams.as_ref().map_err(Failure::rethrown)?;
+            let repartition_topics = streams.repartition_topics().filter(|_| with_repartition_topics);
+            let topics: HashSet<&str> = streams.input_topics().chain(repartition_topics).collect();
+            positions.retain(|(partition, _)| topics.contains(&*partition.topic));
+        }
+        Ok(positions)
+    }
+}
+
+impl Request {
+    async fn read(session: &Session<'_>) -> Self {
+        let flags = &session.call.flags;
+        let missing = || Failure::Usage("A reset needs a target, such as --to-earliest.".to_owned());
+        let target = target::target_of(flags, flags.text("group").ok().flatten());
+        Self {
+            named_partitions: named_partitions(session).await,
+            target: target.and_then(|target| target.ok_or_else(missing)),
+        }
+    }
+}
+
+async fn named_partitions(session: &Session<'_>) -> Outcome<Vec<TopicPartition>> {
+    let Selection {
+        mut partitions,
+        mut topics,
+    } = Selection::of(session.call.flags.texts(session.kind.topic_flags().0))?;
+    if !topics.is_empty() {
+        let metadata = metadata_of(&session.cluster, &topics)
+            .await
+            .map_err(|error| Failure::plain(&error))?;
+        sort_by_hash(&mut topics, 0, |topic| java_hash(topic));
+        for topic in &topics {
+            partitions.extend(partitions_of(&metadata, topic).map_err(|error| Failure::plain(&error))?);
+        }
+    }
+    Ok(distinct(partitions))
+}
+
+async fn read_logs(session: &Session<'_>, request: &Request, groups: &[Group]) -> Outcome<Logs> {
+    let mut partitions: Vec<&TopicPartition> = request.named_partitions.iter().flatten().collect();
+    for group in groups {
+        if session.has(session.kind.topic_flags().1) {
+            partitions.extend(group.positions.iter().flatten().map(|(partition, _)| partition));
+        }
+        if let Ok(Target::File(plans)) = &request.target {
+            partitions.extend(
+                plans
+                    .get(&group.name)
+                    .into_iter()
+                    .flatten()
+                    .map(|(partition, _)| partition),
+            );
+        }
+    }
+    let time_ms = request.target.as_ref().ok().and_then(Target::time_ms);
+    let logs = Logs::read(
+        &session.cluster,
+        partitions,
+        Wanted {
+            time_ms,
+            ..Wanted::RANGES
+        },
+    );
+    logs.await.map_err(|error| Failure::rethrown(&error))
+}
+
+/// Returns `None` after it has said why this group is left alone.
+fn plan(session: &Session<'_>, request: &Request, group: &Group, logs: &Logs) -> Outcome<Option<Offsets>> {
+    let (name, state) = (&group.name, group.state.clone()?);
+    if !is_inactive(state) {
+        if session.kind == Kind::Share {
+            return Err(Failure::Refused(format!("Share group '{name}' is not empty.")));
+        }
+        session.error(&format!(
+            "Assignments can only be reset if the group '{name}' is inactive, but the current state is \
+             {state}."
+        ));
+        return Ok(None);
+    }
+    report_unreadable(session, request, group);
+    let scope = scope(session, request, group, logs)?;
+    let target = request.target.as_ref().map_err(Clone::clone)?;
+    let mut bases: Positions = scope.iter().flatten().map(|it| (it.clone(), None)).collect();
+    match target {
+        Target::File(plans) => {
+            let Some(listed) = plans.get(name) else {
+                session.error(&format!("No reset plan for group {name} found."));
+                return Ok(None);
+            };
+            bases = listed
+                .iter()
+                .map(|(it, offset)| (it.clone(), Some(*offset)))
+                .collect();
+        }
+        Target::Shift(_) | Target::Current => {
+            let present: BTreeMap<_, _> = group.positions(true)?.into_iter().collect();
+            for (partition, base) in &mut bases {
+                *base = present.get(partition).copied().flatten();
+            }
+            if *target == Target::Current {
+                // The end of the log is no stand-in for an offset that is unknown or is still to be chosen.
+                bases.retain(|(partition, _)| {
+                    let is_unread = present.get(partition) == Some(&None);
+                    if is_unread {
+                        let note = format!("Warning: {partition} has no start offset yet, and is left out.");
+                        session.call.out.note(&note);
+                    }
+                    !is_unread && !group.unreadable.contains_key(partition)
+                });
+            }
+            bases.sort_by_key(|(_, base)| base.is_none());
+        }
+        _ => {}
+    }
+    if scope.is_none() && bases.is_empty() {
+        return Ok(None);
+    }
+    new_offsets(session, target, bases, logs).map(Some)
+}
+
+/// Reports the partitions that the reset misses because their offsets cannot be read.
+fn report_unreadable(session: &Session<'_>, request: &Request, group: &Group) {
+    let needs_offsets =
+        session.kind == Kind::Streams || matches!(request.target, Ok(Target::Current | Target::Shift(_)));
+    let named: HashSet<&TopicPartition> = request.named_partitions.iter().flatten().collect();
+    for (partition, error) in &group.unreadable {
+        if session.has(session.kind.topic_flags().1) || (needs_offsets && named.contains(partition)) {
+            session.report_unreadable(&group.name, partition, error);
+        }
+    }
+}
+
+/// The partitions to reset, unless a file lists them. `None` if the group does not read the named ones.
+fn scope(
+    session: &Session<'_>,
+    request: &Request,
+    group: &Group,
+    logs: &Logs,
+) -> Outcome<Option<Vec<TopicPartition>>> {
+    let (topic, all_topics) = session.kind.topic_flags();
+    if ![topic, all_topics, "from-file"]
+        .into_iter()
+        .any(|flag| session.has(flag))
+    {
+        return Err(Failure::Usage(format!(
+            "A reset needs --{topic}, --{all_topics} or --from-file."
+        )));
+    }
+    let partitions = match session.has(all_topics) {
+        true => group
+            .positions(false)?
+            .into_iter()
+            .map(|(partition, _)| partition)
+            .collect(),
+        false => request.named_partitions.clone()?,
+    };
+    check_partitions(&partitions, logs)?;
+    if session.kind == Kind::Streams {
+        let positions = group.positions.as_ref().map_err(Clone::clone)?;
+        let known: HashSet<&TopicPartition> = positions.iter().map(|(partition, _)| partition).collect();
+        if !partitions.iter().all(|partition| known.contains(partition)) {
+            session.error(&format!(
+                "One or more topics are not part of the group '{}'.",
+                group.name
+            ));
+            return Ok(None);
+        }
+    }
+    Ok(Some(partitions))
+}
+
+fn check_partitions(partitions: &[TopicPartition], logs: &Logs) -> Outcome {
+    let (mut missing, mut leaderless) = (Vec::new(), Vec::new());
+    for partition in partitions {
+        logs.metadata
+            .topic(&partition.topic)
+            .map_err(|error| Failure::rethrown(&error))?;
+        match logs.metadata.partition(partition) {
+            Err(_) => missing.push(partition),
+            Ok(found) if found.leader.is_none() => leaderless.push(partition),
+            Ok(_) => {}
+        }
+    }
+    leaderless.sort();
+    for (faulty, fault) in [(missing, "do not exist"), (leaderless, "have no leader")] {
+        if !faulty.is_empty() {
+            return Err(Failure::Thrown(format!(
+                "The partitions \"{}\" {fault}",
+                joined(faulty, ",")
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn new_offsets(
+    session: &Session<'_>,
+    target: &Target,
+    mut bases: Positions,
+    logs: &Logs,
+) -> Outcome<Offsets> {
+    sort_by_partition_hash(&mut bases, |(partition, _)| partition);
+    let (mut offsets, mut without_record) = (Vec::new(), Vec::new());
+    for (partition, base) in bases {
+        let log = logs
+            .range(&partition)
+            .map_err(|error| Failure::rethrown(&error))?;
+        let Some(step) = target.step(base, log) else {
+            return Err(Failure::Usage(format!(
+                "Cannot shift offset for partition {partition} since there is no current committed offset"
+            )));
+        };
+        if let Some(asked) = step.asked.filter(|asked| *asked != step.offset) {
+            let offset = step.offset;
+            session.call.out.note(&format!(
+                "Warning: {partition} has no offset {asked}. The nearest is {offset}."
+            ));
+        }
+        without_record.extend(step.has_no_record.then(|| partition.clone()));
+        offsets.push((partition, step.offset));
+    }
+    sort_by_partition_hash(&mut without_record, |partition| partition);
+    for TopicPartition { topic, partition } in without_record {
+        say!(
+            session.call,
+            "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
+        );
+    }
+    Ok(offsets)
+}
+
+/// Changes one group after the other, so that the first refusal leaves the rest as they are.
+async fn execute(session: &Session<'_>, plans: &[(&Group, Option<Offsets>)]) -> Outcome {
+    let mut done = Vec::new();
+    for (group, plan) in plans {
+        let Some(offsets) = plan else { continue };
+        if let Err(error) = commit(session, &group.name, offsets).await {
+            if !done.is_empty() {
+                session
+                    .call
+                    .out
+                    .note(&format!("These groups were reset: {}", joined(done, ", ")));
+            }
+            return Err(Failure::plain(&error));
+        }
+        done.push(&group.name);
+        if let Some(Ok(streams)) = &group.streams {
+            let is_whole = group.unreadable.is_empty() || !session.has("all-input-topics");
+            internal_topics::delete_after_reset(session, streams, is_whole).await;
+        }
+    }
+    Ok(())
+}
+
+async fn commit(session: &Session<'_>, group: &str, offsets: &Offsets) -> ClusterResult<()> {
+    let results = match session.kind {
+        _ if offsets.is_empty() => return Ok(()),
+        Kind::Share => session.cluster.alter_share_offsets(group, offsets).await?,
+        _ => session.cluster.alter_committed_offsets(group, offsets).await?,
+    };
+    let mut results = Vec::from_iter(results);
+    sort_by_partition_hash(&mut results, |(partition, _)| partition);
+    results.retain(|(_, result)| result.is_err());
+    let Some((_, Err(error))) = results.first() else {
+        return Ok(());
+    };
+    let partitions = list(results.iter().map(|(partition, _)| partition));
+    let mut message = format!("Failed altering group offsets for the following partitions: {partitions}");
+    match session.kind {
+        Kind::Share => message = format!("{error} {message}"),
+        _ => session
+            .call
+            .out
+            .note(&format!("The coordinator of {group} has answered: {error}")),
+    }
+    Err(ClusterError::api(error.code(), message))
+}
+
+fn print(session: &Session<'_>, mut plans: Vec<(&String, Offsets)>) {
+    let call = session.call;
+    plans.retain(|(_, offsets)| session.kind != Kind::Share || !offsets.is_empty());
+    sort_as_java_hash_map(&mut plans, |(name, _)| name);
+    let steps = plans
+        .iter()
+        .flat_map(|(name, offsets)| offsets.iter().map(move |(it, at)| (*name, it, *at)));
+    if session.has("export") && !call.out.is_json() {
+        let names_groups = call.flags.texts("group").len() != 1;
+        let lines = steps.map(|(name, it, at)| plan_file::line(names_groups.then_some(name), it, at));
+        return call.out.line(&lines.collect::<String>());
+    }
+    let rows = steps.map(|(name, it, at)| {
+        json!({"group": name, "topic": &*it.topic, "partition": it.partition, "new_offset": at})
+    });
+    let rows: Vec<Value> = rows.collect();
+    if call.out.is_json() {
+        call.out
+            .json(&json!({"executed": session.has("execute"), "offsets": rows}));
+    } else if plans.is_empty() {
+        say!(call);
+    } else if session.kind == Kind::Streams {
+        let (group, topic) = (fixed("GROUP", "group", 30), fixed("TOPIC", "topic", 30));
+        session.print_table(
+            &[group, topic, PARTITION, fixed("NEW-OFFSET", "new_offset", 15)],
+            &rows,
+        );
+    } else {
+        let group = fixed("GROUP", "group", widest(plans.iter().map(|(name, _)| *name), 15));
+        session.print_table(
+            &[group, TOPIC, PARTITION, fixed("NEW-OFFSET", "new_offset", 0)],
+            &rows,
+        );
+    }
+}

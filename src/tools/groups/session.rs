@@ -1,0 +1,212 @@
+//! One run of the tool for consumer, share or streams groups: its client, its groups, and how it ends.
+
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::failure::{Failure, Outcome};
+use super::names::spelled_as;
+use super::table::{Column, coordinator_json, table};
+use super::target;
+use crate::cluster_client::admin::group_members::{GroupDescription, is_consumer_protocol};
+use crate::cluster_client::admin::groups::{GroupOffsets, ListedGroup};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
+use crate::common::TopicPartition;
+use crate::tools::shell::java_style::sort_as_java_hash_map;
+use crate::tools::shell::{Call, ToolError, ToolResult};
+
+const DEFAULT_TIMEOUT_MS: i64 = 30_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Classic groups of consumers count as well.
+    Consumer,
+    Share,
+    Streams,
+}
+
+impl Kind {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+            Self::Streams => "streams",
+        }
+    }
+
+    /// The flags for one topic and for all.
+    pub(super) fn topic_flags(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Streams => ("input-topic", "all-input-topics"),
+            _ => ("topic", "all-topics"),
+        }
+    }
+
+    pub(crate) fn states(self) -> &'static [&'static str] {
+        match self {
+            Self::Consumer => &[
+                "Stable",
+                "Empty",
+                "Dead",
+                "Assigning",
+                "Reconciling",
+                "PreparingRebalance",
+                "CompletingRebalance",
+            ],
+            Self::Share => &["Stable", "Empty", "Dead"],
+            Self::Streams => &["Stable", "Empty", "Dead", "Assigning", "Reconciling", "NotReady"],
+        }
+    }
+
+    pub(super) fn state(self, text: &str) -> &'static str {
+        spelled_as(self.states(), text)
+    }
+
+    fn includes(self, group: &ListedGroup) -> bool {
+        match self {
+            Self::Consumer => is_consumer_protocol(&group.protocol_type),
+            _ => group.group_type.eq_ignore_ascii_case(self.name()),
+        }
+    }
+}
+
+pub(super) struct Session<'a> {
+    pub(super) call: &'a Call,
+    pub(super) cluster: Cluster,
+    pub(super) kind: Kind,
+}
+
+/// Only the tool for streams groups exits with 1 after it has printed a failure to stdout.
+pub(super) async fn run_session(
+    call: &Call,
+    kind: Kind,
+    work: impl AsyncFnOnce(&Session<'_>) -> Outcome<u8>,
+) -> ToolResult {
+    let path = call.flags.texts("command-config").first();
+    let outcome = match call.cluster() {
+        Ok(cluster) => async { work(&Session::new(call, &cluster, kind)?).await }.await,
+        Err(error) => match path.filter(|path| !Path::new(path).exists()) {
+            Some(path) if !matches!(error, ToolError::Usage(_)) => Err(Failure::Thrown(format!(
+                "java.nio.file.NoSuchFileException: {path}"
+            ))),
+            _ => return Err(error),
+        },
+    };
+    let code = match (outcome, kind) {
+        (Ok(code), _) => code,
+        (Err(Failure::Thrown(message)), _)
+        | (Err(Failure::BadValue(message)), Kind::Consumer | Kind::Share) => {
+            let name = kind.name();
+            call.out.problem(&format!(
+                "\nError: Executing {name} group command failed due to {message}"
+            ));
+            (kind == Kind::Streams).into()
+        }
+        (Err(failure), _) => return Err(failure.into()),
+    };
+    match code {
+        0 => Ok(()),
+        code => Err(ToolError::Exit(code)),
+    }
+}
+
+impl<'a> Session<'a> {
+    fn new(call: &'a Call, cluster: &Cluster, kind: Kind) -> Outcome<Self> {
+        target::check_numbers(&call.flags)?;
+        let timeout_ms = call.flags.number("timeout").map_err(Failure::of_flag)?;
+        let timeout_ms = timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS).clamp(0, i32::MAX.into());
+        let timeout = Duration::from_millis(timeout_ms.unsigned_abs());
+        let cluster = cluster.with_timeouts(timeout, cluster.settings().request_timeout.min(timeout));
+        Ok(Self { call, cluster, kind })
+    }
+
+    pub(super) fn has(&self, flag: &str) -> bool {
+        self.call.flags.has(flag)
+    }
+
+    pub(super) fn error(&self, message: &str) {
+        self.call.out.problem(&format!("\nError: {message}"));
+    }
+
+    /// Kafka's tools pass over such a partition in silence, so stdout does not mention it.
+    pub(super) fn report_unreadable(&self, group: &str, partition: &TopicPartition, error: &ClusterError) {
+        self.call.out.problem_on_stderr(&format!(
+            "The offset of the group '{group}' for {partition} cannot be read: {error}"
+        ));
+    }
+
+    /// Reports the partitions that have an error, and returns the others.
+    pub(super) fn readable<T>(&self, group: &str, offsets: GroupOffsets<T>) -> Vec<(TopicPartition, T)> {
+        let mut readable = Vec::new();
+        for (partition, offset) in offsets {
+            match offset {
+                Ok(offset) => readable.push((partition, offset)),
+                Err(error) => self.report_unreadable(group, &partition, &error),
+            }
+        }
+        readable
+    }
+
+    /// The groups of this kind that `is_wanted` accepts, in the order in which Kafka's tool has them.
+    pub(super) async fn listed(
+        &self,
+        is_wanted: impl Fn(&ListedGroup) -> bool,
+    ) -> ClusterResult<Vec<ListedGroup>> {
+        let mut groups = self.cluster.list_groups().await?;
+        groups.retain(|group| self.kind.includes(group) && is_wanted(group));
+        sort_as_java_hash_map(&mut groups, |group| &group.group_id);
+        Ok(groups)
+    }
+
+    pub(super) async fn all_groups(&self) -> Outcome<Vec<ListedGroup>> {
+        self.listed(|_| true).await.map_err(|error| match self.kind {
+            Kind::Share => Failure::plain(&error),
+            _ => Failure::rethrown(&error),
+        })
+    }
+
+    /// The groups that `--group` or `--all-groups` name.
+    pub(super) async fn chosen_groups(&self) -> Outcome<Vec<String>> {
+        match self.has("all-groups") {
+            true => Ok(self
+                .all_groups()
+                .await?
+                .into_iter()
+                .map(|group| group.group_id)
+                .collect()),
+            false => Ok(self.call.flags.texts("group").to_vec()),
+        }
+    }
+
+    /// The group of an action that takes only one.
+    pub(super) fn only_group(&self) -> Outcome<&str> {
+        self.call.flags.required("group").map_err(Failure::of_flag)
+    }
+
+    /// Prints a table after an empty line, unless the output is JSON.
+    pub(super) fn print_table(&self, columns: &[Column], rows: &[Value]) {
+        if !self.call.out.is_json() {
+            self.call.out.print(&format!("\n{}", table(columns, rows)));
+        }
+    }
+
+    pub(super) fn print_json(&self, key: &str, entries: Vec<Value>) {
+        if self.call.out.is_json() {
+            self.call.out.json(&Value::from_iter([(key, entries)]));
+        }
+    }
+
+    /// The row of `--describe --state`. In JSON it also holds the rows of the other views.
+    pub(super) fn summary(&self, name: &str, group: &GroupDescription) -> Value {
+        json!({
+            "group": name,
+            "coordinator": coordinator_json(&group.coordinator),
+            "assignor": Some(&group.assignor).filter(|assignor| !assignor.is_empty()),
+            "state": self.kind.state(&group.state),
+            "group_epoch": group.group_epoch,
+            "assignment_epoch": group.assignment_epoch,
+            "member_count": group.members.len(),
+        })
+    }
+}

@@ -1,0 +1,166 @@
+//! The tool `share-groups`, and how it describes share groups.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::failure::{Failure, Outcome};
+use super::session::{Kind, Session, run_session};
+use super::table::{
+    CLIENT_ID, CONSUMER_ID, COORDINATOR, GROUP, HOST, MEMBER_COUNT, PARTITION, TOPIC, assignment_json,
+    assignment_text, fixed,
+};
+use super::{deletion, listing, offset_deletion, reset, syntax, target};
+use crate::cluster_client::admin::group_members::GroupDescription;
+use crate::cluster_client::admin::share_offsets::ShareOffset;
+use crate::common::TopicPartition;
+use crate::tools::shell::java_style::sort_as_java_hash_map;
+use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "share-groups",
+    classes: &["org.apache.kafka.tools.consumer.group.ShareGroupCommand"],
+    summary: "lists, describes and deletes share groups, and resets their offsets",
+    syntax: Syntax::Jopt,
+    old_spellings: &[],
+    has_json: true,
+    flags: |command| syntax::common_flags(command, Kind::Share),
+    main: |call| Box::pin(run(call)),
+};
+
+async fn run(call: &Call) -> ToolResult {
+    let action = call.flags.exactly_one(&syntax::ACTIONS)?;
+    syntax::check(&call.flags, Kind::Share)?;
+    if action == "reset-offsets" {
+        syntax::require(&call.flags, action, &["group"])?;
+        call.flags.exactly_one(&["topic", "all-topics", "from-file"])?;
+        call.flags.exactly_one(target::ABSOLUTE_FLAGS)?;
+    }
+    run_session(call, Kind::Share, async |session| {
+        match action {
+            "list" => listing::list(session).await?,
+            "describe" => describe(session).await?,
+            "delete" => deletion::delete(session).await?,
+            "reset-offsets" => reset::reset(session).await?,
+            _ => offset_deletion::delete_start_offsets(session).await?,
+        }
+        Ok(0)
+    })
+    .await
+}
+
+async fn describe(session: &Session<'_>) -> Outcome {
+    let names = session.chosen_groups().await?;
+    let mut described = Vec::from_iter(session.cluster.describe_share_groups(&names).await);
+    sort_as_java_hash_map(&mut described, |(name, _)| name);
+    let mut groups = BTreeMap::new();
+    for (name, group) in described {
+        groups.insert(name, group.map_err(|error| Failure::awaited(&error))?);
+    }
+    let mut offsets = BTreeMap::new();
+    if !session.has("members") && !session.has("state") {
+        for (name, found) in session.cluster.share_offsets(&names).await {
+            offsets.insert(name, found.map_err(|error| Failure::plain(&error))?);
+        }
+    }
+    let mut summaries = Vec::new();
+    for (name, group) in &groups {
+        let mut summary = session.summary(name, group);
+        if let Some(offsets) = offsets.remove(name) {
+            summary["offsets"] = print_offsets(session, name, session.readable(name, offsets)).into();
+        } else {
+            match session.kind.state(&group.state) {
+                "Dead" => session.error(&format!("Share group '{name}' does not exist.")),
+                "Empty" => session
+                    .call
+                    .out
+                    .note(&format!("\nShare group '{name}' has no active members.")),
+                _ => {}
+            }
+            match session.has("members") {
+                true => summary["members"] = print_members(session, name, group).into(),
+                false => print_state(session, &summary),
+            }
+        }
+        summaries.push(summary);
+    }
+    session.print_json("groups", summaries);
+    Ok(())
+}
+
+/// Returns the rows.
+fn print_offsets(
+    session: &Session<'_>,
+    name: &str,
+    mut offsets: Vec<(TopicPartition, ShareOffset)>,
+) -> Vec<Value> {
+    offsets.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let rows = offsets.iter().map(|(partition, it)| {
+        json!({
+            "group": name,
+            "topic": &*partition.topic,
+            "partition": partition.partition,
+            "leader_epoch": it.leader_epoch,
+            "start_offset": it.start_offset,
+            "lag": it.lag,
+        })
+    });
+    let rows: Vec<Value> = rows.collect();
+    let mut columns = vec![GROUP, TOPIC, PARTITION];
+    columns.extend(
+        session
+            .has("verbose")
+            .then_some(fixed("LEADER-EPOCH", "leader_epoch", 13)),
+    );
+    columns.extend([fixed("START-OFFSET", "start_offset", 13), fixed("LAG", "lag", 0)]);
+    match rows.is_empty() {
+        true => say!(session.call, "\nShare group '{name}' has no offset information."),
+        false => session.print_table(&columns, &rows),
+    }
+    rows
+}
+
+/// Returns the rows.
+fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) -> Vec<Value> {
+    let mut members = Vec::from_iter(&group.members);
+    members.sort_by_key(|member| &member.member_id);
+    let rows = members.into_iter().map(|it| {
+        json!({
+            "group": name,
+            "member_id": it.member_id,
+            "host": it.host,
+            "client_id": it.client_id,
+            "partition_count": it.assignment.len(),
+            "epoch": it.epoch,
+            "assignment": assignment_json(&it.assignment),
+        })
+    });
+    let rows: Vec<Value> = rows.collect();
+    let mut columns = vec![
+        GROUP,
+        CONSUMER_ID,
+        HOST,
+        CLIENT_ID,
+        fixed("#PARTITIONS", "partition_count", 12),
+    ];
+    columns.extend(
+        session
+            .has("verbose")
+            .then_some(fixed("MEMBER-EPOCH", "epoch", 13)),
+    );
+    columns.push(fixed("ASSIGNMENT", "assignment", 0).shown_as(assignment_text));
+    if !rows.is_empty() {
+        session.print_table(&columns, &rows);
+    }
+    rows
+}
+
+fn print_state(session: &Session<'_>, summary: &Value) {
+    let mut columns = vec![GROUP, COORDINATOR, fixed("STATE", "state", 15)];
+    if session.has("verbose") {
+        columns.push(fixed("GROUP-EPOCH", "group_epoch", 12));
+        columns.push(fixed("ASSIGNMENT-EPOCH", "assignment_epoch", 17));
+    }
+    columns.push(MEMBER_COUNT);
+    session.print_table(&columns, std::slice::from_ref(summary));
+}

@@ -1,0 +1,110 @@
+//! The flags that the tools for consumer, share and streams groups have in common, and their rules. Pure.
+
+use clap::Command;
+
+use super::session::Kind;
+use super::target;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::flags::{optional_value, switch, value};
+use crate::tools::shell::{Flags, ToolResult};
+
+pub(super) const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
+const VIEWS: [&str; 4] = ["members", "offsets", "state", "topology"];
+
+pub(super) fn common_flags(command: Command, kind: Kind) -> Command {
+    let (topic, all_topics) = kind.topic_flags();
+    let command = command.args([
+        switch("list", "Lists the groups."),
+        switch("describe", "Shows the offsets, members or state of groups."),
+        switch("delete", "Deletes groups that have no members."),
+        switch(
+            "reset-offsets",
+            "Moves the offsets of groups that have no members.",
+        ),
+        switch("delete-offsets", "Deletes one group's offsets of topics."),
+        value("group", "GROUP", "A group. It may be repeated."),
+        switch("all-groups", "All groups, in place of --group."),
+        value(
+            topic,
+            "TOPIC[:0,1]",
+            "A topic, or some of its partitions. It may be repeated.",
+        ),
+        switch(all_topics, "Each topic for which the group has offsets."),
+        switch("offsets", "Describes offsets and lag. This is the default."),
+        switch("members", "Describes the members."),
+        optional_value(
+            "state",
+            "STATE,...",
+            "Describes the state. With --list, shows it and filters by it.",
+        ),
+        switch("verbose", "Describes with more columns."),
+        switch(
+            "dry-run",
+            "Shows the new offsets of a reset, and changes nothing.",
+        ),
+        switch("execute", "Carries out a reset."),
+        switch("export", "Prints the new offsets as CSV, for --from-file."),
+        value(
+            "timeout",
+            "MS",
+            "How long each step may take. The default is 30000.",
+        ),
+        switch(
+            "to-current",
+            "Resets to the present offset, or to the end if there is none.",
+        ),
+    ]);
+    let command = command.args(target::absolute_flags());
+    let command = match kind {
+        Kind::Share => command,
+        _ => command.args(target::relative_flags()),
+    };
+    command.args(broker_flags())
+}
+
+/// Fails if `name` is used without any of `others`.
+pub(super) fn require(flags: &Flags, name: &str, others: &[&str]) -> ToolResult {
+    if flags.has(name) && !others.iter().any(|other| flags.has(other)) {
+        misuse!("--{name} needs --{}.", others.join(" or --"));
+    }
+    Ok(())
+}
+
+pub(super) fn at_most_one(flags: &Flags, names: &[&str]) -> ToolResult {
+    names.iter().try_for_each(|name| flags.exclude(name, names))
+}
+
+pub(super) fn check(flags: &Flags, kind: Kind) -> ToolResult {
+    let (topic, all_topics) = kind.topic_flags();
+    for name in ["members", "offsets", "topology", "verbose"] {
+        require(flags, name, &["describe"])?;
+    }
+    require(flags, "state", &["describe", "list"])?;
+    at_most_one(flags, &VIEWS)?;
+    if flags.has("describe") && !flags.texts("state").is_empty() {
+        misuse!("With --describe, --state takes no value.");
+    }
+    for action in ["describe", "delete", "reset-offsets"] {
+        require(flags, action, &["group", "all-groups"])?;
+    }
+    flags.exclude("group", &["all-groups", "list"])?;
+    flags.exclude(topic, &["list", "describe", "delete"])?;
+    if kind != Kind::Consumer {
+        flags.exclude(all_topics, &["delete"])?;
+        require(flags, "reset-offsets", &["dry-run", "execute"])?;
+    }
+    // Kafka's tools for consumer and share groups ignore the flag here, and delete.
+    if flags.has("dry-run") && (flags.has("delete") || flags.has("delete-offsets")) {
+        misuse!("Only --reset-offsets has a dry run. Nothing was deleted.");
+    }
+    require(flags, "delete-offsets", &["group"])?;
+    match kind {
+        Kind::Streams => require(flags, "delete-offsets", &[topic, all_topics])?,
+        _ => require(flags, "delete-offsets", &[topic])?,
+    }
+    if flags.has("reset-offsets") {
+        flags.exclude("dry-run", &["execute"])?;
+        at_most_one(flags, &target::FLAGS)?;
+    }
+    Ok(())
+}

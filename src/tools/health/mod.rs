@@ -1,0 +1,53 @@
+//! kavka's own tools that say how a cluster is doing.
+//!
+//! ```text
+//! status           asks all parts of the cluster side by side
+//! overview         makes one value of their answers, and judges it
+//! screen           shows that value as text
+//! restart_check    asks whether a node can stop, also until it can
+//! verdict          judges the answers, and names what is in the way
+//! ```
+
+pub(crate) mod overview;
+pub(crate) mod restart_check;
+mod screen;
+pub(crate) mod status;
+pub(crate) mod verdict;
+
+use std::time::Duration;
+
+use clap::Arg;
+use serde_json::{Value, json};
+
+use super::shell::flags::value;
+use super::shell::{Call, Tool, ToolResult};
+use crate::cluster_client::Cluster;
+use crate::cluster_client::admin::replica_sets::ReplicaSet;
+
+pub(crate) const TOOLS: &[Tool] = &[status::TOOL, restart_check::TOOL];
+
+/// A longer list is cut.
+const ROWS_MAX: usize = 10;
+
+fn timeout_flag() -> Arg {
+    value(
+        "timeout",
+        "SECONDS",
+        "How long a node may take to answer. The default is 4.",
+    )
+}
+
+/// These tools are run when nodes are gone, so they must not wait for them as long as other tools do.
+fn impatient(call: &Call, cluster: &Cluster) -> ToolResult<Cluster> {
+    let seconds = call.flags.number::<std::num::NonZeroU32>("timeout")?;
+    let timeout = Duration::from_secs(seconds.map_or(4, |seconds| seconds.get().into()));
+    Ok(cluster.with_timeouts(timeout, timeout))
+}
+
+fn set_json(set: &ReplicaSet) -> Value {
+    json!({
+        "topic": set.partition.as_ref().map(|it| &*it.topic),
+        "partition": set.partition.as_ref().map(|it| it.partition),
+        "leader": set.leader, "replicas": set.members, "in_sync": set.in_sync, "required": set.required,
+    })
+}

@@ -1,0 +1,203 @@
+//! Shows the overview of a cluster as one screen of text. Pure.
+
+use super::ROWS_MAX;
+use super::overview::{Broker, BrokerState, Overview, Part, Trouble};
+use crate::cluster_client::admin::log_dirs::LogDir;
+use crate::tools::shell::java_style::joined;
+use crate::tools::shell::table::aligned;
+use crate::tools::shell::units::{bytes, counted};
+
+const UNKNOWN: &str = "-";
+
+/// A heading, and a table whose first row names its columns.
+type Section = (String, Vec<Vec<String>>);
+
+pub(super) fn text(overview: &Overview, shows_all: bool) -> String {
+    let rows_max = if shows_all { usize::MAX } else { ROWS_MAX };
+    let verdict = match (overview.has_trouble(), overview.unread.is_empty()) {
+        (true, _) => "there is trouble",
+        (false, false) => "no trouble was seen, but not everything could be read",
+        (false, true) => "all is well",
+    };
+    let mut text = format!(
+        "Cluster {}: {verdict}.\n",
+        overview.cluster_id.as_deref().unwrap_or(UNKNOWN)
+    );
+    for (part, section) in [
+        (Part::Brokers, Some(brokers(overview))),
+        (Part::Quorum, quorum(overview)),
+        (Part::Partitions, partitions(overview)),
+        (Part::Groups, groups(overview)),
+    ] {
+        let (heading, rows) = section.unwrap_or(("unknown".to_owned(), Vec::new()));
+        text.push_str(&format!("\n{part:?}: {heading}\n"));
+        let unread = overview.unread.iter().filter(|(each, _)| *each == part);
+        let unread: Vec<&String> = unread.map(|(_, reason)| reason).collect();
+        // A table that has only the names of its columns is left out.
+        let shown = rows.get(..=rows_max.min(rows.len().saturating_sub(1)));
+        let mut lines = aligned(shown.filter(|rows| rows.len() > 1).unwrap_or_default());
+        lines.extend(more(rows.len().saturating_sub(1), rows_max));
+        lines.extend(unread.iter().take(rows_max).map(ToString::to_string));
+        lines.extend(more(unread.len(), rows_max));
+        text.extend(lines.iter().map(|line| format!("  {line}\n")));
+    }
+    text
+}
+
+fn more(count: usize, shown: usize) -> Option<String> {
+    (count > shown).then(|| format!("and {} more; --all lists them", count - shown))
+}
+
+fn table<const COLUMNS: usize>(
+    names: [&str; COLUMNS],
+    rows: impl Iterator<Item = [String; COLUMNS]>,
+) -> Vec<Vec<String>> {
+    [names.map(str::to_owned)]
+        .into_iter()
+        .chain(rows)
+        .map(Vec::from)
+        .collect()
+}
+
+fn or_unknown(value: Option<impl ToString>) -> String {
+    value.map_or(UNKNOWN.to_owned(), |value| value.to_string())
+}
+
+fn brokers(overview: &Overview) -> Section {
+    let mut brokers: Vec<(&i32, &Broker)> = overview.brokers.iter().collect();
+    // The end of a long list is cut, so the brokers in trouble come first.
+    let has_offline_disk = |it: &Broker| it.log_dirs.iter().flatten().any(|it| it.error.is_some());
+    brokers.sort_by_key(|(_, it)| it.state == BrokerState::Running && !has_offline_disk(it));
+    let running = brokers
+        .iter()
+        .filter(|(_, it)| it.state == BrokerState::Running)
+        .count();
+    let count = |count: usize| or_unknown(overview.partitions.as_ref().map(|_| count));
+    let rows = brokers.iter().map(|(id, it)| {
+        [
+            id.to_string(),
+            or_unknown(it.node.as_ref().map(|node| &node.address)),
+            or_unknown(it.node.as_ref().and_then(|node| node.rack.as_ref())),
+            it.state_name(),
+            count(it.replicas),
+            count(it.leaders),
+            or_unknown(it.bytes().map(bytes)),
+            or_unknown(
+                it.log_dirs
+                    .as_ref()
+                    .map(|log_dirs| joined(log_dirs.iter().map(disk), ", ")),
+            ),
+        ]
+    });
+    let names = [
+        "ID",
+        "ADDRESS",
+        "RACK",
+        "STATE",
+        "REPLICAS",
+        "LEADERS",
+        "DATA",
+        "DISKS USED",
+    ];
+    (
+        format!("{running} of {} running", brokers.len()),
+        table(names, rows),
+    )
+}
+
+fn disk(directory: &LogDir) -> String {
+    let sizes = directory.total_bytes.zip(directory.usable_bytes);
+    let percent = sizes.and_then(|(total, usable)| {
+        (u128::from(total.saturating_sub(usable)) * 100).checked_div(total.into())
+    });
+    let used = or_unknown(percent.map(|percent| format!("{percent}%")));
+    match directory.error {
+        Some(_) => format!("{} offline", directory.path),
+        None if directory.is_cordoned => format!("{used} cordoned"),
+        None => used,
+    }
+}
+
+fn quorum(overview: &Overview) -> Option<Section> {
+    let voters = overview.voters.as_ref()?;
+    let leader = or_unknown(voters.iter().find(|voter| voter.is_leader).map(|voter| voter.id));
+    let rows = voters.iter().map(|it| {
+        let state = match it.is_leader {
+            true => "leader",
+            false if it.is_silent() => "silent",
+            false => "follower",
+        };
+        let last_fetch = it
+            .last_fetch_ms_ago
+            .map(|ms| format!("{:.1} s ago", ms as f64 / 1000.0));
+        [
+            it.id.to_string(),
+            state.to_owned(),
+            or_unknown(it.lag),
+            or_unknown(last_fetch.filter(|_| !it.is_leader)),
+        ]
+    });
+    let heading = format!("{}, led by {leader}", counted(voters.len(), "voter"));
+    Some((heading, table(["ID", "STATE", "LAG", "LAST FETCH"], rows)))
+}
+
+fn partitions(overview: &Overview) -> Option<Section> {
+    let partitions = overview.partitions.as_ref()?;
+    let mut heading = format!("{} in {}", partitions.total, counted(partitions.topics, "topic"));
+    for trouble in [
+        Trouble::Offline,
+        Trouble::UnderMinIsr,
+        Trouble::UnderReplicated,
+        Trouble::Reassigning,
+    ] {
+        let all = partitions.in_trouble.iter();
+        let count = all.filter(|(worst, set)| {
+            *worst == trouble || (trouble == Trouble::Reassigning && set.is_reassigning)
+        });
+        heading.push_str(&format!(", {} {}", count.count(), trouble.name()));
+    }
+    if overview
+        .brokers
+        .values()
+        .any(|it| it.state == BrokerState::Silent)
+    {
+        heading.push_str("; ISRs may be stale");
+    }
+    let rows = partitions.in_trouble.iter().map(|(trouble, set)| {
+        [
+            set.name(),
+            trouble.name().to_owned(),
+            or_unknown(set.leader),
+            joined(&set.members, ","),
+            joined(&set.in_sync, ","),
+            or_unknown(Some(set.required).filter(|required| *required > 0)),
+        ]
+    });
+    Some((
+        heading,
+        table(
+            ["PARTITION", "TROUBLE", "LEADER", "REPLICAS", "ISR", "MIN ISR"],
+            rows,
+        ),
+    ))
+}
+
+fn groups(overview: &Overview) -> Option<Section> {
+    let groups = overview.groups.as_ref()?;
+    let lagging = groups.iter().filter(|group| group.lag > 0);
+    let heading = format!("{} of {} lagging", lagging.clone().count(), groups.len());
+    let rows = lagging.map(|it| {
+        let lag = format!(
+            "{}{}",
+            it.lag,
+            if it.partitions_without_end > 0 { "+" } else { "" }
+        );
+        [
+            it.group_id.replace(['\n', '\t'], " "),
+            it.state.clone(),
+            it.partitions.to_string(),
+            lag,
+        ]
+    });
+    Some((heading, table(["GROUP", "STATE", "PARTITIONS", "LAG"], rows)))
+}

@@ -1,0 +1,43 @@
+//! The tools that talk to a cluster: Apache Kafka's stock tools, and kavka's own for what Kafka lacks.
+//!
+//! `shell/` is what all of them share: the command line, the client's settings, output and exit codes. Each
+//! other folder holds the tools for one subject, and lists them in its `TOOLS`.
+//!
+//! A stock tool prints to stdout what Apache Kafka 4.4's prints, and exits with its code, because scripts
+//! read both. `compat-tests/stock-tools` compares them.
+
+/// Prints a line to a tool's stdout.
+macro_rules! say {
+    ($call:expr) => {
+        $call.out.line("")
+    };
+    ($call:expr, $($text:tt)*) => {
+        $call.out.line(&format!($($text)*))
+    };
+}
+
+/// Ends the tool with a line on stderr and the exit code 1.
+macro_rules! fail {
+    ($($message:tt)*) => {
+        return Err($crate::tools::shell::ToolError::Failed(format!($($message)*)))
+    };
+}
+
+/// Like `fail!`, for a wrong command line.
+macro_rules! misuse {
+    ($($message:tt)*) => {
+        return Err($crate::tools::shell::ToolError::Usage(format!($($message)*)))
+    };
+}
+
+pub(crate) mod cluster;
+pub(crate) mod configs;
+pub(crate) mod consume;
+pub(crate) mod groups;
+pub(crate) mod health;
+pub(crate) mod partitions;
+pub(crate) mod produce;
+pub(crate) mod record_json;
+pub(crate) mod security;
+pub(crate) mod shell;
+pub(crate) mod topics;

@@ -1,0 +1,92 @@
+//! `delete-records` deletes the records of partitions up to an offset.
+
+use std::collections::BTreeMap;
+
+use clap::{Command, ValueHint};
+use serde_json::json;
+
+use super::json_file::{JsonFile, duplicates};
+use crate::cluster_client::ClusterError;
+use crate::common::TopicPartition;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::flags::value;
+use crate::tools::shell::java_style::joined;
+use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "delete-records",
+    classes: &[
+        "org.apache.kafka.tools.DeleteRecordsCommand",
+        "kafka.admin.DeleteRecordsCommand",
+    ],
+    summary: "deletes the records of partitions up to an offset",
+    syntax: Syntax::Jopt,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+fn flags(command: Command) -> Command {
+    let help = concat!(
+        "The first offset to keep, or -1 to keep nothing, as in ",
+        r#"{"partitions": [{"topic": "a", "partition": 0, "offset": 5}]}."#
+    );
+    command
+        .args(broker_flags())
+        .arg(value("offset-json-file", "FILE", help).value_hint(ValueHint::FilePath))
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let offsets = offsets(&JsonFile::read(
+        call.flags.required("offset-json-file")?,
+        &call.out,
+    )?)?;
+    let cluster = call.cluster()?;
+    // Kafka's tool reports even a failed login for each partition, and exits with 0.
+    let results = match cluster.delete_records(&offsets).await {
+        Ok(results) => results,
+        Err(error @ ClusterError::Invalid(_)) => return Err(error.into()),
+        Err(error) => offsets
+            .into_keys()
+            .map(|partition| (partition, Err(error.clone())))
+            .collect(),
+    };
+    say!(
+        call,
+        "Executing records delete operation\nRecords delete operation completed:"
+    );
+    for (partition, result) in &results {
+        match result {
+            Ok(offset) => say!(call, "partition: {partition}\tlow_watermark: {offset}"),
+            Err(error) => call
+                .out
+                .problem(&format!("partition: {partition}\terror: {}", error.java_text())),
+        }
+    }
+    if call.out.is_json() {
+        let entries = results.iter().map(|(it, result)| {
+            json!({
+                "topic": &*it.topic,
+                "partition": it.partition,
+                "low_watermark": result.as_ref().ok(),
+                "error": result.as_ref().err().map(ToString::to_string),
+            })
+        });
+        call.out.json(&json!({"partitions": entries.collect::<Vec<_>>()}));
+    }
+    Ok(())
+}
+
+fn offsets(file: &JsonFile) -> ToolResult<BTreeMap<TopicPartition, i64>> {
+    let list = file.root_of_version_1()?.field("partitions")?;
+    let offsets = list.each(|entry| Ok((entry.partition()?, entry.field("offset")?.number()?)))?;
+    let repeated = duplicates(offsets.iter().map(|(partition, _)| partition));
+    if !repeated.is_empty() {
+        fail!(
+            "Offset json file contains duplicate topic partitions: {}",
+            joined(repeated, ",")
+        );
+    }
+    Ok(offsets.into_iter().collect())
+}

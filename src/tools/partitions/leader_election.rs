@@ -1,0 +1,178 @@
+//! `leader-election` makes the controller elect the preferred leaders of partitions, or unclean ones.
+
+use std::collections::HashMap;
+
+use clap::{Command, ValueHint};
+use serde_json::json;
+
+use super::json_file::{JsonFile, Place, duplicates};
+use crate::cluster_client::ClusterResult;
+use crate::cluster_client::admin::reassignments::ElectionType;
+use crate::common::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::tools::shell::connection::broker_flags;
+use crate::tools::shell::flags::{switch, value};
+use crate::tools::shell::java_style::{DEFAULT_CAPACITY, joined, list, partition_hash, sort_by_hash};
+use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "leader-election",
+    classes: &[
+        "org.apache.kafka.tools.LeaderElectionCommand",
+        "kafka.admin.LeaderElectionCommand",
+    ],
+    summary: "elects the preferred leaders of partitions, or unclean ones",
+    syntax: Syntax::Jopt,
+    old_spellings: &[("admin.config", "command-config")],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+type Election = (TopicPartition, ClusterResult<()>);
+
+fn flags(command: Command) -> Command {
+    command.args(broker_flags()).args([
+        value(
+            "election-type",
+            "preferred|unclean",
+            "With preferred, the first replica leads again. With unclean, a partition without a leader gets \
+             one that may lack records.",
+        ),
+        switch("all-topic-partitions", "Elects wherever that is needed."),
+        value("topic", "NAME", "Elects in one partition of this topic."),
+        value("partition", "INDEX", "The partition for --topic."),
+        value(
+            "path-to-json-file",
+            "FILE",
+            r#"Elects in the partitions of a file such as {"partitions": [{"topic": "a", "partition": 0}]}."#,
+        )
+        .value_hint(ValueHint::FilePath),
+    ])
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let type_name = call.flags.required("election-type")?.to_ascii_uppercase();
+    let election_type = match type_name.as_str() {
+        "PREFERRED" => ElectionType::Preferred,
+        "UNCLEAN" => ElectionType::Unclean,
+        _ => misuse!("--election-type must be preferred or unclean."),
+    };
+    let partitions = partitions(call)?;
+    let mut properties = call.client_properties()?;
+    properties.set_if_absent("request.timeout.ms", 15_000);
+    let timeout = properties.milliseconds("default.api.timeout.ms", 30_000)?;
+    let cluster = call.cluster_with(&properties)?;
+    let cluster = cluster.with_timeouts(timeout, cluster.settings().request_timeout);
+    let results = cluster
+        .elect_leaders_in_order(election_type, partitions.as_deref())
+        .await;
+    let mut elections = results.inspect_err(|error| match error.code() {
+        ErrorCode::RequestTimedOut => say!(call, "Timeout waiting for election results"),
+        ErrorCode::ClusterAuthorizationFailed => say!(call, "Not authorized to perform leader election"),
+        _ => {}
+    })?;
+    if elections.iter().any(|(_, result)| result.is_ok()) {
+        cluster.settle().await;
+    }
+    if let Some(partitions) = partitions {
+        sort_as_java_requests(&mut elections, partitions);
+    }
+    report(call, &type_name, elections)
+}
+
+/// `None` stands for all partitions.
+fn partitions(call: &Call) -> ToolResult<Option<Vec<TopicPartition>>> {
+    let flags = &call.flags;
+    flags.exactly_one(&["topic", "all-topic-partitions", "path-to-json-file"])?;
+    match (flags.text("topic")?, flags.number("partition")?) {
+        (Some(topic), Some(index)) => return Ok(Some(vec![TopicPartition::new(topic, index)])),
+        (Some(_), None) => misuse!("Missing required option(s): partition"),
+        (None, Some(_)) => misuse!("Option partition is only allowed if topic is used"),
+        (None, None) => {}
+    }
+    let Some(path) = flags.text("path-to-json-file")? else {
+        return Ok(None);
+    };
+    let file = JsonFile::read(path, &call.out)?;
+    let partitions = file.root().field("partitions")?.each(Place::partition)?;
+    let repeated = duplicates(&partitions);
+    if !repeated.is_empty() {
+        fail!(
+            "Replica election data contains duplicate partitions: {}",
+            list(repeated)
+        );
+    }
+    Ok(Some(partitions))
+}
+
+/// The order of Java's request shows in the output wherever two partitions share a bucket of a hash table.
+fn sort_as_java_requests(elections: &mut [Election], mut partitions: Vec<TopicPartition>) {
+    let capacity = (partitions.len() * 4 / 3 + 1).max(DEFAULT_CAPACITY);
+    sort_by_hash(&mut partitions, capacity, partition_hash);
+    let (mut first_of_topic, mut positions) = (HashMap::new(), HashMap::new());
+    for (position, partition) in partitions.iter().enumerate() {
+        let first = *first_of_topic.entry(&partition.topic).or_insert(position);
+        positions.insert(partition, (first, position));
+    }
+    elections.sort_by_cached_key(|(partition, _)| positions.get(partition).copied());
+}
+
+fn report(call: &Call, type_name: &str, mut elections: Vec<Election>) -> ToolResult {
+    sort_by_hash(&mut elections, DEFAULT_CAPACITY, |(it, _)| partition_hash(it));
+    let (mut elected, mut unchanged, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    for (partition, result) in &elections {
+        match result {
+            Ok(()) => elected.push(partition),
+            Err(error) if error.code() == ErrorCode::ElectionNotNeeded => unchanged.push(partition),
+            Err(error) => failed.push((partition, error)),
+        }
+    }
+    sort_by_hash(&mut elected, DEFAULT_CAPACITY, |it| partition_hash(it));
+    sort_by_hash(&mut unchanged, DEFAULT_CAPACITY, |it| partition_hash(it));
+    sort_by_hash(&mut failed, DEFAULT_CAPACITY, |(it, _)| partition_hash(it));
+    if !elected.is_empty() {
+        let names = joined(elected, ", ");
+        say!(
+            call,
+            "Successfully completed leader election ({type_name}) for partitions {names}"
+        );
+    }
+    if !unchanged.is_empty() {
+        say!(
+            call,
+            "Valid replica already elected for partitions {}",
+            joined(unchanged, ", ")
+        );
+    }
+    for (partition, error) in &failed {
+        let cause = error.java_text();
+        say!(
+            call,
+            "Error completing leader election ({type_name}) for partition: {partition}: {cause}"
+        );
+    }
+    let failures = failed.len();
+    if call.out.is_json() {
+        elections.sort_by(|(one, _), (other, _)| one.cmp(other));
+        call.out
+            .json(&json!({"partitions": elections.iter().map(to_json).collect::<Vec<_>>()}));
+    }
+    if failures > 0 {
+        fail!("{failures} replica(s) could not be elected");
+    }
+    Ok(())
+}
+
+fn to_json((partition, result): &Election) -> serde_json::Value {
+    let error = result
+        .as_ref()
+        .err()
+        .filter(|error| error.code() != ErrorCode::ElectionNotNeeded);
+    json!({
+        "topic": &*partition.topic,
+        "partition": partition.partition,
+        "elected": result.is_ok(),
+        "error": error.map(ToString::to_string),
+    })
+}

@@ -1,0 +1,229 @@
+//! `--list` shows the moves that are under way, and `--verify` how far those of a plan have come.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::plan::{Plan, Replica};
+use super::{placement, throttles};
+use crate::cluster_client::Cluster;
+use crate::cluster_client::admin::log_dirs::ReplicaLocation;
+use crate::cluster_client::admin::reassignments::Reassignment;
+use crate::common::TopicPartition;
+use crate::protocol::ErrorCode;
+use crate::tools::shell::java_style::joined;
+use crate::tools::shell::{Call, ToolResult};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    Completed,
+    InProgress,
+    /// Nothing moves, but the replicas are not where the plan has them.
+    Elsewhere,
+    /// The broker has the replica in none of its online log directories.
+    Missing,
+}
+
+impl State {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Completed => "completed",
+            Self::InProgress => "in_progress",
+            Self::Elsewhere => "elsewhere",
+            Self::Missing => "missing",
+        }
+    }
+}
+
+struct PartitionProgress {
+    partition: TopicPartition,
+    state: State,
+    current: Vec<i32>,
+    target: Vec<i32>,
+}
+
+struct LogDirProgress<'a> {
+    replica: &'a Replica,
+    location: ReplicaLocation,
+    target: &'a str,
+}
+
+pub(super) async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
+    let under_way = cluster.list_reassignments().await?;
+    if call.out.is_json() {
+        let entries = under_way.iter().map(|(partition, it)| {
+            json!({
+                "topic": &*partition.topic,
+                "partition": partition.partition,
+                "replicas": it.replicas,
+                "adding": it.adding,
+                "removing": it.removing,
+            })
+        });
+        call.out
+            .json(&json!({"reassignments": entries.collect::<Vec<_>>()}));
+        return Ok(());
+    }
+    match under_way.is_empty() {
+        true => say!(call, "No partition reassignments found."),
+        false => say!(call, "Current partition reassignments:"),
+    }
+    for (partition, it) in &under_way {
+        let part = |label: &str, brokers: &[i32]| match brokers {
+            [] => String::new(),
+            _ => format!(" {label}: {}.", joined(brokers, ",")),
+        };
+        let (adding, removing) = (part("adding", &it.adding), part("removing", &it.removing));
+        say!(
+            call,
+            "{partition}: replicas: {}.{adding}{removing}",
+            joined(&it.replicas, ",")
+        );
+    }
+    Ok(())
+}
+
+pub(super) async fn verify(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolResult {
+    let under_way = cluster.list_reassignments().await?;
+    let partitions = partition_progress(cluster, plan, &under_way).await?;
+    if !call.out.is_json() {
+        say!(call, "Status of partition reassignment:");
+        partitions.iter().for_each(|it| call.out.line(&it.text()));
+    }
+    let mut locations = placement::locate(call, cluster, plan.log_dirs.keys()).await?;
+    let moves = plan.log_dirs.iter().map(|(replica, target)| LogDirProgress {
+        replica,
+        location: locations.remove(replica).unwrap_or_default(),
+        target,
+    });
+    let moves: Vec<LogDirProgress<'_>> = moves.collect();
+    if !call.out.is_json() {
+        call.out
+            .line(&joined(moves.iter().map(LogDirProgress::text), "\n"));
+    }
+    // The rates of the brokers are shared, so they stay as long as any partition moves, of whichever plan.
+    let has_ended = |it: &LogDirProgress<'_>| matches!(it.state(), State::Completed | State::Elsewhere);
+    let clears = under_way.is_empty() && moves.iter().all(has_ended) && !call.flags.has("preserve-throttles");
+    if clears {
+        throttles::clear(call, cluster, plan).await?;
+    }
+    if call.out.is_json() {
+        let mut states = partitions
+            .iter()
+            .map(|it| it.state)
+            .chain(moves.iter().map(LogDirProgress::state));
+        call.out.json(&json!({
+            "is_completed": states.all(|state| state == State::Completed),
+            "throttles_cleared": clears,
+            "partitions": partitions.iter().map(PartitionProgress::to_json).collect::<Vec<_>>(),
+            "log_dir_moves": moves.iter().map(LogDirProgress::to_json).collect::<Vec<_>>(),
+        }));
+    }
+    Ok(())
+}
+
+async fn partition_progress(
+    cluster: &Cluster,
+    plan: &Plan,
+    under_way: &BTreeMap<TopicPartition, Reassignment>,
+) -> ToolResult<Vec<PartitionProgress>> {
+    // A broker that has not yet heard of the end of a move would show the old replicas.
+    if plan.entries.iter().any(|(it, _)| !under_way.contains_key(it)) {
+        cluster.settle().await;
+    }
+    let topics: BTreeSet<&str> = plan.entries.iter().map(|(it, _)| &*it.topic).collect();
+    let metadata = cluster.metadata(Some(&Vec::from_iter(topics))).await?;
+    let mut progress = Vec::new();
+    for (partition, target) in plan.assignment() {
+        let (state, current) = match (under_way.get(&partition), metadata.partition(&partition)) {
+            (Some(it), _) => (State::InProgress, it.replicas.clone()),
+            (None, Ok(it)) if it.replicas == target => (State::Completed, target.clone()),
+            (None, Ok(it)) => (State::Elsewhere, it.replicas.clone()),
+            (None, Err(error)) if error.code() == ErrorCode::UnknownTopicOrPartition => {
+                (State::Elsewhere, Vec::new())
+            }
+            (None, Err(error)) => return Err(placement::naming_topic(error, &partition.topic).into()),
+        };
+        progress.push(PartitionProgress {
+            partition,
+            state,
+            current,
+            target,
+        });
+    }
+    Ok(progress)
+}
+
+impl PartitionProgress {
+    fn text(&self) -> String {
+        let partition = &self.partition;
+        match self.state {
+            State::Completed => format!("Reassignment of partition {partition} is completed."),
+            State::InProgress => format!("Reassignment of partition {partition} is still in progress."),
+            State::Elsewhere | State::Missing => format!(
+                "There is no active reassignment of partition {partition}, but replica set is {} rather \
+                 than {}.",
+                joined(&self.current, ","),
+                joined(&self.target, ",")
+            ),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        json!({
+            "topic": &*self.partition.topic,
+            "partition": self.partition.partition,
+            "state": self.state.name(),
+            "replicas": self.current,
+            "target_replicas": self.target,
+        })
+    }
+}
+
+impl LogDirProgress<'_> {
+    fn state(&self) -> State {
+        match (&self.location.current, &self.location.future) {
+            (None, _) => State::Missing,
+            (Some(_), Some(_)) => State::InProgress,
+            (Some(current), None) if current == self.target => State::Completed,
+            (Some(_), None) => State::Elsewhere,
+        }
+    }
+
+    fn text(&self) -> String {
+        let Self { replica, target, .. } = *self;
+        let Replica { broker, partition } = replica;
+        match (&self.location.current, &self.location.future) {
+            (None, _) => format!(
+                "Partition {partition} is not found in any live log dir on broker {broker}. There is likely \
+                 an offline log directory on the broker."
+            ),
+            (Some(_), Some(future)) if future == target => {
+                format!("Reassignment of replica {replica} is still in progress.")
+            }
+            (Some(_), Some(future)) => format!(
+                "Partition {partition} on broker {broker} is being moved to log dir {future} instead of \
+                 {target}."
+            ),
+            (Some(current), None) if current == target => {
+                format!("Reassignment of replica {replica} completed successfully.")
+            }
+            (Some(current), None) => format!(
+                "Partition {partition} on broker {broker} is not being moved from log dir {current} to \
+                 {target}."
+            ),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        json!({
+            "topic": &*self.replica.partition.topic,
+            "partition": self.replica.partition.partition,
+            "broker": self.replica.broker,
+            "state": self.state().name(),
+            "log_dir": self.location.current,
+            "future_log_dir": self.location.future,
+            "target_log_dir": self.target,
+        })
+    }
+}

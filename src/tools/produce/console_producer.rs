@@ -1,0 +1,323 @@
+//! `console-producer` sends each line of stdin as a record.
+
+use std::io::{self, IsTerminal};
+use std::pin::pin;
+use std::time::Duration;
+
+use clap::{Command, ValueHint};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::Notify;
+
+use super::line_reader::{self, LineReader};
+use super::{Losses, input};
+use crate::cluster_client::Properties;
+use crate::cluster_client::producer::{Headers, Producer, ProducerSettings};
+use crate::io::clock::{Clock, SystemClock};
+use crate::tools::shell::files::read_properties;
+use crate::tools::shell::flags::{optional_value, switch, value};
+use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult, connection, property_keys};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "console-producer",
+    classes: &[
+        "org.apache.kafka.tools.ConsoleProducer",
+        "kafka.tools.ConsoleProducer",
+    ],
+    summary: "sends each line of stdin to a topic",
+    syntax: Syntax::Jopt,
+    old_spellings: &[
+        ("broker-list", "bootstrap-server"),
+        ("producer.config", "command-config"),
+        ("producer-property", "command-property"),
+        ("property", "reader-property"),
+    ],
+    has_json: false,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+const READER_CLASSES: [&str; 3] = [
+    "org.apache.kafka.tools.LineMessageReader",
+    "kafka.tools.LineMessageReader",
+    "kafka.tools.ConsoleProducer$LineMessageReader",
+];
+/// A flag, the property that it sets, and its help. A later flag overrides an earlier one.
+const PROPERTY_FLAGS: [(&str, &str, &str); 11] = [
+    (
+        "request-required-acks",
+        "acks",
+        "Sets acks: all (the default), 1 or 0.",
+    ),
+    ("batch-size", "batch.size", "Sets batch.size, in bytes."),
+    (
+        "max-partition-memory-bytes",
+        "batch.size",
+        "An old name of --batch-size.",
+    ),
+    (
+        "timeout",
+        "linger.ms",
+        "Sets linger.ms: how long a batch waits for more lines (5).",
+    ),
+    ("message-send-max-retries", "retries", "Sets retries (3)."),
+    (
+        "retry-backoff-ms",
+        "retry.backoff.ms",
+        "Sets retry.backoff.ms (100).",
+    ),
+    (
+        "request-timeout-ms",
+        "request.timeout.ms",
+        "Sets request.timeout.ms (30000).",
+    ),
+    (
+        "metadata-expiry-ms",
+        "metadata.max.age.ms",
+        "Sets metadata.max.age.ms (300000).",
+    ),
+    (
+        "max-block-ms",
+        "max.block.ms",
+        "Sets max.block.ms: the wait for the topic or for memory (60000).",
+    ),
+    (
+        "max-memory-bytes",
+        "buffer.memory",
+        "Sets buffer.memory (33554432).",
+    ),
+    (
+        "socket-buffer-size",
+        "send.buffer.bytes",
+        "Has no effect: the system sizes the buffer.",
+    ),
+];
+/// A line that exceeds `max.request.size` by this much is refused without being held in memory in full.
+const LINE_EXCESS_BYTES_MAX: usize = 64 << 20;
+/// After a signal, the lines that were already read have this long to be taken by the producer.
+const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
+
+fn flags(command: Command) -> Command {
+    let tuning = PROPERTY_FLAGS.map(|(name, _, help)| value(name, "N", help).help_heading("Tuning"));
+    command
+        .args([
+            value("topic", "TOPIC", "The topic that gets the records."),
+            switch(
+                "sync",
+                "Waits for each record's acknowledgement, and ends at the first failure.",
+            ),
+            optional_value(
+                "compression-codec",
+                "CODEC",
+                "none, gzip (if left out), snappy, lz4, zstd.",
+            ),
+            value(
+                "reader-property",
+                "KEY=VALUE",
+                "How a line is read: parse.key, key.separator (a tab), parse.headers, headers.delimiter \
+                 (a tab), headers.separator (,), headers.key.separator (:), null.marker and ignore.error. \
+                 A full line is h1:v1,h2:v2<tab>key<tab>value.",
+            ),
+            value("reader-config", "FILE", "A file with such properties.").value_hint(ValueHint::FilePath),
+            value(
+                "line-reader",
+                "CLASS",
+                "Only Kafka's LineMessageReader is built in.",
+            ),
+        ])
+        .args(connection::broker_flags())
+        .args(tuning)
+}
+
+fn reader_properties(call: &Call) -> ToolResult<Properties> {
+    let topic = call.flags.required("topic")?;
+    if let Some(class) = call
+        .flags
+        .text("line-reader")?
+        .filter(|it| !READER_CLASSES.contains(it))
+    {
+        fail!(
+            "kavka cannot run the Java class {class}. Only {} is built in.",
+            READER_CLASSES[0]
+        );
+    }
+    let mut properties = Properties::default();
+    if let Some(path) = call.flags.text("reader-config")? {
+        properties.0 = read_properties(path)?;
+    }
+    properties.set("topic", topic);
+    property_keys::warn_of_ignored(call, "reader-property", &line_reader::KEYS, &[]);
+    for (key, value) in call.flags.key_values("reader-property") {
+        properties.set(key, value);
+    }
+    Ok(properties)
+}
+
+fn producer_properties(call: &Call) -> ToolResult<Properties> {
+    let mut properties = call.client_properties()?;
+    for (flag, key, _) in PROPERTY_FLAGS {
+        if key != "acks" {
+            call.flags.number::<i64>(flag)?;
+        }
+        if let Some(value) = call.flags.text(flag)? {
+            properties.set(key, value);
+        }
+    }
+    if call.flags.has("max-partition-memory-bytes") {
+        call.out
+            .note("Warning: --max-partition-memory-bytes is deprecated. Use --batch-size instead.");
+    }
+    if call.flags.has("compression-codec") {
+        let codec = call.flags.text("compression-codec")?.filter(|it| !it.is_empty());
+        properties.set("compression.type", codec.unwrap_or("gzip"));
+    } else if call.manner == Manner::Stock && properties.0.remove("compression.type").is_some() {
+        call.out
+            .note("Warning: compression.type is ignored, as by Kafka's tool. Use --compression-codec.");
+    }
+    if properties.text("transactional.id").is_some() {
+        fail!("The console producer makes no transactions. Remove transactional.id from its properties.");
+    }
+    properties.set_if_absent("client.id", "console-producer");
+    properties.set_if_absent("retries", 3);
+    if let Some(delivery_ms) = properties.number::<i64>("delivery.timeout.ms")? {
+        // Kafka's tool waits 1.5 s for a response, so a short limit that suits it must work here too.
+        properties.set_if_absent("request.timeout.ms", (delivery_ms / 2).clamp(1500, 30_000));
+    }
+    Ok(properties)
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let reader_properties = reader_properties(call)?;
+    let topic = reader_properties.0.get("topic").cloned().unwrap_or_default();
+    let reader = LineReader::new(reader_properties)?;
+    let properties = producer_properties(call)?;
+    let mut settings = ProducerSettings::new(&properties)?;
+    if properties.text("batch.size").is_none() {
+        settings.allow_large_batches();
+    }
+    let cluster = call.cluster_with(&properties)?;
+    if call.manner == Manner::Kavka {
+        // A person learns of a wrong address before typing.
+        cluster.make_first_contact().await?;
+    }
+    let line_bytes_max = settings.max_request_size + LINE_EXCESS_BYTES_MAX;
+    let mut console = Console {
+        call,
+        producer: Producer::new(cluster, &topic, settings),
+        reader,
+        losses: Losses {
+            call,
+            topic: &topic,
+            count: 0,
+            may_be_more: false,
+        },
+        is_sync: call.flags.has("sync"),
+        prompts: io::stdin().is_terminal() && io::stdout().is_terminal(),
+    };
+    let mut signals = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
+    let result = console.send_until_signal(line_bytes_max, &mut signals).await;
+    let closed = tokio::select! {
+        () = console.producer.close() => Ok(()),
+        exit = next_signal(&mut signals) => {
+            call.out.note("Interrupted before all records were acknowledged.");
+            Err(exit)
+        }
+    };
+    console.report();
+    result.and(closed)?;
+    console.producer.check().map_err(|_| ToolError::Exit(1))?;
+    console.losses.verdict()
+}
+
+/// Returns the exit that a shell expects after the signal.
+async fn next_signal([interrupt, terminate]: &mut [Signal; 2]) -> ToolError {
+    tokio::select! {
+        _ = interrupt.recv() => ToolError::Exit(130),
+        _ = terminate.recv() => ToolError::Exit(143),
+    }
+}
+
+struct Console<'a> {
+    call: &'a Call,
+    producer: Producer,
+    reader: LineReader,
+    losses: Losses<'a>,
+    is_sync: bool,
+    prompts: bool,
+}
+
+impl Console<'_> {
+    async fn send_until_signal(&mut self, line_bytes_max: usize, signals: &mut [Signal; 2]) -> ToolResult {
+        let (stop, call) = (Notify::new(), self.call);
+        let mut sending = pin!(self.send_stdin(line_bytes_max, &stop));
+        let exit = tokio::select! {
+            result = &mut sending => return result,
+            exit = next_signal(signals) => exit,
+        };
+        stop.notify_one();
+        match tokio::time::timeout(LAST_LINES_TIMEOUT, sending).await {
+            Ok(result) => result?,
+            Err(_) => call.out.note("Interrupted before all lines were sent."),
+        }
+        Err(exit)
+    }
+
+    async fn send_stdin(&mut self, line_bytes_max: usize, stop: &Notify) -> ToolResult {
+        let mut pieces = input::read_stdin(line_bytes_max)?;
+        let (clock, mut headers) = (SystemClock::new(), Headers::default());
+        self.prompt();
+        loop {
+            self.report();
+            let piece = tokio::select! {
+                biased;
+                () = stop.notified() => {
+                    pieces.close();
+                    continue;
+                }
+                piece = pieces.recv() => piece,
+                () = self.producer.turn() => continue,
+            };
+            let piece = match piece {
+                Some(Ok(piece)) => piece,
+                Some(Err(error)) => fail!("Cannot read stdin: {error}"),
+                None => return Ok(()),
+            };
+            let mut now_ms = clock.now_ms();
+            for line in piece.split_terminator('\n') {
+                let record = self.reader.read(line, now_ms, &mut headers)?;
+                if let Err(error) = self.producer.send(&record).await {
+                    self.losses.add_refused(error, &self.producer)?;
+                }
+                if self.is_sync {
+                    self.wait_for_acknowledgement().await?;
+                    now_ms = clock.now_ms();
+                }
+                self.prompt();
+            }
+            self.producer.poll().await;
+        }
+    }
+
+    async fn wait_for_acknowledgement(&mut self) -> ToolResult {
+        self.producer.flush().await;
+        self.report();
+        match self.losses.are_possible() {
+            false => Ok(()),
+            true => Err(ToolError::Exit(1)),
+        }
+    }
+
+    fn prompt(&self) {
+        if self.prompts {
+            self.call.out.print(">");
+        }
+    }
+
+    fn report(&mut self) {
+        self.losses.add_possible(&mut self.producer);
+        for outcome in self.producer.outcomes() {
+            if let Err(error) = &outcome.result {
+                self.losses.add(outcome.count, error);
+            }
+        }
+    }
+}

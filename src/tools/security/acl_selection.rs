@@ -1,0 +1,198 @@
+//! The resources and the ACLs that the flags of `acls` describe. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use super::acl_text::{RESOURCE_TYPES, operation_name, pattern_text, pattern_type_name, resource_type_name};
+use super::principals;
+use crate::security::acl::{AccessControlEntry, AclFilter, AclOperation, CLUSTER_NAME, ResourceType, codes};
+use crate::tools::shell::java_style::list;
+use crate::tools::shell::{Flags, ToolResult};
+
+const RESOURCE_FLAGS: [(&str, ResourceType); 5] = [
+    ("topic", ResourceType::Topic),
+    ("group", ResourceType::Group),
+    ("transactional-id", ResourceType::TransactionalId),
+    ("delegation-token", ResourceType::DelegationToken),
+    ("user-principal", ResourceType::User),
+];
+
+/// What `--producer`, `--idempotent` and `--consumer` stand for.
+const ROLES: [(&str, ResourceType, &[AclOperation]); 5] = {
+    use AclOperation::{Create, Describe, IdempotentWrite, Read, Write};
+    [
+        ("producer", ResourceType::Topic, &[Write, Describe, Create]),
+        ("producer", ResourceType::TransactionalId, &[Write, Describe]),
+        ("idempotent", ResourceType::Cluster, &[IdempotentWrite]),
+        ("consumer", ResourceType::Topic, &[Read, Describe]),
+        ("consumer", ResourceType::Group, &[Read]),
+    ]
+};
+
+pub(crate) const ALL_ACLS: AclFilter<'static> = AclFilter {
+    resource_type: codes::ANY,
+    resource_name: None,
+    pattern_type: codes::ANY,
+    principal: None,
+    host: None,
+    operation: codes::ANY,
+    permission_type: codes::ANY,
+};
+
+/// With the pattern types `ANY` and `MATCH`, it stands for several patterns.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Pattern {
+    resource_type: i8,
+    name: Arc<str>,
+    pattern_type: i8,
+}
+
+/// A principal, a host and a permission type.
+type Grantee = (Arc<str>, Arc<str>, i8);
+
+impl Pattern {
+    /// Selects all ACLs of this pattern.
+    pub(super) fn filter(&self) -> AclFilter<'_> {
+        AclFilter {
+            resource_type: self.resource_type,
+            resource_name: Some(&self.name),
+            pattern_type: self.pattern_type,
+            ..ALL_ACLS
+        }
+    }
+
+    fn acl(&self, (principal, host, permission_type): &Grantee, operation: i8) -> AccessControlEntry {
+        AccessControlEntry {
+            resource_type: self.resource_type,
+            resource_name: self.name.clone(),
+            pattern_type: self.pattern_type,
+            principal: principal.clone(),
+            host: host.clone(),
+            operation,
+            permission_type: *permission_type,
+        }
+    }
+}
+
+impl fmt::Display for Pattern {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&pattern_text(self.resource_type, &self.name, self.pattern_type))
+    }
+}
+
+pub(super) fn pattern_type(flags: &Flags) -> ToolResult<i8> {
+    let typed = flags.text("resource-pattern-type")?.unwrap_or("literal");
+    match codes::PATTERN_TYPES
+        .into_iter()
+        .find(|code| pattern_type_name(*code).eq_ignore_ascii_case(typed))
+    {
+        Some(code) => Ok(code),
+        None => fail!("Cannot parse argument '{typed}' of option resource-pattern-type"),
+    }
+}
+
+pub(super) fn patterns(flags: &Flags) -> ToolResult<BTreeSet<Pattern>> {
+    let pattern_type = pattern_type(flags)?;
+    let pattern = |resource_type: ResourceType, name: &str, pattern_type| Pattern {
+        resource_type: resource_type as i8,
+        name: name.into(),
+        pattern_type,
+    };
+    let mut patterns = BTreeSet::new();
+    for (flag, resource_type) in RESOURCE_FLAGS {
+        for name in flags.texts(flag) {
+            // Kafka's tool trims all names but these.
+            let name = if resource_type == ResourceType::TransactionalId {
+                name
+            } else {
+                name.trim()
+            };
+            patterns.insert(pattern(resource_type, name, pattern_type));
+        }
+    }
+    if flags.has("idempotent") || (flags.has("cluster") && pattern_type == codes::LITERAL) {
+        patterns.insert(pattern(ResourceType::Cluster, CLUSTER_NAME, codes::LITERAL));
+    }
+    Ok(patterns)
+}
+
+/// Without a principal, each pattern has an empty set.
+pub(super) fn acls(flags: &Flags) -> ToolResult<BTreeMap<Pattern, BTreeSet<AccessControlEntry>>> {
+    let (grantees, patterns) = (grantees(flags)?, patterns(flags)?);
+    if patterns.is_empty() {
+        misuse!(
+            "You must provide at least one resource: --topic <topic> or --cluster or --group <group> or \
+             --delegation-token <Delegation Token ID>"
+        );
+    }
+    let mut selected = BTreeMap::new();
+    for pattern in patterns {
+        let operations = match flags.has("producer") || flags.has("consumer") {
+            true => operations_of_roles(flags, pattern.resource_type),
+            // Kafka's tool does not look at operations that apply to nobody.
+            false if grantees.is_empty() => vec![codes::ALL_OPERATIONS],
+            false => named_operations(flags, pattern.resource_type)?,
+        };
+        if !operations.is_empty() {
+            let pairs = grantees
+                .iter()
+                .flat_map(|it| operations.iter().map(move |operation| (it, *operation)));
+            let acls = pairs
+                .map(|(grantee, operation)| pattern.acl(grantee, operation))
+                .collect();
+            selected.insert(pattern, acls);
+        }
+    }
+    Ok(selected)
+}
+
+fn grantees(flags: &Flags) -> ToolResult<Vec<Grantee>> {
+    let mut grantees = Vec::new();
+    for (principal_flag, host_flag, permission_type) in [
+        ("allow-principal", "allow-host", codes::ALLOW),
+        ("deny-principal", "deny-host", codes::DENY),
+    ] {
+        let hosts: Vec<&str> = match flags.texts(host_flag) {
+            [] => vec!["*"],
+            hosts => hosts.iter().map(|host| host.trim()).collect(),
+        };
+        for principal in principals(flags, principal_flag)? {
+            let grantee = |host: &&str| (principal.to_string().into(), (*host).into(), permission_type);
+            grantees.extend(hosts.iter().map(grantee));
+        }
+    }
+    Ok(grantees)
+}
+
+fn operations_of_roles(flags: &Flags, resource_type: i8) -> Vec<i8> {
+    let roles = ROLES
+        .iter()
+        .filter(|(flag, it, _)| flags.has(flag) && *it as i8 == resource_type);
+    let operations = roles.flat_map(|(_, _, operations)| *operations);
+    operations.map(|operation| *operation as i8).collect()
+}
+
+fn named_operations(flags: &Flags, resource_type: i8) -> ToolResult<Vec<i8>> {
+    if !flags.has("operation") {
+        return Ok(vec![codes::ALL_OPERATIONS]);
+    }
+    let types = RESOURCE_TYPES.iter().filter(|(it, _)| *it as i8 == resource_type);
+    let supported = types
+        .flat_map(|(it, _)| it.operations())
+        .map(|operation| *operation as i8);
+    let supported: Vec<i8> = supported.chain([codes::ALL_OPERATIONS]).collect();
+    let typed_name = |code: &i8| operation_name(*code).replace('_', "");
+    let parse = |typed: &String| match supported
+        .iter()
+        .find(|it| typed_name(it).eq_ignore_ascii_case(typed.trim()))
+    {
+        Some(code) => Ok(*code),
+        None => misuse!(
+            "ResourceType {} only supports operations {}, not {typed}",
+            resource_type_name(resource_type),
+            list(supported.iter().map(typed_name))
+        ),
+    };
+    flags.texts("operation").iter().map(parse).collect()
+}

@@ -1,0 +1,314 @@
+//! `acls` adds, removes and lists ACLs.
+//!
+//! Kafka's tool prints resources and ACLs in an order that depends on the JVM. Here they are sorted.
+
+use std::collections::{BTreeSet, HashSet};
+
+use clap::Command;
+use serde_json::json;
+
+use super::acl_selection::{self, ALL_ACLS};
+use super::acl_text::{entry_lines, entry_of, pattern_of, pattern_type_name, to_json};
+use super::principals;
+use crate::cluster_client::Cluster;
+use crate::security::acl::{AccessControlEntry, AclFilter, codes};
+use crate::tools::shell::connection::{broker_flags, controller_flag};
+use crate::tools::shell::flags::{optional_value, switch, value};
+use crate::tools::shell::java_style::{DEFAULT_CAPACITY, java_hash, sort_by_hash};
+use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
+
+pub(super) const TOOL: Tool = Tool {
+    name: "acls",
+    classes: &["org.apache.kafka.tools.AclCommand", "kafka.admin.AclCommand"],
+    summary: "adds, removes and lists ACLs",
+    syntax: Syntax::Jopt,
+    old_spellings: &[],
+    has_json: true,
+    flags,
+    main: |call| Box::pin(run(call)),
+};
+
+fn flags(command: Command) -> Command {
+    let actions = [
+        switch("add", "Adds ACLs to the resources."),
+        switch(
+            "remove",
+            "Removes ACLs from the resources. Without a principal, it removes all of theirs.",
+        ),
+        switch("list", "Lists the ACLs of the resources, or all."),
+    ];
+    let resources = [
+        value(
+            "topic",
+            "NAME",
+            "A topic. The name '*' stands for all resources of a type.",
+        ),
+        value("group", "ID", "A group."),
+        switch("cluster", "The cluster itself."),
+        value("transactional-id", "ID", "A transactional id."),
+        value("delegation-token", "ID", "A delegation token."),
+        value(
+            "user-principal",
+            "TYPE:NAME",
+            "A user, for the operations CreateTokens and DescribeTokens.",
+        ),
+        value(
+            "resource-pattern-type",
+            "TYPE",
+            "literal (the default) or prefixed. To list or remove, also any for both, or match for all ACLs \
+             that apply to the name.",
+        ),
+    ];
+    let entries = [
+        value(
+            "allow-principal",
+            "TYPE:NAME",
+            "Who is allowed, such as User:alice or 'User:*'.",
+        ),
+        value("allow-host", "ADDRESS", "From where. Default: everywhere."),
+        value(
+            "deny-principal",
+            "TYPE:NAME",
+            "Who is denied, even if another ACL allows it.",
+        ),
+        value("deny-host", "ADDRESS", "From where. Default: everywhere."),
+        value(
+            "operation",
+            "NAME",
+            "Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, \
+             IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All (the default).",
+        ),
+        switch(
+            "producer",
+            "Write, Describe and Create on topics; Write and Describe on transactional ids.",
+        ),
+        switch(
+            "idempotent",
+            "With --producer, also IdempotentWrite on the cluster.",
+        ),
+        switch("consumer", "Read and Describe on topics; Read on groups."),
+    ];
+    command
+        .arg(optional_value(
+            "principal",
+            "TYPE:NAME",
+            "Lists only the ACLs of this principal.",
+        ))
+        .arg(switch("force", "Removes without asking."))
+        .args(actions.map(|flag| flag.help_heading("Actions")))
+        .args(resources.map(|flag| flag.help_heading("Resources (names may be repeated)")))
+        .args(entries.map(|flag| flag.help_heading("ACLs (values may be repeated)")))
+        .args(broker_flags())
+        .arg(controller_flag())
+}
+
+async fn run(call: &Call) -> ToolResult {
+    let action = action(&call.flags)?;
+    let result = act(call, action).await;
+    result.map_err(|error| {
+        call.out
+            .last_problem_as_java("Error while executing ACL command: ", error)
+    })
+}
+
+fn action(flags: &Flags) -> ToolResult<&'static str> {
+    let action = flags.exactly_one(&["list", "add", "remove"])?;
+    flags.exclude(
+        "list",
+        &[
+            "producer",
+            "consumer",
+            "allow-host",
+            "allow-principal",
+            "deny-host",
+            "deny-principal",
+        ],
+    )?;
+    for role in ["producer", "consumer"] {
+        flags.exclude(role, &["operation", "deny-principal", "deny-host"])?;
+    }
+    if flags.has("principal") && action != "list" {
+        misuse!("The --principal option is only available if --list is set");
+    }
+    if flags.has("producer") && !flags.has("topic") {
+        misuse!("With --producer you must specify a --topic");
+    }
+    if flags.has("idempotent") && !flags.has("producer") {
+        misuse!("The --idempotent option is only available if --producer is set");
+    }
+    let has_stray_resource =
+        !flags.has("producer") && (flags.has("cluster") || flags.has("transactional-id"));
+    if flags.has("consumer") && (!flags.has("topic") || !flags.has("group") || has_stray_resource) {
+        misuse!(
+            "With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id \
+             option should be specified."
+        );
+    }
+    Ok(action)
+}
+
+async fn act(call: &Call, action: &str) -> ToolResult {
+    let cluster = call.cluster()?;
+    if call.flags.has("cluster") && acl_selection::pattern_type(&call.flags)? != codes::LITERAL {
+        call.out
+            .note("Warning: --cluster is ignored unless the pattern type is literal.");
+    }
+    match action {
+        "add" => add(call, &cluster).await,
+        "remove" => remove(call, &cluster).await,
+        _ => list(call, &cluster).await,
+    }
+}
+
+async fn add(call: &Call, cluster: &Cluster) -> ToolResult {
+    let pattern_type = acl_selection::pattern_type(&call.flags)?;
+    if !matches!(pattern_type, codes::LITERAL | codes::PREFIXED) {
+        let name = pattern_type_name(pattern_type);
+        misuse!("A '--resource-pattern-type' value of '{name}' is not valid when adding acls.");
+    }
+    let selected = acl_selection::acls(&call.flags)?;
+    if selected.values().any(BTreeSet::is_empty) {
+        misuse!("You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.");
+    }
+    let mut added = Vec::new();
+    for (pattern, acls) in selected {
+        let existing = cluster.describe_acls(pattern.filter()).await?;
+        let (old, new): (Vec<_>, Vec<_>) = acls.into_iter().partition(|acl| existing.contains(acl));
+        for acl in &old {
+            say!(
+                call,
+                "Acl (pattern={pattern}, entry={}) already exists.",
+                entry_of(acl)
+            );
+        }
+        if !new.is_empty() {
+            say!(
+                call,
+                "Adding ACLs for resource `{pattern}`: \n {}\n",
+                entry_lines(&new)
+            );
+            cluster.create_acls(&new).await?;
+            added.extend(new);
+        }
+    }
+    finish(call, cluster, "added", &added).await;
+    Ok(())
+}
+
+async fn remove(call: &Call, cluster: &Cluster) -> ToolResult {
+    let selected = acl_selection::acls(&call.flags)?;
+    let narrowing = ["operation", "allow-host", "deny-host", "producer", "consumer"];
+    let ignored = narrowing.into_iter().find(|flag| call.flags.has(flag));
+    if let Some(flag) = ignored.filter(|_| selected.values().any(BTreeSet::is_empty)) {
+        call.out.note(&format!(
+            "Warning: Without a principal, this removes all ACLs of a resource in spite of --{flag}."
+        ));
+    }
+    let mut removed = Vec::new();
+    for (pattern, acls) in &selected {
+        let (question, filters) = match acls.is_empty() {
+            true => (
+                format!("delete all ACLs for resource filter `{pattern}`"),
+                vec![pattern.filter()],
+            ),
+            false => (
+                format!(
+                    "remove ACLs: \n {}\n from resource filter `{pattern}`",
+                    entry_lines(acls)
+                ),
+                acls.iter().map(|acl| narrowed(pattern.filter(), acl)).collect(),
+            ),
+        };
+        if call.flags.has("force") || is_confirmed(call, &question)? {
+            removed.extend(cluster.delete_acls(&filters).await?);
+        }
+    }
+    finish(call, cluster, "removed", &removed).await;
+    Ok(())
+}
+
+fn narrowed<'a>(filter: AclFilter<'a>, acl: &'a AccessControlEntry) -> AclFilter<'a> {
+    AclFilter {
+        principal: Some(&acl.principal),
+        host: Some(&acl.host),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+        ..filter
+    }
+}
+
+/// No request is under way meanwhile, so the read may block.
+fn is_confirmed(call: &Call, question: &str) -> ToolResult<bool> {
+    say!(call, "Are you sure you want to {question}? (y/n)");
+    let mut answer = String::new();
+    if std::io::stdin().read_line(&mut answer)? == 0 {
+        fail!("stdin has ended without an answer. Add --force to remove without a question.");
+    }
+    Ok(answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
+}
+
+async fn finish(call: &Call, cluster: &Cluster, key: &str, changed: &[AccessControlEntry]) {
+    if !changed.is_empty() {
+        cluster.settle().await;
+    }
+    if call.out.is_json() {
+        call.out.json(&json!({key: to_json(changed)}));
+    }
+}
+
+async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
+    let patterns = acl_selection::patterns(&call.flags)?;
+    let principals = listed_principals(&call.flags)?;
+    let mut acls = BTreeSet::new();
+    if patterns.is_empty() {
+        acls = cluster.describe_acls(ALL_ACLS).await?;
+    }
+    for pattern in &patterns {
+        acls.extend(cluster.describe_acls(pattern.filter()).await?);
+    }
+    if call.out.is_json() {
+        acls.retain(|acl| principals.is_empty() || principals.iter().any(|it| **it == *acl.principal));
+        call.out.json(&json!({"acls": to_json(&acls)}));
+        return Ok(());
+    }
+    if principals.is_empty() {
+        print_by_pattern(call, acls.iter().collect());
+    }
+    for principal in principals {
+        say!(call, "ACLs for principal `{principal}`");
+        print_by_pattern(
+            call,
+            acls.iter().filter(|acl| *acl.principal == *principal).collect(),
+        );
+    }
+    Ok(())
+}
+
+/// In the order of Java's set.
+fn listed_principals(flags: &Flags) -> ToolResult<Vec<String>> {
+    let (mut principals, mut seen) = (principals(flags, "principal")?, HashSet::new());
+    principals.retain(|principal| seen.insert(principal.to_string()));
+    sort_by_hash(&mut principals, DEFAULT_CAPACITY, |it| {
+        java_hash(&it.principal_type)
+            .wrapping_mul(31)
+            .wrapping_add(java_hash(&it.name))
+    });
+    Ok(principals.iter().map(ToString::to_string).collect())
+}
+
+fn print_by_pattern(call: &Call, sorted: Vec<&AccessControlEntry>) {
+    let share_a_pattern = |one: &&AccessControlEntry, other: &&AccessControlEntry| {
+        (one.resource_type, &one.resource_name, one.pattern_type)
+            == (other.resource_type, &other.resource_name, other.pattern_type)
+    };
+    for acls in sorted.chunk_by(share_a_pattern) {
+        if let Some(first) = acls.first() {
+            let lines = entry_lines(acls.iter().copied());
+            say!(
+                call,
+                "Current ACLs for resource `{}`:\n{lines}\n",
+                pattern_of(first)
+            );
+        }
+    }
+}

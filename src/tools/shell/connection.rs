@@ -1,0 +1,208 @@
+//! The flags and files that lead a tool to its cluster.
+
+use std::time::Duration;
+
+use clap::{Arg, Command, ValueHint};
+
+use super::flags::value;
+use super::{Call, Flags, Manner, Output, Syntax, ToolError, ToolResult, files, output, profiles};
+use crate::cluster_client::{ClientSettings, Cluster, Properties};
+use crate::config::java::jvm_options;
+use crate::config::providers::{self, ConfigProviders};
+
+const DEFAULT_ADDRESS: &str = "localhost:9092";
+const DEFAULT_ADDRESS_ADVICE: &str = "That is the default address; --bootstrap-server names another.";
+/// A person who has mistyped an address does not want to wait for the minute that scripts rely on.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const BROKERS: &str = "bootstrap.servers";
+const CONTROLLERS: &str = "bootstrap.controllers";
+const SECURITY_PREFIXES: [&str; 3] = ["sasl.", "security.", "ssl."];
+const HEADING: &str = "Connection";
+
+/// The flags of every tool that talks to brokers. They may stand before or after a subcommand.
+pub(crate) fn broker_flags() -> [Arg; 4] {
+    [
+        value("bootstrap-server", "HOST:PORT,...", "Brokers of the cluster."),
+        value(
+            "command-config",
+            "FILE",
+            "A file with the client's properties, such as those of TLS and SASL.",
+        )
+        .value_hint(ValueHint::FilePath),
+        value(
+            "command-property",
+            "KEY=VALUE",
+            "One property of the client. It overrides the file.",
+        ),
+        value(
+            "profile",
+            "NAME",
+            "Takes the address and the properties from ~/.config/kavka/NAME.properties.",
+        ),
+    ]
+    .map(|flag| flag.global(true).help_heading(HEADING))
+}
+
+/// The further flag of a tool that can also talk to the controllers.
+pub(crate) fn controller_flag() -> Arg {
+    let flag = value(
+        "bootstrap-controller",
+        "HOST:PORT,...",
+        "Controllers, in place of brokers.",
+    );
+    flag.global(true).help_heading(HEADING)
+}
+
+/// The client that the [`broker_flags`] among `words` describe. The words need not be a whole command line.
+pub(crate) fn cluster_of_partial_line(
+    words: Vec<String>,
+    old_spellings: &[(&str, &str)],
+) -> ToolResult<Cluster> {
+    let command = Command::new("kavka").no_binary_name(true).args(broker_flags());
+    let (mut words, mut kept) = (words.iter(), Vec::new());
+    while let Some(word) = words.next() {
+        let (flag, value) = word
+            .split_once('=')
+            .map_or((&**word, None), |(flag, value)| (flag, Some(value)));
+        let typed = flag.trim_start_matches('-');
+        let renamed = old_spellings.iter().find(|(old, _)| *old == typed);
+        let name = renamed.map_or(typed, |(_, new)| *new);
+        if flag.starts_with('-') && command.get_arguments().any(|known| known.get_id() == name) {
+            let value = value.or_else(|| words.next().map(String::as_str));
+            kept.push(format!("--{name}={}", value.unwrap_or_default()));
+        }
+    }
+    let matches = command.try_get_matches_from(kept);
+    let matches = matches.map_err(|error| ToolError::Usage(error.to_string()))?;
+    let call = Call {
+        flags: Flags::of(&matches, Syntax::Plain),
+        out: Output::new(Manner::Kavka),
+        manner: Manner::Kavka,
+    };
+    // The address for a login may be still to come, and the login must not go to the default one meanwhile.
+    let has_properties = call.flags.has("command-config") || call.flags.has("command-property");
+    call.cluster_with(&call.properties_with(!has_properties)?)
+}
+
+pub(super) fn has_address(properties: &Properties) -> bool {
+    properties
+        .text(BROKERS)
+        .or(properties.text(CONTROLLERS))
+        .is_some()
+}
+
+impl Call {
+    /// The client that the command line describes. It connects at its first call.
+    pub(crate) fn cluster(&self) -> ToolResult<Cluster> {
+        self.cluster_with(&self.client_properties()?)
+    }
+
+    /// For tools that first add properties of their own to [`Self::client_properties`].
+    pub(crate) fn cluster_with(&self, properties: &Properties) -> ToolResult<Cluster> {
+        jvm_options::check()?;
+        let mut settings = ClientSettings::new(properties)?;
+        match self.manner {
+            Manner::Kavka if properties.text("default.api.timeout.ms").is_none() => {
+                settings.first_contact_timeout = FIRST_CONTACT_TIMEOUT;
+            }
+            _ => settings.on_slow_contact = Some(|cause| output::note(&format!("Still trying: {cause}"))),
+        }
+        let is_named = self.flags.has("bootstrap-server") || self.flags.has("profile");
+        if !is_named && properties.text(BROKERS) == Some(DEFAULT_ADDRESS) {
+            settings.no_contact_advice = Some(DEFAULT_ADDRESS_ADVICE);
+        }
+        Ok(Cluster::new(settings))
+    }
+
+    /// Flags override `--command-property`, which overrides `--command-config`, which overrides a profile.
+    /// The variables of config providers are replaced.
+    pub(crate) fn client_properties(&self) -> ToolResult<Properties> {
+        self.properties_with(self.manner == Manner::Kavka)
+    }
+
+    /// For the stock tool that has a default address in Apache Kafka too.
+    pub(crate) fn properties_with_default_address(&self) -> ToolResult<Properties> {
+        self.properties_with(true)
+    }
+
+    fn properties_with(&self, has_default_address: bool) -> ToolResult<Properties> {
+        let mut properties = self.given_properties()?;
+        // The credentials of a profile must never go to another cluster.
+        match (has_address(&properties), self.flags.text("profile")?) {
+            (true, Some(_)) => misuse!("--profile cannot be used together with another bootstrap address."),
+            (true, None) => {}
+            (false, name) => {
+                let given = std::mem::replace(&mut properties, profiles::read(name, self.manner)?);
+                // Nor must a login that was meant for another cluster go to that of a forgotten profile.
+                let secures = |key: &&String| SECURITY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+                if let (None, true, Some(key)) =
+                    (name, has_address(&properties), given.0.keys().find(secures))
+                {
+                    misuse!(
+                        "{key} is set, but no address. Name the cluster with --bootstrap-server or --profile."
+                    );
+                }
+                properties.0.extend(given.0);
+            }
+        }
+        match (has_address(&properties), has_default_address) {
+            (true, _) => {}
+            (false, true) => properties.set(BROKERS, DEFAULT_ADDRESS),
+            (false, false) => misuse!("Missing required argument \"[bootstrap-server]\""),
+        }
+        if properties.text(BROKERS).is_some() {
+            properties.0.remove(CONTROLLERS);
+        }
+        let mut resolved = ConfigProviders::declared_in(&properties.0)?.resolve(&properties.0, |_| true)?;
+        // A secret that looks like a variable must not be replaced in its turn.
+        resolved.remove(providers::KEY);
+        Ok(Properties(resolved))
+    }
+
+    fn given_properties(&self) -> ToolResult<Properties> {
+        let mut properties = Properties::default();
+        if let Some(path) = self.flags.text("command-config")? {
+            properties.0 = files::read_properties(path)?;
+        }
+        for (key, value) in self.flags.key_values("command-property") {
+            properties.set(key, value);
+        }
+        let brokers = self.flags.text("bootstrap-server")?;
+        match (brokers, self.flags.text("bootstrap-controller")?) {
+            (Some(_), Some(_)) => {
+                misuse!("You cannot specify both --bootstrap-controller and --bootstrap-server.")
+            }
+            (Some(brokers), None) => properties.set(BROKERS, brokers),
+            (None, Some(controllers)) => {
+                properties.0.remove(BROKERS);
+                properties.set(CONTROLLERS, controllers);
+            }
+            (None, None) => {}
+        }
+        Ok(properties)
+    }
+}
+
+#[cfg(test)]
+mod connection_test {
+    use super::*;
+
+    #[test]
+    fn only_an_address_that_was_not_named_is_called_the_default() {
+        let mut properties = Properties::default();
+        properties.set(BROKERS, DEFAULT_ADDRESS);
+        for (words, expected) in [
+            (&["kavka"][..], Some(DEFAULT_ADDRESS_ADVICE)),
+            (&["kavka", "--bootstrap-server", DEFAULT_ADDRESS], None),
+        ] {
+            let matches = Command::new("kavka").args(broker_flags()).get_matches_from(words);
+            let call = Call {
+                flags: Flags::of(&matches, Syntax::Plain),
+                out: Output::new(Manner::Kavka),
+                manner: Manner::Kavka,
+            };
+            let cluster = call.cluster_with(&properties).unwrap();
+            assert_eq!(cluster.settings().no_contact_advice, expected);
+        }
+    }
+}

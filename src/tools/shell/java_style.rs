@@ -1,0 +1,41 @@
+//! Orders and formats values as Java does, where that shows in the output of Kafka's tools. Pure.
+
+use std::fmt::Display;
+
+use regex::bytes::Regex;
+
+use super::{ToolError, ToolResult};
+use crate::common::TopicPartition;
+use crate::config::java::java_pattern;
+pub(crate) use crate::config::java_order::{
+    DEFAULT_CAPACITY, java_hash, sort_as_java_hash_map, sort_by_hash,
+};
+
+/// `TopicPartition.hashCode`.
+pub(crate) fn partition_hash(partition: &TopicPartition) -> u32 {
+    let hash = partition.partition.cast_unsigned().wrapping_add(31);
+    hash.wrapping_mul(31).wrapping_add(java_hash(&partition.topic))
+}
+
+/// Reads a pattern for whole names of topics as Kafka's tools do. A comma separates alternatives.
+pub(crate) fn topic_pattern(typed: &str) -> ToolResult<Regex> {
+    let pattern = typed.trim().replace(',', "|").replace(' ', "");
+    let pattern = pattern.trim_matches(['"', '\'']);
+    let is_possessive = |warning: &String| warning.contains("has a possessive repetition");
+    // It would run as a greedy one, which matches more names, and those may be deleted.
+    if java_pattern::warnings(pattern).iter().any(is_possessive) {
+        fail!("{pattern} has a possessive repetition, such as *+ or ++, which kavka does not support.");
+    }
+    java_pattern::compile_whole(pattern)
+        .ok_or_else(|| ToolError::Failed(format!("{pattern} is an invalid regex.")))
+}
+
+pub(crate) fn joined(values: impl IntoIterator<Item = impl Display>, separator: &str) -> String {
+    let texts: Vec<String> = values.into_iter().map(|value| value.to_string()).collect();
+    texts.join(separator)
+}
+
+/// A collection's `toString`: `[a, b]`.
+pub(crate) fn list(values: impl IntoIterator<Item = impl Display>) -> String {
+    format!("[{}]", joined(values, ", "))
+}

@@ -1,0 +1,32 @@
+//! What all tools share.
+//!
+//! ```text
+//! tool          describes a tool, runs it, and turns its result into an exit code
+//! syntax        reads a command line as the parser of Kafka's tool would
+//! flags         declares flags, and gives their values
+//! connection    the flags and files that lead to a cluster
+//! profiles      stored addresses with their properties
+//! property_keys warns of mistyped properties of a reader or formatter
+//! output        stdout and stderr, as text or JSON
+//! files         reads the files that flags name
+//! java_style    orders and formats values as Java does
+//! table, units  columns of text; amounts of bytes, durations and counts
+//! ```
+
+pub(crate) mod connection;
+pub(crate) mod files;
+pub(crate) mod flags;
+pub(crate) mod java_style;
+mod output;
+mod profiles;
+pub(crate) mod property_keys;
+mod syntax;
+pub(crate) mod table;
+mod tool;
+pub(crate) mod units;
+
+pub(crate) use flags::Flags;
+pub(crate) use output::Output;
+pub(crate) use syntax::Syntax;
+pub(crate) use tool::{Call, ToolError, ToolResult};
+pub(crate) use tool::{KAFKA_VERSION, Manner, Tool};

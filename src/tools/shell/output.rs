@@ -1,0 +1,176 @@
+//! A tool's stdout and stderr.
+//!
+//! Printing never fails, so that a reader who leaves cannot stop a change half way.
+
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::fmt::Write as _;
+use std::io::{self, IsTerminal, Write};
+
+use super::{Manner, ToolError};
+
+const BUFFER_BYTES: usize = 64 << 10;
+
+#[derive(Debug)]
+pub(crate) struct Output {
+    /// Only records are held back. Text goes out at once.
+    records: RefCell<Vec<u8>>,
+    write_error: RefCell<Option<io::Error>>,
+    is_json: bool,
+    escapes: bool,
+    has_failed: Cell<bool>,
+}
+
+impl Output {
+    pub(super) fn new(manner: Manner) -> Self {
+        Self {
+            records: RefCell::default(),
+            write_error: RefCell::default(),
+            is_json: false,
+            // A script that was written for Kafka's tool gets its bytes.
+            escapes: manner == Manner::Kavka || io::stdout().is_terminal(),
+            has_failed: Cell::new(false),
+        }
+    }
+
+    pub(super) fn set_json(&mut self, is_json: bool) {
+        self.is_json = is_json;
+    }
+
+    /// If so, the tool prints its result with [`Self::json`], and all its other text goes to stderr.
+    pub(crate) fn is_json(&self) -> bool {
+        self.is_json
+    }
+
+    pub(crate) fn print(&self, text: &str) {
+        if self.is_json {
+            let _ = io::stderr().write_all(escaped(text).as_bytes());
+            return;
+        }
+        let text = if self.escapes { escaped(text) } else { text.into() };
+        self.raw(text.as_bytes());
+        self.flush();
+    }
+
+    pub(crate) fn line(&self, text: &str) {
+        self.print(&format!("{text}\n"));
+    }
+
+    /// Prints one document on one line.
+    pub(crate) fn json(&self, document: &serde_json::Value) {
+        self.raw(escaped(&format!("{document}\n")).as_bytes());
+        self.flush();
+    }
+
+    /// Prints a failure to stdout, where Kafka's tool has it. With JSON it also makes the exit code 1.
+    pub(crate) fn problem(&self, text: &str) {
+        self.has_failed.set(true);
+        self.line(text);
+    }
+
+    /// For a tool that ends with its error on stdout, after `prefix`. Returns what the tool should return.
+    pub(crate) fn last_problem(&self, prefix: &str, error: &ToolError) -> ToolError {
+        self.problem(&format!("{prefix}{error}"));
+        // The cause must not vanish in a pipe, nor stand twice on a screen or in a file.
+        match self.is_json || io::stdout().is_terminal() || is_stderr_stdout() {
+            true => ToolError::Exit(1),
+            false => ToolError::Failed(error.to_string()),
+        }
+    }
+
+    /// Like [`Self::last_problem`], for a tool that names the class of a cluster's error. A wrong command
+    /// line stays on stderr.
+    pub(crate) fn last_problem_as_java(&self, prefix: &str, error: ToolError) -> ToolError {
+        match error {
+            ToolError::Usage(_) | ToolError::Exit(_) => error,
+            ToolError::Cluster(error) => self.last_problem(prefix, &ToolError::Failed(error.java_text())),
+            error => self.last_problem(prefix, &error),
+        }
+    }
+
+    /// Like [`Self::problem`], but on stderr.
+    pub(crate) fn problem_on_stderr(&self, text: &str) {
+        self.has_failed.set(true);
+        self.note(text);
+    }
+
+    /// Prints a line to stderr.
+    pub(crate) fn note(&self, text: &str) {
+        self.flush();
+        note(text);
+    }
+
+    /// Prints records that the user has asked for, unchanged. They may wait until [`Self::flush`].
+    pub(crate) fn raw(&self, bytes: &[u8]) {
+        let mut records = self.records.borrow_mut();
+        records.extend_from_slice(bytes);
+        if records.len() >= BUFFER_BYTES {
+            drop(records);
+            self.flush();
+        }
+    }
+
+    pub(crate) fn flush(&self) {
+        let (mut records, mut error) = (self.records.borrow_mut(), self.write_error.borrow_mut());
+        if error.is_none() && !records.is_empty() {
+            let mut stdout = io::stdout().lock();
+            *error = stdout.write_all(&records).and_then(|()| stdout.flush()).err();
+        }
+        records.clear();
+    }
+
+    /// Returns the exit code of a tool that has ended with `code`.
+    pub(super) fn finish(self, code: u8) -> u8 {
+        self.flush();
+        let lost = self
+            .write_error
+            .take()
+            .filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
+        if let Some(error) = &lost {
+            note(&format!("Cannot write to stdout: {error}"));
+        }
+        let has_failed = lost.is_some() || (self.is_json && self.has_failed.get());
+        code.max(has_failed.into())
+    }
+}
+
+/// True after `2>&1`.
+fn is_stderr_stdout() -> bool {
+    match (rustix::fs::fstat(io::stdout()), rustix::fs::fstat(io::stderr())) {
+        (Ok(stdout), Ok(stderr)) => (stdout.st_dev, stdout.st_ino) == (stderr.st_dev, stderr.st_ino),
+        _ => false,
+    }
+}
+
+pub(super) fn note(text: &str) {
+    crate::io::print_error(&escaped(text));
+}
+
+/// Writes each character that could steer a terminal as JSON would, so JSON stays valid.
+fn escaped(text: &str) -> Cow<'_, str> {
+    let steers = |letter: char| letter.is_control() && !matches!(letter, '\n' | '\t');
+    if !text.contains(steers) {
+        return text.into();
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        let _ = match steers(letter) {
+            true => write!(escaped, "\\u{:04x}", u32::from(letter)),
+            false => escaped.write_char(letter),
+        };
+    }
+    escaped.into()
+}
+
+#[cfg(test)]
+mod output_test {
+    use super::*;
+
+    #[test]
+    fn only_tabs_and_line_feeds_reach_a_terminal() {
+        assert_eq!(
+            escaped("a\u{1b}[2J\u{9b}\r\tä\n"),
+            "a\\u001b[2J\\u009b\\u000d\tä\n"
+        );
+    }
+}

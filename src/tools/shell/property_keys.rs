@@ -1,0 +1,34 @@
+//! Warns of properties that Kafka's tools ignore in silence: mistyped ones, and those behind the wrong flag.
+
+use super::Call;
+
+/// A key that needs more edits than this is not taken for a typo.
+const TYPO_EDITS_MAX: usize = 3;
+
+/// `flag` takes the `keys`, and the `classes` with the keys below them, which the client may take too.
+pub(crate) fn warn_of_ignored(call: &Call, flag: &str, keys: &[&str], classes: &[&str]) {
+    for (key, _) in call.flags.key_values(flag) {
+        let is_below = |class: &&str| {
+            let rest = key.strip_prefix(*class);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        if keys.contains(&key) || classes.iter().any(is_below) {
+            continue;
+        }
+        let known = keys.iter().chain(classes);
+        let advice = match known.map(|it| (strsim::levenshtein(key, it), it)).min() {
+            Some((..=TYPO_EDITS_MAX, similar)) => format!(" Did you mean {similar}?"),
+            _ => String::new(),
+        };
+        call.out.note(&format!(
+            "Warning: --{flag} has no key {key}, so it is ignored.{advice}"
+        ));
+    }
+    for (key, _) in call.flags.key_values("command-property") {
+        if keys.contains(&key) {
+            call.out.note(&format!(
+                "Warning: {key} is no property of the client, so it is ignored. Did you mean --{flag}?"
+            ));
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Rewrites a command line so that clap reads it as the parser of Kafka's tool would. Pure.
+
+use clap::{Arg, Command};
+
+use super::ToolResult;
+
+/// A tool that ignored one of these would change more than it was asked to.
+const RESTRAINING_FLAGS: [&str; 3] = ["dry-run", "node-id", "process-role"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Syntax {
+    /// jopt-simple, as Kafka sets it up: a flag has one dash or two and cannot be shortened, its value may
+    /// begin with a dash, and words that belong to no flag or follow `--` are ignored.
+    Jopt,
+    /// argparse4j: flags and subcommands can be shortened, and the last value of a repeated flag counts.
+    Argparse,
+    /// kavka's own tools.
+    Plain,
+}
+
+impl Syntax {
+    pub(super) fn configure(self, command: Command) -> Command {
+        let takes_prefixes = self == Self::Argparse;
+        command
+            .infer_long_args(takes_prefixes)
+            .infer_subcommands(takes_prefixes)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Normalized {
+    pub(super) words: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+pub(super) fn normalize(
+    syntax: Syntax,
+    command: &Command,
+    old_spellings: &[(&str, &str)],
+    words: Vec<String>,
+) -> ToolResult<Normalized> {
+    let (mut normalized, mut names) = (Normalized::default(), Vec::<String>::new());
+    let mut words = words.into_iter().peekable();
+    while let Some(word) = words.next() {
+        if syntax == Syntax::Jopt && word == "--" {
+            normalized.warnings.extend(ignore_rest(words)?);
+            break;
+        }
+        let long = match syntax {
+            Syntax::Jopt if word != "-h" => word.strip_prefix("--").or(word.strip_prefix('-')),
+            _ => word.strip_prefix("--"),
+        };
+        let Some(long) = long.filter(|long| !long.is_empty()) else {
+            match syntax == Syntax::Jopt && word != "-h" {
+                // The word may be a piece of an unquoted password, so it is not repeated.
+                true => normalized.warnings.push(match names.last() {
+                    Some(name) => {
+                        format!("Warning: a word after --{name} belongs to no flag and is ignored.")
+                    }
+                    None => format!("Warning: `{word}` belongs to no flag and is ignored."),
+                }),
+                false => normalized.words.push(word),
+            }
+            continue;
+        };
+        let (typed, mut value) = match long.split_once('=') {
+            Some((name, value)) => (name, Some(value.to_owned())),
+            None => (long, None),
+        };
+        let renamed = old_spellings.iter().find(|(old, _)| *old == typed);
+        let name = renamed.map_or(typed, |(_, new)| *new);
+        let flag = command.get_arguments().find(|flag| flag.get_long() == Some(name));
+        if name == "zookeeper" && flag.is_none() {
+            misuse!(
+                "Kafka no longer has ZooKeeper. Give a broker's address with --bootstrap-server HOST:PORT."
+            );
+        }
+        if let (Syntax::Jopt, Some(flag)) = (syntax, flag) {
+            value = match value_of(flag) {
+                Value::None => None,
+                Value::Optional => value.or_else(|| words.next_if(|next| !looks_like_a_flag(next))),
+                Value::Required => value.or_else(|| words.next()),
+            };
+        }
+        names.push(typed.to_owned());
+        normalized
+            .words
+            .push(value.map_or(format!("--{name}"), |value| format!("--{name}={value}")));
+    }
+    let is_used = |name: &str| names.iter().any(|used| used == name);
+    for (old, new) in old_spellings.iter().filter(|(old, _)| is_used(old)) {
+        if is_used(new) {
+            misuse!("Options --{old} and --{new} cannot be specified together.");
+        }
+        normalized
+            .warnings
+            .push(format!("Warning: --{old} is deprecated. Use --{new} instead."));
+    }
+    Ok(normalized)
+}
+
+/// Returns the warning about the words that follow `--`.
+fn ignore_rest(words: impl Iterator<Item = String>) -> ToolResult<Option<String>> {
+    let mut warning = None;
+    for word in words {
+        let flag = word.split('=').next().filter(|flag| flag.starts_with('-'));
+        let name = flag.unwrap_or_default().trim_start_matches('-');
+        if RESTRAINING_FLAGS.contains(&name) {
+            misuse!("--{name} would be ignored, because it follows `--`. Nothing was done.");
+        }
+        warning = Some("Warning: all that follows `--` is ignored.");
+    }
+    Ok(warning.map(str::to_owned))
+}
+
+enum Value {
+    None,
+    Optional,
+    Required,
+}
+
+fn value_of(flag: &Arg) -> Value {
+    match flag.get_num_args() {
+        _ if !flag.get_action().takes_values() => Value::None,
+        Some(range) if !range.takes_values() => Value::None,
+        Some(range) if range.min_values() == 0 => Value::Optional,
+        _ => Value::Required,
+    }
+}
+
+fn looks_like_a_flag(word: &str) -> bool {
+    word.starts_with('-') && word != "-" && word.parse::<i64>().is_err()
+}
+
+#[cfg(test)]
+mod syntax_test {
+    use super::super::flags::{optional_value, switch, value};
+    use super::*;
+
+    fn normalized(line: &str) -> ToolResult<Normalized> {
+        let flags = [
+            switch("list", ""),
+            value("time", "", ""),
+            optional_value("state", "", ""),
+        ];
+        let words = line.split(' ').map(str::to_owned).collect();
+        normalize(
+            Syntax::Jopt,
+            &Command::new("tool").args(flags),
+            &[("when", "time")],
+            words,
+        )
+    }
+
+    #[test]
+    fn flags_are_read_as_by_jopt() {
+        for (line, expected) in [
+            ("-list --time -1", "--list --time=-1"),
+            ("--time --list", "--time=--list"),
+            ("--state --list=x", "--state --list"),
+            ("--state Stable stray", "--state=Stable"),
+            ("-when=a=b", "--time=a=b"),
+            ("--lis", "--lis"),
+            ("--state -- --list", "--state"),
+            ("--time -- --list", "--time=-- --list"),
+        ] {
+            assert_eq!(normalized(line).unwrap().words.join(" "), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn old_spelling_warns_and_excludes_the_new_one() {
+        assert_eq!(normalized("--when 1 --when 2").unwrap().warnings.len(), 1);
+        assert!(normalized("--when 1 --time 2").is_err());
+        assert!(normalized("--zookeeper host:2181").is_err());
+    }
+}

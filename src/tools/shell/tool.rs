@@ -1,0 +1,202 @@
+//! Describes a tool, runs it, and turns its result into an exit code.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::Command;
+use clap::error::ErrorKind;
+use futures_util::future::LocalBoxFuture;
+
+use super::flags::{switch, value};
+use super::java_style::joined;
+use super::{Flags, Output, Syntax, syntax};
+use crate::cluster_client::ClusterError;
+use crate::config::ConfigError;
+use crate::config::error::hide_password;
+
+/// What the stock tools print for `--version`.
+pub(crate) const KAFKA_VERSION: &str = "4.4.0";
+
+/// Kafka's tools of these names print their help to stdout, but exit with 1.
+const FAILING_AFTER_HELP: [&str; 3] = ["cluster", "producer-perf-test", "transactions"];
+/// Kafka's tool of this name takes an empty command line for a wish for help.
+const HELPING_WITHOUT_FLAGS: &str = "producer-perf-test";
+
+pub(crate) struct Tool {
+    /// As in `kavka NAME` and `kafka-NAME.sh`.
+    pub(crate) name: &'static str,
+    /// The main classes of Kafka's tool, today's first. kavka's own tools have none.
+    pub(crate) classes: &'static [&'static str],
+    /// One line, as in "creates, lists, describes, changes and deletes topics".
+    pub(crate) summary: &'static str,
+    pub(crate) syntax: Syntax,
+    /// Pairs of an old spelling and today's. The tool sees only today's.
+    pub(crate) old_spellings: &'static [(&'static str, &'static str)],
+    /// True if the tool takes `--output json`.
+    pub(crate) has_json: bool,
+    /// Adds the tool's flags and subcommands.
+    pub(crate) flags: fn(Command) -> Command,
+    pub(crate) main: for<'a> fn(&'a Call) -> LocalBoxFuture<'a, ToolResult>,
+}
+
+/// How a tool was called.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Manner {
+    /// As `kavka topics`.
+    Kavka,
+    /// As `kafka-topics.sh`, probably by a script that was written for Apache Kafka.
+    Stock,
+}
+
+/// One run of a tool.
+pub(crate) struct Call {
+    pub(crate) flags: Flags,
+    pub(crate) out: Output,
+    pub(crate) manner: Manner,
+}
+
+pub(crate) type ToolResult<T = ()> = Result<T, ToolError>;
+
+/// The exit code is 1 unless it is given, and the text goes to stderr.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ToolError {
+    #[error("{0}")]
+    Usage(String),
+    #[error("{0}")]
+    Failed(String),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// The tool has already said what went wrong.
+    #[error("the tool exits with {0}")]
+    Exit(u8),
+}
+
+impl Tool {
+    pub(crate) fn run(&self, manner: Manner, arguments: Vec<OsString>) -> ExitCode {
+        let words = arguments.iter().map(|word| word.to_string_lossy().into_owned());
+        let mut out = Output::new(manner);
+        let is_bare = manner == Manner::Kavka && arguments.is_empty();
+        let result = match self.parse(manner, words.collect(), &out) {
+            Ok(flags) => {
+                out.set_json(
+                    flags
+                        .texts("output")
+                        .last()
+                        .is_some_and(|format| format == "json")
+                        && self.has_json,
+                );
+                let call = Call { flags, out, manner };
+                let result = self.block_on(&call);
+                out = call.out;
+                result
+            }
+            Err(error) => Err(error),
+        };
+        let code = match result {
+            Ok(()) => 0,
+            Err(ToolError::Exit(code)) => code,
+            Err(ToolError::Usage(_)) if is_bare => {
+                out.note(self.help(manner).trim_end());
+                1
+            }
+            Err(ToolError::Usage(message)) => {
+                out.note(&format!(
+                    "{message}\n`{} --help` lists the flags.",
+                    self.title(manner)
+                ));
+                1
+            }
+            Err(error) => {
+                out.note(&error.to_string());
+                1
+            }
+        };
+        ExitCode::from(out.finish(code))
+    }
+
+    pub(crate) fn command(&self, manner: Manner) -> Command {
+        let mut command = Command::new(self.name)
+            .bin_name(self.title(manner))
+            .about(format!("{} {}.", self.title(manner), self.summary))
+            .no_binary_name(true)
+            .max_term_width(110);
+        if self.has_json {
+            let output = value(
+                "output",
+                "FORMAT",
+                "With json, stdout is JSON and any failure exits with 1.",
+            );
+            command = command.arg(output.value_parser(["text", "json"]).global(true));
+        }
+        command = (self.flags)(command);
+        let has_version = command.get_arguments().any(|flag| flag.get_id() == "version");
+        if self.syntax == Syntax::Jopt && !has_version {
+            command = command.arg(switch(
+                "version",
+                "Prints the version of Apache Kafka that this tool follows.",
+            ));
+        }
+        self.syntax.configure(command)
+    }
+
+    pub(crate) fn help(&self, manner: Manner) -> String {
+        self.command(manner).render_help().to_string()
+    }
+
+    fn title(&self, manner: Manner) -> String {
+        match manner {
+            Manner::Kavka => format!("kavka {}", self.name),
+            Manner::Stock => format!("kafka-{}.sh", self.name),
+        }
+    }
+
+    fn parse(&self, manner: Manner, words: Vec<String>, out: &Output) -> ToolResult<Flags> {
+        let command = self.command(manner);
+        let is_bare = manner == Manner::Kavka && words.is_empty();
+        if manner == Manner::Stock && words.is_empty() && self.name == HELPING_WITHOUT_FLAGS {
+            out.print(&self.help(manner));
+            return Err(ToolError::Exit(0));
+        }
+        let normalized = syntax::normalize(self.syntax, &command, self.old_spellings, words)?;
+        let error = match command.try_get_matches_from(normalized.words) {
+            Ok(matches) => {
+                // In a line that is refused, they would blame the value of an unknown flag.
+                normalized.warnings.iter().for_each(|warning| out.note(warning));
+                let flags = Flags::of(&matches, self.syntax);
+                if self.syntax != Syntax::Plain && flags.has("version") {
+                    out.line(KAFKA_VERSION);
+                    return Err(ToolError::Exit(0));
+                }
+                return Ok(flags);
+            }
+            Err(error) if is_bare => misuse!("{error}"),
+            Err(error) => error,
+        };
+        // Kafka's tools with this syntax treat even a wish for help as a mistake.
+        let helps_on_stdout = manner == Manner::Kavka || self.syntax != Syntax::Jopt;
+        if error.kind() == ErrorKind::DisplayHelp && helps_on_stdout {
+            out.print(&error.to_string());
+            let fails = manner == Manner::Stock && FAILING_AFTER_HELP.contains(&self.name);
+            return Err(ToolError::Exit(fails.into()));
+        }
+        out.note(&joined(
+            error.to_string().trim_end().lines().map(hide_password),
+            "\n",
+        ));
+        Err(ToolError::Exit(1))
+    }
+
+    fn block_on(&self, call: &Call) -> ToolResult {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let result = runtime.block_on((self.main)(call));
+        // A look-up of a name or a read of stdin may still block a thread.
+        runtime.shutdown_background();
+        result
+    }
+}

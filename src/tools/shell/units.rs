@@ -1,0 +1,84 @@
+//! Reads and writes amounts of bytes, and writes durations and counts. Pure.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use super::java_style::joined;
+
+const PREFIXES: [char; 4] = ['K', 'M', 'G', 'T'];
+
+/// Reads `5000`, `50MB` or `1.5 GiB/s`. Only units with an `i` are powers of 1024.
+pub(crate) fn parse_bytes(text: &str) -> Option<u64> {
+    let text = text.trim().to_ascii_uppercase();
+    let text = text.strip_suffix("/S").unwrap_or(&text);
+    let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '.');
+    let number: f64 = text.strip_suffix(unit)?.parse().ok()?;
+    let mut letters = unit.strip_suffix('B').unwrap_or(unit).trim_start().chars();
+    let power = match letters.next() {
+        Some(prefix) => PREFIXES.iter().position(|each| *each == prefix)? + 1,
+        None => 0,
+    };
+    let base: f64 = match letters.as_str() {
+        "" => 1000.0,
+        "I" => 1024.0,
+        _ => return None,
+    };
+    let bytes = (number * base.powi(power as i32)).round();
+    (bytes < i64::MAX as f64).then_some(bytes as u64)
+}
+
+pub(crate) fn bytes(bytes: u64) -> String {
+    let (mut number, mut text) = (bytes as f64, format!("{bytes} B"));
+    for prefix in PREFIXES {
+        number /= 1024.0;
+        if number >= 1.0 {
+            text = format!("{number:.1} {prefix}iB");
+        }
+    }
+    text
+}
+
+pub(crate) fn duration(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+    }
+}
+
+/// Writes "1 move" or "2 moves".
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+pub(crate) fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
+    joined(items, ",")
+}
+
+#[cfg(test)]
+mod units_test {
+    use super::*;
+
+    #[test]
+    fn amounts_are_read_with_their_units() {
+        for (text, expected) in [
+            ("5000", 5000),
+            ("50MB", 50_000_000),
+            ("1.5 kib/s", 1536),
+            ("2G", 2_000_000_000),
+        ] {
+            assert_eq!(parse_bytes(text), Some(expected), "{text}");
+        }
+        for text in ["", "MB", "-1", "1Mbit", "1e3", "1.2.3", "99999999TB"] {
+            assert_eq!(parse_bytes(text), None, "{text}");
+        }
+        assert_eq!([bytes(1023), bytes(3 << 29)], ["1023 B", "1.5 GiB"]);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_text_is_refused_or_fits_a_config(text in "[0-9.]{0,25}\\PC{0,4}") {
+            assert!(parse_bytes(&text).is_none_or(|bytes| i64::try_from(bytes).is_ok()));
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Creates, grows and deletes topics.
+
+use std::collections::BTreeMap;
+
+use super::arguments;
+use super::show::existing;
+use crate::cluster_client::Cluster;
+use crate::cluster_client::admin::topics::{ByTopic, NewPartitions, NewTopic};
+use crate::protocol::ErrorCode;
+use crate::tools::shell::{Call, ToolResult};
+
+pub(super) async fn create(call: &Call, cluster: &Cluster) -> ToolResult {
+    let name = call.flags.required("topic")?;
+    let partitions = call.flags.number::<i32>("partitions")?;
+    let replication_factor = call.flags.number::<i32>("replication-factor")?;
+    let assignment = assignment(call)?;
+    let configs = arguments::configs(call.flags.texts("config"))?;
+    if name.contains(['.', '_']) {
+        say!(
+            call,
+            "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') \
+             could collide. To avoid issues it is best to use either, but not both."
+        );
+    }
+    let Ok(replication_factor @ (None | Some(1..))) = replication_factor.map(i16::try_from).transpose()
+    else {
+        fail!("The replication factor must be between 1 and 32767 inclusive");
+    };
+    if partitions.is_some_and(|count| count < 1) {
+        fail!("The partitions must be greater than 0");
+    }
+    let topic = NewTopic {
+        name: name.to_owned(),
+        partitions,
+        replication_factor,
+        assignment,
+        configs,
+    };
+    match cluster.create_topic(&topic).await {
+        Ok(()) => say!(call, "Created topic {name}."),
+        // Another script may have created it a moment ago, so the brokers are waited for here too.
+        Err(error) if error.code() == ErrorCode::TopicAlreadyExists && call.flags.has("if-not-exists") => {}
+        Err(error) => return Err(error.into()),
+    }
+    cluster.settle().await;
+    Ok(())
+}
+
+pub(super) async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
+    let count = call.flags.number("partitions")?.unwrap_or_default();
+    let assignment = assignment(call)?;
+    let metadata = cluster.metadata(None).await?;
+    let mut topics = BTreeMap::new();
+    for name in existing(call, &metadata)? {
+        let added = assignment.iter().skip(metadata.topic(name)?.partitions.len());
+        let assignment = (!assignment.is_empty()).then(|| added.cloned().collect());
+        topics.insert(name, NewPartitions { count, assignment });
+    }
+    if topics.is_empty() {
+        return Ok(());
+    }
+    finish(cluster, cluster.create_partitions(&topics).await?).await
+}
+
+pub(super) async fn delete(call: &Call, cluster: &Cluster) -> ToolResult {
+    let metadata = cluster.metadata(None).await?;
+    let names = existing(call, &metadata)?;
+    if names.is_empty() {
+        return Ok(());
+    }
+    finish(cluster, cluster.delete_topics(&names).await?).await
+}
+
+fn assignment(call: &Call) -> ToolResult<Vec<Vec<i32>>> {
+    arguments::assignment(call.flags.text("replica-assignment")?.unwrap_or_default())
+}
+
+async fn finish(cluster: &Cluster, results: ByTopic<()>) -> ToolResult {
+    if results.values().any(Result::is_ok) {
+        cluster.settle().await;
+    }
+    let mut results = Vec::from_iter(results);
+    arguments::sort_as_admin_client(&mut results);
+    Ok(results.into_iter().try_for_each(|(_, result)| result)?)
+}

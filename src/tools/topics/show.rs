@@ -1,0 +1,350 @@
+//! Lists and describes topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::arguments;
+use crate::cluster_client::admin::configs::ConfigEntry;
+use crate::cluster_client::admin::reassignments::Reassignment;
+use crate::cluster_client::admin::topics::{PARTITIONS_PER_RESPONSE, PartitionDescription, TopicDescription};
+use crate::cluster_client::{Cluster, Metadata};
+use crate::common::ids::directory_id_text;
+use crate::common::{ConfigResource, TopicPartition};
+use crate::config::describe::ConfigSource;
+use crate::protocol::ErrorCode;
+use crate::protocol::internal_topics::is_internal;
+use crate::tools::shell::java_style::{joined, sort_as_java_hash_map};
+use crate::tools::shell::{Call, Flags, ToolResult};
+
+type Filter = fn(&ShownPartition<'_>) -> bool;
+type Reassignments = BTreeMap<TopicPartition, Reassignment>;
+
+/// With any of these flags, only the partitions that pass one of their filters are shown.
+pub(super) const FILTERS: [(&str, Filter); 4] = [
+    ("under-replicated-partitions", |it| {
+        it.in_sync() < it.replication_factor()
+    }),
+    ("under-min-isr-partitions", |it| {
+        it.leader.is_none() || it.in_sync() < it.min_in_sync
+    }),
+    ("at-min-isr-partitions", |it| it.in_sync() == it.min_in_sync),
+    ("unavailable-partitions", |it| it.leader.is_none()),
+];
+
+pub(super) async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
+    let metadata = cluster.metadata(None).await?;
+    let names = chosen(call, &metadata)?;
+    if call.out.is_json() {
+        let entry = |name: &str| {
+            let topic = metadata.topic(name).ok();
+            json!({
+                "name": name,
+                "topic_id": topic.map(|it| directory_id_text(it.id)),
+                "is_internal": is_internal(name),
+                "partition_count": topic.map(|it| it.partitions.len()),
+            })
+        };
+        call.out
+            .json(&json!({ "topics": Vec::from_iter(names.into_iter().map(entry)) }));
+    } else {
+        call.out.line(&names.join("\n"));
+    }
+    Ok(())
+}
+
+/// The sorted names that `--topic` and `--exclude-internal` choose.
+fn chosen<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Vec<&'a str>> {
+    let names = metadata.topics.keys().map(String::as_str);
+    let names = names.filter(|name| !is_excluded(call, name)).collect();
+    match call.flags.text("topic")? {
+        Some(pattern) => arguments::matching(pattern, names),
+        None => Ok(names),
+    }
+}
+
+fn is_excluded(call: &Call, name: &str) -> bool {
+    is_internal(name) && call.flags.has("exclude-internal")
+}
+
+/// Like [`chosen`], but without `--if-exists` a pattern must match something.
+pub(super) fn existing<'a>(call: &Call, metadata: &'a Metadata) -> ToolResult<Vec<&'a str>> {
+    let names = chosen(call, metadata)?;
+    let pattern = call.flags.text("topic")?.unwrap_or_default();
+    if names.is_empty() && !pattern.is_empty() && !call.flags.has("if-exists") {
+        fail!("Topic '{pattern}' does not exist as expected");
+    }
+    Ok(names)
+}
+
+pub(super) async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
+    let (topics, running) = descriptions(call, cluster).await?;
+    let resources = Vec::from_iter(topics.iter().map(|(name, _)| ConfigResource::topic(name)));
+    let mut configs = cluster.describe_configs(&resources, None, false).await?;
+    let reassignments = match cluster.list_reassignments().await {
+        Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => Reassignments::new(),
+        Err(error) if error.code() == ErrorCode::UnsupportedVersion => Reassignments::new(),
+        listed => listed?,
+    };
+    let mut documents = Vec::new();
+    for ((name, topic), resource) in topics.iter().zip(&resources) {
+        let configs = configs.remove(resource).transpose()?.unwrap_or_default();
+        let shown = ShownTopic::new(name, topic, configs, &running, &reassignments);
+        match shown.filtered(&call.flags) {
+            Some(shown) if call.out.is_json() => documents.push(shown.json()),
+            Some(shown) => call.out.print(&shown.text()),
+            None => {}
+        }
+    }
+    if call.out.is_json() {
+        documents.sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
+        call.out.json(&json!({ "topics": documents }));
+    }
+    Ok(())
+}
+
+/// Returns the chosen topics in the order of Kafka's tool, and the ids of the running brokers.
+async fn descriptions(
+    call: &Call,
+    cluster: &Cluster,
+) -> ToolResult<(Vec<(String, TopicDescription)>, BTreeSet<i32>)> {
+    let id = call
+        .flags
+        .text("topic-id")?
+        .map(arguments::topic_id)
+        .transpose()?;
+    let metadata = cluster.metadata(None).await?;
+    let running = metadata.brokers.iter().map(|broker| broker.id).collect();
+    if let Some(id) = id.filter(|id| !id.is_nil()) {
+        let mut topics = metadata.known_topics();
+        let found = topics.find(|(name, topic)| topic.id == id && !is_excluded(call, name));
+        if found.is_none() && !call.flags.has("if-exists") {
+            fail!("TopicId '{}' does not exist as expected", directory_id_text(id));
+        }
+        let found = found.map(|(name, topic)| (name.to_owned(), topic.clone().into()));
+        return Ok((Vec::from_iter(found), running));
+    }
+    let names = existing(call, &metadata)?;
+    let limit = call.flags.number("partition-size-limit-per-response")?;
+    let described = cluster.describe_topics(&names, limit.unwrap_or(PARTITIONS_PER_RESPONSE));
+    let mut described = Vec::from_iter(described.await?);
+    arguments::sort_as_admin_client(&mut described);
+    let topics = described.into_iter().map(|(name, topic)| Ok((name, topic?)));
+    Ok((topics.collect::<ToolResult<_>>()?, running))
+}
+
+struct ShownTopic<'a> {
+    name: &'a str,
+    topic: &'a TopicDescription,
+    replication_factor: usize,
+    /// The configs that are not Kafka's defaults, also those that come from the broker.
+    overrides: Vec<ConfigEntry>,
+    has_heading: bool,
+    partitions: Vec<ShownPartition<'a>>,
+}
+
+pub(super) struct ShownPartition<'a> {
+    described: &'a PartitionDescription,
+    /// Only a running broker counts.
+    leader: Option<i32>,
+    min_in_sync: usize,
+    reassignment: Option<&'a Reassignment>,
+}
+
+impl<'a> ShownTopic<'a> {
+    fn new(
+        name: &'a str,
+        topic: &'a TopicDescription,
+        mut configs: Vec<ConfigEntry>,
+        running: &BTreeSet<i32>,
+        reassignments: &'a Reassignments,
+    ) -> Self {
+        let min_in_sync = configs
+            .iter()
+            .find(|it| it.name.as_str() == "min.insync.replicas");
+        let min_in_sync = min_in_sync
+            .and_then(|it| it.value.as_ref()?.parse().ok())
+            .unwrap_or(1);
+        let show = |described: &'a PartitionDescription| ShownPartition {
+            described,
+            leader: described.state.leader.filter(|id| running.contains(id)),
+            min_in_sync,
+            reassignment: reassignments.get(&TopicPartition::new(name, described.state.index)),
+        };
+        let partitions = Vec::from_iter(topic.partitions.iter().map(show));
+        sort_as_java_hash_map(&mut configs, |it| it.name.as_str());
+        configs.retain(|it| it.config_source != ConfigSource::DefaultConfig as i8);
+        Self {
+            name,
+            topic,
+            replication_factor: partitions.first().map_or(0, ShownPartition::replication_factor),
+            overrides: configs,
+            has_heading: true,
+            partitions,
+        }
+    }
+
+    /// Keeps what the flags ask for, or nothing.
+    fn filtered(mut self, flags: &Flags) -> Option<Self> {
+        if flags.has("topics-with-overrides") {
+            self.partitions.clear();
+            return (!self.overrides.is_empty()).then_some(self);
+        }
+        let filters = Vec::from_iter(FILTERS.into_iter().filter(|(flag, _)| flags.has(flag)));
+        if filters.is_empty() {
+            return Some(self);
+        }
+        self.has_heading = false;
+        self.partitions
+            .retain(|it| filters.iter().any(|(_, passes)| passes(it)));
+        (!self.partitions.is_empty()).then_some(self)
+    }
+
+    fn text(&self) -> String {
+        let mut text = String::new();
+        if self.has_heading {
+            text += &format!("Topic: {}", self.name);
+            if !self.topic.id.is_nil() {
+                text += &format!("\tTopicId: {}", directory_id_text(self.topic.id));
+            }
+            let config = |it: &ConfigEntry| format!("{}={}", it.name, it.value.as_deref().unwrap_or("null"));
+            text += &format!(
+                "\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}\n",
+                self.topic.partitions.len(),
+                self.replication_factor,
+                joined(self.overrides.iter().map(config), ",")
+            );
+        }
+        text.extend(self.partitions.iter().map(|it| it.text(self.name)));
+        text
+    }
+
+    fn json(&self) -> Value {
+        let configs = self
+            .overrides
+            .iter()
+            .map(|it| (it.name.as_str(), it.value.as_deref()));
+        json!({
+            "name": self.name,
+            "topic_id": directory_id_text(self.topic.id),
+            "is_internal": self.topic.is_internal,
+            "partition_count": self.topic.partitions.len(),
+            "replication_factor": self.replication_factor,
+            "configs": BTreeMap::from_iter(configs),
+            "partitions": Vec::from_iter(self.partitions.iter().map(ShownPartition::json)),
+        })
+    }
+}
+
+impl ShownPartition<'_> {
+    fn in_sync(&self) -> usize {
+        self.described.state.isr.len()
+    }
+
+    /// Replicas that a reassignment is still adding do not count.
+    fn replication_factor(&self) -> usize {
+        let replicas = &self.described.state.replicas;
+        // The reassignment was asked for later, so it may be one that these replicas do not show yet.
+        let is_shown = |it: &&Reassignment| {
+            it.adding
+                .iter()
+                .chain(&it.removing)
+                .any(|id| replicas.contains(id))
+        };
+        match self.reassignment.filter(is_shown) {
+            Some(it) => it.replicas.len().saturating_sub(it.adding.len()),
+            None => replicas.len(),
+        }
+    }
+
+    fn text(&self, topic: &str) -> String {
+        let ids = |ids: &Vec<i32>| joined(ids, ",");
+        let ids_if_known = |known: Option<&Vec<i32>>| known.map_or("N/A".to_owned(), ids);
+        let moving = self.reassignment.map(|it| {
+            format!(
+                "\tAdding Replicas: {}\tRemoving Replicas: {}",
+                ids(&it.adding),
+                ids(&it.removing)
+            )
+        });
+        let state = &self.described.state;
+        format!(
+            "\tTopic: {topic}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}{}\
+             \tElr: {}\tLastKnownElr: {}\n",
+            state.index,
+            self.leader.map_or("none".to_owned(), |id| id.to_string()),
+            ids(&state.replicas),
+            ids(&state.isr),
+            moving.unwrap_or_default(),
+            ids_if_known(self.described.elr.as_ref()),
+            ids_if_known(self.described.last_known_elr.as_ref()),
+        )
+    }
+
+    fn json(&self) -> Value {
+        let state = &self.described.state;
+        json!({
+            "partition": state.index,
+            "leader": self.leader,
+            "leader_epoch": state.leader_epoch,
+            "replicas": state.replicas,
+            "isr": state.isr,
+            "offline_replicas": state.offline_replicas,
+            "adding_replicas": self.reassignment.map(|it| &it.adding),
+            "removing_replicas": self.reassignment.map(|it| &it.removing),
+            "elr": self.described.elr,
+            "last_known_elr": self.described.last_known_elr,
+        })
+    }
+}
+
+#[cfg(test)]
+mod show_test {
+    use super::*;
+    use crate::cluster_client::Partition;
+
+    fn passed(leader: Option<i32>, isr: &[i32], reassignment: Option<&Reassignment>) -> Vec<&'static str> {
+        let described = PartitionDescription {
+            state: Partition {
+                index: 0,
+                leader,
+                leader_epoch: 0,
+                replicas: vec![1, 2, 3],
+                isr: isr.to_vec(),
+                offline_replicas: Vec::new(),
+            },
+            elr: None,
+            last_known_elr: None,
+        };
+        let shown = ShownPartition {
+            described: &described,
+            leader,
+            min_in_sync: 2,
+            reassignment,
+        };
+        let passed = FILTERS.into_iter().filter(|(_, passes)| passes(&shown));
+        passed
+            .map(|(flag, _)| flag.trim_end_matches("-partitions"))
+            .collect()
+    }
+
+    #[test]
+    fn filters_find_partitions_in_trouble() {
+        assert!(passed(Some(1), &[1, 2, 3], None).is_empty());
+        assert_eq!(passed(Some(1), &[1, 2], None), ["under-replicated", "at-min-isr"]);
+        assert_eq!(
+            passed(None, &[], None),
+            ["under-replicated", "under-min-isr", "unavailable"]
+        );
+    }
+
+    #[test]
+    fn a_replica_that_is_being_added_is_not_missing() {
+        let growing = Reassignment {
+            replicas: vec![1, 2, 3],
+            adding: vec![3],
+            removing: Vec::new(),
+        };
+        assert_eq!(passed(Some(1), &[1, 2], Some(&growing)), ["at-min-isr"]);
+    }
+}
