@@ -38,6 +38,30 @@ pub enum ClientError {
     InvalidResponse { reason: String },
 }
 
+/// A [`ClientError`], and why the login has failed, which that public type has only as text.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+pub(crate) struct PeerError {
+    pub(crate) error: ClientError,
+    pub(crate) login: Option<LoginFailure>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LoginFailure {
+    /// The node has judged the credentials.
+    Refused,
+    /// This says nothing about the credentials.
+    ConnectionBroke,
+    /// For example, the listener does not offer the mechanism.
+    Other,
+}
+
+impl From<ClientError> for PeerError {
+    fn from(error: ClientError) -> Self {
+        Self { error, login: None }
+    }
+}
+
 /// The source of a [`ClientError::Connect`] that TLS has caused.
 #[derive(Debug, thiserror::Error)]
 #[error("the TLS handshake failed: {reason}")]

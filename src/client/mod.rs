@@ -36,6 +36,7 @@ pub(crate) use codec::api_versions_request;
 pub use codec::{decode_response, encode_request};
 pub use controller_channel::{ControllerChannel, ControllerNode, LocalController, LocalResponse};
 pub use error::ClientError;
+pub(crate) use error::{LoginFailure, PeerError};
 pub use missing_permission::{MISSING_PERMISSION_ADVICE, warn_if_denied};
 pub(crate) use names::look_up_ahead;
 pub use peer::{Connector, Peer};

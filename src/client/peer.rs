@@ -6,7 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::connection::Connection;
-use super::{Address, ClientError, Pipeline, Traffic, sasl};
+use super::{Address, ClientError, PeerError, Pipeline, Traffic, sasl};
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::{Request, StrBytes};
 use crate::security::sasl::SaslClient;
@@ -150,6 +150,17 @@ impl Peer {
         timeout: Duration,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
+        let response = self.call(max_version, timeout, build).await;
+        response.map_err(|failure| failure.error)
+    }
+
+    /// Like [`Self::send_up_to`], for callers that act on the cause of a failed login.
+    pub(crate) async fn call<R: Request>(
+        &mut self,
+        max_version: i16,
+        timeout: Duration,
+        build: impl FnOnce(i16) -> R,
+    ) -> Result<R::Response, PeerError> {
         let attempt = async {
             // The old connection stays open until the new one has carried a request, because a controller
             // suspects a broker whose last heartbeat came on a connection that has closed.
@@ -161,21 +172,21 @@ impl Peer {
         };
         tokio::time::timeout(timeout, attempt)
             .await
-            .unwrap_or(Err(ClientError::TimedOut))
+            .unwrap_or(Err(ClientError::TimedOut.into()))
     }
 
     /// Connects and logs in now, unless there is a connection that can carry a request.
-    pub(crate) async fn open(&mut self, timeout: Duration) -> Result<(), ClientError> {
+    pub(crate) async fn open(&mut self, timeout: Duration) -> Result<(), PeerError> {
         let connection = tokio::time::timeout(timeout, self.take_connection()).await;
-        self.connection = Some(connection.unwrap_or(Err(ClientError::TimedOut))?);
+        self.connection = Some(connection.unwrap_or(Err(ClientError::TimedOut.into()))?);
         Ok(())
     }
 
     /// Makes a new connection on which several requests may be in flight.
-    pub(crate) async fn into_pipeline(mut self, timeout: Duration) -> Result<Pipeline, ClientError> {
+    pub(crate) async fn into_pipeline(mut self, timeout: Duration) -> Result<Pipeline, PeerError> {
         let connection = tokio::time::timeout(timeout, Box::pin(self.connect())).await;
         connection
-            .unwrap_or(Err(ClientError::TimedOut))
+            .unwrap_or(Err(ClientError::TimedOut.into()))
             .map(Pipeline::new)
     }
 
@@ -200,14 +211,14 @@ impl Peer {
         self.connection = None;
     }
 
-    async fn take_connection(&mut self) -> Result<Connection, ClientError> {
+    async fn take_connection(&mut self) -> Result<Connection, PeerError> {
         if let Some(connection) = self.connection.take().filter(Connection::is_usable) {
             return Ok(connection);
         }
         Box::pin(self.connect()).await
     }
 
-    async fn connect(&mut self) -> Result<Connection, ClientError> {
+    async fn connect(&mut self) -> Result<Connection, PeerError> {
         let opened = Connection::open(&self.address, &self.connector, self.connect_timeout).await;
         let (first, max) = (self.connector.connect_timeout, self.connector.connect_timeout_max);
         self.connect_timeout = match &opened {

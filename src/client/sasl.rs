@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::connection::Connection;
-use super::{Address, ClientError};
+use super::{Address, ClientError, LoginFailure, PeerError};
 use crate::io::clock::{Clock, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -40,7 +40,7 @@ pub(super) async fn log_in(
     connection: &mut Connection,
     address: &Address,
     client: &SaslClient,
-) -> Result<Option<Instant>, ClientError> {
+) -> Result<Option<Instant>, PeerError> {
     exchange_tokens(connection, &address.host, client)
         .await
         .map_err(|cause| {
@@ -52,7 +52,15 @@ pub(super) async fn log_in(
             if WARNINGS.admits_now() {
                 tracing::warn!("{error}");
             }
-            error
+            let failure = match cause {
+                LoginError::Refused(_) => LoginFailure::Refused,
+                LoginError::Request(ClientError::Disconnected { .. }) => LoginFailure::ConnectionBroke,
+                _ => LoginFailure::Other,
+            };
+            PeerError {
+                error,
+                login: Some(failure),
+            }
         })
 }
 

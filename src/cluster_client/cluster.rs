@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::nodes::Nodes;
 use super::{ClientSettings, ClusterError, ClusterResult, Metadata, Node, Retry, check, text, topic_name};
-use crate::client::{Address, ClientError, Peer};
+use crate::client::{Address, ClientError, Peer, PeerError};
 use crate::protocol::messages::metadata_request::MetadataRequestTopic;
 use crate::protocol::messages::{
     ApiVersionsResponse, DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest,
@@ -241,7 +241,7 @@ impl Cluster {
             let attempt = tokio::time::timeout(retry.time_left().max(SLOW_CONTACT), self.discover()).await;
             let failure = match attempt.unwrap_or_else(|_| Err(self.silence())) {
                 Ok(_) => return Ok(()),
-                Err(ClusterError::Login(_)) if !std::mem::replace(&mut has_tried_login, true) => {
+                Err(ClusterError::Login(..)) if !std::mem::replace(&mut has_tried_login, true) => {
                     tokio::time::sleep(SECOND_LOGIN_DELAY).await;
                     continue;
                 }
@@ -382,29 +382,28 @@ impl Cluster {
         max_version: i16,
         build: impl FnOnce(i16) -> R,
     ) -> ClusterResult<R::Response> {
-        let response = peer
-            .send_up_to(max_version, self.settings.request_timeout, build)
-            .await;
+        let response = peer.call(max_version, self.settings.request_timeout, build).await;
         let response = response.map_err(|error| self.failed(peer.address(), error))?;
         self.nodes.lock().keep_idle(peer);
         Ok(response)
     }
 
-    fn failed(&self, address: &Address, error: ClientError) -> ClusterError {
+    fn failed(&self, address: &Address, failure: PeerError) -> ClusterError {
+        let error = &failure.error;
         let mut nodes = self.nodes.lock();
         if error.is_retriable() {
             nodes.forget(address);
         }
         if let Some(wording) = self.wording {
             return match error {
-                ClientError::UnsupportedVersion { .. } => error.into(),
-                _ if error.is_retriable() => ClusterError::Unanswered(wording(address, &error)),
-                _ => ClusterError::Invalid(wording(address, &error)),
+                ClientError::UnsupportedVersion { .. } => failure.into(),
+                _ if error.is_retriable() => ClusterError::Unanswered(wording(address, error)),
+                _ => ClusterError::Invalid(wording(address, error)),
             };
         }
         match error {
             ClientError::TimedOut => ClusterError::Unanswered(format!("no answer came from {address}")),
-            _ if error.is_other_protocol() => error.into(),
+            _ if error.is_other_protocol() => failure.into(),
             // A listener with another security protocol closes the connection without a word.
             ClientError::Disconnected { .. } if !nodes.has_had_contact => ClusterError::Unanswered(format!(
                 "{error}; if that listener uses TLS or SASL, give its security.protocol with --command-config"
@@ -412,7 +411,7 @@ impl Cluster {
             _ if error.is_broken_handshake() && !nodes.has_had_contact => ClusterError::Unanswered(format!(
                 "{error}; if that listener does not use TLS, change security.protocol"
             )),
-            error => error.into(),
+            _ => failure.into(),
         }
     }
 }

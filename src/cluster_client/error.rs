@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use crate::client::ClientError;
+use crate::client::{ClientError, LoginFailure, PeerError};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
 pub(crate) type ClusterResult<T> = Result<T, ClusterError>;
@@ -22,7 +22,7 @@ pub(crate) enum ClusterError {
     #[error("Timed out: {0}")]
     TimedOut(String),
     #[error("{0}")]
-    Login(String),
+    Login(String, LoginFailure),
     #[error("{0}")]
     Tls(String),
     #[error("The node does not support {api}")]
@@ -67,7 +67,7 @@ impl ClusterError {
             Self::Api(error) => error.code,
             Self::Unanswered(_) => ErrorCode::NetworkException,
             Self::TimedOut(_) => ErrorCode::RequestTimedOut,
-            Self::Login(_) | Self::Tls(_) => ErrorCode::SaslAuthenticationFailed,
+            Self::Login(..) | Self::Tls(_) => ErrorCode::SaslAuthenticationFailed,
             Self::Unsupported { .. } => ErrorCode::UnsupportedVersion,
             Self::Invalid(_) => ErrorCode::UnknownServerError,
         }
@@ -149,15 +149,21 @@ impl From<ErrorCode> for ClusterError {
     }
 }
 
+impl From<PeerError> for ClusterError {
+    fn from(PeerError { error, login }: PeerError) -> Self {
+        match login {
+            Some(LoginFailure::ConnectionBroke) => Self::Unanswered(error.to_string()),
+            Some(failure) => Self::Login(error.to_string(), failure),
+            None => error.into(),
+        }
+    }
+}
+
 impl From<ClientError> for ClusterError {
     fn from(error: ClientError) -> Self {
         let message = error.to_string();
         match error {
-            // A connection that broke during the login says nothing about the credentials.
-            ClientError::Login { reason, .. } if reason.starts_with("the connection to ") => {
-                Self::Unanswered(message)
-            }
-            ClientError::Login { .. } => Self::Login(message),
+            ClientError::Login { .. } => Self::Login(message, LoginFailure::Other),
             ClientError::UnsupportedVersion { api } => Self::Unsupported { api },
             _ if error.is_tls_refusal() => Self::Tls(message),
             _ if error.is_other_protocol() => Self::Invalid(message),
@@ -173,24 +179,18 @@ mod error_test {
 
     #[test]
     fn login_is_repeated_only_if_its_connection_broke() {
-        let address = crate::client::Address::new("host", 1);
-        let is_repeated = |reason: String| {
-            let (address, mechanism) = (address.clone(), "PLAIN".to_owned());
-            ClusterError::from(ClientError::Login {
-                address,
-                mechanism,
-                reason,
-            })
-            .is_misrouted()
+        let is_repeated = |failure| {
+            let error = ClientError::Login {
+                address: crate::client::Address::new("host", 1),
+                mechanism: "PLAIN".to_owned(),
+                reason: "the connection to a database failed".to_owned(),
+            };
+            let login = Some(failure);
+            ClusterError::from(PeerError { error, login }).is_misrouted()
         };
-        let broken = ClientError::Disconnected {
-            address: address.clone(),
-            source: std::io::ErrorKind::ConnectionReset.into(),
-        };
-        assert!(is_repeated(broken.to_string()));
-        assert!(!is_repeated(
-            "it answered \"the connection to a database failed\"".to_owned()
-        ));
+        assert!(is_repeated(LoginFailure::ConnectionBroke));
+        assert!(!is_repeated(LoginFailure::Refused));
+        assert!(!is_repeated(LoginFailure::Other));
     }
 
     #[test]

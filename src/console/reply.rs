@@ -94,7 +94,7 @@ impl From<&ClusterError> for Problem {
     fn from(error: &ClusterError) -> Self {
         let lacks = |what: &str| Self::denied(format!("Your user lacks a permission for this on {what}."));
         let kind = match (error, error.code()) {
-            (ClusterError::Login(_), _) => ProblemKind::LoggedOut,
+            (ClusterError::Login(..), _) => ProblemKind::LoggedOut,
             (ClusterError::Tls(_), _) => ProblemKind::Unavailable,
             (_, ErrorCode::TopicAuthorizationFailed) => return lacks("the topic"),
             (_, ErrorCode::GroupAuthorizationFailed) => return lacks("the group"),

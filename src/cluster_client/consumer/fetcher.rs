@@ -94,7 +94,7 @@ pub(super) async fn send_to_broker<R: Request>(
         None => cluster.connect(Route::Node(broker)).await?,
     };
     let timeout = cluster.settings().request_timeout + milliseconds(wait_ms);
-    let response = peer.send(timeout, build).await?;
+    let response = peer.call(i16::MAX, timeout, build).await?;
     *kept = Some(peer);
     Ok(response)
 }

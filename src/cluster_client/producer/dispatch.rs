@@ -248,7 +248,10 @@ mod dispatch_test {
     #[test]
     fn the_second_refusal_by_a_leader_fails_its_batches() {
         for (error, is_refusal) in [
-            (ClusterError::Login("refused".to_owned()), true),
+            (
+                ClusterError::Login("refused".to_owned(), crate::client::LoginFailure::Refused),
+                true,
+            ),
             (ClusterError::Tls("refused".to_owned()), true),
             (ClusterError::Unsupported { api: "ApiVersions" }, true),
             (ClusterError::Unanswered("down".to_owned()), false),

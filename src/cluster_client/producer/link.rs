@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::sender::Event;
-use crate::client::{Address, ClientError, Connector, InFlight, Pipeline};
+use crate::client::{Address, ClientError, Connector, InFlight, PeerError, Pipeline};
 use crate::cluster_client::ClusterError;
 use crate::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use crate::protocol::messages::{ApiVersionsRequest, ProduceRequest, TopicName};
@@ -56,15 +56,16 @@ impl Link {
     pub(super) async fn run(self, mut shipments: mpsc::Receiver<Shipment>) {
         let error = match self.serve(&mut shipments).await {
             Ok(()) => return,
-            Err(ClientError::TimedOut) => {
-                ClusterError::Unanswered(format!("no answer came from {}", self.address))
-            }
+            Err(PeerError {
+                error: ClientError::TimedOut,
+                ..
+            }) => ClusterError::Unanswered(format!("no answer came from {}", self.address)),
             Err(error) => error.into(),
         };
         self.report(Event::Disconnected(self.broker, error)).await;
     }
 
-    async fn serve(&self, shipments: &mut mpsc::Receiver<Shipment>) -> Result<(), ClientError> {
+    async fn serve(&self, shipments: &mut mpsc::Receiver<Shipment>) -> Result<(), PeerError> {
         let mut session = self.connect().await?;
         self.report(Event::Connected(self.broker)).await;
         loop {
@@ -77,14 +78,14 @@ impl Link {
                     continue;
                 }
                 shipment = shipments.recv() => shipment,
-                () = sleep_until(deadline), if is_waiting => return Err(ClientError::TimedOut),
+                () = sleep_until(deadline), if is_waiting => return Err(ClientError::TimedOut.into()),
                 () = sleep_until(confirmation.unwrap_or(deadline)), if confirmation.is_some() => {
                     self.drain(&mut session).await?;
                     continue;
                 }
             };
             let Some(shipment) = shipment else {
-                return self.drain(&mut session).await;
+                return Ok(self.drain(&mut session).await?);
             };
             if (!is_waiting && !session.pipeline.is_usable()) || session.pipeline.needs_renewal() {
                 self.drain(&mut session).await?;
@@ -94,7 +95,7 @@ impl Link {
         }
     }
 
-    async fn connect(&self) -> Result<Session, ClientError> {
+    async fn connect(&self) -> Result<Session, PeerError> {
         let peer = self.connector.peer(self.address.clone());
         Ok(Session {
             pipeline: peer.into_pipeline(self.timeout).await?,

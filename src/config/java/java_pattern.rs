@@ -126,6 +126,10 @@ pub(crate) fn warnings(pattern: &str) -> Vec<String> {
         .collect()
 }
 
+pub(crate) fn has_possessive_repetition(pattern: &str) -> bool {
+    translate(pattern).is_some_and(|(_, doubts)| doubts.contains(POSSESSIVE))
+}
+
 fn build(expression: &str) -> Option<Regex> {
     RegexBuilder::new(expression)
         .size_limit(SIZE_MAX_BYTES)

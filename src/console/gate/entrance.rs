@@ -7,6 +7,7 @@ use maud::{Markup, html};
 
 use super::sessions::LIFETIME_MS;
 use super::{Browser, Session};
+use crate::client::LoginFailure;
 use crate::cluster_client::{ClientSettings, ClusterError};
 use crate::console::fields::Fields;
 use crate::console::link::Link;
@@ -86,7 +87,7 @@ pub(crate) async fn log_in_with_password(
     let cluster = console.sessions.cluster_of(&session, console.monotonic_ms());
     match cluster.make_first_contact().await {
         Ok(()) => Ok(begin(console, session)),
-        Err(ClusterError::Login(reason)) if reason.contains("it answered") => {
+        Err(ClusterError::Login(_, LoginFailure::Refused)) => {
             // The broker's own line names the address of the console.
             if REFUSALS.admits_now() {
                 tracing::info!(%browser, "the brokers refused a login to the console");

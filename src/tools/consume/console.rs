@@ -149,7 +149,7 @@ impl<'a> Console<'a> {
         .await
         {
             Ok(Ok(())) => {}
-            Ok(Err(error @ (ClusterError::Login(_) | ClusterError::Tls(_)))) => {
+            Ok(Err(error @ (ClusterError::Login(..) | ClusterError::Tls(_)))) => {
                 return self.end(Ending::Failed(error));
             }
             Ok(Err(error)) => return Err(error.into()),

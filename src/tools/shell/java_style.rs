@@ -21,9 +21,8 @@ pub(crate) fn partition_hash(partition: &TopicPartition) -> u32 {
 pub(crate) fn topic_pattern(typed: &str) -> ToolResult<Regex> {
     let pattern = typed.trim().replace(',', "|").replace(' ', "");
     let pattern = pattern.trim_matches(['"', '\'']);
-    let is_possessive = |warning: &String| warning.contains("has a possessive repetition");
     // It would run as a greedy one, which matches more names, and those may be deleted.
-    if java_pattern::warnings(pattern).iter().any(is_possessive) {
+    if java_pattern::has_possessive_repetition(pattern) {
         fail!("{pattern} has a possessive repetition, such as *+ or ++, which kavka does not support.");
     }
     java_pattern::compile_whole(pattern)
