@@ -184,6 +184,8 @@ fn run_on_own_threads(
     run_node: impl AsyncFnOnce(NodeEnvironment) -> Result<(), ServerError>,
 ) -> Result<(), ServerError> {
     let descriptors = DescriptorBudget::of(descriptors::raise_soft_limit());
+    let uses_calm_queue = config.get("kavka.calm.queue.enable")?;
+    let runtime = |name, threads| runtime(name, threads, uses_calm_queue);
     let control = runtime("control", CONTROL_THREADS)?;
     let data = runtime("data", data_threads())?;
     let bulk = runtime(
@@ -230,14 +232,15 @@ fn millis(setting: impl Into<i64>) -> Duration {
     Duration::from_millis(setting.into().unsigned_abs())
 }
 
-fn runtime(name: &'static str, threads: usize) -> Result<Runtime, ServerError> {
+fn runtime(name: &'static str, threads: usize, uses_calm_queue: bool) -> Result<Runtime, ServerError> {
     let mut builder = Builder::new_multi_thread();
     builder
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .thread_keep_alive(BLOCKING_THREAD_IDLE_MAX)
         .thread_name(format!("kavka-{name}"))
         .enable_all();
-    lookout::watched_runtime(&mut builder, threads).map_err(ServerError::system("start its threads"))
+    lookout::watched_runtime(&mut builder, threads, uses_calm_queue)
+        .map_err(ServerError::system("start its threads"))
 }
 
 /// There is one worker for each processor, and one more that never waits for a disk (`disk_gate.rs`).

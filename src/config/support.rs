@@ -231,6 +231,7 @@ pub const ACTED_ON: &[&str] = &[
     "telemetry.max.bytes",
     // kavka's own
     "kavka.auto.format.enable",
+    "kavka.calm.queue.enable",
     "kavka.console.allow.insecure",
     "kavka.console.broker.listener.name",
     "kavka.console.host.names",

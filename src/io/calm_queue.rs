@@ -12,6 +12,9 @@
 //! from the middle of a poll, and tokio keeps the last of them for that worker alone, however long the poll
 //! lasts.
 //!
+//! The gain depends on how tokio schedules, and was measured with its version 1.54. `kavka.calm.queue.enable`
+//! switches the queue off.
+//!
 //! Invariant: the queue only delays wake-ups. Tasks wait only during a round, and the lookout ends an old
 //! round whatever has become of the task whose turn it is.
 
@@ -171,6 +174,13 @@ pub(crate) fn queued<F: Future>(future: F) -> Queued<F> {
     Queued {
         future: Box::pin(future),
         task: QUEUE.with(|queue| queue.get().cloned()).map(task).map(Arc::new),
+    }
+}
+
+#[cfg(test)]
+impl<F> Queued<F> {
+    pub(super) fn has_queue(&self) -> bool {
+        self.task.is_some()
     }
 }
 

@@ -26,6 +26,9 @@ const INTERVAL: Duration = Duration::from_millis(10);
 const LOAD_INTERVAL: Duration = Duration::from_millis(50);
 /// A process that uses less of one processor is calm.
 const CALM_PERCENT_MAX: u32 = 80;
+/// A single timer or request ends with one park. With more, the lookout would soon be woken again, which
+/// costs more than staying awake.
+const PARKS_OF_A_QUIET_INTERVAL_MAX: u64 = 1;
 
 /// What the workers tell the lookout.
 #[derive(Default)]
@@ -49,6 +52,20 @@ impl Activity {
         if self.is_lookout_asleep.load(SeqCst) && self.is_lookout_asleep.swap(false, SeqCst) {
             self.wake_lookout();
         }
+    }
+
+    fn is_idle(&self, workers: usize) -> bool {
+        self.parked_workers.load(SeqCst) == workers
+    }
+
+    /// Only the lookout's own thread may call this.
+    fn sleep_while_idle(&self, workers: usize) {
+        // The flag comes before the check, so that a worker that wakes meanwhile sees it.
+        self.is_lookout_asleep.store(true, SeqCst);
+        if self.is_idle(workers) {
+            thread::park();
+        }
+        self.is_lookout_asleep.store(false, SeqCst);
     }
 
     fn wake_lookout(&self) {
@@ -76,9 +93,45 @@ fn is_calm(cpu_time: Duration, elapsed: Duration) -> bool {
     cpu_time * 100 < elapsed * CALM_PERCENT_MAX
 }
 
+/// Measures how much processor time the process uses.
+struct Load {
+    cpu_time: fn() -> Duration,
+    since: Instant,
+    used_before: Duration,
+}
+
+impl Load {
+    fn from_now(cpu_time: fn() -> Duration) -> Self {
+        Self {
+            cpu_time,
+            since: Instant::now(),
+            used_before: cpu_time(),
+        }
+    }
+
+    /// Once in each [`LOAD_INTERVAL`], this says whether the process was calm in it.
+    fn judge(&mut self) -> Option<bool> {
+        let elapsed = Some(self.since.elapsed()).filter(|elapsed| *elapsed >= LOAD_INTERVAL)?;
+        let before = std::mem::replace(self, Self::from_now(self.cpu_time));
+        Some(is_calm(
+            self.used_before.saturating_sub(before.used_before),
+            elapsed,
+        ))
+    }
+}
+
 /// Builds a runtime of `workers` threads, and starts its lookout.
-pub(crate) fn watched_runtime(builder: &mut Builder, workers: usize) -> io::Result<Runtime> {
-    watched_runtime_with(builder, workers, CalmQueue::new(ROUND_MAX), cpu_time_of_process)
+pub(crate) fn watched_runtime(
+    builder: &mut Builder,
+    workers: usize,
+    uses_calm_queue: bool,
+) -> io::Result<Runtime> {
+    let queue = CalmQueue::new(ROUND_MAX);
+    if uses_calm_queue {
+        let adopting = queue.clone();
+        builder.on_thread_start(move || adopting.clone().adopt_this_thread());
+    }
+    watched_runtime_with(builder, workers, queue, cpu_time_of_process)
 }
 
 fn watched_runtime_with(
@@ -88,11 +141,9 @@ fn watched_runtime_with(
     cpu_time: fn() -> Duration,
 ) -> io::Result<Runtime> {
     let activity = Arc::new(Activity::default());
-    let adopting = queue.clone();
     let (parking, unparking) = (activity.clone(), activity.clone());
     let runtime = builder
         .worker_threads(workers)
-        .on_thread_start(move || adopting.clone().adopt_this_thread())
         .on_thread_park(move || parking.on_park())
         .on_thread_unpark(move || unparking.on_unpark())
         .build()?;
@@ -116,30 +167,24 @@ fn keep_watch(
     cpu_time: fn() -> Duration,
 ) {
     activity.lookout.get_or_init(thread::current);
-    let is_idle = || activity.parked_workers.load(SeqCst) == workers;
-    let (mut measured_at, mut used) = (Instant::now(), cpu_time());
+    let mut load = Load::from_now(cpu_time);
     while !activity.has_runtime_ended.load(SeqCst) {
         let parks = activity.parks.load(SeqCst);
         thread::sleep(INTERVAL);
         queue.end_old_round();
-        if measured_at.elapsed() >= LOAD_INTERVAL {
-            queue.set_calm(is_calm(cpu_time().saturating_sub(used), measured_at.elapsed()));
-            (measured_at, used) = (Instant::now(), cpu_time());
+        if let Some(is_calm) = load.judge() {
+            queue.set_calm(is_calm);
         }
         let new_parks = activity.parks.load(SeqCst) - parks;
-        if new_parks == 0 && !is_idle() {
+        if new_parks == 0 && !activity.is_idle(workers) {
+            // No worker has turned to the sockets since the last look. One that wakes for this will.
             runtime.spawn(async {});
-        } else if new_parks <= 1 && is_idle() {
+        } else if new_parks <= PARKS_OF_A_QUIET_INTERVAL_MAX && activity.is_idle(workers) {
             // No task may wait in the queue while nobody watches it.
             queue.set_calm(false);
-            // The flag comes before the check, so that a worker that wakes meanwhile sees it.
-            activity.is_lookout_asleep.store(true, SeqCst);
-            if is_idle() {
-                thread::park();
-            }
-            activity.is_lookout_asleep.store(false, SeqCst);
+            activity.sleep_while_idle(workers);
             queue.set_calm(true);
-            (measured_at, used) = (Instant::now(), cpu_time());
+            load = Load::from_now(cpu_time);
         }
     }
     queue.set_calm(false);

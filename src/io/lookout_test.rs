@@ -7,7 +7,7 @@ use crate::io::calm_queue::queued;
 
 #[test]
 fn timers_go_on_when_the_only_worker_that_was_awake_stalls() {
-    let runtime = watched_runtime(Builder::new_multi_thread().enable_all(), 3).unwrap();
+    let runtime = watched_runtime(Builder::new_multi_thread().enable_all(), 3, true).unwrap();
     for _ in 0..3 {
         let (release, released) = mpsc::channel();
         let has_stalled = Arc::new(AtomicBool::new(false));
@@ -34,6 +34,8 @@ fn task_that_waits_behind_a_stalled_one_is_run_by_another_worker() {
     // The wake-up must not find the round old already.
     let queue = CalmQueue::new(Duration::from_millis(200));
     let mut builder = Builder::new_multi_thread();
+    let adopting = queue.clone();
+    builder.on_thread_start(move || adopting.clone().adopt_this_thread());
     let runtime = watched_runtime_with(builder.enable_all(), 3, queue.clone(), Duration::default).unwrap();
     let stalling = async move {
         let ((wake, woken), (release, released)) = (oneshot::channel(), mpsc::channel());
@@ -55,4 +57,13 @@ fn task_that_waits_behind_a_stalled_one_is_run_by_another_worker() {
 fn process_that_nearly_fills_a_processor_is_not_calm() {
     let in_100_ms = |cpu_ms| is_calm(Duration::from_millis(cpu_ms), Duration::from_millis(100));
     assert_eq!([0, 79, 80, 400].map(in_100_ms), [true, true, false, false]);
+}
+
+#[test]
+fn tasks_bypass_a_queue_that_is_switched_off() {
+    for uses_calm_queue in [true, false] {
+        let runtime = watched_runtime(&mut Builder::new_multi_thread(), 1, uses_calm_queue).unwrap();
+        let task = runtime.spawn(async { queued(async {}).has_queue() });
+        assert_eq!(runtime.block_on(task).unwrap(), uses_calm_queue);
+    }
 }
