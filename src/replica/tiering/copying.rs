@@ -31,7 +31,7 @@ struct Copier {
     manager: Arc<ReplicaManager>,
     partition: Arc<Partition>,
     leader_epoch: i32,
-    /// It is away while a thread reads it.
+    /// The open files of the segment that is being copied. A blocking thread takes them for each read.
     copy: Option<SegmentCopy>,
 }
 
@@ -73,7 +73,7 @@ pub(super) async fn run(
     let (tiering, key, segments) = (copier.tiering, job.key.0, [failed]);
     drop(job);
     tiering
-        .insist("delete a failed copy", || tiering.delete_marked(key, &segments))
+        .retry_until_done("delete a failed copy", || tiering.delete_marked(key, &segments))
         .await;
 }
 
@@ -84,7 +84,7 @@ impl Copier {
     }
 
     async fn copy_next(&mut self, job: &Job) -> Result<Outcome, TierError> {
-        let (tiering, turn) = (self.tiering.clone(), job.turn().await);
+        let (tiering, slot) = (self.tiering.clone(), job.take_slot().await);
         let Some(mut segment) = self.open_next().await? else {
             return Ok(Outcome::NothingDue);
         };
@@ -99,7 +99,7 @@ impl Copier {
             .await?;
         let uploaded = tiering.parts.store.upload(&segment, self).await;
         // Other partitions go on while this one waits for the store or the topic to come back.
-        drop((turn, self.copy.take()));
+        drop((slot, self.copy.take()));
         match uploaded {
             Ok(custom_metadata) => segment.custom_metadata = custom_metadata,
             Err(error) => {
@@ -118,7 +118,7 @@ impl Copier {
             tiering.parts.clock.now_ms(),
         );
         tiering
-            .insist("finish a copy", || {
+            .retry_until_done("finish a copy", || {
                 tiering.write(key, [finished.clone()].into_iter())
             })
             .await;
@@ -128,7 +128,7 @@ impl Copier {
             .ok_or(TierError::NotYet("its catalog is being read again"))?;
         if remote
             .segment(segment.id)
-            .is_none_or(|it| it.state != SegmentState::CopyFinished)
+            .is_none_or(|known| known.state != SegmentState::CopyFinished)
         {
             // Another broker has deleted the segment, perhaps before all of its objects were there.
             return Ok(Outcome::Failed(Arc::new(segment)));
@@ -194,7 +194,7 @@ impl Copier {
         let known = remote.as_ref().ok().and_then(|remote| remote.segment(segment.id));
         let is_untouched = known.is_some_and(|known| known.state == SegmentState::CopyStarted);
         tiering
-            .insist("mark a failed copy", || {
+            .retry_until_done("mark a failed copy", || {
                 tiering.mark(key, &segments, SegmentState::DeleteStarted)
             })
             .await;

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) async fn of_garbage(job: Job, garbage: Vec<Arc<RemoteSegment>>, is_due: impl Fn() -> bool) {
     let (tiering, key) = (&job.tiering, job.key.0);
     for segments in garbage.chunks(SEGMENTS_A_STEP) {
-        let _turn = job.turn().await;
+        let _slot = job.take_slot().await;
         if !is_due() {
             return;
         }

@@ -26,7 +26,7 @@ pub(super) async fn run(
     let join = async {
         // An older catalog may not show that a segment is retired.
         tiering.read_to_end(partition.id().key()).await?;
-        let _turn = job.turn().await;
+        let _slot = job.take_slot().await;
         let config = tiering.parts.config.load();
         let skips_tiered = partition.log().size_in_bytes() == 0
             && config

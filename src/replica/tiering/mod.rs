@@ -123,7 +123,7 @@ pub(in crate::replica) struct Tiering {
     /// Each partition has at most one job of a kind.
     jobs: Mutex<BTreeSet<(PartitionKey, JobKind)>>,
     /// The jobs of a kind that may work at a time.
-    turns: [Semaphore; 4],
+    slots: [Semaphore; 4],
     copy_quota: Mutex<ReplicationThrottle>,
     fetch_quota: Mutex<ReplicationThrottle>,
     /// The followers whose leader has said that their next records are in remote storage.
@@ -147,8 +147,9 @@ impl Drop for Job {
 }
 
 impl Job {
-    async fn turn(&self) -> Option<tokio::sync::SemaphorePermit<'_>> {
-        self.tiering.turns[self.key.1 as usize].acquire().await.ok()
+    /// Only a few jobs of each kind work at a time. This waits for one of their slots.
+    async fn take_slot(&self) -> Option<tokio::sync::SemaphorePermit<'_>> {
+        self.tiering.slots[self.key.1 as usize].acquire().await.ok()
     }
 }
 
@@ -192,7 +193,7 @@ impl Tiering {
     fn new(parts: TieringParts) -> Self {
         let config = parts.config.load();
         let number = |key: String| config.get::<i32>(&key).unwrap_or(1).max(1);
-        let turns =
+        let slots =
             |name| Semaphore::new(number(format!("remote.log.manager.{name}.thread.pool.size")) as usize);
         let quota = |name| {
             let of = |part| i64::from(number(format!("remote.log.manager.{name}.quota.window.{part}")));
@@ -204,7 +205,7 @@ impl Tiering {
             began_ms: parts.clock.monotonic_ms(),
             catalogs: catalogs::Catalogs::default(),
             jobs: Mutex::default(),
-            turns: ["copier", "expiration", "follower", "follower"].map(turns),
+            slots: ["copier", "expiration", "follower", "follower"].map(slots),
             copy_quota: quota("copy"),
             fetch_quota: quota("fetch"),
             behind: Mutex::default(),
@@ -248,7 +249,7 @@ impl Tiering {
     }
 
     /// Repeats `attempt` until it succeeds, with pauses that grow up to the interval of the rounds.
-    async fn insist<T, F>(&self, what: &str, attempt: impl Fn() -> F) -> T
+    async fn retry_until_done<T, F>(&self, what: &str, attempt: impl Fn() -> F) -> T
     where
         F: Future<Output = Result<T, TierError>>,
     {

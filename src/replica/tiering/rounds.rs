@@ -256,7 +256,7 @@ impl Rounds<'_> {
             let pieces = remote.pieces(offsets, &outline.epochs);
             let remote_bytes = pieces.map(|piece| piece.size_bytes()).sum();
             self.jobs.spawn(async move {
-                let (replica, _turn) = ((&partition, &log), job.turn().await);
+                let (replica, _slot) = ((&partition, &log), job.take_slot().await);
                 if asks_leader {
                     restoring::compare_with_leader(&job, (&manager, &links), replica, outline, hole_end)
                         .await;

@@ -62,7 +62,7 @@ pub(super) async fn run(
             true => tiering.read_to_end(key).await?,
             false => Arc::default(),
         };
-        let _turn = job.turn().await;
+        let _slot = job.take_slot().await;
         leader.advance(remote).await
     };
     match advance.await {

@@ -118,21 +118,43 @@ fn sort_as_java_requests(elections: &mut [Election], mut partitions: Vec<TopicPa
     elections.sort_by_cached_key(|(partition, _)| positions.get(partition).copied());
 }
 
-fn report(call: &Call, type_name: &str, mut elections: Vec<Election>) -> ToolResult {
-    sort_by_hash(&mut elections, DEFAULT_CAPACITY, |(it, _)| partition_hash(it));
-    let (mut elected, mut unchanged, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-    for (partition, result) in &elections {
+#[derive(Clone, Copy, PartialEq)]
+enum Verdict {
+    Elected,
+    NotNeeded,
+    Failed,
+}
+
+impl Verdict {
+    fn of((_, result): &Election) -> Self {
         match result {
-            Ok(()) => elected.push(partition),
-            Err(error) if error.code() == ErrorCode::ElectionNotNeeded => unchanged.push(partition),
-            Err(error) => failed.push((partition, error)),
+            Ok(()) => Self::Elected,
+            Err(error) if error.code() == ErrorCode::ElectionNotNeeded => Self::NotNeeded,
+            Err(_) => Self::Failed,
         }
     }
-    sort_by_hash(&mut elected, DEFAULT_CAPACITY, |it| partition_hash(it));
-    sort_by_hash(&mut unchanged, DEFAULT_CAPACITY, |it| partition_hash(it));
-    sort_by_hash(&mut failed, DEFAULT_CAPACITY, |(it, _)| partition_hash(it));
+}
+
+fn report(call: &Call, type_name: &str, mut elections: Vec<Election>) -> ToolResult {
+    // Kafka's tool gets the results in one hash map, and copies them into three others.
+    sort_by_hash(&mut elections, DEFAULT_CAPACITY, |(partition, _)| {
+        partition_hash(partition)
+    });
+    let [elected, unchanged, failed] =
+        [Verdict::Elected, Verdict::NotNeeded, Verdict::Failed].map(|verdict| {
+            let mut chosen = Vec::from_iter(
+                elections
+                    .iter()
+                    .filter(|election| Verdict::of(election) == verdict),
+            );
+            sort_by_hash(&mut chosen, DEFAULT_CAPACITY, |(partition, _)| {
+                partition_hash(partition)
+            });
+            chosen
+        });
+    let names = |chosen: &[&Election]| joined(chosen.iter().map(|(partition, _)| partition), ", ");
     if !elected.is_empty() {
-        let names = joined(elected, ", ");
+        let names = names(&elected);
         say!(
             call,
             "Successfully completed leader election ({type_name}) for partitions {names}"
@@ -142,11 +164,15 @@ fn report(call: &Call, type_name: &str, mut elections: Vec<Election>) -> ToolRes
         say!(
             call,
             "Valid replica already elected for partitions {}",
-            joined(unchanged, ", ")
+            names(&unchanged)
         );
     }
-    for (partition, error) in &failed {
-        let cause = error.java_text();
+    for (partition, result) in &failed {
+        let cause = result
+            .as_ref()
+            .err()
+            .map(|error| error.java_text())
+            .unwrap_or_default();
         say!(
             call,
             "Error completing leader election ({type_name}) for partition: {partition}: {cause}"

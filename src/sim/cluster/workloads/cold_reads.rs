@@ -7,7 +7,7 @@ use super::super::world::World;
 use super::admin::Topic;
 use super::changing_tiers::keep_switching;
 use super::client::{Client, pause, topic_of};
-use super::producers::{PLAIN, Plain};
+use super::producers::{BATCH_RECORDS_MAX, PLAIN, Plain};
 use super::{Activities, Activity, Workload};
 use crate::log::TopicPartition;
 use crate::protocol::ErrorCode;
@@ -46,11 +46,12 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
         let is_judged = !seen.committed.has_lost && offset >= seen.deleted_below;
         match fetched {
             Ok(fetched) => {
+                // The batch that holds the offset may begin before it.
                 let batches = seen
                     .committed
                     .batches
-                    .range(offset - 3..)
-                    .map(|(_, it)| &it.batch.bytes);
+                    .range(offset - i64::from(BATCH_RECORDS_MAX)..)
+                    .map(|(_, committed)| &committed.batch.bytes);
                 let records = batches
                     .flat_map(|bytes| records_of(bytes).unwrap())
                     .map(Result::unwrap);
@@ -66,7 +67,9 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
                     "{name} gives {:?} from {offset}",
                     fetched.records
                 );
-                fetched.records.first().inspect(|_| activity.count_success());
+                if !fetched.records.is_empty() {
+                    activity.count_success();
+                }
             }
             Err(error) => assert!(
                 !is_judged || error != ErrorCode::OffsetOutOfRange || client.has_asked_wrong_broker,

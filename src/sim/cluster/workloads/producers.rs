@@ -29,6 +29,8 @@ pub const COMPACTED: Topic = Topic {
     is_compacted: true,
 };
 
+pub const BATCH_RECORDS_MAX: u8 = 3;
+
 /// A key and a value. Values are unique within a run.
 pub type NewRecord = (Option<u8>, Option<u64>);
 
@@ -214,7 +216,7 @@ pub async fn keep_producing(
     let mut sequence = client.new_producer().await;
     let pause_ms_max = pick(&[100, 300]);
     while activity.goes_on() {
-        let records = Vec::from_iter((0..fastrand::u8(1..4)).map(|_| record()));
+        let records = Vec::from_iter((0..fastrand::u8(1..=BATCH_RECORDS_MAX)).map(|_| record()));
         client
             .produce_until_acknowledged(&name, &mut sequence, &records)
             .await;
