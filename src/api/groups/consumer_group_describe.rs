@@ -2,78 +2,62 @@
 //!
 //! Version 1 adds the protocol of each member (KIP-1099). The request needs `group.version` 1.
 
-use crate::api::pipeline::repeats::{as_named, each_once};
+use crate::api::groups::describing::{Description, describe};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::protocol::ErrorCode;
 use crate::protocol::messages::consumer_group_describe_response::DescribedGroup;
 use crate::protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId};
-use crate::security::acl::{AclOperation, ResourceType};
-
-pub(in crate::api) const HIDDEN_TOPICS_MESSAGE: &str =
-    "The group has described topic(s) that the client is not authorized to describe.";
+use crate::protocol::{ErrorCode, StrBytes};
 
 pub async fn handle(
     context: &RequestContext,
-    mut request: ConsumerGroupDescribeRequest,
+    request: ConsumerGroupDescribeRequest,
 ) -> Result<Reply<ConsumerGroupDescribeResponse>, ApiError> {
     let coordinator = &context.broker.group_coordinator;
     if !coordinator.serves_consumer_protocol() {
         return Err(ErrorCode::UnsupportedVersion.into());
     }
-    let denied = context.take_unauthorized(
-        AclOperation::Describe,
-        ResourceType::Group,
-        &mut request.group_ids,
-        |id| id.as_str(),
-    );
-    let mut groups = coordinator
-        .describe_consumer_groups(each_once(&request.group_ids))
-        .await;
-    if groups.len() < request.group_ids.len() {
-        let (named, nameless): (Vec<GroupId>, Vec<GroupId>) = request
-            .group_ids
-            .into_iter()
-            .partition(|group_id| !group_id.is_empty());
-        let nameless = nameless.into_iter().map(|group_id| group_id.0);
-        let all = nameless.chain(coordinator.in_response_order(named));
-        groups = as_named(groups, all, |group| &group.group_id, |group| group.members.len())?;
+    let ask = |group_ids| coordinator.describe_consumer_groups(group_ids);
+    let groups = describe(
+        context,
+        request.group_ids,
+        request.include_authorized_operations,
+        ask,
+    )
+    .await?;
+    Ok(Reply::Value(
+        ConsumerGroupDescribeResponse::default().with_groups(groups),
+    ))
+}
+
+impl Description for DescribedGroup {
+    fn failed(group_id: &GroupId, error: ErrorCode, message: Option<StrBytes>) -> Self {
+        Self::default()
+            .with_group_id(group_id.clone())
+            .with_error_code(error.code())
+            .with_error_message(message)
     }
-    for group in groups
-        .iter_mut()
-        .filter(|group| names_hidden_topic(context, group))
-    {
-        *group = failed(&group.group_id, ErrorCode::TopicAuthorizationFailed)
-            .with_error_message(Some(HIDDEN_TOPICS_MESSAGE.into()));
+
+    fn id(&self) -> &GroupId {
+        &self.group_id
     }
-    groups.splice(
-        ..0,
-        denied
+
+    fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
+    fn assigned_topics(&self) -> impl Iterator<Item = &str> {
+        let assignments = self
+            .members
             .iter()
-            .map(|id| failed(id, ErrorCode::GroupAuthorizationFailed)),
-    );
-    if request.include_authorized_operations {
-        for group in groups.iter_mut().filter(|group| group.error_code == 0) {
-            group.authorized_operations = context.authorized_operations(ResourceType::Group, &group.group_id);
-        }
+            .flat_map(|member| [&member.assignment, &member.target_assignment]);
+        assignments
+            .flat_map(|assignment| &assignment.topic_partitions)
+            .map(|topic| topic.topic_name.as_str())
     }
-    let response = ConsumerGroupDescribeResponse::default().with_groups(groups);
-    Ok(Reply::Value(response))
-}
 
-fn names_hidden_topic(context: &RequestContext, group: &DescribedGroup) -> bool {
-    let assignments = group
-        .members
-        .iter()
-        .flat_map(|member| [&member.assignment, &member.target_assignment]);
-    assignments
-        .flat_map(|assignment| &assignment.topic_partitions)
-        .any(|topic| !context.is_authorized(AclOperation::Describe, ResourceType::Topic, &topic.topic_name))
-}
-
-fn failed(group_id: &GroupId, error: ErrorCode) -> DescribedGroup {
-    DescribedGroup::default()
-        .with_group_id(group_id.clone())
-        .with_error_code(error.code())
+    fn operations_mut(&mut self) -> Option<&mut i32> {
+        (self.error_code == 0).then_some(&mut self.authorized_operations)
+    }
 }
 
 impl ErrorResponse<ConsumerGroupDescribeRequest> for ConsumerGroupDescribeResponse {
@@ -85,7 +69,7 @@ impl ErrorResponse<ConsumerGroupDescribeRequest> for ConsumerGroupDescribeRespon
         let groups = request
             .group_ids
             .iter()
-            .map(|group_id| failed(group_id, error.code));
+            .map(|group_id| DescribedGroup::failed(group_id, error.code, None));
         Self::default().with_groups(groups.collect())
     }
 }

@@ -5,6 +5,7 @@ pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 pub mod delete_groups;
 pub mod describe_groups;
+pub(super) mod describing;
 pub mod find_coordinator;
 pub mod heartbeat;
 pub mod join_group;

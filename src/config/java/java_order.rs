@@ -11,17 +11,19 @@ pub(crate) const DEFAULT_CAPACITY: usize = 16;
 
 /// Puts entries, given in the order of their insertion, into the order of `new HashMap<>(capacity)`.
 pub(crate) fn sort_by_hash<T>(entries: &mut [T], capacity: usize, hash: impl Fn(&T) -> u32) {
+    let count = entries.len();
+    entries.sort_by_cached_key(|entry| bucket_of(hash(entry), count, capacity));
+}
+
+/// The place of a hash in a map of `count` entries that was made with `new HashMap<>(capacity)`.
+pub(crate) fn bucket_of(hash: u32, count: usize, capacity: usize) -> usize {
     // A table is grown when it is more than three quarters full.
-    let buckets = entries
-        .len()
+    let buckets = count
         .saturating_mul(4)
         .div_ceil(3)
         .max(capacity)
         .next_power_of_two();
-    entries.sort_by_cached_key(|entry| {
-        let hash = hash(entry);
-        (hash ^ (hash >> 16)) as usize & (buckets - 1)
-    });
+    (hash ^ (hash >> 16)) as usize & (buckets - 1)
 }
 
 /// `String.hashCode`.

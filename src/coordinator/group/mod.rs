@@ -49,7 +49,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::partition_for::java_hash_code;
+use crate::config::java_order::{DEFAULT_CAPACITY, bucket_of, java_hash};
 use crate::protocol::StrBytes;
 
 /// Copies a string, so that storing it does not keep a whole request or log buffer alive.
@@ -75,17 +75,11 @@ pub fn count_names<'a>(counts: &mut NameCounts, names: impl IntoIterator<Item = 
     }
 }
 
-/// Returns the name with the most votes. Kafka breaks a tie by the iteration order of a Java `HashMap`, which
-/// has 16 buckets and doubles them when it is three quarters full.
+/// Returns the name with the most votes. Kafka breaks a tie by the iteration order of a Java `HashMap`.
 pub fn most_voted(votes: impl ExactSizeIterator<Item = (StrBytes, usize)>) -> Option<StrBytes> {
-    let buckets = (votes.len() * 4).div_ceil(3).next_power_of_two().max(16);
-    let winner = votes.min_by_key(|(name, count)| {
-        let hash = java_hash_code(name) as u32;
-        (
-            std::cmp::Reverse(*count),
-            (hash ^ (hash >> 16)) as usize % buckets,
-        )
-    });
+    let names = votes.len();
+    let bucket = |name: &str| bucket_of(java_hash(name), names, DEFAULT_CAPACITY);
+    let winner = votes.min_by_key(|(name, count)| (std::cmp::Reverse(*count), bucket(name)));
     winner.map(|(name, _)| name)
 }
 

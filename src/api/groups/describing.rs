@@ -1,0 +1,60 @@
+//! What ConsumerGroupDescribe and ShareGroupDescribe have in common: the order of the groups, and the ACLs.
+
+use crate::api::pipeline::repeats::{as_named, each_once};
+use crate::api::{ApiError, RequestContext};
+use crate::protocol::messages::GroupId;
+use crate::protocol::{ErrorCode, StrBytes};
+use crate::security::acl::{AclOperation, ResourceType};
+
+const HIDDEN_TOPICS_MESSAGE: &str =
+    "The group has described topic(s) that the client is not authorized to describe.";
+
+/// One group in a response.
+pub(in crate::api) trait Description: Clone {
+    fn failed(group_id: &GroupId, error: ErrorCode, message: Option<StrBytes>) -> Self;
+    fn id(&self) -> &GroupId;
+    fn member_count(&self) -> usize;
+    fn assigned_topics(&self) -> impl Iterator<Item = &str>;
+    /// Returns `None` for a group that has an error.
+    fn operations_mut(&mut self) -> Option<&mut i32>;
+}
+
+/// `ask` gets each group that the client may describe once.
+pub(in crate::api) async fn describe<T: Description, Asking: Future<Output = Vec<T>>>(
+    context: &RequestContext,
+    mut group_ids: Vec<GroupId>,
+    includes_operations: bool,
+    ask: impl FnOnce(Vec<GroupId>) -> Asking,
+) -> Result<Vec<T>, ApiError> {
+    let denied = context.take_unauthorized(
+        AclOperation::Describe,
+        ResourceType::Group,
+        &mut group_ids,
+        |id| id.as_str(),
+    );
+    let mut groups = ask(each_once(&group_ids)).await;
+    if groups.len() < group_ids.len() {
+        let (named, nameless): (Vec<GroupId>, Vec<GroupId>) =
+            group_ids.into_iter().partition(|id| !id.is_empty());
+        let nameless = nameless.into_iter().map(|id| id.0);
+        let all = nameless.chain(context.broker.group_coordinator.in_response_order(named));
+        groups = as_named(groups, all, T::id, T::member_count)?;
+    }
+    let is_hidden = |topic: &str| !context.is_authorized(AclOperation::Describe, ResourceType::Topic, topic);
+    for group in &mut groups {
+        let id = group.id().clone();
+        if group.assigned_topics().any(is_hidden) {
+            *group = T::failed(
+                &id,
+                ErrorCode::TopicAuthorizationFailed,
+                Some(HIDDEN_TOPICS_MESSAGE.into()),
+            );
+        } else if includes_operations && let Some(operations) = group.operations_mut() {
+            *operations = context.authorized_operations(ResourceType::Group, &id);
+        }
+    }
+    let denied = denied
+        .iter()
+        .map(|id| T::failed(id, ErrorCode::GroupAuthorizationFailed, None));
+    Ok(denied.chain(groups).collect())
+}
