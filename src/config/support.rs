@@ -614,6 +614,12 @@ pub(super) fn warnings(config: &KafkaConfig) -> Vec<String> {
             neglected.join(", ")
         ));
     }
+    warnings.extend(warnings_of_values(config));
+    warnings
+}
+
+fn warnings_of_values(config: &KafkaConfig) -> Vec<String> {
+    let mut warnings = Vec::new();
     for entry in &config.group_consumer_assignors {
         if group_config::built_in_assignor(entry).is_none() {
             warnings.push(format!(

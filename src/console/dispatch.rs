@@ -51,6 +51,16 @@ struct FormLimits {
     time: Duration,
 }
 
+/// What the action that has led to this page wants to tell the user.
+fn notice_in(query: &Fields, session: &Session) -> Option<String> {
+    session.take_notice(query.number(NOTICE).ok()??)
+}
+
+fn is_from_elsewhere(request: &Request) -> bool {
+    let site = request.headers().get("sec-fetch-site");
+    site.is_some_and(|site| site == "cross-site")
+}
+
 impl Console {
     pub(super) async fn respond(self: Rc<Self>, browser: Browser, request: Request) -> Response {
         let name = self.site.page_of(request.uri().path()).to_owned();
@@ -81,17 +91,9 @@ impl Console {
             };
         }
         let Some(session) = entrance::session_of(&self, request.headers(), browser) else {
-            let from_elsewhere = request
-                .headers()
-                .get("sec-fetch-site")
-                .is_some_and(|it| it == "cross-site");
-            return self.login_page(&wanted, &Fields::default(), None, from_elsewhere);
+            return self.login_page(&wanted, &Fields::default(), None, is_from_elsewhere(&request));
         };
-        let notice = query
-            .number(NOTICE)
-            .ok()
-            .flatten()
-            .and_then(|number| session.take_notice(number));
+        let notice = notice_in(&query, &session);
         let visit = Visit {
             cluster: self.sessions.cluster_of(&session, self.monotonic_ms()),
             console: self.clone(),

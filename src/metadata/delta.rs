@@ -13,7 +13,10 @@ use super::configs::ConfigResource;
 use super::image::{MetadataImage, MetadataProvenance, ReplayError};
 use super::partition::PartitionRegistration;
 use super::topics::TopicImage;
-use crate::protocol::records::metadata::{ClearElrRecord, MetadataRecord, TopicRecord};
+use crate::protocol::records::metadata::{
+    BrokerRegistrationChangeRecord, ClearElrRecord, MetadataRecord, PartitionChangeRecord,
+    RegisterBrokerRecord, TopicRecord,
+};
 
 #[derive(Debug)]
 pub struct MetadataDelta {
@@ -139,27 +142,13 @@ impl MetadataDelta {
 
     pub fn replay(&mut self, record: &MetadataRecord) -> Result<(), ReplayError> {
         match record {
-            MetadataRecord::RegisterBroker(record) => {
-                self.next
-                    .cluster
-                    .put_broker(BrokerRegistration::from_record(record));
-                self.changed_brokers.insert(record.broker_id);
-            }
+            MetadataRecord::RegisterBroker(record) => self.replay_registration(record),
             MetadataRecord::UnregisterBroker(record) => {
-                self.next
-                    .cluster
-                    .remove_broker(record.broker_id, record.broker_epoch)?;
-                self.changed_brokers.insert(record.broker_id);
+                self.replay_unregistration(record.broker_id, record.broker_epoch)?
             }
             MetadataRecord::FenceBroker(record) => self.replay_fencing(record.id, record.epoch, true)?,
             MetadataRecord::UnfenceBroker(record) => self.replay_fencing(record.id, record.epoch, false)?,
-            MetadataRecord::BrokerRegistrationChange(record) => {
-                let change = RegistrationChange::from_record(record)?;
-                self.next
-                    .cluster
-                    .change_broker(record.broker_id, record.broker_epoch, change)?;
-                self.changed_brokers.insert(record.broker_id);
-            }
+            MetadataRecord::BrokerRegistrationChange(record) => self.replay_registration_change(record)?,
             MetadataRecord::RegisterController(record) => {
                 self.next
                     .cluster
@@ -175,18 +164,7 @@ impl MetadataDelta {
                 let registration = PartitionRegistration::from_record(record)?;
                 self.put_partition(record.topic_id, record.partition_id, registration)?;
             }
-            MetadataRecord::PartitionChange(record) => {
-                let registration = self
-                    .next
-                    .topics
-                    .partition(record.topic_id, record.partition_id)
-                    .ok_or(ReplayError::UnknownPartition {
-                        topic_id: record.topic_id,
-                        partition: record.partition_id,
-                    })?
-                    .merge(record)?;
-                self.put_partition(record.topic_id, record.partition_id, registration)?;
-            }
+            MetadataRecord::PartitionChange(record) => self.replay_partition_change(record)?,
             MetadataRecord::RemoveTopic(record) => self.replay_remove_topic(record.topic_id)?,
             MetadataRecord::ClearElr(record) => self.replay_clear_elr(record)?,
             MetadataRecord::Config(record) => {
@@ -229,6 +207,44 @@ impl MetadataDelta {
             }
         }
         Ok(())
+    }
+
+    fn replay_registration(&mut self, record: &RegisterBrokerRecord) {
+        self.next
+            .cluster
+            .put_broker(BrokerRegistration::from_record(record));
+        self.changed_brokers.insert(record.broker_id);
+    }
+
+    fn replay_unregistration(&mut self, id: i32, epoch: i64) -> Result<(), ReplayError> {
+        self.next.cluster.remove_broker(id, epoch)?;
+        self.changed_brokers.insert(id);
+        Ok(())
+    }
+
+    fn replay_registration_change(
+        &mut self,
+        record: &BrokerRegistrationChangeRecord,
+    ) -> Result<(), ReplayError> {
+        let change = RegistrationChange::from_record(record)?;
+        self.next
+            .cluster
+            .change_broker(record.broker_id, record.broker_epoch, change)?;
+        self.changed_brokers.insert(record.broker_id);
+        Ok(())
+    }
+
+    fn replay_partition_change(&mut self, record: &PartitionChangeRecord) -> Result<(), ReplayError> {
+        let registration = self
+            .next
+            .topics
+            .partition(record.topic_id, record.partition_id)
+            .ok_or(ReplayError::UnknownPartition {
+                topic_id: record.topic_id,
+                partition: record.partition_id,
+            })?
+            .merge(record)?;
+        self.put_partition(record.topic_id, record.partition_id, registration)
     }
 
     fn replay_fencing(&mut self, id: i32, epoch: i64, fenced: bool) -> Result<(), ReplayError> {

@@ -229,27 +229,7 @@ impl Node {
             broker.metadata.clone(),
         );
         self.environment.control.spawn(reports);
-        // The configuration comes first, because the other publishers act by it.
-        plane.loader.install_publishers(vec![
-            self.dynamic_config(),
-            self.tls_publisher(),
-            self.quotas(),
-            cordons,
-            Arc::new(PeerNames(config.clone())),
-            tiered_topics::guard(config, &self.environment.fatal),
-            broker.replica_manager.clone(),
-            broker.share_coordinator.clone(),
-            broker.share_partitions.clone(),
-            broker.group_coordinator.clone(),
-            broker.transaction_coordinator.clone(),
-            Arc::new(lifecycle.clone()),
-            Arc::new(claims::ReplacementGuard {
-                node_id: config.node_id,
-                incarnation: self.environment.broker_incarnation,
-                lifecycle: lifecycle.clone(),
-                fatal: self.environment.fatal.clone(),
-            }),
-        ]);
+        self.install_broker_publishers(cordons, &lifecycle);
         broker.replica_manager.wait_until_started().await?;
         if !claims::report_missing_records(logs, &lifecycle, claims_clean_shutdown).await {
             return Err(refused("register"));
@@ -285,6 +265,31 @@ impl Node {
             tracing::warn!("{warning}");
         }
         self.broker_listeners.start(take(&mut self.listeners.broker))
+    }
+
+    fn install_broker_publishers(&self, cordons: Arc<CordonPublisher>, lifecycle: &BrokerLifecycleManager) {
+        let (broker, config) = (&self.broker, &self.environment.config);
+        // The configuration comes first, because the other publishers act by it.
+        self.plane.loader.install_publishers(vec![
+            self.dynamic_config(),
+            self.tls_publisher(),
+            self.quotas(),
+            cordons,
+            Arc::new(PeerNames(config.clone())),
+            tiered_topics::guard(config, &self.environment.fatal),
+            broker.replica_manager.clone(),
+            broker.share_coordinator.clone(),
+            broker.share_partitions.clone(),
+            broker.group_coordinator.clone(),
+            broker.transaction_coordinator.clone(),
+            Arc::new(lifecycle.clone()),
+            Arc::new(claims::ReplacementGuard {
+                node_id: config.node_id,
+                incarnation: self.environment.broker_incarnation,
+                lifecycle: lifecycle.clone(),
+                fatal: self.environment.fatal.clone(),
+            }),
+        ]);
     }
 
     fn register(&self) -> BrokerLifecycleManager {

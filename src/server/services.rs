@@ -44,18 +44,11 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
     let NodeEnvironment { config, clock, .. } = node;
     let cache = plane.loader.cache().clone();
     let current_config = Arc::new(CurrentConfig::new(config.clone()));
-    let replica_manager = build_replica_manager(node, storage, current_config.clone(), cache.clone());
-    replica_manager.read_removals_from(plane.raft.clone());
-    replica_manager.set_session_timeout_ms(config.broker_session_timeout_ms);
+    let replica_manager = wired_replica_manager(node, storage, plane, &current_config);
     let coordinator_log = Arc::new(ReplicaLog::new(replica_manager.clone()));
     let (group_coordinator, share_coordinator) = build_group_coordinators(node, &coordinator_log, &cache);
     let producer_ids = ProducerIdManager::new(producer_id_allocator(node, plane), clock.clone());
-    let markers = Arc::new(LocalMarkerWriter::new(
-        replica_manager.clone(),
-        group_coordinator.clone(),
-        clock.clone(),
-        u64::try_from(config.request_timeout_ms).unwrap_or(0),
-    ));
+    let markers = marker_writer(node, &replica_manager, &group_coordinator);
     let to_brokers = node
         .security
         .to_brokers
@@ -116,6 +109,37 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         transaction_coordinator,
         markers,
     }
+}
+
+fn wired_replica_manager(
+    node: &NodeEnvironment,
+    storage: &Storage,
+    plane: &ControlPlane,
+    current_config: &Arc<CurrentConfig>,
+) -> Arc<ReplicaManager> {
+    let replica_manager = build_replica_manager(
+        node,
+        storage,
+        current_config.clone(),
+        plane.loader.cache().clone(),
+    );
+    replica_manager.read_removals_from(plane.raft.clone());
+    replica_manager.set_session_timeout_ms(node.config.broker_session_timeout_ms);
+    replica_manager
+}
+
+fn marker_writer(
+    node: &NodeEnvironment,
+    replicas: &Arc<ReplicaManager>,
+    groups: &Arc<GroupCoordinatorService>,
+) -> Arc<LocalMarkerWriter> {
+    let timeout_ms = u64::try_from(node.config.request_timeout_ms).unwrap_or(0);
+    Arc::new(LocalMarkerWriter::new(
+        replicas.clone(),
+        groups.clone(),
+        node.clock.clone(),
+        timeout_ms,
+    ))
 }
 
 fn build_group_coordinators(

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 const ARCHITECTURE: &str = include_str!("../../ARCHITECTURE.md");
 const COLUMNS_MAX: usize = 110;
+const FUNCTION_LINES_MAX: usize = 70;
 const FILES_IN_FOLDER_MAX: usize = 25;
 
 /// These must stay pure. Any other file is checked if its header calls it pure.
@@ -276,6 +277,31 @@ fn files_stay_readable() {
         })
         .collect();
     fail_with("files over 1,000 lines", offences);
+}
+
+/// rustfmt ends a function with a brace at the indentation of its first line.
+#[test]
+fn functions_fit_the_page() {
+    let mut offences = Vec::new();
+    for (name, text) in sources() {
+        let code = code_of(text.split("#[cfg(test)]\nmod ").next().unwrap());
+        let lines = Vec::from_iter(code.lines());
+        for (index, line) in lines.iter().enumerate() {
+            if !line.split(' ').any(|word| word == "fn") {
+                continue;
+            }
+            let end = format!("{}}}", &line[..line.len() - line.trim_start().len()]);
+            let mut rest = lines[index..]
+                .iter()
+                .skip_while(|line| !line.ends_with(['{', '}', ';']));
+            let has_body = rest.next().is_some_and(|line| line.ends_with('{'));
+            let length = rest.take_while(|line| **line != end).count();
+            if has_body && length > FUNCTION_LINES_MAX {
+                offences.push(format!("{name}:{}: {length} lines", index + 1));
+            }
+        }
+    }
+    fail_with("functions whose bodies have over 70 lines", offences);
 }
 
 #[test]

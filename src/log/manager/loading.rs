@@ -213,6 +213,16 @@ impl LogManager {
             let finding = format!("the log no longer reaches offset {had_reached}");
             self.note_missing_records(&folder.topic_partition, &finding);
         }
+        self.add_loaded(folder, log, loaded)
+    }
+
+    /// An interrupted move may have left two logs of one partition.
+    fn add_loaded(
+        &self,
+        folder: &Folder,
+        log: Arc<UnifiedLog>,
+        loaded: &Mutex<FoundLogs>,
+    ) -> Result<(), LogError> {
         let mut loaded = loaded.lock();
         if folder.kind == FolderKind::Future {
             loaded

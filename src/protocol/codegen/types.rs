@@ -274,13 +274,16 @@ fn wire(out: &mut String, name: &str, fields: &[MessageField], tagged: bool) {
         }
     }
     line!(out, "Ok(())\n}}");
+    wire_read(out, fields, &with_tag, tagged);
+}
 
+fn wire_read(out: &mut String, fields: &[MessageField], with_tag: &[(u32, &MessageField)], tagged: bool) {
     line!(
         out,
         "fn read(r: &mut Reader, v: i16, flexible: bool) -> WireResult<Self> {{"
     );
     line!(out, "let mut m = Self::default();");
-    for field in in_order() {
+    for field in fields.iter().filter(|field| field.field.tag.is_none()) {
         let read = format!("m.{} = {};", field.name, field.read("r", "flexible"));
         match field.present().as_str() {
             "true" => {
@@ -296,7 +299,7 @@ fn wire(out: &mut String, name: &str, fields: &[MessageField], tagged: bool) {
             out,
             "if flexible {{\nfor _ in 0..r.tag_count()? {{\nlet (tag, mut t) = r.tag()?;\nmatch tag {{"
         );
-        for (tag, field) in &with_tag {
+        for (tag, field) in with_tag {
             let guard = match field.present().as_str() {
                 "true" => String::new(),
                 present => format!(" if {present}"),
@@ -474,6 +477,14 @@ fn record_enum(out: &mut String, name: &str, suffix: &str, messages: &[&MessageS
         line!(out, "Self::{}(_) => {},", variant(message), message.versions.max);
     }
     line!(out, "Self::Unknown(unknown) => unknown.version,\n}} }}");
+    record_enum_wire(out, messages, &variant);
+}
+
+fn record_enum_wire(
+    out: &mut String,
+    messages: &[&MessageSchema],
+    variant: &dyn Fn(&MessageSchema) -> String,
+) {
     line!(
         out,
         "pub(super) fn write(&self, w: &mut dyn Sink, version: i16) -> WireResult<()> {{ match self {{"

@@ -13,7 +13,7 @@ use crate::io::sim_disk::SimOperation;
 use crate::protocol::ErrorCode;
 use crate::raft::RaftConfig;
 use crate::raft::rpc::{
-    AddVoter, RaftRequest, RaftResponse, RemoveVoter, RequestId, SendFailure, SendResult,
+    AddVoter, OutgoingRequest, RaftRequest, RaftResponse, RemoveVoter, RequestId, SendFailure, SendResult,
 };
 use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter};
 use crate::sim::clock::DriftingClock;
@@ -214,6 +214,31 @@ impl SimQuorum {
         }
     }
 
+    fn send_requests(&mut self, id: i32, incarnation: u32, requests: Vec<OutgoingRequest>) {
+        for outgoing in requests {
+            let vote_epoch = match &outgoing.request {
+                RaftRequest::Vote(vote) if !vote.pre_vote => Some(vote.candidate_epoch),
+                _ => None,
+            };
+            if let Some(epoch) = vote_epoch {
+                self.note_vote(id, epoch, id);
+            }
+            let call = Call {
+                caller: id,
+                incarnation,
+                callee: outgoing.to.port.into(),
+                id: outgoing.id,
+                vote_epoch,
+            };
+            self.network.send(
+                &mut self.scheduler,
+                id,
+                call.callee,
+                QuorumEvent::Request(call, outgoing.request),
+            );
+        }
+    }
+
     fn turn(&mut self, id: i32) {
         let now_ms = self.scheduler.now_ms();
         let replica = self.replica(id);
@@ -251,28 +276,7 @@ impl SimQuorum {
             }
             self.answer(call, Ok(response));
         }
-        for outgoing in requests {
-            let vote_epoch = match &outgoing.request {
-                RaftRequest::Vote(vote) if !vote.pre_vote => Some(vote.candidate_epoch),
-                _ => None,
-            };
-            if let Some(epoch) = vote_epoch {
-                self.note_vote(id, epoch, id);
-            }
-            let call = Call {
-                caller: id,
-                incarnation,
-                callee: outgoing.to.port.into(),
-                id: outgoing.id,
-                vote_epoch,
-            };
-            self.network.send(
-                &mut self.scheduler,
-                id,
-                call.callee,
-                QuorumEvent::Request(call, outgoing.request),
-            );
-        }
+        self.send_requests(id, incarnation, requests);
         self.invariants
             .check_turn(&self.replicas[&id], result.is_ok(), &states, &mut self.milestones);
         match result {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use clap::Command;
+use clap::{Arg, Command};
 use serde_json::json;
 
 use super::acl_selection::{self, ALL_ACLS};
@@ -27,6 +27,38 @@ pub(super) const TOOL: Tool = Tool {
     flags,
     main: |call| Box::pin(run(call)),
 };
+
+fn entry_flags() -> [Arg; 8] {
+    [
+        value(
+            "allow-principal",
+            "TYPE:NAME",
+            "Who is allowed, such as User:alice or 'User:*'.",
+        ),
+        value("allow-host", "ADDRESS", "From where. Default: everywhere."),
+        value(
+            "deny-principal",
+            "TYPE:NAME",
+            "Who is denied, even if another ACL allows it.",
+        ),
+        value("deny-host", "ADDRESS", "From where. Default: everywhere."),
+        value(
+            "operation",
+            "NAME",
+            "Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, \
+             IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All (the default).",
+        ),
+        switch(
+            "producer",
+            "Write, Describe and Create on topics; Write and Describe on transactional ids.",
+        ),
+        switch(
+            "idempotent",
+            "With --producer, also IdempotentWrite on the cluster.",
+        ),
+        switch("consumer", "Read and Describe on topics; Read on groups."),
+    ]
+}
 
 fn flags(command: Command) -> Command {
     let actions = [
@@ -59,35 +91,6 @@ fn flags(command: Command) -> Command {
              that apply to the name.",
         ),
     ];
-    let entries = [
-        value(
-            "allow-principal",
-            "TYPE:NAME",
-            "Who is allowed, such as User:alice or 'User:*'.",
-        ),
-        value("allow-host", "ADDRESS", "From where. Default: everywhere."),
-        value(
-            "deny-principal",
-            "TYPE:NAME",
-            "Who is denied, even if another ACL allows it.",
-        ),
-        value("deny-host", "ADDRESS", "From where. Default: everywhere."),
-        value(
-            "operation",
-            "NAME",
-            "Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, \
-             IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All (the default).",
-        ),
-        switch(
-            "producer",
-            "Write, Describe and Create on topics; Write and Describe on transactional ids.",
-        ),
-        switch(
-            "idempotent",
-            "With --producer, also IdempotentWrite on the cluster.",
-        ),
-        switch("consumer", "Read and Describe on topics; Read on groups."),
-    ];
     command
         .arg(optional_value(
             "principal",
@@ -97,7 +100,7 @@ fn flags(command: Command) -> Command {
         .arg(switch("force", "Removes without asking."))
         .args(actions.map(|flag| flag.help_heading("Actions")))
         .args(resources.map(|flag| flag.help_heading("Resources (names may be repeated)")))
-        .args(entries.map(|flag| flag.help_heading("ACLs (values may be repeated)")))
+        .args(entry_flags().map(|flag| flag.help_heading("ACLs (values may be repeated)")))
         .args(broker_flags())
         .arg(controller_flag())
 }

@@ -1,6 +1,6 @@
 //! The flags of `topics`, and which of them go together.
 
-use clap::Command;
+use clap::{Arg, Command};
 
 use super::change;
 use super::show::{self, FILTERS};
@@ -36,6 +36,36 @@ const ACTIONS_OF_FLAGS: &[(&str, &[&str])] = &[
     ("if-not-exists", &["create"]),
     ("exclude-internal", &["list", "describe"]),
 ];
+
+fn filter_flags() -> [Arg; 6] {
+    [
+        switch(
+            "under-replicated-partitions",
+            "Only partitions with a replica that is not in sync.",
+        ),
+        switch(
+            "under-min-isr-partitions",
+            "Only partitions with fewer than min.insync.replicas in sync.",
+        ),
+        switch(
+            "at-min-isr-partitions",
+            "Only partitions with exactly min.insync.replicas in sync.",
+        ),
+        switch(
+            "unavailable-partitions",
+            "Only partitions without a running leader.",
+        ),
+        switch(
+            "topics-with-overrides",
+            "Only topics with a config that is not Kafka's default.",
+        ),
+        value(
+            "partition-size-limit-per-response",
+            "COUNT",
+            "Asks for this many partitions at a time. The default is 2000.",
+        ),
+    ]
+}
 
 fn flags(command: Command) -> Command {
     let actions = [
@@ -79,38 +109,11 @@ fn flags(command: Command) -> Command {
         ),
         value("delete-config", "KEY", "Has no effect.").hide(true),
     ];
-    let filters = [
-        switch(
-            "under-replicated-partitions",
-            "Only partitions with a replica that is not in sync.",
-        ),
-        switch(
-            "under-min-isr-partitions",
-            "Only partitions with fewer than min.insync.replicas in sync.",
-        ),
-        switch(
-            "at-min-isr-partitions",
-            "Only partitions with exactly min.insync.replicas in sync.",
-        ),
-        switch(
-            "unavailable-partitions",
-            "Only partitions without a running leader.",
-        ),
-        switch(
-            "topics-with-overrides",
-            "Only topics with a config that is not Kafka's default.",
-        ),
-        value(
-            "partition-size-limit-per-response",
-            "COUNT",
-            "Asks for this many partitions at a time. The default is 2000.",
-        ),
-    ];
     command
         .args(actions.map(|flag| flag.help_heading("Actions")))
         .args(choice.map(|flag| flag.help_heading("Which topics")))
         .args(shape.map(|flag| flag.help_heading("For --create and --alter")))
-        .args(filters.map(|flag| flag.help_heading("For --describe")))
+        .args(filter_flags().map(|flag| flag.help_heading("For --describe")))
         .args(broker_flags())
 }
 

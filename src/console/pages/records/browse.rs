@@ -97,6 +97,10 @@ fn controls(visit: &Visit, subject: &Subject<'_>) -> Markup {
     }
 }
 
+fn first_page_of(page: Link) -> Link {
+    page.without(BEFORE).without(AFTER).without("follow")
+}
+
 fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) -> Markup {
     let (is_newest_first, goes_back) = (
         choice.origin == Origin::Newest,
@@ -106,12 +110,7 @@ fn list(visit: &Visit, subject: &Subject<'_>, choice: &Choice, found: &Found) ->
     if is_newest_first != goes_back {
         rows.reverse();
     }
-    let first_page = visit
-        .here
-        .clone()
-        .without(BEFORE)
-        .without(AFTER)
-        .without("follow");
+    let first_page = first_page_of(visit.here.clone());
     let (began, left) = (found.began(), found.search.offsets_left());
     let (onward, backward) = (
         found.onward(choice, &first_page),

@@ -25,12 +25,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         .variable("AZURE_STORAGE_CONNECTION_STRING")
         .filter(|_| !has_own_account);
     let connection = own("connection.string").or(in_environment).unwrap_or_default();
-    let field = |name: &str| {
-        let mut pairs = connection.split(';').filter_map(|pair| pair.split_once('='));
-        pairs
-            .find(|(key, _)| key.trim().eq_ignore_ascii_case(name))
-            .map(|(_, text)| text.trim())
-    };
+    let field = |name: &str| field_of(connection, name);
     let account = field("AccountName").or(own("account.name")).map(str::to_owned);
     let account = account.or(builder.get_config_value(&Key::AccountName));
     let by_suffix = field("AccountName").map(|account| {
@@ -45,16 +40,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
     let endpoint = endpoint
         .or(by_suffix)
         .or(builder.get_config_value(&Key::Endpoint));
-    let (endpoint, query) = match endpoint
-        .as_deref()
-        .map(|url| url.split_once('?').unwrap_or((url, "")))
-    {
-        Some((url, query)) => (
-            Some(url.trim_end_matches('/')),
-            Some(query).filter(|query| !query.is_empty()),
-        ),
-        None => (None, None),
-    };
+    let (endpoint, query) = endpoint.as_deref().map(split_query).unzip();
     for (key, text) in recipe.http_options(endpoint)? {
         builder = builder.with_config(Key::Client(key), text);
     }
@@ -62,7 +48,9 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         builder = builder.with_endpoint(endpoint.to_owned());
     }
     let account_key = field("AccountKey").or(own("account.key"));
-    let token = field("SharedAccessSignature").or(own("sas.token")).or(query);
+    let token = field("SharedAccessSignature")
+        .or(own("sas.token"))
+        .or(query.flatten());
     // Only a signature by the account's key needs its name, if the endpoint is known.
     if let Some(account) = account
         .as_deref()
@@ -75,14 +63,7 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         .into_iter()
         .chain(token)
         .for_each(|secret| secrets.add(secret));
-    let credential = match (account_key, token) {
-        (Some(key), _) => Some(AzureAccessKey::try_new(key).ok().map(AzureCredential::AccessKey)),
-        (None, Some(token)) => Some(split_sas(token).ok().map(AzureCredential::SASToken)),
-        (None, None) => None,
-    };
-    if let Some(credential) = credential {
-        let credential = credential
-            .ok_or_else(|| ConfigError::rule("The key or the SAS token for Azure is malformed."))?;
+    if let Some(credential) = credential(account_key, token)? {
         builder = builder.with_credentials(Arc::new(StaticCredentialProvider::new(credential)));
     }
     if field("UseDevelopmentStorage").is_some_and(|text| text.eq_ignore_ascii_case("true")) {
@@ -99,4 +80,33 @@ pub(super) fn build(recipe: &Recipe) -> Result<Client, ConfigError> {
         secrets,
         credentials_file: None,
     })
+}
+
+fn credential(
+    account_key: Option<&str>,
+    token: Option<&str>,
+) -> Result<Option<AzureCredential>, ConfigError> {
+    let credential = match (account_key, token) {
+        (Some(key), _) => AzureAccessKey::try_new(key).ok().map(AzureCredential::AccessKey),
+        (None, Some(token)) => split_sas(token).ok().map(AzureCredential::SASToken),
+        (None, None) => return Ok(None),
+    };
+    let malformed = || ConfigError::rule("The key or the SAS token for Azure is malformed.");
+    credential.map(Some).ok_or_else(malformed)
+}
+
+/// Returns an endpoint without its query, and the query, which is a SAS token.
+fn split_query(url: &str) -> (&str, Option<&str>) {
+    let (url, query) = url.split_once('?').unwrap_or((url, ""));
+    (
+        url.trim_end_matches('/'),
+        Some(query).filter(|query| !query.is_empty()),
+    )
+}
+
+/// A connection string is like `AccountName=a;AccountKey=b`.
+fn field_of<'a>(connection: &'a str, name: &str) -> Option<&'a str> {
+    let mut pairs = connection.split(';').filter_map(|pair| pair.split_once('='));
+    let (_, text) = pairs.find(|(key, _)| key.trim().eq_ignore_ascii_case(name))?;
+    Some(text.trim())
 }

@@ -1,5 +1,6 @@
 //! Answers reads from the cache. This runs on the threads for requests, so it never waits for anything.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Poll, Waker, ready};
 use std::time::Duration;
@@ -129,19 +130,27 @@ impl Reader {
             Stop::Full => Poll::Ready(Ok(RemoteRead::TooLarge)),
             Stop::Pause => wait_for(&Flight::new(Some(Ok(()))), waker),
             Stop::NeedsIndexes => wait_for(&self.job(segment, Need::Indexes, 4 * PATIENCE).0, waker),
-            Stop::NeedsBytes(bytes) => {
-                let patience = PATIENCE * (1 << cursor.loads.min(DOUBLINGS_MAX));
-                let (job, is_new) = self.job(segment, Need::Bytes(bytes.start, bytes.end), patience);
-                cursor.loads = cursor.loads.saturating_add(is_new.into());
-                let answer = wait_for(&job, waker);
-                match answer.is_pending() {
-                    true => self.read_ahead(request, cursor),
-                    false => cursor.loads = 0,
-                }
-                answer
-            }
+            Stop::NeedsBytes(bytes) => self.wait_for_bytes(request, bytes, &mut cursor, waker),
         };
         self.cursors.lock().put((key, offset), cursor);
+        answer
+    }
+
+    fn wait_for_bytes(
+        self: &Arc<Self>,
+        request: &ReadRequest<'_>,
+        bytes: Range<u64>,
+        cursor: &mut Cursor,
+        waker: &Waker,
+    ) -> Poll<StoreResult<RemoteRead>> {
+        let patience = PATIENCE * (1 << cursor.loads.min(DOUBLINGS_MAX));
+        let (job, is_new) = self.job(request.segment, Need::Bytes(bytes.start, bytes.end), patience);
+        cursor.loads = cursor.loads.saturating_add(is_new.into());
+        let answer = wait_for(&job, waker);
+        match answer.is_pending() {
+            true => self.read_ahead(request, *cursor),
+            false => cursor.loads = 0,
+        }
         answer
     }
 

@@ -129,11 +129,8 @@ impl StoreSource {
         let text = |suffix: &str| settings.text(&format!("{store}.{suffix}"));
         let filled = |suffix: &str| text(suffix).filter(|text| !text.is_empty());
         let conflict = |one: &str, verdict: &str, other: &str| {
-            Err(ConfigError::rule(format!(
-                "{} {verdict} {}",
-                name(one),
-                name(other)
-            )))
+            let (one, other) = (name(one), name(other));
+            Err(ConfigError::rule(format!("{one} {verdict} {other}")))
         };
         let store_type = text("type").unwrap_or("JKS");
         let (is_pem, wants_keys) = (store_type.eq_ignore_ascii_case("PEM"), store == "ssl.keystore");
@@ -171,21 +168,15 @@ impl StoreSource {
             },
         };
         if !["PEM", "PKCS12", "JKS"].contains(&&*store_type.to_uppercase()) {
-            return Err(ConfigError::invalid(
-                &name("type"),
-                store_type,
-                "kavka reads PEM, PKCS12 and JKS",
-            ));
+            let reason = "kavka reads PEM, PKCS12 and JKS";
+            return Err(ConfigError::invalid(&name("type"), store_type, reason));
         }
         if is_pem && filled("password").is_some() {
             return conflict("password", "cannot be set with the value PEM in", "type");
         }
         if !is_pem && wants_keys && text("password").is_none() {
-            return conflict(
-                "location",
-                "names a JKS or PKCS12 file (the type is not PEM), which needs",
-                "password",
-            );
+            let verdict = "names a JKS or PKCS12 file (the type is not PEM), which needs";
+            return conflict("location", verdict, "password");
         }
         let access = StoreAccess {
             is_pem,
