@@ -10,7 +10,8 @@
 //! | [`protocol`], [`client`] | encode Kafka's messages, and send them to a node |
 //! | [`record`] | reads and writes record batches |
 //!
-//! The other modules are the inside of a node. They are public by accident, but they keep their paths.
+//! The other modules are the inside of a node. They are hidden from this documentation, but they keep their
+//! paths.
 //!
 //! `ARCHITECTURE.md` is the map of all modules.
 
@@ -26,21 +27,31 @@ mod cluster_client;
 mod console;
 pub mod server;
 
+#[doc(hidden)]
 pub mod network;
 
+#[doc(hidden)]
 pub mod api;
 mod share;
 
 mod client_metrics;
+#[doc(hidden)]
 pub mod controller;
+#[doc(hidden)]
 pub mod coordinator;
+#[doc(hidden)]
 pub mod metadata;
+#[doc(hidden)]
 pub mod quota;
+#[doc(hidden)]
 pub mod raft;
+#[doc(hidden)]
 pub mod replica;
 
 pub mod client;
+#[doc(hidden)]
 pub mod io;
+#[doc(hidden)]
 pub mod log;
 pub mod protocol;
 pub mod record;
@@ -48,10 +59,14 @@ mod remote;
 
 mod common;
 pub mod config;
+#[doc(hidden)]
 pub mod metrics;
+#[doc(hidden)]
 pub mod security;
 mod shared_map;
+#[doc(hidden)]
 pub mod telemetry;
+#[doc(hidden)]
 pub mod timeline;
 
 #[cfg(test)]
