@@ -28,7 +28,6 @@ from typing import Self
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
-import results
 import servers
 from cluster import wait_for
 
@@ -45,7 +44,7 @@ PART_BYTES = 5 << 20
 
 
 def _install(name: str, tool: str, arguments: Callable[[Path], Sequence[object]]) -> Path:
-    """Returns the folder that `tool` has filled. It raises `results.Absent` if the tool is missing."""
+    """Returns the folder that `tool` has filled."""
     folder = servers.CACHE / name
     stamp = folder / ".complete"
     servers.CACHE.mkdir(parents=True, exist_ok=True)
@@ -53,7 +52,7 @@ def _install(name: str, tool: str, arguments: Callable[[Path], Sequence[object]]
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not stamp.exists():
             if not shutil.which(tool):
-                raise results.Absent(f"{tool} is missing, which installs {name}")
+                raise FileNotFoundError(f"{tool} is missing, which installs {name}")
             shutil.rmtree(folder, ignore_errors=True)
             # Go has no argument for the folder of a program that it installs.
             environment = os.environ | {"GOBIN": str(folder), "CGO_ENABLED": "0"}

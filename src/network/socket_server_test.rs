@@ -683,9 +683,7 @@ fn port_in_use_is_named_in_one_line() {
 
 #[test]
 fn every_spelling_of_the_wildcard_serves_both_address_families() {
-    let Ok(ipv6) = TcpListener::bind("[::1]:0") else {
-        return eprintln!("skipped: this machine has no IPv6");
-    };
+    let ipv6 = TcpListener::bind("[::1]:0").expect("this test needs IPv6");
     for host in ["0.0.0.0", "", "::"] {
         let bound = BoundListener::bind(&endpoint(host, 0), ListenerScope::Broker, &config()).unwrap();
         for address in ["127.0.0.1", "::1"] {

@@ -31,6 +31,7 @@ fn pages() -> Vec<PathBuf> {
     for folder in ["benches/results", "docs", "tests/golden"] {
         paths.extend(files_below(&root().join(folder)));
     }
+    paths.push(root().join("benches/README.md"));
     paths.retain(|path| has_extension(path, "md"));
     paths
 }
