@@ -2,7 +2,8 @@
 
 Each folder here is named after a release. It holds the data after a stop (clean) and after a kill (killed),
 and what clients saw of both (expected.json). The data of ab45b5c is one node's, with two log directories.
-Later data is a cluster's, with a dynamic quorum, ACLs and a SCRAM user. To add a release:
+Later data is a cluster's, with a dynamic quorum, ACLs and a SCRAM user. That of 0d84acc also has a share
+group, and a tiered topic whose store is the folder `bucket`. To add a release:
 
     KAVKA_BIN=path/to/released/kavka python released_test.py make NAME
 """
@@ -15,9 +16,9 @@ import json
 import os
 import pathlib
 import shutil
+import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -47,9 +48,9 @@ from confluent_kafka.admin import (
 )
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "lib"))
-from cluster import KINDS, Cluster, Node
+from cluster import KINDS, Cluster, Node, wait_for
 from results import check, expect, finish
-from servers import Server
+from servers import Server, kavka_binary
 
 HERE = pathlib.Path(__file__).resolve().parent
 AGAINST = "apache" if os.environ.get("COMPAT_AGAINST") == "apache" else "kavka"
@@ -66,6 +67,11 @@ CLUSTER_PROPERTIES = {
     "min.insync.replicas": 2,
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
+}
+TIERED_PROPERTIES = {
+    "rlmm.config.remote.log.metadata.topic.num.partitions": 2,
+    "share.coordinator.state.topic.num.partitions": 2,
+    "remote.log.manager.task.interval.ms": 500,
 }
 # The metadata log of a dynamic quorum holds the voters' addresses, so these ports cannot be chosen freely.
 CONTROLLER_PORTS = {1: 57093, 2: 57103, 3: 57113}
@@ -187,7 +193,11 @@ def fill(bootstrap: str) -> None:
             asynchronous=False,
         )
         consumer.close()
-    time.sleep(3)  # the cleaner passes
+
+
+def is_compacted(log_dir: pathlib.Path) -> bool:
+    checkpoint = log_dir / "cleaner-offset-checkpoint"
+    return checkpoint.exists() and "\ncompacted 0 " in checkpoint.read_text()
 
 
 def observe(bootstrap: str) -> dict[str, Any]:
@@ -292,6 +302,11 @@ def observe_cluster(cluster: Cluster) -> dict[str, Any]:
     return observe(cluster.bootstrap) | {"acls": sorted(acls), "users": users}
 
 
+def observe_share_group(cluster: Cluster) -> list[str]:
+    words = f"share-groups --describe --offsets --group workers --bootstrap-server {cluster.bootstrap}"
+    return subprocess.check_output([kavka_binary(), *words.split()], text=True).split()
+
+
 @contextlib.contextmanager
 def running_cluster(data: pathlib.Path) -> Iterator[Cluster]:
     """Runs three nodes on the folders in `data`, which it formats if there are none, and kills them."""
@@ -299,9 +314,12 @@ def running_cluster(data: pathlib.Path) -> Iterator[Cluster]:
         Node(each, KINDS[AGAINST], properties={"log.dirs": data / f"node-{each}"}, controller_port=port)
         for each, port in CONTROLLER_PORTS.items()
     ]
+    properties: dict[str, object] = {**CLUSTER_PROPERTIES}
+    if (data / "bucket").exists():
+        properties |= {**TIERED_PROPERTIES, "kavka.remote.storage.url": data / "bucket"}
     with (
         open(pathlib.Path(tempfile.gettempdir()) / f"kavka-released-ports-{os.getuid()}", "a") as ports,
-        contextlib.closing(Cluster(nodes, properties=CLUSTER_PROPERTIES)) as cluster,
+        contextlib.closing(Cluster(nodes, properties=properties)) as cluster,
     ):
         fcntl.flock(ports, fcntl.LOCK_EX)
         try:
@@ -322,6 +340,7 @@ def make(release: pathlib.Path) -> None:
     with running_cluster(release / "clean") as cluster:
         add_acls_and_user(cluster.bootstrap)
         fill(cluster.bootstrap)
+        wait_for("the cleaner", lambda: all(map(is_compacted, release.glob("clean/node-*"))))
         expected["clean"] = observe_cluster(cluster)
         for node in cluster.brokers:
             assert node.process
@@ -355,6 +374,8 @@ def opens_whole(data: pathlib.Path, expected: dict[str, Any]) -> None:
         if (copy / "node-1").exists():
             with running_cluster(copy) as cluster:
                 found = observe_cluster(cluster)
+                if "workers" in expected:
+                    found["workers"] = observe_share_group(cluster)
         else:
             found = observe_single_node(copy)
     for name in sorted(expected.keys() | found.keys()):
@@ -366,6 +387,8 @@ def main() -> None:
         make(HERE / sys.argv[2])
     paths = sorted(HERE.glob("*/expected.json"))
     assert paths, "no released data was found"
+    # Apache Kafka has no store of its own. The family tiered tests it with Aiven's plug-in.
+    paths = [path for path in paths if AGAINST == "kavka" or not (path.parent / "clean/bucket").exists()]
     for path in paths:
         for name, expected in json.loads(path.read_text()).items():
             test = functools.partial(opens_whole, path.parent / name, expected)

@@ -17,7 +17,7 @@ from cluster import KAVKA, TEST_PROPERTIES, Cluster, Kind, Node
 from history import history_binary
 from results import check, finish
 
-RELEASE = "34c8b1d"
+RELEASE = "0d84acc"
 PROPERTIES = {
     **TEST_PROPERTIES,
     "leader.imbalance.check.interval.seconds": 1,
