@@ -98,7 +98,8 @@ impl State {
     /// release of their locks, which would count the delivery.
     pub(super) fn take_back(&mut self, is_chosen: impl Fn(&UnsentRange) -> bool) {
         let mut chosen = Vec::from_iter(self.unsent.extract_if(.., |unsent| is_chosen(unsent)));
-        if let Some(window) = self.open_window().filter(|_| !chosen.is_empty()) {
+        // The locks of a closed window still expire, and its last write stores their counts.
+        if let Some(window) = self.window.as_mut().filter(|_| !chosen.is_empty()) {
             chosen.sort_by_key(|unsent| unsent.delivery);
             for delivery in chosen.chunk_by(|one, next| one.delivery == next.delivery) {
                 let ranges = Vec::from_iter(delivery.iter().map(|unsent| unsent.range.clone()));
@@ -229,5 +230,37 @@ impl PartitionListener for SharePartition {
 
     fn on_become_follower(&self, _: &TopicPartition) {
         self.close(ErrorCode::NotLeaderOrFollower);
+    }
+}
+
+#[cfg(test)]
+mod share_partition_test {
+    use super::super::window::window_test::RULES;
+    use super::super::window::{Acquisition, BatchSpan};
+    use super::*;
+
+    #[test]
+    fn unsent_record_does_not_count_after_the_window_was_closed() {
+        let (mut window, holder) = (Window::load(0, &[], &RULES), Holder(1));
+        let mut acquisition = Acquisition::new(holder, 1, 0, true);
+        let batch = BatchSpan {
+            offsets: 0..1,
+            is_deliverable: true,
+        };
+        window.acquire(&mut acquisition, (0, &[batch]), &RULES, 0);
+        let range = acquisition.ranges[0].clone();
+        let mut state = State {
+            window: Some(window),
+            closed: Some(ErrorCode::NotLeaderOrFollower),
+            unsent: vec![UnsentRange {
+                delivery: 0,
+                holder,
+                lock_deadline_ms: 100,
+                range,
+            }],
+            ..State::default()
+        };
+        state.take_back(|_| true);
+        assert_eq!(state.window.unwrap().expire(i64::MAX, &RULES), 0);
     }
 }

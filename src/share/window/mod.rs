@@ -178,4 +178,4 @@ fn length_of(offsets: &Range<i64>) -> i64 {
 #[cfg(test)]
 mod model_test;
 #[cfg(test)]
-mod window_test;
+pub(super) mod window_test;

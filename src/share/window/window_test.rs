@@ -4,7 +4,7 @@ use super::*;
 use crate::coordinator::share::StateBatch;
 use crate::protocol::ErrorCode;
 
-pub(super) const RULES: Rules = Rules {
+pub(in crate::share) const RULES: Rules = Rules {
     lock_duration_ms: 100,
     delivery_count_limit: 5,
     record_locks_max: 100,
