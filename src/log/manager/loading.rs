@@ -299,12 +299,23 @@ impl LogManager {
                 .map_err(|error| dir.dir.write_failed(&path, "creating", error))?;
             dir.dir.mark_dirty();
         }
-        let (files, offsets) = (self.files_at(dir, path), CheckpointedOffsets::default());
-        let log = LogLoader::new(files, topic_partition, config, offsets).load(is_new)?;
-        if let (None, Some(topic_id)) = (log.topic_id(), topic_id) {
-            log.assign_topic_id(topic_id)?;
+        let (files, offsets) = (self.files_at(dir, path.clone()), CheckpointedOffsets::default());
+        let opened = LogLoader::new(files, topic_partition, config, offsets)
+            .load(is_new)
+            .and_then(|log| {
+                if let (None, Some(topic_id)) = (log.topic_id(), topic_id) {
+                    log.assign_topic_id(topic_id)?;
+                }
+                Ok(log)
+            });
+        if is_new && opened.as_ref().is_err_and(LogError::is_no_space) {
+            // The next attempt may choose another directory, and a start would then find the log twice.
+            self.disk()
+                .remove_dir_all(&path)
+                .map_err(|error| dir.dir.fail(&path, "deleting", error))?;
+            dir.dir.mark_deletion();
         }
-        Ok(log)
+        opened
     }
 
     /// The caller is about to create a log of this topic.

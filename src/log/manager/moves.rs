@@ -172,6 +172,22 @@ impl LogManager {
         }
     }
 
+    /// Cancels the move of a log that was lost. Its copy may hold the last of its records.
+    pub(crate) fn keep_future_as_stray(&self, topic_partition: &TopicPartition) -> Result<(), LogError> {
+        let _changes = self.changes.lock();
+        let Some(future) = self.take_future(topic_partition) else {
+            return Ok(());
+        };
+        self.resume_cleaning_unless_moving(topic_partition);
+        let renamed = self.rename_to_stray(&future)?;
+        tracing::warn!(
+            "{topic_partition} was lost during a move. What had been copied is kept in {}. Remove it unless you \
+             need its records",
+            renamed.display()
+        );
+        Ok(())
+    }
+
     pub(super) fn take_future(&self, topic_partition: &TopicPartition) -> Option<Arc<UnifiedLog>> {
         set_log(&self.future_logs, topic_partition, None)
     }

@@ -407,6 +407,23 @@ fn log_made_where_a_full_disk_did_not_forget_the_one_that_left_begins_with_nothi
 }
 
 #[test]
+fn log_that_a_full_disk_refuses_leaves_no_folder() {
+    for changes in 0.. {
+        let disk = Arc::new(SimDisk::new());
+        let manager = open(&disk);
+        load(&manager);
+        disk.fail_nth(SimOperation::Write, changes, std::io::ErrorKind::StorageFull);
+        if manager
+            .get_or_create(&tp(), Some(TOPIC_ID), LogConfig::default())
+            .is_ok()
+        {
+            break;
+        }
+        assert!(folders(&disk, "/a").is_empty(), "{changes}");
+    }
+}
+
+#[test]
 fn deletion_that_fails_in_one_directory_is_forgotten_in_the_other() {
     let (disk, manager, _current, _future) = copied();
     let stale = Path::new("/b/log-start-offset-checkpoint");

@@ -187,6 +187,12 @@ impl ReplicaManager {
         for future in self.log_manager().all_futures() {
             let topic_partition = future.topic_partition();
             match self.get_partition(topic_partition) {
+                // The old log was lost with its disk, and the new one was made beside the copy.
+                Ok(partition) if partition.log().parent_dir() == future.parent_dir() => {
+                    if let Err(error) = self.log_manager().keep_future_as_stray(topic_partition) {
+                        tracing::warn!(partition = %topic_partition, %error, "could not set the copy of a lost log aside");
+                    }
+                }
                 Ok(partition) => {
                     let logs = self.log_manager();
                     let prepared = match self.directories.is_assigned(&self.metadata.load(), &future) {

@@ -231,6 +231,22 @@ fn move_goes_on_after_a_restart() {
 }
 
 #[test]
+fn copy_is_set_aside_if_the_lost_log_is_made_anew_in_its_directory() {
+    let fixture = fixture();
+    let logs = fixture.manager.log_manager();
+    fixture.publish(&topic_in("t", id(0), directory_id(1)));
+    let log = logs.get(&topic_partition("t")).unwrap();
+    logs.create_future(&log, Path::new("/a")).unwrap();
+    drop(log);
+    fixture.disk.remove_dir_all(Path::new("/b/t-0")).unwrap();
+    let fixture = restarted(fixture);
+    fixture.publish(&topic_in("t", id(0), directory_id::UNASSIGNED));
+    until(|| is_moved(&fixture));
+    assert_eq!(dir_of(&fixture, "t"), Path::new("/a"));
+    assert!(has_stray(&fixture, "/a") && !fixture.manager.log_manager().has_offline_log_dirs());
+}
+
+#[test]
 fn deleted_topic_ends_its_move() {
     let fixture = fixture();
     let mut records = topic_in("t", id(0), directory_id(0));
