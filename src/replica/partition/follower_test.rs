@@ -449,6 +449,16 @@ fn replica_that_missed_a_tombstone_fetches_the_log_anew_and_is_never_shorter_tha
 }
 
 #[test]
+fn missed_tombstone_is_noticed_after_the_cleanup_policy_has_changed() {
+    let brokers = after_missed_compaction();
+    brokers.log(3).roll().unwrap();
+    clean(&brokers, 3);
+    brokers.publish(&[topic_config("t", "cleanup.policy", "delete")]);
+    brokers.catch_up(3);
+    assert!(brokers.stored(3, "t-0") == brokers.stored(1, "t-0"));
+}
+
+#[test]
 fn old_log_does_not_pass_over_the_gap_when_a_new_epoch_discards_its_replacement() {
     for steps in 0..12 {
         let brokers = after_missed_compaction();

@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 
-use crate::record::Batches;
+use crate::record::{BatchHeader, Batches};
 
 /// Up to this size a log is fetched anew after any gap, so that no clock has to be right.
 const SMALL_LOG_BYTES: u64 = 256 * 1024 * 1024;
@@ -27,8 +27,19 @@ pub(super) fn has_gap(records: &Bytes, mut offset: i64) -> bool {
             let skips = header.base_offset > offset;
             offset = header.next_offset();
             // A compressed message of the old formats tells only its last offset, so it counts as a gap.
-            skips || header.magic >= 2 && header.records_count <= header.last_offset_delta
+            skips || is_thinned(&header)
         })
+}
+
+/// Only compaction takes records out of a batch. A gap between batches may also be damage.
+pub(super) fn has_thinned_batch(records: &Bytes) -> bool {
+    Batches::of_bytes(records)
+        .map_while(Result::ok)
+        .any(|(header, _)| is_thinned(&header))
+}
+
+fn is_thinned(header: &BatchHeader) -> bool {
+    header.magic >= 2 && header.records_count <= header.last_offset_delta
 }
 
 /// True if a gap after a log of this size, whose newest records have this age, can hide a dropped tombstone.

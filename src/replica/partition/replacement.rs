@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::Partition;
 use super::follower::Following;
-use super::missed_compaction::{FirstCopy, has_gap, may_hide_deletions};
+use super::missed_compaction::{FirstCopy, has_gap, has_thinned_batch, may_hide_deletions};
 use crate::log::UnifiedLog;
 use crate::replica::ReplicaError;
 use crate::replica::fetcher::{LogChange, LogUpdate};
@@ -59,9 +59,6 @@ impl Partition {
             return false;
         };
         let config = log.config();
-        if !config.is_compacted() {
-            return false;
-        }
         let (leader, now_ms) = (self.state().registration().leader, self.context.now_ms());
         let (first_copy, end_offset) = (&mut following.first_copy, log.log_end_offset());
         if log.log_start_offset() == end_offset {
@@ -71,8 +68,18 @@ impl Partition {
             let last_write_ms = log.last_write_ms().unwrap_or(i64::MIN);
             self.context.clock.now_ms().saturating_sub(last_write_ms)
         };
+        // The topic's cleanup policy may have changed since the leader dropped a tombstone.
+        // A tiered log begins after the store's records, so fetching it anew would meet the same gap again.
+        let was_compacted = || {
+            if log.tier_policy().is_some() || log.has_remote_part() {
+                return false;
+            }
+            let cleaned_to = log.log_dir().cleaned_to(self.topic_partition());
+            has_thinned_batch(records) || cleaned_to.is_ok_and(|offset| offset.is_some())
+        };
         let has_missed = !first_copy.goes_on(leader, now_ms, config.delete_retention_ms)
             && has_gap(records, end_offset)
+            && (config.is_compacted() || was_compacted())
             && may_hide_deletions(log.size_in_bytes(), age_ms(), config.delete_retention_ms);
         // The high watermark of a leader that has restarted can lie within its cleaned records.
         if records.is_empty() && end_offset >= *high_watermark {
