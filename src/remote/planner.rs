@@ -198,6 +198,12 @@ impl Situation<'_> {
             let first = segment.offsets.start.max(start);
             self.remote.covered_until(first, &self.log.epochs) >= segment.offsets.end
         };
+        // Nobody copies anew what only retired segments hold, and one of those is as good as another.
+        let is_retired_twin = |segment: &RemoteSegment| {
+            let first = segment.offsets.start.max(start);
+            self.remote.is_retired(segment)
+                && self.remote.readable_until(first, &self.log.epochs) >= segment.offsets.end
+        };
         let is_garbage = |segment: &&Arc<RemoteSegment>| match segment.state {
             SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
             // A deposed leader must not judge its successor's copies, perhaps of another history.
@@ -206,7 +212,9 @@ impl Situation<'_> {
                 segment.offsets.end <= start || self.remote.is_retired(segment) && is_copied_anew(segment)
             }
             // The copy may still finish, and be counted on at once. So its records must be safe without it.
-            SegmentState::CopyStarted => deleter.has_given_up(segment) && is_copied_anew(segment),
+            SegmentState::CopyStarted => {
+                deleter.has_given_up(segment) && (is_copied_anew(segment) || is_retired_twin(segment))
+            }
         };
         self.remote.segments().filter(is_garbage).cloned().collect()
     }

@@ -296,6 +296,18 @@ fn retired_segments_are_copied_anew_unless_the_leader_has_them_nowhere_else() {
 }
 
 #[test]
+fn abandoned_copy_is_garbage_if_it_is_retired_beside_a_finished_one() {
+    let mut log = Fixture::new(0, &[100, 110], &[(0, 0)]);
+    log.copy(0..100, &[(0, 0)], &[]).finished(0..100).barrier();
+    log.copy(0..100, &[(0, 0)], &[]);
+    let deleter = Deleter {
+        broker_id: 2,
+        ..DELETER
+    };
+    assert_eq!(log.garbage(deleter), [1]);
+}
+
+#[test]
 fn store_continues_only_a_log_whose_records_it_has() {
     let end_after = |bounds: &[i64], epochs: &[(i32, i64)]| {
         let mut log = Fixture::new(0, bounds, epochs);

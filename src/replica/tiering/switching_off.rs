@@ -18,7 +18,7 @@ use super::rounds::on_disk;
 use super::{Job, TierError, Tiering, deleting, new_segment_id, restoring, warn};
 use crate::io::switches::{Rule, is_off};
 use crate::protocol::ErrorCode;
-use crate::protocol::special_timestamps::{EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST};
+use crate::protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST};
 use crate::remote::catalog::RemoteLog;
 use crate::remote::events::Event;
 use crate::remote::{RemoteSegment, SegmentState};
@@ -31,8 +31,15 @@ const IN_TRANSITION: [ErrorCode; 4] = [
     ErrorCode::NotLeaderOrFollower,
 ];
 
-/// The offsets on the disk of each replica, beginning with the leader.
-type Disks = Vec<Range<i64>>;
+/// What one replica has locally.
+struct Disk {
+    offsets: Range<i64>,
+    /// Its own retention may have taken its log start beyond the leader's. Then it wants nothing back.
+    wants_earlier: bool,
+}
+
+/// The leader comes first.
+type Disks = Vec<Disk>;
 
 struct Leader<'a> {
     tiering: &'a Tiering,
@@ -107,8 +114,10 @@ impl Leader<'_> {
                 return Ok(Vec::new());
             };
             // A replica that ends below the leader's disk has to begin anew in any case.
-            let useful = disks.iter().filter(|disk| disk.end >= disks[0].start);
-            let lowest = useful.map(|disk| disk.start).min().unwrap_or(0);
+            let useful = disks
+                .iter()
+                .filter(|disk| disk.offsets.end >= disks[0].offsets.start);
+            let lowest = useful.map(|disk| disk.offsets.start).min().unwrap_or(0);
             self.partition.set_lacks_records(&log, hole_end > Some(lowest));
             if remote.is_all_retired() {
                 self.raise_start(lowest.min(hole_end.unwrap_or(0))).await?;
@@ -128,10 +137,14 @@ impl Leader<'_> {
             return Ok(retired);
         }
         // A follower that is further behind may be about to begin after a remote segment.
-        let (start, high_watermark) = (log.log_start_offset(), log.high_watermark());
+        let high_watermark = log.high_watermark();
         let stored_end = retired.iter().map(|segment| segment.offsets.end).max();
         let end = high_watermark.min(stored_end.unwrap_or(0));
-        let are_whole = |disks: Disks| disks.iter().all(|disk| disk.start <= start && disk.end >= end);
+        let are_whole = |disks: Disks| {
+            disks
+                .iter()
+                .all(|disk| !disk.wants_earlier && disk.offsets.end >= end)
+        };
         Ok(match self.ask_all().await?.is_some_and(are_whole) {
             true => retired,
             false => Vec::new(),
@@ -167,7 +180,10 @@ impl Leader<'_> {
         let replicas = || self.partition.state().registration().replicas.clone();
         let (asked, was_due) = (replicas(), self.is_due());
         let mut disks = Disks::new();
-        disks.push(log.local_log_start_offset()..log.log_end_offset());
+        disks.push(Disk {
+            offsets: log.local_log_start_offset()..log.log_end_offset(),
+            wants_earlier: log.has_remote_part(),
+        });
         for id in asked
             .iter()
             .filter(|id| **id != node_id && !is_off(Rule::AskAllReplicas))
@@ -183,7 +199,7 @@ impl Leader<'_> {
         Ok((was_due && self.is_due() && replicas() == asked).then_some(disks))
     }
 
-    async fn ask(&self, id: i32) -> Result<Option<Range<i64>>, TierError> {
+    async fn ask(&self, id: i32) -> Result<Option<Disk>, TierError> {
         let (tiering, image) = (self.tiering, self.tiering.parts.metadata.image());
         let replica = OtherReplica::follower(tiering, self.links, self.partition, id, self.leader_epoch);
         let mut replica = replica
@@ -200,7 +216,13 @@ impl Leader<'_> {
         if is_tiered(&mut replica).await? {
             return Ok(None);
         }
-        let disk = replica.offset(EARLIEST_LOCAL).await?.0..replica.offset(LATEST).await?.0;
+        let log_start = self.partition.log().log_start_offset();
+        let offsets = replica.offset(EARLIEST_LOCAL).await?.0..replica.offset(LATEST).await?.0;
+        let wants_earlier = offsets.start > log_start && offsets.start > replica.offset(EARLIEST).await?.0;
+        let disk = Disk {
+            offsets,
+            wants_earlier,
+        };
         Ok((!is_tiered(&mut replica).await?).then_some(disk))
     }
 }
