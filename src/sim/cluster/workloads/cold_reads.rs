@@ -71,8 +71,12 @@ async fn keep_fetching(mut client: Client, activity: &Activity) {
                     activity.count_success();
                 }
             }
+            // A loss is noted when its replica leads, but that replica may answer before it knows so.
             Err(error) => assert!(
-                !is_judged || error != ErrorCode::OffsetOutOfRange || client.has_asked_wrong_broker,
+                !is_judged
+                    || offset > seen.committed.promised_end()
+                    || error != ErrorCode::OffsetOutOfRange
+                    || client.has_asked_wrong_broker,
                 "offset {offset} of {name} is out of range"
             ),
         }
