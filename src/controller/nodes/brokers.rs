@@ -289,9 +289,12 @@ impl ControllerState {
                 .is_some_and(|id| failed.contains(&id))
         });
         self.leader_and_isr_updates(BrokerChange::Leaves(broker.id), partitions, records);
-        let mut record = registration_change(broker);
-        record.log_dirs = remaining;
-        records.push((record.into(), 2));
+        // An empty list means "no change", so each further heartbeat would write the same record again.
+        if !remaining.is_empty() {
+            let mut record = registration_change(broker);
+            record.log_dirs = remaining;
+            records.push((record.into(), 2));
+        }
     }
 
     /// Extends the session, even if the request later fails or times out.

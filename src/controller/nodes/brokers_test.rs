@@ -362,6 +362,17 @@ fn ended_session_fences_and_moves_leaderships() {
 }
 
 #[test]
+fn last_directory_that_fails_is_not_recorded_again_and_again() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.register(&registration(1, 1)).unwrap();
+    fixture.unfence(1);
+    let mut request = fixture.heartbeat_request(1);
+    request.offline_log_dirs = vec![directory_of(1)];
+    fixture.heartbeat(request.clone()).unwrap();
+    assert!(fixture.heartbeat(request).unwrap().0.is_empty());
+}
+
+#[test]
 fn offline_directory_moves_its_leaderships() {
     let mut fixture = Fixture::new(&[]);
     let second = Uuid::from_u128(5000);
