@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use clap::Command;
 use serde_json::json;
 
+use super::failure::Stage;
 use super::logs::{Logs, Wanted, partitions_of};
 use super::names::{distinct, sort_by_partition_hash};
 use super::plan::{Offsets, Target};
@@ -187,7 +188,7 @@ impl Reset<'_> {
             }
             group => group?,
         };
-        consumer_groups::check_protocol(application, &group)?;
+        consumer_groups::check_protocol(Stage::Describe, application, &group)?;
         if group.members.is_empty() {
             return Ok(());
         }

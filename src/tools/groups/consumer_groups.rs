@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use clap::Command;
 use serde_json::{Value, json};
 
-use super::failure::{Failure, Outcome};
+use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::logs::{Logs, Wanted};
 use super::session::{Kind, Session, run_session};
 use super::table::{
@@ -95,13 +95,14 @@ fn validate(call: &Call, regex: &str) {
     }
 }
 
-pub(super) fn check_protocol(name: &str, group: &GroupDescription) -> Outcome {
+pub(super) fn check_protocol(stage: Stage, name: &str, group: &GroupDescription) -> Outcome {
     match is_consumer_protocol(&group.protocol_type) {
         true => Ok(()),
-        false => Err(Failure::Thrown(format!(
-            "java.lang.IllegalArgumentException: GroupId {name} is not a consumer group ({}).",
-            group.protocol_type
-        ))),
+        false => Err(Failure::OtherProtocol {
+            stage,
+            group: name.to_owned(),
+            protocol: group.protocol_type.clone(),
+        }),
     }
 }
 
@@ -111,15 +112,15 @@ async fn describe(session: &Session<'_>) -> Outcome {
     sort_as_java_hash_map(&mut described, |(name, _)| name);
     let mut groups = Groups::new();
     for (name, group) in described {
-        let group = group.map_err(|error| Failure::awaited(&error))?;
-        check_protocol(&name, &group)?;
+        let group = group.map_err(failed_at(Stage::Describe))?;
+        check_protocol(Stage::Describe, &name, &group)?;
         groups.insert(name, group);
     }
     let mut offsets = match session.has("members") || session.has("state") {
         true => BTreeMap::new(),
         false => offset_rows(session, &groups)
             .await
-            .map_err(|error| Failure::rethrown(&error))?,
+            .map_err(failed_at(Stage::ReadOffsets))?,
     };
     let mut summaries = Vec::new();
     for (name, group) in &groups {

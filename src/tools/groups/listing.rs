@@ -3,7 +3,7 @@
 use clap::Command;
 use serde_json::{Value, json};
 
-use super::failure::{Failure, Outcome};
+use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::names::{TYPES, UNKNOWN, filter_of, spelled_as};
 use super::session::{Kind, Session};
 use super::table::{GROUP, TRAILING_SPACE, fixed, table, widest};
@@ -124,7 +124,7 @@ pub(super) async fn list(session: &Session<'_>) -> Outcome {
         true => session
             .listed(is_wanted)
             .await
-            .map_err(|error| Failure::awaited(&error))?,
+            .map_err(failed_at(Stage::ListFiltered))?,
         false => session.all_groups().await?,
     };
     let rows: Vec<Value> = groups.iter().map(row).collect();

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use serde_json::{Value, json};
 
-use super::failure::{Failure, Outcome};
+use super::failure::{Outcome, Stage, failed_at};
 use super::logs::{metadata_of, partitions_of};
 use super::names::{Selection, distinct, sort_by_partition_hash};
 use super::session::Session;
@@ -21,7 +21,7 @@ pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
     if session.has("all-input-topics") {
         partitions = input_partitions(session, group)
             .await
-            .map_err(|error| Failure::rethrown(&error))?;
+            .map_err(failed_at(Stage::DescribeForChange))?;
     } else {
         let selection = Selection::of(session.call.flags.texts(session.kind.topic_flags().0))?;
         let metadata = metadata_of(&session.cluster, &selection.topics).await;

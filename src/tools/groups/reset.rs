@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde_json::{Value, json};
 
-use super::failure::{Failure, Outcome};
+use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::logs::{Logs, Wanted, metadata_of, partitions_of};
 use super::names::{Selection, distinct, is_inactive, sort_by_partition_hash};
 use super::plan::{Offsets, Target};
@@ -74,8 +74,7 @@ async fn read_groups(session: &Session<'_>, names: &[String]) -> Vec<Group> {
     let state_of = |found: ClusterResult<&str>| match found {
         Ok(state) => Ok(kind.state(state)),
         Err(error) if error.code() == ErrorCode::GroupIdNotFound => Ok("Dead"),
-        Err(error) if kind == Kind::Share => Err(Failure::Refused(error.to_string())),
-        Err(error) => Err(Failure::rethrown(&error)),
+        Err(error) => Err(Failure::Cluster(Stage::DescribeForChange, error)),
     };
     let mut groups = Vec::new();
     let mut add = |name: &String, state, streams| {
@@ -102,11 +101,13 @@ async fn read_groups(session: &Session<'_>, names: &[String]) -> Vec<Group> {
         for name in names {
             let found = take_group(&mut described, name);
             let is_fit = match &found {
-                Ok(group) if kind == Kind::Consumer => consumer_groups::check_protocol(name, group),
+                Ok(group) if kind == Kind::Consumer => {
+                    consumer_groups::check_protocol(Stage::DescribeForChange, name, group)
+                }
                 _ => Ok(()),
             };
             let state = state_of(found.as_ref().map(|it| it.state.as_str()).map_err(Clone::clone));
-            add(name, is_fit.map_err(Failure::wrapped_again).and(state), None);
+            add(name, is_fit.and(state), None);
         }
     }
     read_positions(session, &mut groups).await;
@@ -122,13 +123,13 @@ async fn read_positions(session: &Session<'_>, groups: &mut [Group]) {
     if session.kind == Kind::Share {
         let mut offsets = session.cluster.share_offsets(&names).await;
         for group in groups {
-            let found = take_group(&mut offsets, &group.name).map_err(|error| Failure::plain(&error));
+            let found = take_group(&mut offsets, &group.name).map_err(failed_at(Stage::ReadOffsets));
             group.set_positions(found, |it| it.start_offset);
         }
     } else {
         let mut offsets = session.cluster.offsets_of_groups(&names).await;
         for group in groups {
-            let found = take_group(&mut offsets, &group.name).map_err(|error| Failure::rethrown(&error));
+            let found = take_group(&mut offsets, &group.name).map_err(failed_at(Stage::ReadOffsets));
             group.set_positions(found, |it| Some(it.offset));
         }
     }
@@ -153,7 +154,9 @@ impl Group {
         let mut positions = self.positions.clone()?;
         sort_by_partition_hash(&mut positions, |(partition, _)| partition);
         if let Some(streams) = &self.streams {
-            let streams = streams.as_ref().map_err(Failure::rethrown)?;
+            let streams = streams
+                .as_ref()
+                .map_err(|error| Failure::Cluster(Stage::DescribeForChange, error.clone()))?;
             let repartition_topics = streams.repartition_topics().filter(|_| with_repartition_topics);
             let topics: HashSet<&str> = streams.input_topics().chain(repartition_topics).collect();
             positions.retain(|(partition, _)| topics.contains(&*partition.topic));
@@ -182,10 +185,10 @@ async fn named_partitions(session: &Session<'_>) -> Outcome<Vec<TopicPartition>>
     if !topics.is_empty() {
         let metadata = metadata_of(&session.cluster, &topics)
             .await
-            .map_err(|error| Failure::plain(&error))?;
+            .map_err(failed_at(Stage::FindPartitions))?;
         sort_by_hash(&mut topics, 0, |topic| java_hash(topic));
         for topic in &topics {
-            partitions.extend(partitions_of(&metadata, topic).map_err(|error| Failure::plain(&error))?);
+            partitions.extend(partitions_of(&metadata, topic).map_err(failed_at(Stage::FindPartitions))?);
         }
     }
     Ok(distinct(partitions))
@@ -216,7 +219,7 @@ async fn read_logs(session: &Session<'_>, request: &Request, groups: &[Group]) -
             ..Wanted::RANGES
         },
     );
-    logs.await.map_err(|error| Failure::rethrown(&error))
+    logs.await.map_err(failed_at(Stage::ReadLogs))
 }
 
 /// Returns `None` after it has said why this group is left alone.
@@ -329,7 +332,7 @@ fn check_partitions(partitions: &[TopicPartition], logs: &Logs) -> Outcome {
     for partition in partitions {
         logs.metadata
             .topic(&partition.topic)
-            .map_err(|error| Failure::rethrown(&error))?;
+            .map_err(failed_at(Stage::ReadLogs))?;
         match logs.metadata.partition(partition) {
             Err(_) => missing.push(partition),
             Ok(found) if found.leader.is_none() => leaderless.push(partition),
@@ -357,9 +360,7 @@ fn new_offsets(
     sort_by_partition_hash(&mut bases, |(partition, _)| partition);
     let (mut offsets, mut without_record) = (Vec::new(), Vec::new());
     for (partition, base) in bases {
-        let log = logs
-            .range(&partition)
-            .map_err(|error| Failure::rethrown(&error))?;
+        let log = logs.range(&partition).map_err(failed_at(Stage::ReadLogs))?;
         let Some(step) = target.step(base, log) else {
             return Err(Failure::Usage(format!(
                 "Cannot shift offset for partition {partition} since there is no current committed offset"
@@ -396,7 +397,7 @@ async fn execute(session: &Session<'_>, plans: &[(&Group, Option<Offsets>)]) -> 
                     .out
                     .note(&format!("These groups were reset: {}", joined(done, ", ")));
             }
-            return Err(Failure::plain(&error));
+            return Err(Failure::Cluster(Stage::Commit, error));
         }
         done.push(&group.name);
         if let Some(Ok(streams)) = &group.streams {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::failure::{Failure, Outcome};
+use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::names::spelled_as;
 use super::table::{Column, coordinator_json, table};
 use super::target;
@@ -87,23 +87,19 @@ pub(super) async fn run_session(
     let outcome = match call.cluster() {
         Ok(cluster) => async { work(&Session::new(call, &cluster, kind)?).await }.await,
         Err(error) => match path.filter(|path| !Path::new(path).exists()) {
-            Some(path) if !matches!(error, ToolError::Usage(_)) => Err(Failure::Thrown(format!(
-                "java.nio.file.NoSuchFileException: {path}"
-            ))),
+            Some(path) if !matches!(error, ToolError::Usage(_)) => Err(Failure::NoConfigFile(path.clone())),
             _ => return Err(error),
         },
     };
-    let code = match (outcome, kind) {
-        (Ok(code), _) => code,
-        (Err(Failure::Thrown(message)), _)
-        | (Err(Failure::BadValue(message)), Kind::Consumer | Kind::Share) => {
-            let name = kind.name();
+    let code = match outcome {
+        Ok(code) => code,
+        Err(failure) => {
+            let (name, exception) = (kind.name(), failure.exception(kind).ok_or(failure)?);
             call.out.problem(&format!(
-                "\nError: Executing {name} group command failed due to {message}"
+                "\nError: Executing {name} group command failed due to {exception}"
             ));
             (kind == Kind::Streams).into()
         }
-        (Err(failure), _) => return Err(failure.into()),
     };
     match code {
         0 => Ok(()),
@@ -160,10 +156,7 @@ impl<'a> Session<'a> {
     }
 
     pub(super) async fn all_groups(&self) -> Outcome<Vec<ListedGroup>> {
-        self.listed(|_| true).await.map_err(|error| match self.kind {
-            Kind::Share => Failure::plain(&error),
-            _ => Failure::rethrown(&error),
-        })
+        self.listed(|_| true).await.map_err(failed_at(Stage::ListAll))
     }
 
     /// The groups that `--group` or `--all-groups` name.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::failure::{Failure, Outcome};
+use super::failure::{Outcome, Stage, failed_at};
 use super::session::{Kind, Session, run_session};
 use super::table::{
     CLIENT_ID, CONSUMER_ID, COORDINATOR, GROUP, HOST, MEMBER_COUNT, PARTITION, TOPIC, assignment_json,
@@ -55,12 +55,12 @@ async fn describe(session: &Session<'_>) -> Outcome {
     sort_as_java_hash_map(&mut described, |(name, _)| name);
     let mut groups = BTreeMap::new();
     for (name, group) in described {
-        groups.insert(name, group.map_err(|error| Failure::awaited(&error))?);
+        groups.insert(name, group.map_err(failed_at(Stage::Describe))?);
     }
     let mut offsets = BTreeMap::new();
     if !session.has("members") && !session.has("state") {
         for (name, found) in session.cluster.share_offsets(&names).await {
-            offsets.insert(name, found.map_err(|error| Failure::plain(&error))?);
+            offsets.insert(name, found.map_err(failed_at(Stage::ReadOffsets))?);
         }
     }
     let mut summaries = Vec::new();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use clap::Command;
 use serde_json::{Value, json};
 
-use super::failure::{Failure, Outcome};
+use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::logs::{Logs, Wanted};
 use super::names::{distinct, sort_by_partition_hash};
 use super::session::{Kind, Session, run_session};
@@ -92,12 +92,14 @@ async fn describe(session: &Session<'_>) -> Outcome<u8> {
         false => Some(
             Offsets::read(session, &groups)
                 .await
-                .map_err(|error| Failure::awaited(&error))?,
+                .map_err(failed_at(Stage::ReadLag))?,
         ),
     };
     let (mut summaries, mut code) = (Vec::new(), 0);
     for (name, group) in names.iter().filter_map(|name| groups.get_key_value(name)) {
-        let group = group.as_ref().map_err(Failure::awaited)?;
+        let group = group
+            .as_ref()
+            .map_err(|error| Failure::Cluster(Stage::Describe, error.clone()))?;
         let mut summary = summary(name, group);
         if let Some(offsets) = &offsets {
             let rows = offsets.rows(name, group)?;
@@ -165,17 +167,14 @@ impl Offsets {
             .get(name)
             .map(Result::as_ref)
             .transpose()
-            .map_err(Failure::rethrown)?;
+            .map_err(|error| Failure::Cluster(Stage::ReadOffsets, error.clone()))?;
         let committed: BTreeMap<_, _> = committed
             .into_iter()
             .flatten()
             .map(|(it, commit)| (it, commit))
             .collect();
         let rows = active_partitions(group).into_iter().map(|partition| {
-            let log = self
-                .logs
-                .range(&partition)
-                .map_err(|error| Failure::awaited(&error))?;
+            let log = self.logs.range(&partition).map_err(failed_at(Stage::ReadLag))?;
             let commit = committed.get(&partition);
             Ok(json!({
                 "group": name,

@@ -112,7 +112,7 @@ pub(super) fn target_of(flags: &Flags, only_group: Option<&str>) -> Outcome<Opti
 fn read_file(path: &str, only_group: Option<&str>) -> Outcome<Target> {
     let text = read_text(path).map_err(|error| match Path::new(path).exists() {
         true => Failure::Thrown(error.to_string()),
-        false => Failure::Thrown(format!("java.io.IOException: Unable to read file {path}")),
+        false => Failure::NoPlanFile(path.to_owned()),
     })?;
     plan_file::parse(&text, only_group)
         .map(Target::File)
@@ -126,7 +126,7 @@ fn read_file(path: &str, only_group: Option<&str>) -> Outcome<Target> {
 }
 
 fn parse_time_ms(text: &str) -> Outcome<i64> {
-    let invalid = |reason: &str| Failure::Thrown(format!("java.text.ParseException: {reason}"));
+    let invalid = |reason: &str| Failure::BadTime(reason.to_owned());
     let Some((_, time)) = text.trim_end_matches('T').split_once('T') else {
         return Err(invalid(
             "Error parsing timestamp. It does not contain a 'T' according to ISO8601 format",
