@@ -5,6 +5,10 @@
 //!
 //! A stock tool prints to stdout what Apache Kafka 4.4's prints, and exits with its code, because scripts
 //! read both. `compat-tests/stock-tools` compares them.
+//!
+//! A tool computes a value and then prints it, unless it reports progress. The order of Java's hash tables
+//! and the names of its exceptions belong where the value is printed. Where that order decides more, such as
+//! which of several errors is reported, a comment that begins with "Java's order decides" says what.
 
 /// Prints a line to a tool's stdout.
 macro_rules! say {

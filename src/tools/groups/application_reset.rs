@@ -9,8 +9,7 @@ use serde_json::json;
 
 use super::failure::Stage;
 use super::logs::{Logs, Wanted, partitions_of};
-use super::names::{distinct, sort_by_partition_hash};
-use super::plan::{Offsets, Target};
+use super::plan::{LogRange, Offsets, Step, Target};
 use super::{consumer_groups, internal_topics, syntax, target};
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::{Cluster, Metadata, Properties, take_group};
@@ -19,7 +18,8 @@ use crate::protocol::ErrorCode;
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::java_style::{
-    java_hash, joined, list, partition_hash, sort_as_java_hash_map, sort_by_hash,
+    distinct, java_hash, joined, list, partition_hash, sort_as_java_hash_map, sort_by_hash,
+    sort_by_partition_hash,
 };
 use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
 
@@ -218,23 +218,11 @@ impl Reset<'_> {
                 "WARN: `--intermediate-topics` is deprecated and will be removed in a future release"
             );
         }
-        let (mut topics, has_found_all) = self.announce_topics(metadata);
+        let (topics, has_found_all) = self.announce_topics(metadata);
         if topics.is_empty() {
             return Ok((Vec::new(), has_found_all));
         }
-        let capacity = self.inputs.len() + self.intermediates.len();
-        sort_by_hash(&mut topics, capacity, |topic| java_hash(topic));
-        let (mut inputs, mut intermediates) = (Vec::new(), Vec::new());
-        for topic in topics {
-            let partitions = if self.inputs.contains(&topic) {
-                &mut inputs
-            } else {
-                &mut intermediates
-            };
-            partitions.extend(partitions_of(metadata, topic)?);
-        }
-        sort_by_partition_hash(&mut inputs, |partition| partition);
-        sort_by_partition_hash(&mut intermediates, |partition| partition);
+        let (inputs, intermediates) = self.partitions_by_role(metadata, topics)?;
         let mut offsets = self.plan_inputs(&inputs).await?;
         offsets.extend(self.plan_intermediates(&intermediates).await?);
         if !self.is_dry_run {
@@ -250,6 +238,30 @@ impl Reset<'_> {
         }
         say!(call, "Done.");
         Ok((offsets, has_found_all))
+    }
+
+    /// The partitions of the input topics, and those of the intermediate topics.
+    ///
+    /// Java's order decides which failure among them is reported, and the order of the request.
+    fn partitions_by_role(
+        &self,
+        metadata: &Metadata,
+        mut topics: Vec<&str>,
+    ) -> ToolResult<(Vec<TopicPartition>, Vec<TopicPartition>)> {
+        let capacity = self.inputs.len() + self.intermediates.len();
+        sort_by_hash(&mut topics, capacity, |topic| java_hash(topic));
+        let (mut inputs, mut intermediates) = (Vec::new(), Vec::new());
+        for topic in topics {
+            let partitions = if self.inputs.contains(&topic) {
+                &mut inputs
+            } else {
+                &mut intermediates
+            };
+            partitions.extend(partitions_of(metadata, topic)?);
+        }
+        sort_by_partition_hash(&mut inputs, |partition| partition);
+        sort_by_partition_hash(&mut intermediates, |partition| partition);
+        Ok((inputs, intermediates))
     }
 
     /// Returns the topics that exist, and whether these are all.
@@ -310,7 +322,7 @@ impl Reset<'_> {
         let target = self.target(partitions)?;
         let logs = self.read_logs(partitions, target.time_ms()).await?;
         let bases = self.bases(&target, partitions, &logs).await?;
-        let (mut offsets, mut remarks) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
         for partition in partitions {
             let log = logs.range(partition)?;
             let Some(step) = target.step(bases.get(partition).copied(), log) else {
@@ -324,33 +336,13 @@ impl Reset<'_> {
                      back to latest known offset."
                 );
             }
-            let remark = |asked, fault| {
-                format!(
-                    "New offset ({asked}) is {fault} offset. Value will be set to {}",
-                    step.offset
-                )
-            };
-            match step.asked {
-                Some(asked) if asked >= log.end => {
-                    remarks.push((partition, remark(asked, "higher than latest")))
-                }
-                Some(asked) if asked <= log.start => {
-                    remarks.push((partition, remark(asked, "lower than earliest")))
-                }
-                _ => remarks.push((partition, String::new())),
-            }
-            offsets.push((partition.clone(), step.offset));
+            steps.push((partition, step, log));
         }
-        if !matches!(target, Target::File(_)) {
-            sort_by_hash(&mut remarks, 0, |(partition, _)| partition_hash(partition));
-        }
-        for (_, remark) in remarks.iter().filter(|(_, remark)| !remark.is_empty()) {
-            call.out.line(remark);
-        }
-        for (TopicPartition { topic, partition }, offset) in &offsets {
-            say!(call, "Topic: {topic} Partition: {partition} Offset: {offset}");
-        }
-        Ok(offsets)
+        print_steps(call, &target, &steps);
+        let offsets = steps
+            .into_iter()
+            .map(|(partition, step, _)| (partition.clone(), step.offset));
+        Ok(offsets.collect())
     }
 
     /// Unlike the tools for groups, this one stops at a repeated flag and at a line that it would not use.
@@ -428,6 +420,7 @@ impl Reset<'_> {
     async fn delete_internal_topics(&self, metadata: &Metadata) -> ToolResult<Vec<String>> {
         let visible = metadata.known_topics().filter(|(_, topic)| !topic.is_internal);
         let mut inferred: Vec<&str> = visible.map(|(name, _)| name).collect();
+        // Java's order decides the order of the request. It is that of a set of all topics.
         sort_as_java_hash_map(&mut inferred, |name| name);
         inferred.retain(|topic| {
             internal_topics::is_internal(topic, self.application)
@@ -457,5 +450,26 @@ impl Reset<'_> {
         }
         say!(self.call, "Done.");
         Ok(topics)
+    }
+}
+
+fn print_steps(call: &Call, target: &Target, steps: &[(&TopicPartition, Step, LogRange)]) {
+    let mut remarked = steps.to_vec();
+    if !matches!(target, Target::File(_)) {
+        sort_by_hash(&mut remarked, 0, |(partition, ..)| partition_hash(partition));
+    }
+    for (_, Step { offset, asked, .. }, log) in remarked {
+        let (asked, fault) = match asked {
+            Some(asked) if asked >= log.end => (asked, "higher than latest"),
+            Some(asked) if asked <= log.start => (asked, "lower than earliest"),
+            _ => continue,
+        };
+        say!(
+            call,
+            "New offset ({asked}) is {fault} offset. Value will be set to {offset}"
+        );
+    }
+    for (TopicPartition { topic, partition }, Step { offset, .. }, _) in steps {
+        say!(call, "Topic: {topic} Partition: {partition} Offset: {offset}");
     }
 }

@@ -109,6 +109,7 @@ pub(super) fn check_protocol(stage: Stage, name: &str, group: &GroupDescription)
 async fn describe(session: &Session<'_>) -> Outcome {
     let names = session.chosen_groups().await?;
     let mut described = Vec::from_iter(session.cluster.describe_consumer_groups(&names).await);
+    // Java's order decides which of several failures is reported.
     sort_as_java_hash_map(&mut described, |(name, _)| name);
     let mut groups = Groups::new();
     for (name, group) in described {

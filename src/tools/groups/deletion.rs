@@ -6,46 +6,40 @@ use serde_json::json;
 
 use super::failure::Outcome;
 use super::internal_topics;
-use super::names::distinct;
 use super::session::{Kind, Session};
 use crate::cluster_client::{ClusterError, take_group};
 use crate::protocol::ErrorCode;
 use crate::tools::shell::java_style::{
-    DEFAULT_CAPACITY, java_hash, joined, sort_as_java_hash_map, sort_by_hash,
+    DEFAULT_CAPACITY, distinct, java_hash, joined, sort_as_java_hash_map, sort_by_hash,
 };
 
-/// Groups, each with the exception that kept it from being deleted.
-type Refusals = Vec<(String, String)>;
+/// Groups that are kept from DeleteGroups, with their states. The state is missing if no group of the tool's
+/// kind has the name.
+type Unfit = Vec<(String, Option<&'static str>)>;
 
 pub(super) async fn delete(session: &Session<'_>) -> Outcome {
     let mut groups = distinct(session.chosen_groups().await?);
-    let mut failed = match session.kind {
+    let unfit = match session.kind {
         Kind::Consumer => Vec::new(),
         _ => take_unfit(session, &mut groups).await?,
     };
-    // The tool for share groups copies these into a map that is just large enough.
-    let capacity = if session.kind == Kind::Share && !failed.is_empty() {
-        0
-    } else {
-        DEFAULT_CAPACITY
-    };
-    sort_as_java_hash_map(&mut failed, |(group, _)| group);
+    // Java's order decides in which order the internal topics of the groups are looked up and deleted.
     sort_as_java_hash_map(&mut groups, |group| group);
     let topics = match session.has("delete-all-internal-topics") {
         true => internal_topics::of_groups(session, &groups).await,
         false => HashMap::new(),
     };
-    let (mut results, mut deleted) = (session.cluster.delete_groups(&groups).await, Vec::new());
+    let mut results = session.cluster.delete_groups(&groups).await;
+    let (mut deleted, mut refused) = (Vec::new(), Vec::new());
     for group in groups {
         match take_group(&mut results, &group) {
             Ok(()) => deleted.push(group),
-            Err(error) => failed.push((group, error.java_text())),
+            Err(error) => refused.push((group, error)),
         }
     }
     sort_as_java_hash_map(&mut deleted, |group| group);
-    sort_by_hash(&mut failed, capacity, |(group, _)| java_hash(group));
     let topic_failures = internal_topics::delete_with_groups(session, &deleted, &topics).await;
-    report(session, &deleted, &failed);
+    report(session, &deleted, unfit, refused);
     if !topics.is_empty() && !deleted.is_empty() {
         deleted.retain(|group| topics.contains_key(group));
         report_topics(session, &deleted, topic_failures);
@@ -54,26 +48,44 @@ pub(super) async fn delete(session: &Session<'_>) -> Outcome {
 }
 
 /// DeleteGroups deletes a group of any type, so the groups of other kinds must be kept from it.
-async fn take_unfit(session: &Session<'_>, groups: &mut Vec<String>) -> Outcome<Refusals> {
+async fn take_unfit(session: &Session<'_>, groups: &mut Vec<String>) -> Outcome<Unfit> {
     let listed = session.all_groups().await?;
-    let states: HashMap<&str, &str> = listed
+    let states: HashMap<&str, &'static str> = listed
         .iter()
         .map(|it| (&*it.group_id, session.kind.state(&it.state)))
         .collect();
-    let mut refusals = Vec::new();
-    groups.retain(|group| {
-        let exception = match states.get(group.as_str()).copied() {
-            Some("Empty") => return true,
-            state => refusal(session.kind, group, state),
-        };
-        refusals.push((group.clone(), exception));
-        false
+    let mut unfit = Vec::new();
+    groups.retain(|group| match states.get(group.as_str()).copied() {
+        Some("Empty") => true,
+        state => {
+            unfit.push((group.clone(), state));
+            false
+        }
     });
-    Ok(refusals)
+    Ok(unfit)
 }
 
-/// `state` is missing if no group of this kind has the name.
-fn refusal(kind: Kind, group: &str, state: Option<&str>) -> String {
+/// The groups that were not deleted, each with its exception, in the order in which Kafka's tool prints them.
+fn exceptions(kind: Kind, mut unfit: Unfit, refused: Vec<(String, ClusterError)>) -> Vec<(String, String)> {
+    // The tool for share groups copies the unfit ones into a map that is just large enough.
+    let capacity = if kind == Kind::Share && !unfit.is_empty() {
+        0
+    } else {
+        DEFAULT_CAPACITY
+    };
+    sort_as_java_hash_map(&mut unfit, |(group, _)| group);
+    let unfit = unfit
+        .iter()
+        .map(|(group, state)| (group.clone(), unfit_exception(kind, group, *state)));
+    let refused = refused
+        .into_iter()
+        .map(|(group, error)| (group, error.java_text()));
+    let mut failed = Vec::from_iter(unfit.chain(refused));
+    sort_by_hash(&mut failed, capacity, |(group, _)| java_hash(group));
+    failed
+}
+
+fn unfit_exception(kind: Kind, group: &str, state: Option<&str>) -> String {
     let title = if kind == Kind::Share { "Share" } else { "Streams" };
     let (class, message) = match state {
         Some("Dead") => (
@@ -96,7 +108,8 @@ fn refusal(kind: Kind, group: &str, state: Option<&str>) -> String {
     format!("{class}: {message}")
 }
 
-fn report(session: &Session<'_>, deleted: &[String], failed: &Refusals) {
+fn report(session: &Session<'_>, deleted: &[String], unfit: Unfit, refused: Vec<(String, ClusterError)>) {
+    let failed = exceptions(session.kind, unfit, refused);
     let (call, kind) = (session.call, session.kind.name());
     let (names, end) = match session.kind {
         Kind::Streams => (format!("'{}'", deleted.join("', '")), "."),
@@ -109,7 +122,7 @@ fn report(session: &Session<'_>, deleted: &[String], failed: &Refusals) {
         );
     } else {
         session.error(&format!("Deletion of some {kind} groups failed:"));
-        for (group, exception) in failed {
+        for (group, exception) in &failed {
             say!(call, "* Group '{group}' could not be deleted due to: {exception}");
         }
         if !deleted.is_empty() {

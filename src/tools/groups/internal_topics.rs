@@ -4,12 +4,11 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::names::distinct;
 use super::session::Session;
 use crate::cluster_client::admin::streams_groups::StreamsGroup;
 use crate::cluster_client::{Cluster, ClusterError};
 use crate::protocol::ErrorCode;
-use crate::tools::shell::java_style::sort_as_java_hash_map;
+use crate::tools::shell::java_style::{distinct, sort_as_java_hash_map};
 
 const ENDINGS: [&str; 4] = [
     "-changelog",
@@ -54,6 +53,7 @@ pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String,
             .collect(),
     };
     cluster.settle().await;
+    // Java's order decides which of the errors is reported for a group.
     sort_as_java_hash_map(&mut failures, |(name, _)| name);
     failures
 }
@@ -70,6 +70,7 @@ fn of_group(session: &Session<'_>, group: &StreamsGroup) -> Vec<String> {
             &subtopology.state_changelog_topics,
         ] {
             let mut declared: Vec<&str> = declared.iter().map(|topic| topic.name.as_str()).collect();
+            // Java's order decides the order of the request that deletes them.
             sort_as_java_hash_map(&mut declared, |topic| topic);
             for topic in declared.into_iter().filter(|topic| !inputs.contains(topic)) {
                 match is_internal(topic, name) {

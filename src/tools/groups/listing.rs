@@ -127,6 +127,13 @@ pub(super) async fn list(session: &Session<'_>) -> Outcome {
             .map_err(failed_at(Stage::ListFiltered))?,
         false => session.all_groups().await?,
     };
+    print_list(session, groups, has_columns);
+    Ok(())
+}
+
+fn print_list(session: &Session<'_>, mut groups: Vec<ListedGroup>, has_columns: bool) {
+    let (call, kind) = (session.call, session.kind);
+    sort_as_java_hash_map(&mut groups, |group| &group.group_id);
     let rows: Vec<Value> = groups.iter().map(row).collect();
     let names = groups.iter().map(|group| &group.group_id);
     if call.out.is_json() {
@@ -143,5 +150,4 @@ pub(super) async fn list(session: &Session<'_>) -> Outcome {
         call.out
             .print(&table(&[GROUP, fixed("STATE", "state", 0)], &rows));
     }
-    Ok(())
 }

@@ -5,6 +5,7 @@
 //! application_reset                                streams-application-reset
 //! listing                                          --list, and the tool `groups`
 //! deletion, offset_deletion, reset                 the actions that the three tools share
+//! reset_report                                     what a reset prints
 //! syntax, session                                  their flags; their client, and how they end
 //! plan, plan_file, target                          the planner of resets, its CSV files, and its flags
 //! logs, internal_topics, topology                  offsets of logs; what belongs to a Streams application
@@ -23,6 +24,7 @@ mod offset_deletion;
 pub(crate) mod plan;
 mod plan_file;
 mod reset;
+mod reset_report;
 mod session;
 mod share_groups;
 mod streams_groups;

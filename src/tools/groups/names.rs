@@ -1,11 +1,8 @@
-//! Reads the names of states, types and partitions, and orders names as Kafka's tools do. Pure.
-
-use std::collections::HashSet;
-use std::hash::Hash;
+//! Reads the names of states, types and partitions. Pure.
 
 use super::failure::{Failure, Outcome};
 use crate::common::TopicPartition;
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, partition_hash, sort_by_hash};
+use crate::tools::shell::java_style::distinct;
 
 pub(super) const UNKNOWN: &str = "Unknown";
 pub(super) const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
@@ -73,20 +70,6 @@ impl Selection {
         selection.topics = distinct(selection.topics);
         Ok(selection)
     }
-}
-
-/// Keeps the first of equal values.
-pub(super) fn distinct<T: Clone + Eq + Hash>(mut values: Vec<T>) -> Vec<T> {
-    let mut seen = HashSet::new();
-    values.retain(|value| seen.insert(value.clone()));
-    values
-}
-
-/// Puts entries into the order of a `HashMap` whose keys are partitions.
-pub(super) fn sort_by_partition_hash<T>(entries: &mut [T], partition: impl Fn(&T) -> &TopicPartition) {
-    sort_by_hash(entries, DEFAULT_CAPACITY, |entry| {
-        partition_hash(partition(entry))
-    });
 }
 
 #[cfg(test)]

@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 use super::failure::{Outcome, Stage, failed_at};
 use super::logs::{metadata_of, partitions_of};
-use super::names::{Selection, distinct, sort_by_partition_hash};
+use super::names::Selection;
 use super::session::Session;
 use super::table::{Column, PARTITION, TOPIC, fixed};
 use crate::cluster_client::{ClusterError, ClusterResult, take_group};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
-use crate::tools::shell::java_style::sort_as_java_hash_map;
+use crate::tools::shell::java_style::{distinct, sort_as_java_hash_map, sort_by_partition_hash};
 
 /// For consumer and streams groups.
 pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
@@ -38,6 +38,7 @@ pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
         }
     }
     let mut partitions = distinct(partitions);
+    // Java's order decides the order of the request, and which of several errors is named above the table.
     sort_by_partition_hash(&mut partitions, |partition| partition);
     let answer = session.cluster.delete_committed_offsets(group, &partitions).await;
     let mut first_error = answer.as_ref().err().cloned();
@@ -46,6 +47,16 @@ pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
         first_error = first_error.or(result.clone().err());
         results.push((partition, result));
     }
+    print_results(session, group, first_error, results);
+    Ok(())
+}
+
+fn print_results(
+    session: &Session<'_>,
+    group: &str,
+    first_error: Option<ClusterError>,
+    mut results: Vec<(TopicPartition, ClusterResult<()>)>,
+) {
     match first_error.map(|error| error.code()) {
         None => say!(
             session.call,
@@ -63,7 +74,6 @@ pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
         json!({"topic": &*it.topic, "partition": index, "error": error.map(|error| error.java_text())})
     });
     print(session, &[TOPIC, PARTITION, status(15)], rows.collect());
-    Ok(())
 }
 
 /// The partitions of a streams group's input topics for which it has offsets.
@@ -83,6 +93,7 @@ async fn input_partitions(session: &Session<'_>, group: &str) -> ClusterResult<V
 pub(super) async fn delete_start_offsets(session: &Session<'_>) -> Outcome {
     let group = session.only_group()?;
     let mut topics = distinct(session.call.flags.texts("topic").to_vec());
+    // Java's order decides the order of the request, and which of several errors is named above the table.
     sort_as_java_hash_map(&mut topics, |topic| topic);
     let answer = session.cluster.delete_share_offsets(group, &topics).await;
     match topics.iter().find_map(|topic| result_of(&answer, topic).err()) {

@@ -5,21 +5,21 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use serde_json::{Value, json};
-
 use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::logs::{Logs, Wanted, metadata_of, partitions_of};
-use super::names::{Selection, distinct, is_inactive, sort_by_partition_hash};
+use super::names::{Selection, is_inactive};
 use super::plan::{Offsets, Target};
+use super::reset_report::{self, Remark};
 use super::session::{Kind, Session};
-use super::table::{PARTITION, TOPIC, fixed, widest};
-use super::{consumer_groups, internal_topics, plan_file, target};
+use super::{consumer_groups, internal_topics, target};
 use crate::cluster_client::admin::groups::GroupOffsets;
 use crate::cluster_client::admin::streams_groups::StreamsGroup;
-use crate::cluster_client::{ClusterError, ClusterResult, take_group};
+use crate::cluster_client::{ByPartition, ClusterError, ClusterResult, take_group};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
-use crate::tools::shell::java_style::{java_hash, joined, list, sort_as_java_hash_map, sort_by_hash};
+use crate::tools::shell::java_style::{
+    distinct, java_hash, joined, sort_as_java_hash_map, sort_by_hash, sort_by_partition_hash,
+};
 
 /// The partitions that a group knows. A share group may know one and have no offset for it.
 type Positions = Vec<(TopicPartition, Option<i64>)>;
@@ -46,6 +46,8 @@ pub(super) async fn reset(session: &Session<'_>) -> Outcome {
         Kind::Share => vec![session.only_group()?.to_owned()],
         _ => distinct(session.chosen_groups().await?),
     };
+    // Java's order decides which failure ends the tool, and which groups are reset before it. Kafka's tool
+    // copies the names from a map of the default size into one that is just large enough.
     sort_as_java_hash_map(&mut names, |name| name);
     sort_by_hash(&mut names, 0, |name| java_hash(name));
     let groups = read_groups(session, &names).await;
@@ -57,7 +59,10 @@ pub(super) async fn reset(session: &Session<'_>) -> Outcome {
     let logs = read_logs(session, &request, &groups).await?;
     let mut plans = Vec::new();
     for group in &groups {
-        plans.push((group, plan(session, &request, group, &logs)?));
+        let mut remarks = Vec::new();
+        let planned = plan(session, &request, group, &logs, &mut remarks);
+        reset_report::print_remarks(session, &group.name, remarks);
+        plans.push((group, planned?));
     }
     if session.has("execute") {
         execute(session, &plans).await?;
@@ -65,7 +70,7 @@ pub(super) async fn reset(session: &Session<'_>) -> Outcome {
     let plans = plans
         .into_iter()
         .map(|(group, plan)| (&group.name, plan.unwrap_or_default()));
-    print(session, plans.collect());
+    reset_report::print_plans(session, plans.collect());
     Ok(())
 }
 
@@ -152,6 +157,7 @@ impl Group {
     /// For a streams group, only its input topics count, and perhaps its repartition topics.
     fn positions(&self, with_repartition_topics: bool) -> Outcome<Positions> {
         let mut positions = self.positions.clone()?;
+        // Java's order decides which of several faulty partitions is reported.
         sort_by_partition_hash(&mut positions, |(partition, _)| partition);
         if let Some(streams) = &self.streams {
             let streams = streams
@@ -186,6 +192,7 @@ async fn named_partitions(session: &Session<'_>) -> Outcome<Vec<TopicPartition>>
         let metadata = metadata_of(&session.cluster, &topics)
             .await
             .map_err(failed_at(Stage::FindPartitions))?;
+        // Java's order decides which of several missing topics is reported.
         sort_by_hash(&mut topics, 0, |topic| java_hash(topic));
         for topic in &topics {
             partitions.extend(partitions_of(&metadata, topic).map_err(failed_at(Stage::FindPartitions))?);
@@ -222,27 +229,33 @@ async fn read_logs(session: &Session<'_>, request: &Request, groups: &[Group]) -
     logs.await.map_err(failed_at(Stage::ReadLogs))
 }
 
-/// Returns `None` after it has said why this group is left alone.
-fn plan(session: &Session<'_>, request: &Request, group: &Group, logs: &Logs) -> Outcome<Option<Offsets>> {
+/// Returns `None` if the group is left alone. The remarks say why, and they count even if it fails.
+fn plan(
+    session: &Session<'_>,
+    request: &Request,
+    group: &Group,
+    logs: &Logs,
+    remarks: &mut Vec<Remark>,
+) -> Outcome<Option<Offsets>> {
     let (name, state) = (&group.name, group.state.clone()?);
     if !is_inactive(state) {
         if session.kind == Kind::Share {
             return Err(Failure::Refused(format!("Share group '{name}' is not empty.")));
         }
-        session.error(&format!(
-            "Assignments can only be reset if the group '{name}' is inactive, but the current state is \
-             {state}."
-        ));
+        remarks.push(Remark::Active(state));
         return Ok(None);
     }
-    report_unreadable(session, request, group);
+    remarks.extend(missed_partitions(session, request, group));
     let scope = scope(session, request, group, logs)?;
+    if scope.is_none() {
+        remarks.push(Remark::OtherTopics);
+    }
     let target = request.target.as_ref().map_err(Clone::clone)?;
     let mut bases: Positions = scope.iter().flatten().map(|it| (it.clone(), None)).collect();
     match target {
         Target::File(plans) => {
             let Some(listed) = plans.get(name) else {
-                session.error(&format!("No reset plan for group {name} found."));
+                remarks.push(Remark::NotInFile);
                 return Ok(None);
             };
             bases = listed
@@ -259,33 +272,35 @@ fn plan(session: &Session<'_>, request: &Request, group: &Group, logs: &Logs) ->
                 // The end of the log is no stand-in for an offset that is unknown or is still to be chosen.
                 bases.retain(|(partition, _)| {
                     let is_unread = present.get(partition) == Some(&None);
-                    if is_unread {
-                        let note = format!("Warning: {partition} has no start offset yet, and is left out.");
-                        session.call.out.note(&note);
-                    }
+                    remarks.extend(is_unread.then(|| Remark::NoStartOffset(partition.clone())));
                     !is_unread && !group.unreadable.contains_key(partition)
                 });
             }
-            bases.sort_by_key(|(_, base)| base.is_none());
         }
         _ => {}
     }
     if scope.is_none() && bases.is_empty() {
         return Ok(None);
     }
-    new_offsets(session, target, bases, logs).map(Some)
+    // Java's order decides which failure is reported, and the order of the request. Kafka's tool puts the
+    // partitions that have a base into its map first.
+    bases.sort_by_key(|(_, base)| base.is_none());
+    sort_by_partition_hash(&mut bases, |(partition, _)| partition);
+    new_offsets(target, bases, logs, remarks).map(Some)
 }
 
-/// Reports the partitions that the reset misses because their offsets cannot be read.
-fn report_unreadable(session: &Session<'_>, request: &Request, group: &Group) {
+/// The partitions that the reset misses because their offsets cannot be read.
+fn missed_partitions(session: &Session<'_>, request: &Request, group: &Group) -> Vec<Remark> {
     let needs_offsets =
         session.kind == Kind::Streams || matches!(request.target, Ok(Target::Current | Target::Shift(_)));
     let named: HashSet<&TopicPartition> = request.named_partitions.iter().flatten().collect();
+    let mut missed = Vec::new();
     for (partition, error) in &group.unreadable {
         if session.has(session.kind.topic_flags().1) || (needs_offsets && named.contains(partition)) {
-            session.report_unreadable(&group.name, partition, error);
+            missed.push(Remark::Unreadable(partition.clone(), error.clone()));
         }
     }
+    missed
 }
 
 /// The partitions to reset, unless a file lists them. `None` if the group does not read the named ones.
@@ -317,10 +332,6 @@ fn scope(
         let positions = group.positions.as_ref().map_err(Clone::clone)?;
         let known: HashSet<&TopicPartition> = positions.iter().map(|(partition, _)| partition).collect();
         if !partitions.iter().all(|partition| known.contains(partition)) {
-            session.error(&format!(
-                "One or more topics are not part of the group '{}'.",
-                group.name
-            ));
             return Ok(None);
         }
     }
@@ -352,12 +363,11 @@ fn check_partitions(partitions: &[TopicPartition], logs: &Logs) -> Outcome {
 }
 
 fn new_offsets(
-    session: &Session<'_>,
     target: &Target,
-    mut bases: Positions,
+    bases: Positions,
     logs: &Logs,
+    remarks: &mut Vec<Remark>,
 ) -> Outcome<Offsets> {
-    sort_by_partition_hash(&mut bases, |(partition, _)| partition);
     let (mut offsets, mut without_record) = (Vec::new(), Vec::new());
     for (partition, base) in bases {
         let log = logs.range(&partition).map_err(failed_at(Stage::ReadLogs))?;
@@ -367,21 +377,16 @@ fn new_offsets(
             )));
         };
         if let Some(asked) = step.asked.filter(|asked| *asked != step.offset) {
-            let offset = step.offset;
-            session.call.out.note(&format!(
-                "Warning: {partition} has no offset {asked}. The nearest is {offset}."
-            ));
+            remarks.push(Remark::OutsideLog {
+                partition: partition.clone(),
+                asked,
+                nearest: step.offset,
+            });
         }
         without_record.extend(step.has_no_record.then(|| partition.clone()));
         offsets.push((partition, step.offset));
     }
-    sort_by_partition_hash(&mut without_record, |partition| partition);
-    for TopicPartition { topic, partition } in without_record {
-        say!(
-            session.call,
-            "\nWarn: Partition {partition} from topic {topic} is empty. Falling back to latest known offset."
-        );
-    }
+    remarks.push(Remark::WithoutRecord(without_record));
     Ok(offsets)
 }
 
@@ -390,14 +395,19 @@ async fn execute(session: &Session<'_>, plans: &[(&Group, Option<Offsets>)]) -> 
     let mut done = Vec::new();
     for (group, plan) in plans {
         let Some(offsets) = plan else { continue };
-        if let Err(error) = commit(session, &group.name, offsets).await {
+        let results = commit(session, &group.name, offsets)
+            .await
+            .map_err(failed_at(Stage::Commit));
+        let outcome =
+            results.and_then(|results| reset_report::report_refusals(session, &group.name, &results));
+        if outcome.is_err() {
             if !done.is_empty() {
                 session
                     .call
                     .out
                     .note(&format!("These groups were reset: {}", joined(done, ", ")));
             }
-            return Err(Failure::Cluster(Stage::Commit, error));
+            return outcome;
         }
         done.push(&group.name);
         if let Some(Ok(streams)) = &group.streams {
@@ -408,62 +418,10 @@ async fn execute(session: &Session<'_>, plans: &[(&Group, Option<Offsets>)]) -> 
     Ok(())
 }
 
-async fn commit(session: &Session<'_>, group: &str, offsets: &Offsets) -> ClusterResult<()> {
-    let results = match session.kind {
-        _ if offsets.is_empty() => return Ok(()),
-        Kind::Share => session.cluster.alter_share_offsets(group, offsets).await?,
-        _ => session.cluster.alter_committed_offsets(group, offsets).await?,
-    };
-    let mut results = Vec::from_iter(results);
-    sort_by_partition_hash(&mut results, |(partition, _)| partition);
-    results.retain(|(_, result)| result.is_err());
-    let Some((_, Err(error))) = results.first() else {
-        return Ok(());
-    };
-    let partitions = list(results.iter().map(|(partition, _)| partition));
-    let mut message = format!("Failed altering group offsets for the following partitions: {partitions}");
+async fn commit(session: &Session<'_>, group: &str, offsets: &Offsets) -> ClusterResult<ByPartition<()>> {
     match session.kind {
-        Kind::Share => message = format!("{error} {message}"),
-        _ => session
-            .call
-            .out
-            .note(&format!("The coordinator of {group} has answered: {error}")),
-    }
-    Err(ClusterError::api(error.code(), message))
-}
-
-fn print(session: &Session<'_>, mut plans: Vec<(&String, Offsets)>) {
-    let call = session.call;
-    plans.retain(|(_, offsets)| session.kind != Kind::Share || !offsets.is_empty());
-    sort_as_java_hash_map(&mut plans, |(name, _)| name);
-    let steps = plans
-        .iter()
-        .flat_map(|(name, offsets)| offsets.iter().map(move |(it, at)| (*name, it, *at)));
-    if session.has("export") && !call.out.is_json() {
-        let names_groups = call.flags.texts("group").len() != 1;
-        let lines = steps.map(|(name, it, at)| plan_file::line(names_groups.then_some(name), it, at));
-        return call.out.line(&lines.collect::<String>());
-    }
-    let rows = steps.map(|(name, it, at)| {
-        json!({"group": name, "topic": &*it.topic, "partition": it.partition, "new_offset": at})
-    });
-    let rows: Vec<Value> = rows.collect();
-    if call.out.is_json() {
-        call.out
-            .json(&json!({"executed": session.has("execute"), "offsets": rows}));
-    } else if plans.is_empty() {
-        say!(call);
-    } else if session.kind == Kind::Streams {
-        let (group, topic) = (fixed("GROUP", "group", 30), fixed("TOPIC", "topic", 30));
-        session.print_table(
-            &[group, topic, PARTITION, fixed("NEW-OFFSET", "new_offset", 15)],
-            &rows,
-        );
-    } else {
-        let group = fixed("GROUP", "group", widest(plans.iter().map(|(name, _)| *name), 15));
-        session.print_table(
-            &[group, TOPIC, PARTITION, fixed("NEW-OFFSET", "new_offset", 0)],
-            &rows,
-        );
+        _ if offsets.is_empty() => Ok(ByPartition::new()),
+        Kind::Share => session.cluster.alter_share_offsets(group, offsets).await,
+        _ => session.cluster.alter_committed_offsets(group, offsets).await,
     }
 }

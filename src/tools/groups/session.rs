@@ -144,14 +144,13 @@ impl<'a> Session<'a> {
         readable
     }
 
-    /// The groups of this kind that `is_wanted` accepts, in the order in which Kafka's tool has them.
+    /// The groups of this kind that `is_wanted` accepts, in the order of the responses.
     pub(super) async fn listed(
         &self,
         is_wanted: impl Fn(&ListedGroup) -> bool,
     ) -> ClusterResult<Vec<ListedGroup>> {
         let mut groups = self.cluster.list_groups().await?;
         groups.retain(|group| self.kind.includes(group) && is_wanted(group));
-        sort_as_java_hash_map(&mut groups, |group| &group.group_id);
         Ok(groups)
     }
 
@@ -161,15 +160,13 @@ impl<'a> Session<'a> {
 
     /// The groups that `--group` or `--all-groups` name.
     pub(super) async fn chosen_groups(&self) -> Outcome<Vec<String>> {
-        match self.has("all-groups") {
-            true => Ok(self
-                .all_groups()
-                .await?
-                .into_iter()
-                .map(|group| group.group_id)
-                .collect()),
-            false => Ok(self.call.flags.texts("group").to_vec()),
+        if !self.has("all-groups") {
+            return Ok(self.call.flags.texts("group").to_vec());
         }
+        let mut groups = self.all_groups().await?;
+        // Java's order decides in which order an action takes the groups, and so where a failure ends it.
+        sort_as_java_hash_map(&mut groups, |group| &group.group_id);
+        Ok(groups.into_iter().map(|group| group.group_id).collect())
     }
 
     /// The group of an action that takes only one.

@@ -52,6 +52,7 @@ async fn run(call: &Call) -> ToolResult {
 async fn describe(session: &Session<'_>) -> Outcome {
     let names = session.chosen_groups().await?;
     let mut described = Vec::from_iter(session.cluster.describe_share_groups(&names).await);
+    // Java's order decides which of several failures is reported.
     sort_as_java_hash_map(&mut described, |(name, _)| name);
     let mut groups = BTreeMap::new();
     for (name, group) in described {

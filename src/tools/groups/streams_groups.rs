@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::failure::{Failure, Outcome, Stage, failed_at};
 use super::logs::{Logs, Wanted};
-use super::names::{distinct, sort_by_partition_hash};
 use super::session::{Kind, Session, run_session};
 use super::table::{
     CLIENT_ID, COORDINATOR, Column, GROUP, MEMBER_COUNT, PARTITION, TOPIC, coordinator_json,
@@ -20,7 +19,7 @@ use crate::cluster_client::{ByGroup, ClusterResult};
 use crate::common::TopicPartition;
 use crate::protocol::messages::streams_group_describe_response::{Assignment, TaskIds};
 use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::java_style::{joined, sort_as_java_hash_map};
+use crate::tools::shell::java_style::{distinct, joined, sort_as_java_hash_map, sort_by_partition_hash};
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
@@ -190,7 +189,9 @@ impl Offsets {
     }
 }
 
-/// The partitions that the active tasks read, in the order in which they are printed.
+/// The partitions that the active tasks read.
+///
+/// Java's order decides which failure among them is reported, and not only how they are printed.
 fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
     let topics = group.subtopologies().map(|it| {
         let mut repartitioned: Vec<&str> = it

@@ -1,6 +1,8 @@
 //! Orders and formats values as Java does, where that shows in the output of Kafka's tools. Pure.
 
+use std::collections::HashSet;
 use std::fmt::Display;
+use std::hash::Hash;
 
 use regex::bytes::Regex;
 
@@ -15,6 +17,20 @@ pub(crate) use crate::config::java_order::{
 pub(crate) fn partition_hash(partition: &TopicPartition) -> u32 {
     let hash = partition.partition.cast_unsigned().wrapping_add(31);
     hash.wrapping_mul(31).wrapping_add(java_hash(&partition.topic))
+}
+
+/// Puts entries into the order of a `HashMap` whose keys are partitions.
+pub(crate) fn sort_by_partition_hash<T>(entries: &mut [T], partition: impl Fn(&T) -> &TopicPartition) {
+    sort_by_hash(entries, DEFAULT_CAPACITY, |entry| {
+        partition_hash(partition(entry))
+    });
+}
+
+/// Keeps the first of equal values, as a set does.
+pub(crate) fn distinct<T: Clone + Eq + Hash>(mut values: Vec<T>) -> Vec<T> {
+    let mut seen = HashSet::new();
+    values.retain(|value| seen.insert(value.clone()));
+    values
 }
 
 /// Reads a pattern for whole names of topics as Kafka's tools do. A comma separates alternatives.
