@@ -28,7 +28,7 @@ impl Cluster {
         validate_only: bool,
     ) -> BTreeMap<String, ClusterResult<()>> {
         let mut updates: Vec<_> = levels.iter().collect();
-        // The controller reports the first failure, so the order is that of Kafka's client.
+        // Java's order decides which failure is reported, because the controller stops at the first.
         crate::config::java_order::sort_as_java_hash_map(&mut updates, |(name, _)| name);
         let request = |_| {
             let updates = updates.iter().map(|(name, level)| {

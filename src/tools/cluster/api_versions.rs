@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::cluster_client::{Cluster, ClusterError, Node, Route};
+use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Node, Route};
 use crate::protocol::ApiKey;
+use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::messages::api_versions_response::ApiVersion;
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, sort_by_hash};
@@ -29,38 +30,43 @@ pub(super) const TOOL: Tool = Tool {
 /// `Boolean.hashCode(false)`
 const HASH_OF_FALSE: u32 = 1237;
 
+type Answer = (Node, ClusterResult<ApiVersionsResponse>);
+
 async fn run(call: &Call) -> ToolResult {
     let mut properties = call.client_properties()?;
     // Health checks run this tool, and Kafka's gives up at its first failure instead of trying for a minute.
     properties.set_if_absent("request.timeout.ms", 5000);
     properties.set_if_absent("default.api.timeout.ms", 2000);
     let cluster = call.cluster_with(&properties)?;
-    let mut brokers = cluster.nodes().await?;
-    sort_by_hash(&mut brokers, DEFAULT_CAPACITY, node_hash);
-    show(call, &cluster, &brokers, |error| match error {
-        ClusterError::Unanswered(_) => "org.apache.kafka.common.errors.DisconnectException".to_owned(),
-        _ => error.java_text(),
-    })
-    .await;
+    print_as_broker_tool(call, ask_each(&cluster, cluster.nodes().await?).await);
     Ok(())
 }
 
-/// Asks each node once. One that does not answer gets a line with `error_text`, and the exit code stays 0.
-pub(super) async fn show(
-    call: &Call,
-    cluster: &Cluster,
-    nodes: &[Node],
-    error_text: fn(&ClusterError) -> String,
-) {
+/// Asks each node once.
+pub(super) async fn ask_each(cluster: &Cluster, nodes: Vec<Node>) -> Vec<Answer> {
     let ask = async |node: &Node| {
         cluster
             .only_at(node.address.clone())
             .api_versions(Route::Any)
             .await
     };
+    let answers = join_all(nodes.iter().map(ask)).await;
+    nodes.into_iter().zip(answers).collect()
+}
+
+fn print_as_broker_tool(call: &Call, mut answers: Vec<Answer>) {
+    sort_by_hash(&mut answers, DEFAULT_CAPACITY, |(node, _)| node_hash(node));
+    print(call, answers, |error| match error {
+        ClusterError::Unanswered(_) => "org.apache.kafka.common.errors.DisconnectException".to_owned(),
+        _ => error.java_text(),
+    });
+}
+
+/// A node that has not answered gets a line with `error_text`, and the exit code stays 0.
+pub(super) fn print(call: &Call, answers: Vec<Answer>, error_text: fn(&ClusterError) -> String) {
     let mut documents = Vec::new();
-    for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(ask)).await) {
-        let Node { id, address, rack } = node;
+    for (node, answer) in answers {
+        let Node { id, address, rack } = &node;
         if let Err(error) = &answer {
             call.out
                 .problem_on_stderr(&format!("Cannot ask node {id}: {error}"));

@@ -15,7 +15,7 @@ use crate::cluster_client::{Cluster, ClusterResult};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::tools::shell::java_style::{
-    DEFAULT_CAPACITY, partition_hash, sort_as_java_hash_map, sort_by_hash,
+    DEFAULT_CAPACITY, distinct, partition_hash, sort_as_java_hash_map, sort_by_hash,
 };
 use crate::tools::shell::{Call, ToolResult};
 
@@ -43,12 +43,12 @@ pub(super) async fn find(call: &Call, cluster: &Cluster) -> ToolResult {
     let written_before_ms = now_ms() - i64::from(minutes) * MINUTE_MS;
     let open = open_transactions(cluster, partitions, broker, written_before_ms).await;
     let mut open = open.map_err(failed_to("describe producers"))?;
-    let tracked = tracked_by_coordinators(cluster, &open)
+    let producer_ids = distinct(open.iter().map(|(_, producer)| producer.producer_id.0).collect());
+    let tracked = tracked_by_coordinators(cluster, &producer_ids)
         .await
         .map_err(failed_to("describe transactions"))?;
-    sort_as_java_does(&mut open);
     open.retain(|(partition, producer)| !tracked.contains(&(producer.producer_id.0, partition.clone())));
-    print(call, &open);
+    print(call, open, producer_ids);
     Ok(())
 }
 
@@ -59,6 +59,7 @@ async fn partitions_of(
 ) -> ClusterResult<Vec<TopicPartition>> {
     let metadata = cluster.metadata(topic.as_ref().map(std::slice::from_ref)).await?;
     let mut topics = Vec::from_iter(metadata.topics);
+    // Java's order decides which topic's failure is reported, and which partitions share a request.
     sort_as_java_hash_map(&mut topics, |(name, _)| name);
     let mut found = Vec::new();
     for (name, topic) in topics {
@@ -77,6 +78,7 @@ async fn open_transactions(
 ) -> ClusterResult<Vec<OpenTransaction>> {
     let mut open = Vec::new();
     for some in partitions.chunks_mut(PARTITIONS_PER_REQUEST) {
+        // Java's order decides which partition's failure is reported.
         sort_by_hash(some, some.len(), partition_hash);
         let mut described = cluster.describe_producers(some, broker).await?;
         for partition in &*some {
@@ -92,15 +94,14 @@ async fn open_transactions(
 /// The producer ids and partitions of the transactions that coordinators have for these producers.
 async fn tracked_by_coordinators(
     cluster: &Cluster,
-    open: &[OpenTransaction],
+    producer_ids: &[i64],
 ) -> ClusterResult<HashSet<(i64, TopicPartition)>> {
-    let producer_ids: HashSet<i64> = open.iter().map(|(_, producer)| producer.producer_id.0).collect();
     let mut tracked = HashSet::new();
     if producer_ids.is_empty() {
         return Ok(tracked);
     }
     let filter = TransactionFilter {
-        producer_ids: producer_ids.into_iter().collect(),
+        producer_ids: producer_ids.to_vec(),
         ..Default::default()
     };
     for listed in cluster.list_transactions(&filter).await?.values().flatten() {
@@ -113,18 +114,18 @@ async fn tracked_by_coordinators(
     Ok(tracked)
 }
 
-/// Kafka's tool groups them with `computeIfAbsent`, which puts a new key at the front of its bucket.
-fn sort_as_java_does(open: &mut [OpenTransaction]) {
-    let mut seen = HashSet::new();
-    let mut ids: Vec<i64> = open.iter().map(|(_, producer)| producer.producer_id.0).collect();
-    ids.retain(|id| seen.insert(*id));
+/// Kafka's tool groups all open transactions by their producers' `ids` with `computeIfAbsent`, which puts a
+/// new key at the front of its bucket.
+fn sort_as_java_does(hanging: &mut [OpenTransaction], mut ids: Vec<i64>) {
     ids.reverse();
     sort_by_hash(&mut ids, DEFAULT_CAPACITY, |id| (id ^ (id >> 32)) as u32);
     let ranks: HashMap<i64, usize> = ids.into_iter().zip(0..).collect();
-    open.sort_by_key(|(_, producer)| ranks.get(&producer.producer_id.0));
+    hanging.sort_by_key(|(_, producer)| ranks.get(&producer.producer_id.0));
 }
 
-fn print(call: &Call, hanging: &[OpenTransaction]) {
+/// `producer_ids` are those of all open transactions, also of those that do not hang.
+fn print(call: &Call, mut hanging: Vec<OpenTransaction>, producer_ids: Vec<i64>) {
+    sort_as_java_does(&mut hanging, producer_ids);
     let now_ms = now_ms();
     let duration_ms = |producer: &ProducerState| now_ms.saturating_sub(producer.last_timestamp);
     if call.out.is_json() {

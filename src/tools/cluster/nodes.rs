@@ -66,7 +66,8 @@ async fn run(call: &Call) -> ToolResult {
             let registrations = cluster.registrations(false).await?.nodes;
             let mut nodes: Vec<Node> = registrations.into_iter().map(|it| it.node).collect();
             nodes.sort_by_key(|node| node.id);
-            api_versions::show(call, &cluster, &nodes, ClusterError::java_text).await;
+            let answers = api_versions::ask_each(&cluster, nodes).await;
+            api_versions::print(call, answers, ClusterError::java_text);
             Ok(())
         }
         subcommand => unregister(call, &cluster, subcommand == "unregister").await,

@@ -146,12 +146,12 @@ async fn require_running(call: &Call, cluster: &Cluster, entity: &Entity<'_>) ->
 }
 
 struct Listing {
-    /// In the order of Kafka's tool.
     names: Vec<String>,
     /// Why groups that have only configs may be missing.
     refusal: Option<ClusterError>,
 }
 
+/// Java's order decides the order of the request for the configs, and how far the tool gets before a failure.
 async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<Listing> {
     let in_hash_order = |mut names: Vec<String>| {
         sort_as_java_hash_map(&mut names, |name| name);

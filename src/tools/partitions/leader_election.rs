@@ -6,13 +6,15 @@ use clap::{Command, ValueHint};
 use serde_json::json;
 
 use super::json_file::{JsonFile, Place, duplicates};
-use crate::cluster_client::ClusterResult;
 use crate::cluster_client::admin::reassignments::ElectionType;
+use crate::cluster_client::{ClusterError, ClusterResult};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, joined, list, partition_hash, sort_by_hash};
+use crate::tools::shell::java_style::{
+    DEFAULT_CAPACITY, joined, list, partition_hash, sort_by_hash, sort_by_partition_hash,
+};
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
@@ -67,7 +69,7 @@ async fn run(call: &Call) -> ToolResult {
     let results = cluster
         .elect_leaders_in_order(election_type, partitions.as_deref())
         .await;
-    let mut elections = results.inspect_err(|error| match error.code() {
+    let elections = results.inspect_err(|error| match error.code() {
         ErrorCode::RequestTimedOut => say!(call, "Timeout waiting for election results"),
         ErrorCode::ClusterAuthorizationFailed => say!(call, "Not authorized to perform leader election"),
         _ => {}
@@ -75,10 +77,20 @@ async fn run(call: &Call) -> ToolResult {
     if elections.iter().any(|(_, result)| result.is_ok()) {
         cluster.settle().await;
     }
-    if let Some(partitions) = partitions {
-        sort_as_java_requests(&mut elections, partitions);
+    print_text(call, &type_name, elections.iter().collect(), partitions);
+    if call.out.is_json() {
+        print_json(call, &elections);
     }
-    report(call, &type_name, elections)
+    match elections.iter().filter_map(|(_, result)| failure(result)).count() {
+        0 => Ok(()),
+        failures => fail!("{failures} replica(s) could not be elected"),
+    }
+}
+
+/// An election that was not needed has not failed.
+fn failure(result: &ClusterResult<()>) -> Option<&ClusterError> {
+    let error = result.as_ref().err();
+    error.filter(|error| error.code() != ErrorCode::ElectionNotNeeded)
 }
 
 /// `None` stands for all partitions.
@@ -107,7 +119,7 @@ fn partitions(call: &Call) -> ToolResult<Option<Vec<TopicPartition>>> {
 }
 
 /// The order of Java's request shows in the output wherever two partitions share a bucket of a hash table.
-fn sort_as_java_requests(elections: &mut [Election], mut partitions: Vec<TopicPartition>) {
+fn sort_as_java_requests(elections: &mut [&Election], mut partitions: Vec<TopicPartition>) {
     let capacity = (partitions.len() * 4 / 3 + 1).max(DEFAULT_CAPACITY);
     sort_by_hash(&mut partitions, capacity, partition_hash);
     let (mut first_of_topic, mut positions) = (HashMap::new(), HashMap::new());
@@ -118,87 +130,60 @@ fn sort_as_java_requests(elections: &mut [Election], mut partitions: Vec<TopicPa
     elections.sort_by_cached_key(|(partition, _)| positions.get(partition).copied());
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum Verdict {
-    Elected,
-    NotNeeded,
-    Failed,
-}
-
-impl Verdict {
-    fn of((_, result): &Election) -> Self {
-        match result {
-            Ok(()) => Self::Elected,
-            Err(error) if error.code() == ErrorCode::ElectionNotNeeded => Self::NotNeeded,
-            Err(_) => Self::Failed,
+fn print_text(
+    call: &Call,
+    type_name: &str,
+    mut elections: Vec<&Election>,
+    requested: Option<Vec<TopicPartition>>,
+) {
+    if let Some(requested) = requested {
+        sort_as_java_requests(&mut elections, requested);
+    }
+    // Kafka's tool gets the results in one hash map, and copies them into three others.
+    sort_by_partition_hash(&mut elections, |(partition, _)| partition);
+    let (mut elected, mut not_needed, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    for (partition, result) in elections {
+        match failure(result) {
+            Some(error) => failed.push((partition, error)),
+            None if result.is_ok() => elected.push(partition),
+            None => not_needed.push(partition),
         }
     }
-}
-
-fn report(call: &Call, type_name: &str, mut elections: Vec<Election>) -> ToolResult {
-    // Kafka's tool gets the results in one hash map, and copies them into three others.
-    sort_by_hash(&mut elections, DEFAULT_CAPACITY, |(partition, _)| {
-        partition_hash(partition)
-    });
-    let [elected, unchanged, failed] =
-        [Verdict::Elected, Verdict::NotNeeded, Verdict::Failed].map(|verdict| {
-            let mut chosen = Vec::from_iter(
-                elections
-                    .iter()
-                    .filter(|election| Verdict::of(election) == verdict),
-            );
-            sort_by_hash(&mut chosen, DEFAULT_CAPACITY, |(partition, _)| {
-                partition_hash(partition)
-            });
-            chosen
-        });
-    let names = |chosen: &[&Election]| joined(chosen.iter().map(|(partition, _)| partition), ", ");
+    let names = |mut partitions: Vec<&TopicPartition>| {
+        sort_by_partition_hash(&mut partitions, |partition| partition);
+        joined(partitions, ", ")
+    };
     if !elected.is_empty() {
-        let names = names(&elected);
+        let names = names(elected);
         say!(
             call,
             "Successfully completed leader election ({type_name}) for partitions {names}"
         );
     }
-    if !unchanged.is_empty() {
-        say!(
-            call,
-            "Valid replica already elected for partitions {}",
-            names(&unchanged)
-        );
+    if !not_needed.is_empty() {
+        let names = names(not_needed);
+        say!(call, "Valid replica already elected for partitions {names}");
     }
-    for (partition, result) in &failed {
-        let cause = result
-            .as_ref()
-            .err()
-            .map(|error| error.java_text())
-            .unwrap_or_default();
+    sort_by_partition_hash(&mut failed, |(partition, _)| partition);
+    for (partition, error) in failed {
+        let cause = error.java_text();
         say!(
             call,
             "Error completing leader election ({type_name}) for partition: {partition}: {cause}"
         );
     }
-    let failures = failed.len();
-    if call.out.is_json() {
-        elections.sort_by(|(one, _), (other, _)| one.cmp(other));
-        call.out
-            .json(&json!({"partitions": elections.iter().map(to_json).collect::<Vec<_>>()}));
-    }
-    if failures > 0 {
-        fail!("{failures} replica(s) could not be elected");
-    }
-    Ok(())
 }
 
-fn to_json((partition, result): &Election) -> serde_json::Value {
-    let error = result
-        .as_ref()
-        .err()
-        .filter(|error| error.code() != ErrorCode::ElectionNotNeeded);
-    json!({
-        "topic": &*partition.topic,
-        "partition": partition.partition,
-        "elected": result.is_ok(),
-        "error": error.map(ToString::to_string),
-    })
+fn print_json(call: &Call, elections: &[Election]) {
+    let mut elections = Vec::from_iter(elections);
+    elections.sort_by(|(one, _), (other, _)| one.cmp(other));
+    let entries = elections.into_iter().map(|(partition, result)| {
+        json!({
+            "topic": &*partition.topic,
+            "partition": partition.partition,
+            "elected": result.is_ok(),
+            "error": failure(result).map(ToString::to_string),
+        })
+    });
+    call.out.json(&json!({"partitions": entries.collect::<Vec<_>>()}));
 }

@@ -10,7 +10,7 @@ use crate::cluster_client::ClusterError;
 use crate::cluster_client::admin::log_dirs::{LogDir, StoredReplica};
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, partition_hash, sort_by_hash};
+use crate::tools::shell::java_style::{java_hash, joined, sort_by_hash, sort_by_partition_hash};
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
@@ -54,30 +54,23 @@ async fn run(call: &Call) -> ToolResult {
     let answers = join_all(brokers.iter().map(|id| cluster.describe_log_dirs(*id))).await;
     let mut described = Vec::new();
     for (id, answer) in brokers.iter().zip(answers) {
-        let mut log_dirs = answer?;
-        for LogDir { replicas, .. } in &mut log_dirs {
-            // Java's tool passes them through two hash tables.
-            sort_by_hash(replicas, DEFAULT_CAPACITY, |it| partition_hash(&it.partition));
-            replicas.retain(|it| topics.is_empty() || topics.contains(&*it.partition.topic));
-            sort_by_hash(replicas, DEFAULT_CAPACITY, |it| partition_hash(&it.partition));
-        }
-        described.push((*id, log_dirs));
+        described.push((*id, answer?));
     }
     match call.out.is_json() {
-        true => print_json(call, described),
+        true => print_json(call, described, &topics),
         false => {
             say!(
                 call,
                 "Received log directory information from brokers {}",
                 joined(&brokers, ",")
             );
-            say!(call, "{}", stock_text(described));
+            say!(call, "{}", stock_text(described, &topics));
         }
     }
     Ok(())
 }
 
-/// In the order of Java's set.
+/// Java's order decides which broker's failure is reported.
 fn chosen_brokers(wanted: Vec<i32>, running: Vec<i32>) -> ToolResult<Vec<i32>> {
     let known: BTreeSet<i32> = running.iter().copied().collect();
     let unknown: BTreeSet<&i32> = wanted.iter().filter(|id| !known.contains(id)).collect();
@@ -95,8 +88,13 @@ fn chosen_brokers(wanted: Vec<i32>, running: Vec<i32>) -> ToolResult<Vec<i32>> {
     }))
 }
 
+/// No topics stand for all.
+fn keep_topics(replicas: &mut Vec<StoredReplica>, topics: &HashSet<&str>) {
+    replicas.retain(|replica| topics.is_empty() || topics.contains(&*replica.partition.topic));
+}
+
 /// Scripts cut this JSON with text tools, so its keys and entries keep the order of Java's hash tables.
-fn stock_text(mut brokers: Vec<(i32, Vec<LogDir>)>) -> String {
+fn stock_text(mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSet<&str>) -> String {
     let replica_text = |it: &StoredReplica| {
         format!(
             r#"{{"partition":{},"size":{},"offsetLag":{},"isFuture":{}}}"#,
@@ -117,6 +115,12 @@ fn stock_text(mut brokers: Vec<(i32, Vec<LogDir>)>) -> String {
     let capacity = brokers.len();
     sort_by_hash(&mut brokers, capacity, |(id, _)| id.cast_unsigned());
     let brokers = brokers.into_iter().map(|(id, mut log_dirs)| {
+        for LogDir { replicas, .. } in &mut log_dirs {
+            // Kafka's tool has all replicas in one hash table, and copies the wanted ones into another.
+            sort_by_partition_hash(replicas, |replica| &replica.partition);
+            keep_topics(replicas, topics);
+            sort_by_partition_hash(replicas, |replica| &replica.partition);
+        }
         let capacity = log_dirs.len();
         sort_by_hash(&mut log_dirs, capacity, |it| java_hash(&it.path));
         format!(
@@ -127,12 +131,13 @@ fn stock_text(mut brokers: Vec<(i32, Vec<LogDir>)>) -> String {
     format!(r#"{{"brokers":[{}],"version":1}}"#, joined(brokers, ","))
 }
 
-fn print_json(call: &Call, mut brokers: Vec<(i32, Vec<LogDir>)>) {
+fn print_json(call: &Call, mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSet<&str>) {
     brokers.sort_by_key(|(id, _)| *id);
     let mut entries = Vec::new();
     for (id, mut log_dirs) in brokers {
         log_dirs.sort_by(|one, other| one.path.cmp(&other.path));
-        for log_dir in log_dirs {
+        for mut log_dir in log_dirs {
+            keep_topics(&mut log_dir.replicas, topics);
             if let Some(error) = &log_dir.error {
                 call.out
                     .problem(&format!("{} on broker {id}: {error}", log_dir.path));

@@ -15,9 +15,7 @@ mod log_dirs;
 mod partition_filter;
 mod reassign;
 
-use std::collections::HashSet;
-
-use super::shell::java_style::{DEFAULT_CAPACITY, sort_by_hash};
+use super::shell::java_style::{DEFAULT_CAPACITY, distinct, sort_by_hash};
 use super::shell::{Call, Tool, ToolError, ToolResult};
 use crate::cluster_client::Cluster;
 
@@ -44,9 +42,8 @@ fn broker_list(list: &str) -> ToolResult<Vec<i32>> {
 }
 
 /// Each id once, in the order of a `HashSet`.
-fn as_java_set(mut ids: Vec<i32>) -> Vec<i32> {
-    let mut seen = HashSet::new();
-    ids.retain(|id| seen.insert(*id));
+fn as_java_set(ids: Vec<i32>) -> Vec<i32> {
+    let mut ids = distinct(ids);
     sort_by_hash(&mut ids, DEFAULT_CAPACITY, |id| id.cast_unsigned());
     ids
 }

@@ -11,6 +11,7 @@ use super::acl_selection::{self, ALL_ACLS};
 use super::acl_text::{entry_lines, entry_of, pattern_of, pattern_type_name, to_json};
 use super::principals;
 use crate::cluster_client::Cluster;
+use crate::security::Principal;
 use crate::security::acl::{AccessControlEntry, AclFilter, codes};
 use crate::tools::shell::connection::{broker_flags, controller_flag};
 use crate::tools::shell::flags::{optional_value, switch, value};
@@ -261,7 +262,7 @@ async fn finish(call: &Call, cluster: &Cluster, key: &str, changed: &[AccessCont
 
 async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     let patterns = acl_selection::patterns(&call.flags)?;
-    let principals = listed_principals(&call.flags)?;
+    let principals = principals(&call.flags, "principal")?;
     let mut acls = BTreeSet::new();
     if patterns.is_empty() {
         acls = cluster.describe_acls(ALL_ACLS).await?;
@@ -270,14 +271,15 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
         acls.extend(cluster.describe_acls(pattern.filter()).await?);
     }
     if call.out.is_json() {
-        acls.retain(|acl| principals.is_empty() || principals.iter().any(|it| **it == *acl.principal));
+        let names = Vec::from_iter(principals.iter().map(ToString::to_string));
+        acls.retain(|acl| names.is_empty() || names.iter().any(|name| **name == *acl.principal));
         call.out.json(&json!({"acls": to_json(&acls)}));
         return Ok(());
     }
     if principals.is_empty() {
         print_by_pattern(call, acls.iter().collect());
     }
-    for principal in principals {
+    for principal in as_java_set(principals) {
         say!(call, "ACLs for principal `{principal}`");
         print_by_pattern(
             call,
@@ -287,16 +289,16 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     Ok(())
 }
 
-/// In the order of Java's set.
-fn listed_principals(flags: &Flags) -> ToolResult<Vec<String>> {
-    let (mut principals, mut seen) = (principals(flags, "principal")?, HashSet::new());
+/// Each name once, in the order of a `HashSet`.
+fn as_java_set(mut principals: Vec<Principal>) -> Vec<String> {
+    let mut seen = HashSet::new();
     principals.retain(|principal| seen.insert(principal.to_string()));
     sort_by_hash(&mut principals, DEFAULT_CAPACITY, |it| {
         java_hash(&it.principal_type)
             .wrapping_mul(31)
             .wrapping_add(java_hash(&it.name))
     });
-    Ok(principals.iter().map(ToString::to_string).collect())
+    principals.iter().map(ToString::to_string).collect()
 }
 
 fn print_by_pattern(call: &Call, sorted: Vec<&AccessControlEntry>) {

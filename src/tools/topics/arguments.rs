@@ -24,7 +24,7 @@ pub(super) fn matching<'a>(pattern: &str, mut names: Vec<&'a str>) -> ToolResult
     Ok(names)
 }
 
-/// Kafka's tool shows topics, and picks the first of several errors, in this order.
+/// Java's order decides which of several errors is reported, and not only how topics are shown.
 pub(super) fn sort_as_admin_client<T>(topics: &mut [(String, T)]) {
     // The client copies its map twice, and the first copy may have more buckets than the second.
     let count = topics.len();
@@ -106,6 +106,7 @@ pub(super) fn configs(arguments: &[String]) -> ToolResult<BTreeMap<String, Strin
         };
         pairs.push((key.to_owned(), value.to_owned()));
     }
+    // Java's order decides which of several unknown keys is reported.
     sort_as_java_hash_map(&mut pairs, |(key, _)| key);
     if let Some((key, _)) = pairs
         .iter()

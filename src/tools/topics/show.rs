@@ -133,12 +133,16 @@ async fn descriptions(
     Ok((topics.collect::<ToolResult<_>>()?, running))
 }
 
+/// True for a config that is not Kafka's default, also if it comes from the broker.
+fn is_override(config: &ConfigEntry) -> bool {
+    config.config_source != ConfigSource::DefaultConfig as i8
+}
+
 struct ShownTopic<'a> {
     name: &'a str,
     topic: &'a TopicDescription,
     replication_factor: usize,
-    /// The configs that are not Kafka's defaults, also those that come from the broker.
-    overrides: Vec<ConfigEntry>,
+    configs: Vec<ConfigEntry>,
     has_heading: bool,
     partitions: Vec<ShownPartition<'a>>,
 }
@@ -155,7 +159,7 @@ impl<'a> ShownTopic<'a> {
     fn new(
         name: &'a str,
         topic: &'a TopicDescription,
-        mut configs: Vec<ConfigEntry>,
+        configs: Vec<ConfigEntry>,
         running: &BTreeSet<i32>,
         reassignments: &'a Reassignments,
     ) -> Self {
@@ -172,13 +176,11 @@ impl<'a> ShownTopic<'a> {
             reassignment: reassignments.get(&TopicPartition::new(name, described.state.index)),
         };
         let partitions = Vec::from_iter(topic.partitions.iter().map(show));
-        sort_as_java_hash_map(&mut configs, |it| it.name.as_str());
-        configs.retain(|it| it.config_source != ConfigSource::DefaultConfig as i8);
         Self {
             name,
             topic,
             replication_factor: partitions.first().map_or(0, ShownPartition::replication_factor),
-            overrides: configs,
+            configs,
             has_heading: true,
             partitions,
         }
@@ -188,7 +190,7 @@ impl<'a> ShownTopic<'a> {
     fn filtered(mut self, flags: &Flags) -> Option<Self> {
         if flags.has("topics-with-overrides") {
             self.partitions.clear();
-            return (!self.overrides.is_empty()).then_some(self);
+            return self.configs.iter().any(is_override).then_some(self);
         }
         let filters = Vec::from_iter(FILTERS.into_iter().filter(|(flag, _)| flags.has(flag)));
         if filters.is_empty() {
@@ -207,12 +209,15 @@ impl<'a> ShownTopic<'a> {
             if !self.topic.id.is_nil() {
                 text += &format!("\tTopicId: {}", directory_id_text(self.topic.id));
             }
+            let mut configs = Vec::from_iter(&self.configs);
+            sort_as_java_hash_map(&mut configs, |config| config.name.as_str());
+            configs.retain(|config| is_override(config));
             let config = |it: &ConfigEntry| format!("{}={}", it.name, it.value.as_deref().unwrap_or("null"));
             text += &format!(
                 "\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}\n",
                 self.topic.partitions.len(),
                 self.replication_factor,
-                joined(self.overrides.iter().map(config), ",")
+                joined(configs.into_iter().map(config), ",")
             );
         }
         text.extend(self.partitions.iter().map(|it| it.text(self.name)));
@@ -221,8 +226,9 @@ impl<'a> ShownTopic<'a> {
 
     fn json(&self) -> Value {
         let configs = self
-            .overrides
+            .configs
             .iter()
+            .filter(|config| is_override(config))
             .map(|it| (it.name.as_str(), it.value.as_deref()));
         json!({
             "name": self.name,

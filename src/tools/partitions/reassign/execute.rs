@@ -13,7 +13,7 @@ use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::tools::partitions::as_java_set;
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
+use crate::tools::shell::java_style::{joined, sort_by_partition_hash};
 use crate::tools::shell::{Call, ToolResult};
 
 const DEFAULT_TIMEOUT_MS: i64 = 10_000;
@@ -38,7 +38,8 @@ pub(super) async fn execute(call: &Call, cluster: &Cluster, plan: &Plan) -> Tool
         return Err(refusal(call, OTHER_MOVES));
     }
     let proposed = plan.assignment();
-    let current = print_rollback_plan(call, cluster, plan, &proposed).await?;
+    let (current, log_dirs) = present_places(call, cluster, plan, &proposed).await?;
+    print_rollback_plan(call, &current, &log_dirs);
     if broker_rate.is_some() || log_dir_rate.is_some() {
         say!(call, "{THROTTLE_WARNING}");
     }
@@ -77,13 +78,14 @@ pub(super) async fn execute(call: &Call, cluster: &Cluster, plan: &Plan) -> Tool
 }
 
 /// Checks that the plan's brokers and partitions exist, and returns where those partitions are now.
-async fn print_rollback_plan(
+async fn present_places(
     call: &Call,
     cluster: &Cluster,
     plan: &Plan,
     proposed: &Assignment,
-) -> ToolResult<Assignment> {
+) -> ToolResult<(Assignment, LogDirs)> {
     let running = cluster.nodes().await?;
+    // Java's order decides which of several unknown brokers is reported.
     for id in as_java_set(plan.brokers().collect()) {
         if running.iter().all(|node| node.id != id) {
             fail!("Unknown broker id {id}");
@@ -92,28 +94,35 @@ async fn print_rollback_plan(
     let topics = proposed.keys().map(|partition| &*partition.topic).collect();
     let mut current = placement::assignment_of(cluster, topics).await?;
     current.retain(|partition, _| proposed.contains_key(partition));
-    let mut missing: Vec<_> = proposed.keys().filter(|it| !current.contains_key(it)).collect();
+    let missing: Vec<_> = proposed.keys().filter(|it| !current.contains_key(it)).collect();
     if !missing.is_empty() {
-        sort_by_hash(&mut missing, DEFAULT_CAPACITY, |it| partition_hash(it));
-        let message = format!("Unable to find partition: {}", joined(missing, ", "));
-        return Err(ClusterError::api(ErrorCode::UnknownTopicOrPartition, message).into());
+        return Err(unable_to_find(missing).into());
     }
     let log_dirs = placement::log_dirs_of(call, cluster, &current, &running).await?;
+    Ok((current, log_dirs))
+}
+
+fn unable_to_find(mut partitions: Vec<&TopicPartition>) -> ClusterError {
+    sort_by_partition_hash(&mut partitions, |partition| partition);
+    let message = format!("Unable to find partition: {}", joined(partitions, ", "));
+    ClusterError::api(ErrorCode::UnknownTopicOrPartition, message)
+}
+
+fn print_rollback_plan(call: &Call, current: &Assignment, log_dirs: &LogDirs) {
     if call.out.is_json() {
         call.out
-            .json(&json!({"rollback": plan::to_json(&current, &log_dirs)}));
+            .json(&json!({"rollback": plan::to_json(current, log_dirs)}));
     } else {
         say!(
             call,
             "Current partition replica assignment\n\n{}\n",
-            plan::to_text(&current, &log_dirs)
+            plan::to_text(current, log_dirs)
         );
         say!(
             call,
             "Save this to use as the --reassignment-json-file option during rollback"
         );
     }
-    Ok(current)
 }
 
 pub(super) async fn cancel(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolResult {

@@ -11,7 +11,7 @@ use crate::common::TopicPartition;
 use crate::common::placement::{UsableBroker, place};
 use crate::tools::partitions::broker_list;
 use crate::tools::partitions::json_file::{JsonFile, duplicates};
-use crate::tools::shell::java_style::{DEFAULT_CAPACITY, list, partition_hash, sort_by_hash};
+use crate::tools::shell::java_style::{list, sort_by_partition_hash};
 use crate::tools::shell::{Call, ToolError, ToolResult};
 
 pub(super) async fn generate(call: &Call, cluster: &Cluster) -> ToolResult {
@@ -91,9 +91,9 @@ fn propose(
     brokers: &[UsableBroker],
     random: &mut fastrand::Rng,
 ) -> ToolResult<Assignment> {
-    // Where the partitions of a topic differ in their replication factor, the first in Java's order decides.
+    // Java's order decides the replication factor of a topic whose partitions differ in it: the first counts.
     let mut partitions: Vec<_> = current.iter().collect();
-    sort_by_hash(&mut partitions, DEFAULT_CAPACITY, |(it, _)| partition_hash(it));
+    sort_by_partition_hash(&mut partitions, |(partition, _)| partition);
     let mut topics = BTreeMap::new();
     for (partition, replicas) in partitions {
         let (count, _) = topics.entry(&partition.topic).or_insert((0, replicas.len()));

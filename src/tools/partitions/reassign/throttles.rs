@@ -1,6 +1,6 @@
 //! Sets and clears the configs that limit the rate at which replicas are copied.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Assignment, Plan};
 use super::plural;
@@ -11,7 +11,7 @@ use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{Cluster, ClusterResult};
 use crate::common::{ConfigResource, TopicPartition};
 use crate::tools::partitions::as_java_set;
-use crate::tools::shell::java_style::{joined, sort_as_java_hash_map};
+use crate::tools::shell::java_style::{distinct, joined, sort_as_java_hash_map};
 use crate::tools::shell::{Call, ToolResult};
 
 /// The replicas that send and receive copies, as the configs of their topic name them.
@@ -102,9 +102,8 @@ pub(super) async fn clear(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolRe
             .collect()
     };
     let running = cluster.nodes().await?;
-    let brokers = as_java_set(running.iter().map(|node| node.id).chain(plan.brokers()).collect());
-    let (ending, ids) = (plural(brokers.len()), joined(&brokers, ","));
-    say!(call, "Clearing broker-level throttles on broker{ending} {ids}");
+    let brokers = distinct(running.iter().map(|node| node.id).chain(plan.brokers()).collect());
+    announce_brokers(call, brokers.clone());
     let rates = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
     alter(
         cluster,
@@ -114,12 +113,10 @@ pub(super) async fn clear(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolRe
     )
     .await?;
 
-    let mut seen = HashSet::new();
-    let topics = plan.entries.iter().map(|(partition, _)| &*partition.topic);
-    let mut topics: Vec<&str> = topics.filter(|name| seen.insert(*name)).collect();
-    sort_as_java_hash_map(&mut topics, |name| name);
-    let (ending, names) = (plural(topics.len()), topics.join(","));
-    say!(call, "Clearing topic-level throttles on topic{ending} {names}");
+    let topics = distinct(Vec::from_iter(
+        plan.entries.iter().map(|(partition, _)| &*partition.topic),
+    ));
+    announce_topics(call, topics.clone());
     let lists = [LEADER_REPLICAS, FOLLOWER_REPLICAS];
     let result = alter(
         cluster,
@@ -130,6 +127,17 @@ pub(super) async fn clear(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolRe
     .await;
     cluster.settle().await;
     Ok(result?)
+}
+
+fn announce_brokers(call: &Call, brokers: Vec<i32>) {
+    let (ending, ids) = (plural(brokers.len()), joined(as_java_set(brokers), ","));
+    say!(call, "Clearing broker-level throttles on broker{ending} {ids}");
+}
+
+fn announce_topics(call: &Call, mut topics: Vec<&str>) {
+    sort_as_java_hash_map(&mut topics, |name| name);
+    let (ending, names) = (plural(topics.len()), topics.join(","));
+    say!(call, "Clearing topic-level throttles on topic{ending} {names}");
 }
 
 fn set(key: &str, value: impl ToString) -> ConfigChange {
