@@ -16,7 +16,7 @@ pub(crate) struct Layout {
     /// By id. Each broker that a partition names is among them.
     pub(crate) brokers: Vec<Broker>,
     /// By name.
-    pub(crate) partitions: Vec<Partition>,
+    pub(crate) partitions: Vec<PartitionLayout>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(super) struct Disk {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Partition {
+pub(crate) struct PartitionLayout {
     pub(super) name: TopicPartition,
     /// The size of its largest replica.
     pub(super) bytes: u64,
@@ -76,9 +76,9 @@ pub(crate) struct Drain {
 
 impl Layout {
     /// A broker that is named only by a partition is down.
-    pub(super) fn new(mut brokers: Vec<Broker>, mut partitions: Vec<Partition>) -> Self {
+    pub(super) fn new(mut brokers: Vec<Broker>, mut partitions: Vec<PartitionLayout>) -> Self {
         let mut ids: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
-        let named = partitions.iter().flat_map(Partition::all_replicas);
+        let named = partitions.iter().flat_map(PartitionLayout::all_replicas);
         let missing = named.map(|replica| replica.broker).filter(|id| ids.insert(*id));
         brokers.extend(missing.map(|id| Broker {
             id,
@@ -106,7 +106,7 @@ impl Layout {
             .collect()
     }
 
-    pub(super) fn partition(&self, name: &TopicPartition) -> Option<&Partition> {
+    pub(super) fn partition(&self, name: &TopicPartition) -> Option<&PartitionLayout> {
         let position = self.partitions.binary_search_by(|each| each.name.cmp(name));
         self.partitions.get(position.ok()?)
     }
@@ -117,7 +117,7 @@ impl Layout {
 
     /// The partitions whose preferred leader could lead, but does not.
     pub(crate) fn due_elections(&self, drain: &Drain) -> Vec<TopicPartition> {
-        let is_due = |partition: &&Partition| {
+        let is_due = |partition: &&PartitionLayout| {
             partition.replicas.first().is_some_and(|first| {
                 partition.leader.is_some_and(|leader| leader != first.broker)
                     && partition.isr.contains(&first.broker)
@@ -156,7 +156,7 @@ impl Disk {
     }
 }
 
-impl Partition {
+impl PartitionLayout {
     pub(super) fn brokers(&self) -> Vec<i32> {
         self.replicas.iter().map(|replica| replica.broker).collect()
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::layout::{Broker, Disk, Drain, Layout, Partition, Replica};
+use super::layout::{Broker, Disk, Drain, Layout, PartitionLayout, Replica};
 use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::cluster_client::admin::reassignments::Reassignment;
-use crate::cluster_client::{self, Cluster, ClusterError, Node};
+use crate::cluster_client::{Cluster, ClusterError, Metadata, Node, Partition};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::tools::shell::ToolResult;
@@ -78,11 +78,7 @@ pub(super) async fn refuse_unknown_brokers(cluster: &Cluster, layout: &Layout, d
 }
 
 /// Metadata leaves out the topics that the user may not describe, and a drain would leave them behind.
-async fn refuse_hidden_topics(
-    cluster: &Cluster,
-    metadata: &cluster_client::Metadata,
-    stored: &Stored,
-) -> ToolResult {
+async fn refuse_hidden_topics(cluster: &Cluster, metadata: &Metadata, stored: &Stored) -> ToolResult {
     let topics = stored.keys().map(|(name, _)| &*name.topic);
     let mut unlisted: Vec<&str> = topics
         .filter(|topic| !metadata.topics.contains_key(*topic))
@@ -138,11 +134,11 @@ fn broker(node: &Node, mut log_dirs: Vec<LogDir>, stored: &mut Stored) -> Broker
 
 fn partition(
     name: TopicPartition,
-    described: &cluster_client::Partition,
+    described: &Partition,
     reassignments: &BTreeMap<TopicPartition, Reassignment>,
     brokers: &[Broker],
     stored: &Stored,
-) -> Partition {
+) -> PartitionLayout {
     let replica = |id: &i32| {
         let found = stored.get(&(name.clone(), *id));
         let broker = brokers.iter().find(|it| it.id == *id && it.is_live);
@@ -168,7 +164,7 @@ fn partition(
             .chain(&removing)
             .any(|it| it.broker == *id && !it.is_offline)
     };
-    Partition {
+    PartitionLayout {
         bytes: replicas
             .iter()
             .chain(&removing)

@@ -1,6 +1,6 @@
 //! Builds layouts for tests, and applies plans to them.
 
-use super::layout::{Broker, Disk, Layout, Partition, Replica};
+use super::layout::{Broker, Disk, Layout, PartitionLayout, Replica};
 use super::planner::{Change, Place};
 use crate::common::TopicPartition;
 
@@ -24,14 +24,14 @@ pub(super) fn roomy_brokers(count: i32) -> Vec<Broker> {
     (0..count).map(|id| broker(id, None, &[1 << 55])).collect()
 }
 
-pub(super) fn partition(topic: &str, index: i32, bytes: u64, brokers: &[i32]) -> Partition {
+pub(super) fn partition(topic: &str, index: i32, bytes: u64, brokers: &[i32]) -> PartitionLayout {
     let replica = |id: &i32| Replica {
         broker: *id,
         disk: Some(0),
         bytes,
         ..Replica::default()
     };
-    Partition {
+    PartitionLayout {
         name: TopicPartition::new(topic, index),
         bytes,
         leader: brokers.first().copied(),

@@ -3,7 +3,7 @@ use std::cell::{Cell, RefCell};
 use futures_util::FutureExt;
 
 use super::*;
-use crate::balance::layout::{Partition, Replica};
+use crate::balance::layout::{PartitionLayout, Replica};
 use crate::balance::planner::{Wishes, plan};
 use crate::balance::test_support::{GIB, partition, roomy_brokers};
 use crate::tools::shell::ToolError;
@@ -104,7 +104,7 @@ impl Model {
         Ok(executor.tally)
     }
 
-    fn edit(&self, name: &TopicPartition, edit: impl FnOnce(&mut Partition)) {
+    fn edit(&self, name: &TopicPartition, edit: impl FnOnce(&mut PartitionLayout)) {
         edit(
             self.layout
                 .borrow_mut()
@@ -115,7 +115,7 @@ impl Model {
         );
     }
 
-    fn moving(&self) -> Vec<Partition> {
+    fn moving(&self) -> Vec<PartitionLayout> {
         self.layout
             .borrow()
             .partitions
@@ -131,7 +131,7 @@ impl Model {
     }
 }
 
-fn retarget(partition: &mut Partition, target: Option<&Vec<i32>>) {
+fn retarget(partition: &mut PartitionLayout, target: Option<&Vec<i32>>) {
     let old: Vec<Replica> = partition
         .all_replicas()
         .filter(|it| !partition.adding.contains(&it.broker))

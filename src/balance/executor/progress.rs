@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
-use crate::balance::layout::{Layout, Partition};
+use crate::balance::layout::{Layout, PartitionLayout};
 use crate::balance::planner::Change;
 use crate::common::TopicPartition;
 use crate::tools::shell::units::{bytes, duration, listed};
@@ -54,7 +54,7 @@ impl Meter {
         &mut self,
         now: Duration,
         layout: &Layout,
-        running: &[&Partition],
+        running: &[&PartitionLayout],
         waiting: impl Iterator<Item = &'a Change>,
     ) -> Progress {
         let mut progress = Progress::default();
@@ -110,7 +110,7 @@ impl Meter {
 }
 
 /// A broker's copies between its own disks have a throttle of their own, and so count as a further receiver.
-fn receiver_count(running: &[&Partition]) -> usize {
+fn receiver_count(running: &[&PartitionLayout]) -> usize {
     let mut receivers = BTreeSet::new();
     for partition in running {
         let between_disks = partition.replicas.iter().filter(|it| it.future.is_some());
@@ -120,7 +120,7 @@ fn receiver_count(running: &[&Partition]) -> usize {
     receivers.len()
 }
 
-fn left_bytes(partition: &Partition) -> u64 {
+fn left_bytes(partition: &PartitionLayout) -> u64 {
     let copies = partition.replicas.iter().filter_map(|replica| {
         let lags = partition.adding.contains(&replica.broker) && !partition.isr.contains(&replica.broker);
         replica
@@ -133,7 +133,7 @@ fn left_bytes(partition: &Partition) -> u64 {
         .fold(0, u64::saturating_add)
 }
 
-fn stall_cause(layout: &Layout, partition: &Partition) -> String {
+fn stall_cause(layout: &Layout, partition: &PartitionLayout) -> String {
     let down = listed(partition.adding.iter().filter(|id| !layout.is_live(**id)));
     match partition.leader {
         None => "it has no leader".to_owned(),
@@ -172,7 +172,7 @@ mod progress_test {
             bytes: copied_bytes,
             ..Replica::default()
         };
-        let partition = Partition {
+        let partition = PartitionLayout {
             name: TopicPartition::new("orders", 0),
             bytes: 10_000_000,
             leader: Some(1),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::journal::Journal;
 use super::{PARTITIONS_PER_REQUEST, Refusals};
-use crate::balance::layout::{BRIM_PERCENT, Drain, Layout, Partition};
+use crate::balance::layout::{BRIM_PERCENT, Drain, Layout, PartitionLayout};
 use crate::balance::planner::{Change, Place};
 use crate::common::TopicPartition;
 
@@ -80,7 +80,7 @@ impl<'a> Schedule<'a> {
 
 /// Without a leader nobody knows which replica has all records. A new target for a partition that is being
 /// moved would replace somebody's, and could remove a replica before its successor is in sync.
-fn is_current(layout: &Layout, partition: &Partition, change: &Change) -> bool {
+fn is_current(layout: &Layout, partition: &PartitionLayout, change: &Change) -> bool {
     let is_open = |to: &Place| {
         let disks = layout
             .broker(to.broker)
@@ -103,7 +103,7 @@ fn disk_at(layout: &Layout, place: &Place) -> usize {
         .unwrap_or(0)
 }
 
-fn weight(partition: &Partition) -> usize {
+fn weight(partition: &PartitionLayout) -> usize {
     if partition.bytes < SMALL_BYTES {
         1
     } else {
@@ -156,8 +156,8 @@ impl Usage {
 }
 
 /// Our own moves, and those of others that keep something on what is drained and can make progress.
-pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) -> Vec<&'a Partition> {
-    let is_awaited = |it: &&Partition| {
+pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) -> Vec<&'a PartitionLayout> {
+    let is_awaited = |it: &&PartitionLayout| {
         let can_end = it.leader.is_some() && it.adding.iter().all(|id| layout.is_live(*id));
         journal.started.contains_key(&it.name)
             || (can_end && it.all_replicas().any(|it| drain.covers(layout, it)))
@@ -171,7 +171,7 @@ pub(super) fn awaited<'a>(layout: &'a Layout, journal: &Journal, drain: &Drain) 
 }
 
 /// Without one, a controller that may elect uncleanly would delete the only replicas with all records.
-pub(super) fn has_old_copy(partition: &Partition, isr: &[i32]) -> bool {
+pub(super) fn has_old_copy(partition: &PartitionLayout, isr: &[i32]) -> bool {
     let mut old = partition
         .all_replicas()
         .filter(|it| !partition.adding.contains(&it.broker));

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 
 use super::*;
-use crate::balance::layout::{BRIM_PERCENT, Broker, FILL_PERCENT, FULL_PERCENT, Partition, Replica};
+use crate::balance::layout::{BRIM_PERCENT, Broker, FILL_PERCENT, FULL_PERCENT, PartitionLayout, Replica};
 use crate::balance::test_support::{GIB, applied, broker, disk_at, partition, roomy_brokers};
 
 const SEEDS: u64 = 400;
@@ -34,7 +34,7 @@ fn for_each_seed(test: impl Fn(&mut Rng)) {
 }
 
 /// Topics of uneven sizes, mostly on the first brokers.
-fn random_partitions(random: &mut Rng, brokers: &[Broker]) -> Vec<Partition> {
+fn random_partitions(random: &mut Rng, brokers: &[Broker]) -> Vec<PartitionLayout> {
     let mut partitions = Vec::new();
     for topic in 0..random.usize(1..8) {
         let (factor, bytes_max) = (random.usize(1..=brokers.len().min(3)), GIB << random.u32(0..5));
@@ -118,7 +118,7 @@ fn random_wishes(random: &mut Rng, layout: &Layout) -> Wishes {
     }
 }
 
-fn racks_of(layout: &Layout, partition: &Partition) -> usize {
+fn racks_of(layout: &Layout, partition: &PartitionLayout) -> usize {
     let brokers = partition
         .replicas
         .iter()
@@ -156,10 +156,11 @@ fn missed_goals(layout: &Layout, wishes: &Wishes) -> BTreeSet<Goal> {
         .iter()
         .filter(|it| it.disks.iter().any(|it| it.is_open()))
         .collect();
-    let on = |it: &Partition, broker: &Broker| it.brokers().contains(&broker.id);
-    let is_uneven =
-        |some: &[Partition]| spread(open.iter().map(|b| some.iter().filter(|it| on(it, b)).count())) > 1;
-    let could_spread = |it: &Partition| {
+    let on = |it: &PartitionLayout, broker: &Broker| it.brokers().contains(&broker.id);
+    let is_uneven = |some: &[PartitionLayout]| {
+        spread(open.iter().map(|b| some.iter().filter(|it| on(it, b)).count())) > 1
+    };
+    let could_spread = |it: &PartitionLayout| {
         let live = it.replicas.iter().filter(|it| layout.is_live(it.broker));
         let has_rack = |rack| {
             live.clone()

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use super::{Change, Goal, Load, Move, Place, Wishes};
-use crate::balance::layout::{Disk, FILL_PERCENT, Layout, Partition, Replica};
+use crate::balance::layout::{Disk, FILL_PERCENT, Layout, PartitionLayout, Replica};
 
 /// The replicas of a topic with no more partitions are counted when needed, which saves a table for each.
 const SMALL_TOPIC_PARTITIONS: usize = 8;
@@ -111,7 +111,7 @@ impl<'a> State<'a> {
         state
     }
 
-    fn add(&mut self, partition: &Partition) {
+    fn add(&mut self, partition: &PartitionLayout) {
         let slot = |replica: &Replica| {
             let broker = self.layout.brokers.partition_point(|it| it.id < replica.broker);
             let future = replica.future.map(|(disk, _)| disk);
@@ -325,7 +325,7 @@ impl<'a> State<'a> {
                 log_dir,
             }
         };
-        let change = |(partition, slots): (&Partition, &Vec<Slot>)| {
+        let change = |(partition, slots): (&PartitionLayout, &Vec<Slot>)| {
             let moved = slots
                 .iter()
                 .filter(|it| it.has_left() || (it.at != it.home && it.home.disk.is_some()));
