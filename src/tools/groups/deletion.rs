@@ -23,7 +23,7 @@ pub(super) async fn delete(session: &Session<'_>) -> Outcome {
         Kind::Consumer => Vec::new(),
         _ => take_unfit(session, &mut groups).await?,
     };
-    // Java's order decides in which order the internal topics of the groups are looked up and deleted.
+    // Java's order decides in which order the internal topics of the groups are looked up.
     sort_as_java_hash_map(&mut groups, |group| group);
     let topics = match session.has("delete-all-internal-topics") {
         true => internal_topics::of_groups(session, &groups).await,
@@ -37,6 +37,7 @@ pub(super) async fn delete(session: &Session<'_>) -> Outcome {
             Err(error) => refused.push((group, error)),
         }
     }
+    // Java's order decides in which order their internal topics are deleted.
     sort_as_java_hash_map(&mut deleted, |group| group);
     let topic_failures = internal_topics::delete_with_groups(session, &deleted, &topics).await;
     report(session, &deleted, unfit, refused);
