@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::Endpoint;
+use super::RaftEndpoint;
 use crate::config::KafkaConfig;
 use crate::log::LogConfig;
 
@@ -15,10 +15,10 @@ pub struct RaftConfig {
     pub directory_id: Uuid,
     pub cluster_id: String,
     /// The advertised controller listeners. A node that is only a broker has none.
-    pub listeners: Vec<Endpoint>,
+    pub listeners: Vec<RaftEndpoint>,
     /// `controller.quorum.voters`; empty with a dynamic quorum.
-    pub static_voters: Vec<(i32, Endpoint)>,
-    pub bootstrap_servers: Vec<Endpoint>,
+    pub static_voters: Vec<(i32, RaftEndpoint)>,
+    pub bootstrap_servers: Vec<RaftEndpoint>,
     /// The first of `controller.listener.names`. This node reaches the voters by it.
     pub listener_name: Arc<str>,
     /// A node without the controller role is always an observer.
@@ -85,12 +85,17 @@ impl RaftConfig {
         let listeners = config
             .advertised_controller_listeners
             .iter()
-            .map(|listener| Endpoint::new(&listener.listener_name, &listener.host, listener.port))
+            .map(|listener| RaftEndpoint::new(&listener.listener_name, &listener.host, listener.port))
             .collect();
         let static_voters = config
             .controller_quorum_voters
             .iter()
-            .map(|voter| (voter.id, Endpoint::new(quorum_listener, &voter.host, voter.port)))
+            .map(|voter| {
+                (
+                    voter.id,
+                    RaftEndpoint::new(quorum_listener, &voter.host, voter.port),
+                )
+            })
             .collect();
         Self {
             listeners,
@@ -98,7 +103,7 @@ impl RaftConfig {
             bootstrap_servers: config
                 .controller_quorum_bootstrap_servers
                 .iter()
-                .map(|(host, port)| Endpoint::new(quorum_listener, host, *port))
+                .map(|(host, port)| RaftEndpoint::new(quorum_listener, host, *port))
                 .collect(),
             listener_name: quorum_listener.into(),
             is_controller: config.is_controller(),

@@ -34,7 +34,7 @@ fn config_of_a_dynamic_quorum_has_its_listeners_and_no_static_voters() {
     assert_eq!(raft.static_voters, []);
     assert_eq!(
         raft.listeners,
-        [Endpoint {
+        [RaftEndpoint {
             name: "CONTROLLER".into(),
             host: "localhost".into(),
             port: 9093,

@@ -28,6 +28,8 @@ mod types;
 // Programs know these modules by their paths without the folder.
 pub use files::storage;
 pub use machine::rpc;
+// Programs know this type by its first name.
+pub use types::RaftEndpoint as Endpoint;
 
 #[cfg(test)]
 pub use config::PlantedBug;
@@ -41,8 +43,8 @@ pub use runtime::client::RaftClient;
 pub use runtime::driver::RaftDriver;
 pub(crate) use runtime::status::QuorumContact;
 pub use types::{
-    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, Endpoint, LeaderAndEpoch,
-    MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, VersionedRecord,
+    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, LeaderAndEpoch,
+    MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftEndpoint, VersionedRecord,
 };
 
 pub use crate::protocol::records::metadata::MetadataRecord;

@@ -81,13 +81,13 @@ pub const MAX_KRAFT_VERSION: i16 = 1;
 
 /// Where a node listens, under a listener's name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Endpoint {
+pub struct RaftEndpoint {
     pub name: Arc<str>,
     pub host: Arc<str>,
     pub port: u16,
 }
 
-impl Endpoint {
+impl RaftEndpoint {
     pub fn new(name: &str, host: &str, port: u16) -> Self {
         Self {
             name: name.into(),

@@ -12,6 +12,7 @@ use crate::protocol::StrBytes;
 use crate::protocol::messages::{
     ControllerRegistrationRequest, broker_registration_request, controller_registration_request,
 };
+use crate::raft::RaftEndpoint;
 
 /// Fills in the host name where none is given, and the port that the system picked where it is 0.
 pub(super) fn resolve(advertised: &[Endpoint], bound: &[BoundListener]) -> Vec<Endpoint> {
@@ -34,8 +35,8 @@ pub(super) fn text_of(endpoints: &[Endpoint]) -> String {
         .join(", ")
 }
 
-pub(super) fn raft_endpoint(endpoint: &Endpoint) -> crate::raft::Endpoint {
-    crate::raft::Endpoint {
+pub(super) fn raft_endpoint(endpoint: &Endpoint) -> RaftEndpoint {
+    RaftEndpoint {
         name: endpoint.listener_name.as_str().into(),
         host: endpoint.host.as_str().into(),
         port: endpoint.port,

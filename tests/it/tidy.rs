@@ -304,6 +304,23 @@ fn functions_fit_the_page() {
     fail_with("functions whose bodies have over 70 lines", offences);
 }
 
+/// The generated messages are exempt, because they have Kafka's names. A `pub use` may keep an old name.
+#[test]
+fn types_are_imported_by_their_own_names() {
+    let mut offences = Vec::new();
+    for (name, text) in sources() {
+        for statement in code_of(&text).split(';').map(str::trim) {
+            let is_ours = statement.starts_with("use crate::") || statement.starts_with("use super::");
+            let mut aliases = statement.split(" as ").skip(1);
+            let renames_type = aliases.any(|alias| alias.starts_with(char::is_uppercase));
+            if is_ours && renames_type && !statement.starts_with("use crate::protocol::") {
+                offences.push(format!("{name}: {statement}"));
+            }
+        }
+    }
+    fail_with("types with a second name: rename the definition", offences);
+}
+
 #[test]
 fn folders_stay_small() {
     let mut counts = BTreeMap::<String, usize>::new();

@@ -11,7 +11,7 @@ use crate::protocol::messages::describe_quorum_response::{
 use crate::protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::raft::rpc::{QuorumDescription, RaftRequest, RaftResponse, ReplicaStatus};
-use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, Endpoint};
+use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, RaftEndpoint};
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 
 pub async fn handle(
@@ -104,8 +104,8 @@ fn replica_state(version: i16, status: &ReplicaStatus) -> ReplicaState {
     state
 }
 
-fn node((id, endpoints): &(i32, Vec<Endpoint>)) -> Node {
-    let listener = |endpoint: &Endpoint| {
+fn node((id, endpoints): &(i32, Vec<RaftEndpoint>)) -> Node {
+    let listener = |endpoint: &RaftEndpoint| {
         Listener::default()
             .with_name(StrBytes::from_string(endpoint.name.to_string()))
             .with_host(StrBytes::from_string(endpoint.host.to_string()))

@@ -19,7 +19,7 @@ fn description() -> QuorumDescription {
         observers: vec![status(7)],
         nodes: vec![(
             1,
-            vec![Endpoint {
+            vec![RaftEndpoint {
                 name: "CONTROLLER".into(),
                 host: "localhost".into(),
                 port: 9093,

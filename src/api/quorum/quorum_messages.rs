@@ -29,7 +29,7 @@ macro_rules! endpoints {
     ($listeners:expr) => {
         $listeners
             .iter()
-            .map(|listener| $crate::raft::Endpoint::new(&listener.name, &listener.host, listener.port))
+            .map(|listener| $crate::raft::RaftEndpoint::new(&listener.name, &listener.host, listener.port))
             .collect()
     };
 }

@@ -7,8 +7,8 @@ use std::collections::HashSet;
 
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::group::subscription_regex::SubscriptionRegex;
-use crate::coordinator::transaction::{TransactionMetadata, TransactionState as State};
-use crate::protocol::messages::list_transactions_response::TransactionState;
+use crate::coordinator::transaction::{TransactionMetadata, TransactionState};
+use crate::protocol::messages::list_transactions_response::TransactionState as ListedTransaction;
 use crate::protocol::messages::{
     ListTransactionsRequest, ListTransactionsResponse, ProducerId, TransactionalId,
 };
@@ -20,7 +20,7 @@ pub async fn handle(
     request: ListTransactionsRequest,
 ) -> Result<Reply<ListTransactionsResponse>, ApiError> {
     let mut response = ListTransactionsResponse::default();
-    let is_known = |name: &StrBytes| State::is_known_name(name);
+    let is_known = |name: &StrBytes| TransactionState::is_known_name(name);
     response.unknown_state_filters = distinct(request.state_filters.iter().filter(|name| !is_known(name)));
     let filter = TransactionFilter {
         states: distinct(request.state_filters.iter().filter(|name| is_known(name))),
@@ -40,7 +40,7 @@ pub async fn handle(
         )
     });
     let state = |metadata: &TransactionMetadata| {
-        TransactionState::default()
+        ListedTransaction::default()
             .with_transactional_id(TransactionalId(metadata.transactional_id.clone()))
             .with_producer_id(ProducerId(metadata.producer_id))
             .with_transaction_state(StrBytes::from_static_str(metadata.state.name()))

@@ -3,7 +3,7 @@ use super::*;
 fn metadata() -> TransactionMetadata {
     let id = StrBytes::from_static_str("orders-7");
     let mut metadata = TransactionMetadata::new(id, 5, 60_000, 1_000);
-    metadata.state = State::Ongoing;
+    metadata.state = TransactionState::Ongoing;
     metadata.start_timestamp_ms = 1_000;
     metadata
 }

@@ -10,23 +10,23 @@ use crate::coordinator::share::shard::shard_test::{TOPIC, initialize, key, topic
 use crate::coordinator::share::state_batches::state_batches_test::batches;
 use crate::metadata::MetadataProvenance;
 use crate::protocol::records::metadata::MetadataRecord;
-use crate::replica::test_support::{Fixture as Node, broker, removed};
+use crate::replica::test_support::{Fixture, broker, removed};
 
-struct Fixture {
-    node: Node,
+struct ServiceFixture {
+    node: Fixture,
     metadata: MetadataCache,
     service: Arc<ShareCoordinatorService>,
     persister: SharePersister,
 }
 
-impl Fixture {
+impl ServiceFixture {
     fn new() -> Arc<Self> {
         let config = KafkaConfig::development_with(&[
             ("share.coordinator.snapshot.update.records.per.snapshot", "10"),
             ("share.coordinator.state.topic.num.partitions", "1"),
         ])
         .unwrap();
-        let (node, metadata) = (Node::new(), MetadataCache::new(MetadataImage::empty()));
+        let (node, metadata) = (Fixture::new(), MetadataCache::new(MetadataImage::empty()));
         let log = Arc::new(ReplicaLog::new(node.manager.clone()));
         let settings = ShareCoordinatorConfig::new(&config);
         let service = ShareCoordinatorService::new(
@@ -98,7 +98,7 @@ impl Fixture {
 
 #[tokio::test]
 async fn coordinator_that_loads_right_after_pruning_has_the_idle_and_the_busy_key() {
-    let (fixture, idle, busy) = (Fixture::with_state_topic(), key("g", 0), key("g", 1));
+    let (fixture, idle, busy) = (ServiceFixture::with_state_topic(), key("g", 0), key("g", 1));
     fixture.execute(&busy, initialize(2, 0)).await.unwrap();
     for start in 0..30 {
         if start == 15 {
@@ -141,7 +141,7 @@ async fn coordinator_that_loads_right_after_pruning_has_the_idle_and_the_busy_ke
 
 #[tokio::test]
 async fn deleted_topic_loses_its_state_and_is_not_waited_for() {
-    let fixture = Fixture::with_state_topic();
+    let fixture = ServiceFixture::with_state_topic();
     fixture.execute(&key("g", 0), initialize(2, 0)).await.unwrap();
     fixture.publish(&[removed(TOPIC)]);
     while fixture.offsets().1 < 2 {
@@ -157,7 +157,7 @@ async fn deleted_topic_loses_its_state_and_is_not_waited_for() {
 
 #[tokio::test(start_paused = true)]
 async fn persister_gives_up_when_there_is_no_coordinator() {
-    let (fixture, started) = (Fixture::new(), Instant::now());
+    let (fixture, started) = (ServiceFixture::new(), Instant::now());
     let error = fixture.persister.read_state(&key("g", 0), 0).await.unwrap_err();
     assert_eq!(
         (error.code, started.elapsed().as_secs()),

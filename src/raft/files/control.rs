@@ -5,13 +5,13 @@
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::leader_change_message::Voter as LeaderChangeVoter;
-use kafka_protocol::messages::voters_record::{Endpoint as VotersEndpoint, KRaftVersionFeature, Voter};
+use kafka_protocol::messages::voters_record::{Endpoint, KRaftVersionFeature, Voter};
 use kafka_protocol::messages::{
     KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
-use crate::raft::Endpoint;
+use crate::raft::RaftEndpoint;
 use crate::raft::machine::voters::{ReplicaKey, VoterNode, VoterSet};
 use crate::record::control_record::ControlRecordType;
 
@@ -155,8 +155,8 @@ fn voters_record(voters: &VoterSet) -> VotersRecord {
     VotersRecord::default().with_voters(voters.nodes().map(voter).collect())
 }
 
-fn voters_endpoint(endpoint: &Endpoint) -> VotersEndpoint {
-    VotersEndpoint::default()
+fn voters_endpoint(endpoint: &RaftEndpoint) -> Endpoint {
+    Endpoint::default()
         .with_name(StrBytes::from_string(endpoint.name.to_string()))
         .with_host(StrBytes::from_string(endpoint.host.to_string()))
         .with_port(endpoint.port)
@@ -169,7 +169,7 @@ fn voter_set(record: VotersRecord) -> VoterSet {
             endpoints: voter
                 .endpoints
                 .iter()
-                .map(|endpoint| Endpoint {
+                .map(|endpoint| RaftEndpoint {
                     name: endpoint.name.as_str().into(),
                     host: endpoint.host.as_str().into(),
                     port: endpoint.port,

@@ -17,7 +17,7 @@ fn golden_voters() -> VoterSet {
     let directory = URL_SAFE_NO_PAD.decode("kOu7mjfXTleMVbrYKdNgfw").unwrap();
     VoterSet::new([VoterNode {
         key: ReplicaKey::new(1, Uuid::from_slice(&directory).unwrap()),
-        endpoints: vec![Endpoint {
+        endpoints: vec![RaftEndpoint {
             name: "CONTROLLER".into(),
             host: "127.0.0.1".into(),
             port: 59093,

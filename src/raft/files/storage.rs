@@ -14,7 +14,9 @@ use super::snapshot::{SnapshotReader, SnapshotWriter, snapshot_path};
 use crate::io::disk::Disk;
 use crate::protocol::records::metadata::MetadataRecord;
 use crate::raft::machine::voters::{ReplicaKey, VoterNode, VoterSet};
-use crate::raft::{BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_NAME, Endpoint, RaftError, VersionedRecord};
+use crate::raft::{
+    BOOTSTRAP_SNAPSHOT_ID, CLUSTER_METADATA_TOPIC_NAME, RaftEndpoint, RaftError, VersionedRecord,
+};
 use crate::record::reader::DECODED_SIZE_MAX;
 use crate::record::{BatchHeader, records_of_bounded};
 
@@ -30,7 +32,7 @@ pub fn metadata_partition_dir(metadata_log_dir: &Path) -> PathBuf {
 pub struct BootstrapVoter {
     pub voter_id: i32,
     pub voter_directory_id: Uuid,
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<RaftEndpoint>,
 }
 
 /// What the 0-0 checkpoint of a freshly formatted controller holds.

@@ -12,7 +12,7 @@ use super::rpc::{
 };
 use super::voters::ReplicaKey;
 use crate::protocol::ErrorCode;
-use crate::raft::{Endpoint, OffsetAndEpoch};
+use crate::raft::{OffsetAndEpoch, RaftEndpoint};
 
 /// Higher epochs from other nodes are refused. No cluster has had so many elections, and a stored epoch near
 /// `i32::MAX` would leave no room for the next one.
@@ -485,7 +485,7 @@ impl RaftNode {
         &mut self,
         id: i32,
         epoch: i32,
-        endpoints: Vec<Endpoint>,
+        endpoints: Vec<RaftEndpoint>,
         log: &dyn LogView,
     ) -> Result<(), ErrorCode> {
         self.validate_sender(id, epoch)?;

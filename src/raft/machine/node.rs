@@ -20,7 +20,7 @@ use super::voters::{QuorumHistory, ReplicaKey, VoterNode};
 use crate::protocol::ErrorCode;
 use crate::raft::files::control::ControlRecord;
 use crate::raft::{
-    Endpoint, LeaderAndEpoch, MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftConfig,
+    LeaderAndEpoch, MAX_KRAFT_VERSION, MIN_KRAFT_VERSION, OffsetAndEpoch, RaftConfig, RaftEndpoint,
 };
 
 /// Both clocks at the moment of a step.
@@ -131,7 +131,7 @@ pub struct RaftNode {
     pub(in crate::raft) voted: Option<ReplicaKey>,
     /// The leader of `epoch`, even if it has resigned or cannot be reached.
     pub(in crate::raft) leader_id: Option<i32>,
-    pub(in crate::raft) leader_endpoints: Vec<Endpoint>,
+    pub(in crate::raft) leader_endpoints: Vec<RaftEndpoint>,
     pub(in crate::raft) role: QuorumRole,
     /// When the fetch timer or the election timer of the role expires.
     pub(super) role_deadline_ms: i64,
@@ -327,19 +327,19 @@ impl RaftNode {
         }
     }
 
-    pub(in crate::raft) fn leader_endpoint(&self) -> Option<Endpoint> {
+    pub(in crate::raft) fn leader_endpoint(&self) -> Option<RaftEndpoint> {
         self.quorum_endpoint(&self.leader_endpoints)
     }
 
     /// Chooses the listener by which this node reaches another one.
-    pub(super) fn quorum_endpoint(&self, endpoints: &[Endpoint]) -> Option<Endpoint> {
+    pub(super) fn quorum_endpoint(&self, endpoints: &[RaftEndpoint]) -> Option<RaftEndpoint> {
         let named = endpoints
             .iter()
             .find(|endpoint| endpoint.name == self.config.listener_name);
         named.or(endpoints.first()).cloned()
     }
 
-    pub(super) fn other_voters(&self) -> Vec<(ReplicaKey, Endpoint)> {
+    pub(super) fn other_voters(&self) -> Vec<(ReplicaKey, RaftEndpoint)> {
         let others = self
             .quorum
             .last_voters()
@@ -384,7 +384,7 @@ impl RaftNode {
     pub(in crate::raft) fn send(
         &mut self,
         purpose: RequestPurpose,
-        to: Endpoint,
+        to: RaftEndpoint,
         build: impl FnOnce(&Self) -> RaftRequest,
     ) {
         let lane = (purpose, to);

@@ -19,8 +19,8 @@ fn local() -> ReplicaKey {
     ReplicaKey::new(1, DIRECTORY)
 }
 
-fn endpoint(port: u16) -> Endpoint {
-    Endpoint {
+fn endpoint(port: u16) -> RaftEndpoint {
+    RaftEndpoint {
         name: "CONTROLLER".into(),
         host: "localhost".into(),
         port,
@@ -878,7 +878,7 @@ fn pre_vote_asked_of_a_resigned_leader_is_granted() {
 
 // ---- BeginQuorumEpoch, EndQuorumEpoch
 
-fn begin(leader_id: i32, leader_epoch: i32, leader_endpoints: Vec<Endpoint>) -> BeginEpoch {
+fn begin(leader_id: i32, leader_epoch: i32, leader_endpoints: Vec<RaftEndpoint>) -> BeginEpoch {
     BeginEpoch {
         cluster_id: None,
         voter: None,

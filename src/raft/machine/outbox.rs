@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::rpc::RequestId;
-use crate::raft::Endpoint;
+use crate::raft::RaftEndpoint;
 
 /// Why a request is sent. For each purpose, at most one request to an endpoint is in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +28,7 @@ pub enum RequestPurpose {
     CheckNewVoter,
 }
 
-pub type Lane = (RequestPurpose, Endpoint);
+pub type Lane = (RequestPurpose, RaftEndpoint);
 
 /// The pause between retries grows to this multiple of `controller.quorum.retry.backoff.ms`.
 const BACKOFF_FACTOR_MAX: i64 = 10;

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::voters::{ReplicaKey, VoterNode};
 use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::{Endpoint, OffsetAndEpoch};
+use crate::raft::{OffsetAndEpoch, RaftEndpoint};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RaftRequest {
@@ -50,7 +50,7 @@ pub struct RequestId(pub u64);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutgoingRequest {
     pub id: RequestId,
-    pub to: Endpoint,
+    pub to: RaftEndpoint,
     pub request: RaftRequest,
 }
 
@@ -109,7 +109,7 @@ pub struct BeginEpoch {
     pub leader_id: i32,
     pub leader_epoch: i32,
     /// Version 0 has none, and the receiver looks in its voter set.
-    pub leader_endpoints: Vec<Endpoint>,
+    pub leader_endpoints: Vec<RaftEndpoint>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,7 +118,7 @@ pub struct EndEpoch {
     pub leader_id: i32,
     pub leader_epoch: i32,
     pub preferred_candidates: Vec<ReplicaKey>,
-    pub leader_endpoints: Vec<Endpoint>,
+    pub leader_endpoints: Vec<RaftEndpoint>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,7 +126,7 @@ pub struct AddVoter {
     pub cluster_id: Option<String>,
     pub timeout_ms: i32,
     pub voter: ReplicaKey,
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<RaftEndpoint>,
     pub ack_when_committed: bool,
 }
 
@@ -149,7 +149,7 @@ pub struct CurrentLeader {
     pub leader_id: Option<i32>,
     pub epoch: i32,
     /// A response carries only the endpoint of the listener on which the request arrived.
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<RaftEndpoint>,
 }
 
 impl CurrentLeader {
@@ -165,7 +165,7 @@ impl CurrentLeader {
         self.leader_id.unwrap_or(-1)
     }
 
-    pub fn endpoint(&self, listener_name: &str) -> Option<&Endpoint> {
+    pub fn endpoint(&self, listener_name: &str) -> Option<&RaftEndpoint> {
         self.endpoints
             .iter()
             .find(|endpoint| &*endpoint.name == listener_name)
@@ -268,7 +268,7 @@ pub struct QuorumDescription {
     pub voters: Vec<ReplicaStatus>,
     pub observers: Vec<ReplicaStatus>,
     /// The voters' listeners.
-    pub nodes: Vec<(i32, Vec<Endpoint>)>,
+    pub nodes: Vec<(i32, Vec<RaftEndpoint>)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

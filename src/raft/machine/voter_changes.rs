@@ -12,7 +12,7 @@ use super::roles::{LeaderContact, QuorumRole};
 use super::rpc::{AddVoter, RaftRequest, RaftResponse, RemoveVoter, SendFailure, SendResult, UpdateVoter};
 use super::voters::{ReplicaKey, VoterNode, VoterSet};
 use crate::protocol::{ApiError, ErrorCode};
-use crate::raft::Endpoint;
+use crate::raft::RaftEndpoint;
 use crate::raft::files::control::ControlRecord;
 
 /// The one change that the leader is working on.
@@ -94,7 +94,7 @@ impl RaftNode {
         Ok(())
     }
 
-    fn has_quorum_listener(&self, endpoints: &[Endpoint]) -> bool {
+    fn has_quorum_listener(&self, endpoints: &[RaftEndpoint]) -> bool {
         endpoints
             .iter()
             .any(|endpoint| endpoint.name == self.config.listener_name)
@@ -118,7 +118,7 @@ impl RaftNode {
             return Err(invalid("Add voter request didn't include a valid voter"));
         }
         if !self.has_quorum_listener(&request.endpoints) {
-            let text = |endpoint: &Endpoint| {
+            let text = |endpoint: &RaftEndpoint| {
                 format!(
                     "ListenerName({})={}/<unresolved>:{}",
                     endpoint.name, endpoint.host, endpoint.port

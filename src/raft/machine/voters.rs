@@ -12,7 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use uuid::Uuid;
 
 use crate::raft::files::control::ControlRecord;
-use crate::raft::{Endpoint, OffsetAndEpoch};
+use crate::raft::{OffsetAndEpoch, RaftEndpoint};
 
 /// A node and the directory of its metadata log. Static voters and old request versions name no directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,7 +43,7 @@ impl ReplicaKey {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VoterNode {
     pub key: ReplicaKey,
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<RaftEndpoint>,
     pub min_kraft_version: i16,
     pub max_kraft_version: i16,
 }
@@ -128,7 +128,7 @@ impl VoterSet {
     }
 
     /// The result is empty if `id` is not a voter.
-    pub fn endpoints(&self, id: i32) -> &[Endpoint] {
+    pub fn endpoints(&self, id: i32) -> &[RaftEndpoint] {
         self.voters.get(&id).map_or(&[], |voter| &voter.endpoints)
     }
 

@@ -11,7 +11,7 @@ use crate::raft::machine::rpc::{
     AddVoter, BeginEpoch, Candidacy, CurrentLeader, EndEpoch, FetchAnswer, FetchContent, MetadataFetch,
     RaftResponse, RemoveVoter, SnapshotFetch, SnapshotSlice, UpdateVoter, VoterKey,
 };
-use crate::raft::{CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, Endpoint, OffsetAndEpoch};
+use crate::raft::{CLUSTER_METADATA_TOPIC_ID, CLUSTER_METADATA_TOPIC_NAME, OffsetAndEpoch, RaftEndpoint};
 
 const FIRST_FETCH_VERSION_WITH_REPLICA_STATE: i16 = 15;
 
@@ -19,7 +19,7 @@ const FIRST_FETCH_VERSION_WITH_REPLICA_STATE: i16 = 15;
 
 macro_rules! listeners {
     ($listener:ty, $endpoints:expr) => {{
-        let convert = |endpoint: &Endpoint| {
+        let convert = |endpoint: &RaftEndpoint| {
             let mut listener = <$listener>::default();
             listener.name = text(&endpoint.name);
             listener.host = text(&endpoint.host);
@@ -57,12 +57,12 @@ pub fn metadata_topic_name() -> TopicName {
     TopicName(StrBytes::from_static_str(CLUSTER_METADATA_TOPIC_NAME))
 }
 
-fn endpoint(listener: &str, host: &str, port: impl TryInto<u16>) -> Option<Endpoint> {
+fn endpoint(listener: &str, host: &str, port: impl TryInto<u16>) -> Option<RaftEndpoint> {
     let port = port.try_into().ok()?;
-    (!host.is_empty()).then(|| Endpoint::new(listener, host, port))
+    (!host.is_empty()).then(|| RaftEndpoint::new(listener, host, port))
 }
 
-fn current_leader(id: BrokerId, epoch: i32, endpoint: Option<Endpoint>) -> CurrentLeader {
+fn current_leader(id: BrokerId, epoch: i32, endpoint: Option<RaftEndpoint>) -> CurrentLeader {
     CurrentLeader {
         leader_id: (id.0 >= 0).then_some(id.0),
         epoch,

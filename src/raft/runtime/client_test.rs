@@ -24,7 +24,7 @@ use crate::raft::files::metadata_log::Retention;
 use crate::raft::files::snapshot::snapshot_path;
 use crate::raft::files::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 use crate::raft::machine::rpc::{FetchContent, MetadataFetch, SnapshotFetch};
-use crate::raft::{CommittedBatch, Endpoint, ReplicaKey, SnapshotContents};
+use crate::raft::{CommittedBatch, RaftEndpoint, ReplicaKey, SnapshotContents};
 use crate::record::Batches;
 
 const DIRECTORY: Uuid = Uuid::from_u128(0xd1);
@@ -123,8 +123,8 @@ fn until_committed(events: &Receiver<Event>, last_offset: i64) -> Vec<CommittedB
     all
 }
 
-fn endpoint(port: u16) -> Endpoint {
-    Endpoint {
+fn endpoint(port: u16) -> RaftEndpoint {
+    RaftEndpoint {
         name: "CONTROLLER".into(),
         host: "127.0.0.1".into(),
         port,

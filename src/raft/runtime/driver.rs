@@ -33,7 +33,7 @@ use crate::raft::machine::node::{Input, LogView, Now, Output, RaftNode, Response
 use crate::raft::machine::roles::ElectionState;
 use crate::raft::machine::rpc::{OutgoingRequest, RaftRequest, RaftResponse, RequestId, SendResult};
 use crate::raft::machine::voters::{QuorumHistory, ReplicaKey, VoterNode, VoterSet};
-use crate::raft::{Endpoint, RaftClient, RaftConfig, RaftError, RaftListener};
+use crate::raft::{RaftClient, RaftConfig, RaftEndpoint, RaftError, RaftListener};
 
 const COMMANDS_MAX: usize = 1024;
 const COMMANDS_PER_TURN: usize = 256;
@@ -326,7 +326,7 @@ impl<Transport: FnMut(OutgoingRequest) + Send + 'static> Worker for RaftWorker<T
     }
 }
 
-fn static_voters(voters: &[(i32, Endpoint)]) -> VoterSet {
+fn static_voters(voters: &[(i32, RaftEndpoint)]) -> VoterSet {
     VoterSet::new(voters.iter().map(|(id, endpoint)| VoterNode {
         key: ReplicaKey {
             id: *id,

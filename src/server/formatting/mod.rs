@@ -30,8 +30,8 @@ use crate::metadata::feature_table::{FEATURES, Feature};
 use crate::metadata::metadata_version::KRAFT_VERSION;
 use crate::protocol::StrBytes;
 use crate::protocol::records::metadata::{FeatureLevelRecord, MetadataRecord, UserScramCredentialRecord};
-use crate::raft::RaftError;
 use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
+use crate::raft::{RaftEndpoint, RaftError};
 
 /// The line that tells the user why the directories were not formatted.
 #[derive(Debug, thiserror::Error)]
@@ -471,7 +471,7 @@ fn bootstrap_voters(voters: &[DynamicVoter], config: &KafkaConfig) -> Vec<Bootst
         .map(|voter| BootstrapVoter {
             voter_id: voter.id,
             voter_directory_id: voter.directory_id,
-            endpoints: vec![crate::raft::Endpoint {
+            endpoints: vec![RaftEndpoint {
                 name: config.controller_listener_name().into(),
                 host: voter.host.as_str().into(),
                 port: voter.port,

@@ -13,7 +13,7 @@ use crate::io::sim_disk::SimDisk;
 use crate::io::sim_network::SimHost;
 use crate::log::meta_properties::{self, META_PROPERTIES_NAME, MetaProperties};
 use crate::metadata::MetadataVersion;
-use crate::raft::Endpoint;
+use crate::raft::RaftEndpoint;
 use crate::raft::storage::{BootstrapCheckpoint, BootstrapVoter, write_bootstrap_checkpoint};
 
 pub const DATA_DIR: &str = "/data";
@@ -259,7 +259,7 @@ impl Setup {
         let voter = |id: &i32| BootstrapVoter {
             voter_id: *id,
             voter_directory_id: voter_directory(*id),
-            endpoints: vec![Endpoint::new(
+            endpoints: vec![RaftEndpoint::new(
                 "CONTROLLER",
                 &SimHost::ip_of(*id).to_string(),
                 CONTROLLER_PORT,

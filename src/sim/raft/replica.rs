@@ -18,16 +18,16 @@ use crate::protocol::records::metadata::ProducerIdsRecord;
 use crate::raft::rpc::RaftResponse;
 use crate::raft::storage::{BootstrapCheckpoint, write_bootstrap_checkpoint};
 use crate::raft::{
-    CommittedBatch, Endpoint, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftClient, RaftConfig,
-    RaftDriver, RaftError, RaftListener, ReplicaKey, SnapshotContents, VersionedRecord,
+    CommittedBatch, LeaderAndEpoch, MetadataRecord, OffsetAndEpoch, RaftClient, RaftConfig, RaftDriver,
+    RaftEndpoint, RaftError, RaftListener, ReplicaKey, SnapshotContents, VersionedRecord,
 };
 use crate::sim::clock::DriftingClock;
 
 const LOG_DIR: &str = "/data";
 
 /// The port is the node's id.
-pub fn endpoint(id: i32) -> Endpoint {
-    Endpoint::new("CONTROLLER", "simulated", id as u16)
+pub fn endpoint(id: i32) -> RaftEndpoint {
+    RaftEndpoint::new("CONTROLLER", "simulated", id as u16)
 }
 
 pub fn directory_id(id: i32) -> Uuid {

@@ -9,7 +9,7 @@ use crate::io::sim_disk::SimOperation;
 use crate::metrics::Page;
 use crate::protocol::ErrorCode;
 use crate::raft::storage::BootstrapCheckpoint;
-use crate::raft::{Endpoint, RaftClient};
+use crate::raft::{RaftClient, RaftEndpoint};
 use crate::sim::clock::DriftingClock;
 
 const THREE: QuorumShape = QuorumShape {
@@ -220,7 +220,7 @@ fn voter_with_a_new_listener_updates_its_entry() {
         .replica(id)
         .config
         .listeners
-        .push(Endpoint::new("SECOND", "simulated", 99));
+        .push(RaftEndpoint::new("SECOND", "simulated", 99));
     heal_and_check(&mut quorum);
     assert!(quorum.reaches(1000, |quorum| client(quorum, 4).voters().endpoints(id).len() == 2));
 }
