@@ -15,7 +15,7 @@ use super::gate::entrance::{self, LoginPage};
 use super::gate::{Browser, Entrance, Session, addresses};
 use super::link::Link;
 use super::pages::{self, Effect, Route};
-use super::reply::{Outcome, Problem, ProblemKind, Reply};
+use super::reply::{ConsoleResult, Problem, ProblemKind, Reply};
 use super::responses;
 use super::server::Console;
 use super::view::{Frame, Page, Section, layout};
@@ -140,7 +140,7 @@ impl Console {
         mut visit: Visit,
         browser: Browser,
         request: Request,
-    ) -> Outcome {
+    ) -> ConsoleResult {
         if route.effect != Effect::Shows && self.is_read_only {
             return Err(Problem::denied("This console is read-only."));
         }
@@ -221,7 +221,7 @@ fn link_of(path: &'static str, query: &Fields, left_out: &[&str]) -> Link {
     Link::to(path).with_all(kept.cloned())
 }
 
-async fn show(route: &Route, visit: &Visit, browser: Browser) -> Outcome {
+async fn show(route: &Route, visit: &Visit, browser: Browser) -> ConsoleResult {
     // This notices a login that is no longer valid, which a page would take for a part that is missing.
     visit.cluster.make_first_contact().await?;
     addresses::check_acls(&visit.console, &visit.session, &visit.cluster, browser).await?;
@@ -229,7 +229,7 @@ async fn show(route: &Route, visit: &Visit, browser: Browser) -> Outcome {
 }
 
 /// `outcome` is `None` if no answer came in time.
-fn log_change(visit: &Visit, browser: Browser, outcome: Option<&Outcome>) {
+fn log_change(visit: &Visit, browser: Browser, outcome: Option<&ConsoleResult>) {
     let short = |text: &str| String::from_iter(text.chars().take(LOGGED_CHARS_MAX));
     let outcome = short(match outcome {
         Some(Ok(Reply::Done(_, text))) => text,
@@ -241,7 +241,7 @@ fn log_change(visit: &Visit, browser: Browser, outcome: Option<&Outcome>) {
     tracing::info!(user, %browser, action, outcome, "the console was asked for a change");
 }
 
-async fn form_of(request: Request, limits: &FormLimits) -> Outcome<Fields> {
+async fn form_of(request: Request, limits: &FormLimits) -> ConsoleResult<Fields> {
     let body = timeout(
         limits.time,
         axum::body::to_bytes(request.into_body(), limits.bytes),
@@ -252,7 +252,7 @@ async fn form_of(request: Request, limits: &FormLimits) -> Outcome<Fields> {
     Fields::read(&body.map_err(too_large)?, limits.fields)
 }
 
-async fn form_of_session(request: Request, session: &Session, limits: &FormLimits) -> Outcome<Fields> {
+async fn form_of_session(request: Request, session: &Session, limits: &FormLimits) -> ConsoleResult<Fields> {
     let form = form_of(request, limits).await?;
     let token = form.exact(FORM_TOKEN).unwrap_or_default();
     match secrets_are_equal(token.as_bytes(), session.form_token.as_bytes()) {

@@ -9,7 +9,7 @@ use crate::cluster_client::ClusterError;
 use crate::protocol::ErrorCode;
 use crate::tools::shell::ToolError;
 
-pub(super) type Outcome<T = Reply> = Result<T, Problem>;
+pub(super) type ConsoleResult<T = Reply> = Result<T, Problem>;
 
 pub(super) enum Reply {
     Page(Page),

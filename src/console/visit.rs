@@ -8,7 +8,7 @@ use super::fields::Fields;
 use super::gate::Session;
 use super::history::Point;
 use super::link::Link;
-use super::reply::{Outcome, Problem};
+use super::reply::{ConsoleResult, Problem};
 use super::server::Console;
 use crate::cluster_client::Cluster;
 
@@ -41,7 +41,7 @@ impl Visit {
     }
 
     /// Waits for a turn at work that takes much time or memory, such as a search or a plan.
-    pub(super) async fn turn_at_heavy_work(&self) -> Outcome<SemaphorePermit<'_>> {
+    pub(super) async fn turn_at_heavy_work(&self) -> ConsoleResult<SemaphorePermit<'_>> {
         let turn = self.console.heavy_work.acquire().await;
         turn.map_err(|_| Problem::unavailable("The console is stopping."))
     }

@@ -14,7 +14,7 @@ pub use crate::log::AppendOrigin;
 use crate::log::TopicPartition;
 use crate::record::checksum::batch_crc;
 use crate::record::decompress::InflatedReader;
-use crate::record::effort::{Allowance, Meter};
+use crate::record::effort::{Allowance, EffortMeter};
 use crate::record::reader::RecordReader;
 use crate::record::record::{RecordShape, record_timestamp, walk_inflated, walk_payload};
 use crate::record::record_batch::{
@@ -199,7 +199,7 @@ pub(crate) fn validate_within(
     let in_place = source == target || (source == Compression::None && header.is_control());
     let mut checker = RecordChecker::new(&header, config, now_ms);
     let payload = &batch[RECORD_BATCH_OVERHEAD..];
-    let meter = Meter::for_reading(allowance, source);
+    let meter = EffortMeter::for_reading(allowance, source);
     if !in_place {
         let meter = meter.and_writing(target, config.compression_level);
         let reader = RecordReader::limited(&batch, Some(meter), config.max_decompressed_message_bytes)?;

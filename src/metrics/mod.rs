@@ -7,11 +7,13 @@
 //! page        what collectors write to (with `text`)
 //!   beans     the same values as MBeans, for the rules of a JMX agent (with `rates`)
 //! histogram   times, and their recent quantiles
+//! meter       counts of events
 //! process     what Linux knows of this process
 //! ```
 
 mod beans;
 mod histogram;
+mod meter;
 mod page;
 pub(crate) mod process;
 mod rates;
@@ -23,6 +25,7 @@ use std::time::Instant;
 pub(crate) use beans::{Attribute, AttributeValue, Beans, MeterHistory};
 pub(crate) use histogram::Distribution;
 pub use histogram::Histogram;
+pub(crate) use meter::Meter;
 pub use page::Page;
 pub(crate) use rates::RecentRate;
 pub use server::{MetricsServer, bind};

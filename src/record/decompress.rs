@@ -17,7 +17,7 @@ use flate2::bufread::GzDecoder;
 use zstd::zstd_safe;
 
 use crate::record::compression::{LZ4_MAGIC, LZ4_UNCOMPRESSED_BLOCK, SNAPPY_MAGIC, lz4_header_checksum};
-use crate::record::effort::Meter;
+use crate::record::effort::EffortMeter;
 use crate::record::large_snappy::LargeSnappyBlock;
 use crate::record::record_batch::read_i32;
 use crate::record::varint::{read_varint, read_varlong};
@@ -423,7 +423,7 @@ pub(crate) struct InflatedReader<'a> {
     inflater: Inflater<'a>,
     position: usize,
     ended: bool,
-    meter: Option<Meter<'a>>,
+    meter: Option<EffortMeter<'a>>,
     inflated: usize,
 }
 
@@ -432,7 +432,7 @@ impl<'a> InflatedReader<'a> {
         compression: Compression,
         payload: &'a [u8],
         magic: i8,
-        meter: Option<Meter<'a>>,
+        meter: Option<EffortMeter<'a>>,
     ) -> Result<InflatedReader<'a>, RecordError> {
         if let Some(meter) = meter.filter(|_| compression != Compression::None) {
             let expected = payload.len() as u64 * EXPECTED_RATIO;

@@ -91,12 +91,12 @@ impl Allowance {
 
 /// Charges an allowance for each byte that is inflated.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Meter<'a> {
+pub(crate) struct EffortMeter<'a> {
     pub allowance: &'a Allowance,
     pub work_per_byte: u64,
 }
 
-impl<'a> Meter<'a> {
+impl<'a> EffortMeter<'a> {
     pub(crate) fn for_reading(allowance: &'a Allowance, source: Compression) -> Self {
         let work_per_byte = match source {
             Compression::None => 1,

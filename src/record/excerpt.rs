@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::{Bytes, BytesMut};
 
 use crate::record::batch_builder::finish;
-use crate::record::effort::{Allowance, Meter};
+use crate::record::effort::{Allowance, EffortMeter};
 use crate::record::inflate::InflatedReader;
 use crate::record::record::parse_record;
 use crate::record::record_batch::COMPRESSION_CODEC_MASK;
@@ -33,7 +33,7 @@ impl InflatedBatch {
         let mut records = batch.slice(RECORD_BATCH_OVERHEAD..header.size_in_bytes());
         if header.is_compressed() {
             let compression = header.compression().ok()?;
-            let meter = Meter::for_reading(allowance, compression);
+            let meter = EffortMeter::for_reading(allowance, compression);
             let mut reader = InflatedReader::new(compression, &records, header.magic, Some(meter)).ok()?;
             let mut inflated = BytesMut::new();
             reader.read_into(&mut inflated, size_max).ok()?;

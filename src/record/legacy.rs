@@ -11,7 +11,7 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::record::decompress::InflatedReader;
-use crate::record::effort::Meter;
+use crate::record::effort::EffortMeter;
 use crate::record::reader::{Fields, RecordReader, StreamedRecord};
 use crate::record::record_batch::{read_i32, read_i64};
 use crate::record::{
@@ -99,7 +99,7 @@ pub(super) struct Messages<'a> {
     message: &'a [u8],
     /// `None` for a plain message.
     inner: Option<InflatedReader<'a>>,
-    meter: Option<Meter<'a>>,
+    meter: Option<EffortMeter<'a>>,
     remaining: usize,
     pub(super) inflated_size: usize,
     /// The offsets of the inner messages count from this one.
@@ -112,7 +112,7 @@ impl<'a> Messages<'a> {
     pub(super) fn new(
         message: &'a [u8],
         outer: BatchHeader,
-        meter: Option<Meter<'a>>,
+        meter: Option<EffortMeter<'a>>,
     ) -> Result<Self, RecordError> {
         let invalid = RecordError::InvalidLegacyMessage;
         let mut messages = Self {

@@ -7,7 +7,7 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::record::decompress::InflatedReader;
-use crate::record::effort::Meter;
+use crate::record::effort::EffortMeter;
 use crate::record::legacy::Messages;
 use crate::record::record::{RecordShape, parse_body, read_size, record_timestamp};
 use crate::record::record_batch::first_batch;
@@ -37,7 +37,7 @@ impl<'a> RecordReader<'a> {
     /// `record_size_max` applies to the records of a compressed batch of magic 2.
     pub(crate) fn limited(
         batch: &'a [u8],
-        meter: Option<Meter<'a>>,
+        meter: Option<EffortMeter<'a>>,
         record_size_max: i32,
     ) -> Result<Self, RecordError> {
         let (header, batch) = first_batch(batch)?;

@@ -149,7 +149,7 @@ fn effort_follows_the_inflated_bytes_and_the_filled_window() {
         let batch = with_payload(&plain, Compression::Zstd, &encoder.finish().unwrap());
         assert!(batch.len() < 2000);
         let read = |allowance: &Allowance| -> Result<(), RecordError> {
-            let meter = Meter::for_reading(allowance, Compression::Zstd);
+            let meter = EffortMeter::for_reading(allowance, Compression::Zstd);
             let mut reader = RecordReader::limited(&batch, Some(meter), i32::MAX)?;
             while reader.next_record()?.is_some() {}
             Ok(())

@@ -1,31 +1,17 @@
 //! The metrics of partitions and replication, under the names of Kafka's MBeans. No file is touched for them.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
 use crate::io::striped::Striped;
 use crate::log::{LogAppendInfo, LogError, UnifiedLog};
-use crate::metrics::Page;
+use crate::metrics::{Meter, Page};
 use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 const SERVER: &str = "kafka.server";
 const NO_LABELS: &[(&str, &str)] = &[];
-
-#[derive(Debug, Default)]
-pub(crate) struct Meter(AtomicU64);
-
-impl Meter {
-    pub fn add(&self, count: usize) {
-        self.0.fetch_add(count as u64, Ordering::Relaxed);
-    }
-
-    pub fn total(&self) -> f64 {
-        self.0.load(Ordering::Relaxed) as f64
-    }
-}
 
 /// As in Kafka, a request counts once for each of its partitions.
 #[derive(Debug, Default)]

@@ -19,7 +19,7 @@ use crate::metadata::MetadataImage;
 use crate::protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use crate::protocol::messages::{CreateTopicsRequest, TopicName};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
-use crate::record::effort::{Allowance, Effort, Meter};
+use crate::record::effort::{Allowance, Effort, EffortMeter};
 use crate::record::reader::RecordReader;
 use crate::record::record_batch::check_crc;
 use crate::record::{BatchBuilder, BatchOptions, HeaderRef, RecordError};
@@ -127,7 +127,7 @@ impl LetterWriter {
         );
         let (first_offset, count) = (letters[0].offset, letters.len());
         tracing::warn!(group, %partition, first_offset, count, reason, "dead letters are given up");
-        self.service.meters.dropped_letters.add(count as i64);
+        self.service.meters.dropped_letters.add(count);
         count
     }
 
@@ -233,7 +233,7 @@ impl LetterWriter {
         let meters = &self.source.group_meters;
         meters.letter_requests.count(written.is_err());
         written?;
-        meters.letters.add(count as i64);
+        meters.letters.add(count);
         Ok(count)
     }
 
@@ -309,7 +309,7 @@ fn copy_from_batch(
 ) -> Result<usize, RecordError> {
     check_crc(batch)?;
     let compression = crate::record::BatchHeader::parse(batch)?.compression()?;
-    let meter = Meter::for_reading(allowance, compression);
+    let meter = EffortMeter::for_reading(allowance, compression);
     let mut reader = RecordReader::limited(batch, Some(meter), i32::MAX)?;
     while let Some(record) = reader.next_record()? {
         let Ok(index) = wanted.binary_search(&record.offset) else {

@@ -260,7 +260,8 @@ impl Keeper {
         state.alarm_ms = state.alarm_ms.min(next_expiry_ms(window));
         if now_ms >= state.alarm_ms {
             let rules = self.service.settings_of(&self.shared.key.group_id).rules;
-            self.shared.expired_locks.add(window.expire(now_ms, &rules));
+            let expired = usize::try_from(window.expire(now_ms, &rules)).unwrap_or(0);
+            self.shared.expired_locks.add(expired);
             // Dead letters that cannot be written must not outlive their group.
             state.must_verify |= state.is_retired && state.is_writing_letters;
             // A lock that is taken from now on ends after this time, so a fetch need not wake this task.

@@ -1,29 +1,15 @@
 //! The metrics of share sessions, windows and dead letters, under the names of Kafka's MBeans.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::service::SharePartitionService;
 use super::share_partition::{Confirmation, Outcome, SharePartition};
 use super::window::AcknowledgeType;
-use crate::metrics::{Histogram, Page};
+use crate::metrics::{Histogram, Meter, Page};
 
 const SERVER: &str = "kafka.server";
 const GROUPS: &str = "ShareGroupMetrics";
 const NO_LABELS: &[(&str, &str)] = &[];
-
-#[derive(Debug, Default)]
-pub(super) struct Meter(AtomicU64);
-
-impl Meter {
-    pub(super) fn add(&self, count: i64) {
-        self.0.fetch_add(count.max(0) as u64, Ordering::Relaxed);
-    }
-
-    fn total(&self) -> f64 {
-        self.0.load(Ordering::Relaxed) as f64
-    }
-}
 
 #[derive(Debug, Default)]
 pub(super) struct RequestMeters {
@@ -73,7 +59,8 @@ impl SharePartitionService {
                     AcknowledgeType::Reject => 2,
                     AcknowledgeType::Renew => 3,
                 };
-                self.meters.records[index].add(offsets.end.saturating_sub(offsets.start));
+                let count = offsets.end.saturating_sub(offsets.start);
+                self.meters.records[index].add(usize::try_from(count).unwrap_or(0));
             }
             outcomes.push(outcome);
         }

@@ -169,7 +169,7 @@ impl SharePartitionService {
 
     pub(crate) fn on_connection_closed(&self, connection_id: u64) {
         let sessions = self.table.lock().sessions.of_connection(connection_id);
-        self.meters.evictions.add(sessions.len() as i64);
+        self.meters.evictions.add(sessions.len());
         sessions.iter().for_each(|session| self.close_session(session));
     }
 

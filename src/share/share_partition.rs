@@ -12,10 +12,11 @@ use tokio::time::Instant;
 
 use super::delivery::KeptBatch;
 use super::log_reader::error_code;
-use super::metrics::{GroupMeters, Meter};
+use super::metrics::GroupMeters;
 use super::window::{Acknowledgement, AcquiredRange, Holder, Rules, Window};
 use crate::coordinator::share::SharePartitionKey;
 use crate::log::TopicPartition;
+use crate::metrics::Meter;
 use crate::protocol::{ApiError, ErrorCode};
 use crate::replica::{LeaderOffsets, Partition, PartitionListener};
 

@@ -41,7 +41,7 @@ unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: libc::c_ui
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Outcome {
+pub struct SeedOutcome {
     pub history: String,
     pub violation: Option<String>,
 }
@@ -61,7 +61,7 @@ impl Isolated {
         Self { test_name }
     }
 
-    pub fn run(&self, seed: u64) -> Outcome {
+    pub fn run(&self, seed: u64) -> SeedOutcome {
         // Unlike its path, this link still leads to the binary after a new build has replaced it.
         let output = Command::new("/proc/self/exe")
             .args(["--exact", "--nocapture", "--include-ignored", &self.test_name])
@@ -71,14 +71,14 @@ impl Isolated {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let history = text(&output.stdout);
         let has_passed = output.status.success() && history.ends_with("passed\n");
-        Outcome {
+        SeedOutcome {
             violation: (!has_passed).then(|| text(&output.stderr)),
             history,
         }
     }
 
     pub fn expect_success(&self, seed: u64) {
-        let Outcome { history, violation } = self.run(seed);
+        let SeedOutcome { history, violation } = self.run(seed);
         if let Some(violation) = violation {
             panic!("{history}{violation}");
         }
@@ -88,7 +88,7 @@ impl Isolated {
     }
 
     pub fn expect_violation(&self, seed: u64, words: &str) {
-        let Outcome { history, violation } = self.run(seed);
+        let SeedOutcome { history, violation } = self.run(seed);
         let violation = violation.unwrap_or_default();
         assert!(
             violation.contains(words),

@@ -34,7 +34,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 const ANY: i8 = 1;
 
 /// A client that asks one broker, once. A check must name a broker that does not answer, not get around it.
-struct Broker {
+struct BrokerClient {
     address: Address,
     client: Cluster,
 }
@@ -43,9 +43,9 @@ pub(super) struct Survey {
     pub cluster_id: String,
     node_id: i32,
     /// The checked node if it is a running broker, because others may not yet know that it has restarted.
-    source: Broker,
+    source: BrokerClient,
     versions: ApiVersionsResponse,
-    brokers: BTreeMap<i32, Broker>,
+    brokers: BTreeMap<i32, BrokerClient>,
     metadata: Metadata,
 }
 
@@ -69,13 +69,13 @@ impl Survey {
     }
 
     async fn begin_at(cluster: &Cluster, address: &Address, node_id: i32) -> Result<Self, CliError> {
-        let first = Broker::at(cluster, address);
+        let first = BrokerClient::at(cluster, address);
         let mut listed = first
             .answer("Metadata", first.client.metadata(Some(&[])).await)?
             .brokers;
         let registrations = first.answer("DescribeCluster", first.client.registrations(false).await)?;
         let node = listed.iter().find(|broker| broker.id == node_id);
-        let source = node.map_or(first, |node| Broker::at(cluster, &node.address));
+        let source = node.map_or(first, |node| BrokerClient::at(cluster, &node.address));
         let metadata = source.answer("Metadata", source.client.metadata(None).await)?;
         listed.retain(|broker| metadata.brokers.iter().any(|each| each.id == broker.id));
         Ok(Self {
@@ -85,7 +85,7 @@ impl Survey {
             source,
             brokers: listed
                 .iter()
-                .map(|it| (it.id, Broker::at(cluster, &it.address)))
+                .map(|it| (it.id, BrokerClient::at(cluster, &it.address)))
                 .collect(),
             metadata,
         })
@@ -323,7 +323,7 @@ impl Survey {
         config: &KafkaConfig,
         settings: &SettingsByTopic,
     ) -> Result<ReplicaSets, CliError> {
-        let Broker { client, .. } = &self.source;
+        let BrokerClient { client, .. } = &self.source;
         let moves = self
             .source
             .answer("ListPartitionReassignments", client.list_reassignments().await)?;
@@ -339,7 +339,7 @@ impl Survey {
     }
 }
 
-impl Broker {
+impl BrokerClient {
     fn at(cluster: &Cluster, address: &Address) -> Self {
         Self {
             address: address.clone(),

@@ -5,7 +5,7 @@
 
 use super::{Browser, Entrance, Session};
 use crate::cluster_client::Cluster;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::server::Console;
 use crate::protocol::ErrorCode;
 use crate::security::Principal;
@@ -14,7 +14,7 @@ use crate::security::acl::relay::{could_be_evaded, filters_of_principal};
 const REMEDY: &str = "Use the tools from your machine, or run `kavka console` there.";
 
 /// A limit of 0 is how Kafka keeps addresses out altogether. Outside of a node, the limits are not known.
-pub(crate) fn check_connection_limits(console: &Console, browser: Browser) -> Outcome<()> {
+pub(crate) fn check_connection_limits(console: &Console, browser: Browser) -> ConsoleResult<()> {
     let address = match browser {
         Browser::OnThisMachine => return Ok(()),
         Browser::At(address) => Some(address),
@@ -34,7 +34,7 @@ pub(crate) async fn check_acls(
     session: &Session,
     cluster: &Cluster,
     browser: Browser,
-) -> Outcome<()> {
+) -> ConsoleResult<()> {
     let address = match browser {
         Browser::OnThisMachine => return Ok(()),
         // Whoever has the token has started the console on that machine, or was given it by that person.

@@ -11,7 +11,7 @@ use crate::client::LoginFailure;
 use crate::cluster_client::{ClientSettings, ClusterError};
 use crate::console::fields::Fields;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, ProblemKind};
+use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::console::server::Console;
 use crate::console::view::{Tone, forms, widgets};
 use crate::security::sasl::{SaslClient, secrets_are_equal};
@@ -47,7 +47,7 @@ pub(crate) fn session_of(console: &Console, headers: &HeaderMap, browser: Browse
 }
 
 /// Returns the cookie of the new session.
-pub(crate) fn log_in_with_token(console: &Console, given: &str, browser: Browser) -> Outcome<String> {
+pub(crate) fn log_in_with_token(console: &Console, given: &str, browser: Browser) -> ConsoleResult<String> {
     match &console.entrance {
         Entrance::Token(token) if secrets_are_equal(token.as_bytes(), given.as_bytes()) => Ok(begin(
             console,
@@ -65,7 +65,7 @@ pub(crate) async fn log_in_with_password(
     console: &Console,
     form: &Fields,
     browser: Browser,
-) -> Outcome<String> {
+) -> ConsoleResult<String> {
     let Entrance::Password(offered) = &console.entrance else {
         return Err(Problem::not_found("This console takes no passwords."));
     };
@@ -111,7 +111,7 @@ fn new_session(
     user: Option<String>,
     browser: Browser,
     settings: ClientSettings,
-) -> Outcome<Session> {
+) -> ConsoleResult<Session> {
     Session::new(user, Some(browser), settings, console.monotonic_ms())
         .map_err(|error| Problem::unavailable(error.to_string()))
 }

@@ -8,7 +8,7 @@ use core::net::{IpAddr, SocketAddr};
 
 use axum::http::{HeaderMap, HeaderName, Method, Uri, header};
 
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::io::http::ConnectionEnds;
 
 const PROXY_HEADERS: [&str; 5] = [
@@ -244,7 +244,7 @@ impl Site {
         method: &Method,
         headers: &HeaderMap,
         ends: ConnectionEnds,
-    ) -> Outcome<Browser> {
+    ) -> ConsoleResult<Browser> {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let authority = only(headers, header::HOST)
             .unwrap_or_default()

@@ -7,7 +7,7 @@ use crate::cluster_client::admin::configs::{ConfigChange, ConfigEntry};
 use crate::common::{ConfigResource, ConfigResourceType};
 use crate::config::describe::ConfigSource;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Section, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
@@ -27,7 +27,7 @@ const SOURCES: [(ConfigSource, &str); 5] = [
 ];
 
 /// The body of a page that lists the configs. Those that are not at their default come first.
-pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> Outcome<Markup> {
+pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> ConsoleResult<Markup> {
     let listing = Listing::of(&visit.here, &visit.query);
     let mut entries = visit.cluster.configs_of(resource).await?;
     entries.retain(|entry| listing.matches(&entry.name));
@@ -103,7 +103,7 @@ struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    fn of(visit: &'a Visit) -> Outcome<Self> {
+    fn of(visit: &'a Visit) -> ConsoleResult<Self> {
         let key = visit.query.required("key")?;
         Ok(
             match (visit.query.exact("topic"), visit.query.number("broker")?) {
@@ -124,7 +124,7 @@ impl<'a> Subject<'a> {
         )
     }
 
-    async fn entry(&self, visit: &Visit) -> Outcome<ConfigEntry> {
+    async fn entry(&self, visit: &Visit) -> ConsoleResult<ConfigEntry> {
         let mut entries = visit.cluster.configs_of(&self.resource).await?.into_iter();
         let missing = || Problem::not_found(format!("There is no config {}.", self.key));
         entries
@@ -150,7 +150,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-async fn form(visit: &Visit) -> Outcome {
+async fn form(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
     let entry = subject.entry(visit).await?;
     let is_own = entry.config_source == subject.own_source as i8
@@ -187,7 +187,7 @@ async fn form(visit: &Visit) -> Outcome {
 }
 
 /// Without a value, the config returns to its default.
-async fn preview(visit: &Visit) -> Outcome {
+async fn preview(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
     let entry = subject.entry(visit).await?;
     let new = visit.query.exact("value").map(str::trim);
@@ -239,7 +239,7 @@ fn warning(key: &str) -> Option<&'static str> {
     }
 }
 
-async fn change(visit: &Visit) -> Outcome {
+async fn change(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit)?;
     let key = subject.key.to_owned();
     let (change, done) = match visit.form.exact("default") {

@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use crate::cluster_client::ByPartition;
 use crate::common::TopicPartition;
 use crate::console::fields::Fields;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
 
 /// So many fit into a form, even with the longest names.
@@ -29,7 +29,7 @@ pub(super) fn seen(fingerprint: u64) -> Markup {
     html! { input type="hidden" name=(SEEN) value=(fingerprint); }
 }
 
-pub(super) fn require_unchanged(form: &Fields, fingerprint: u64) -> Outcome<()> {
+pub(super) fn require_unchanged(form: &Fields, fingerprint: u64) -> ConsoleResult<()> {
     match form.number(SEEN)? == Some(fingerprint) {
         true => Ok(()),
         false => Err(Problem::invalid(
@@ -44,7 +44,7 @@ pub(super) fn entry(partition: &TopicPartition, value: impl Display) -> Markup {
 }
 
 /// The partitions of a preview, each with its value. There is at least one.
-pub(super) fn entries<T: FromStr>(form: &Fields) -> Outcome<BTreeMap<TopicPartition, T>> {
+pub(super) fn entries<T: FromStr>(form: &Fields) -> ConsoleResult<BTreeMap<TopicPartition, T>> {
     let entries: Option<BTreeMap<_, _>> = form.all(ENTRY).map(parse_entry).collect();
     entries
         .filter(|entries| (1..=PARTITIONS_MAX).contains(&entries.len()))
@@ -68,7 +68,7 @@ pub(super) fn topics_of<'a>(partitions: impl IntoIterator<Item = &'a TopicPartit
 }
 
 /// Fails with the first refusal, and says for how many partitions the change was made all the same.
-pub(super) fn require_all(results: &ByPartition<()>) -> Outcome<()> {
+pub(super) fn require_all(results: &ByPartition<()>) -> ConsoleResult<()> {
     let mut failures = results
         .iter()
         .filter_map(|(it, result)| Some((it, result.as_ref().err()?)));

@@ -13,7 +13,7 @@ mod topics;
 
 use futures_util::future::LocalBoxFuture;
 
-use super::reply::Outcome;
+use super::reply::ConsoleResult;
 use super::view::Section;
 use super::visit::Visit;
 
@@ -27,7 +27,7 @@ const FOLDERS: &[&[Route]] = &[
     access::ROUTES,
 ];
 
-type Handler = for<'a> fn(&'a Visit) -> LocalBoxFuture<'a, Outcome>;
+type Handler = for<'a> fn(&'a Visit) -> LocalBoxFuture<'a, ConsoleResult>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Effect {

@@ -10,7 +10,7 @@ use parking_lot::RwLockReadGuard;
 
 use crate::log::segment::LogSegment;
 use crate::log::{LogError, TimestampAndOffset, UnifiedLog};
-use crate::record::effort::{Allowance, Meter};
+use crate::record::effort::{Allowance, EffortMeter};
 use crate::record::reader::RecordReader;
 use crate::record::{BatchHeader, NO_TIMESTAMP, RecordError};
 
@@ -98,7 +98,7 @@ pub(crate) fn search_batch(
     min_offset: i64,
     allowance: &Allowance,
 ) -> Result<Found, RecordError> {
-    let meter = Meter::for_reading(allowance, header.compression()?);
+    let meter = EffortMeter::for_reading(allowance, header.compression()?);
     let mut reader = RecordReader::limited(batch, Some(meter), i32::MAX)?;
     while let Some(record) = reader.next_record()? {
         if record.timestamp >= timestamp && record.offset >= min_offset {

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{FetcherConfig, ReplicaFetcher};
+use crate::metrics::Meter;
 use crate::metrics::RecentRate;
-use crate::replica::metrics::Meter;
 use crate::replica::{PartitionKey, TopicIdPartition};
 
 /// A fetcher that is shared between the task that drives it and the partitions that change their role.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use super::metrics::{Lags, Meter};
+use super::metrics::{Lags, TierMeter};
 use super::rounds::{on_disk, outline_of};
 use super::{Job, TierError, Tiering, new_segment_id, warn};
 use crate::log::{SegmentCopy, SegmentIndexes};
@@ -20,7 +20,7 @@ use crate::replica::{Partition, ReplicaManager};
 const QUOTA_PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_INTERVALS_MAX: u32 = 16;
 
-enum Outcome {
+enum CopyOutcome {
     Copied,
     NothingDue,
     Failed(Arc<RemoteSegment>),
@@ -52,12 +52,12 @@ pub(super) async fn run(
     let mut pause = Duration::ZERO;
     let failed = loop {
         let failed = match copier.copy_next(&job).await {
-            Ok(Outcome::Copied) => {
+            Ok(CopyOutcome::Copied) => {
                 pause = Duration::ZERO;
                 continue;
             }
-            Ok(Outcome::Failed(segment)) => segment,
-            Ok(Outcome::NothingDue) => return,
+            Ok(CopyOutcome::Failed(segment)) => segment,
+            Ok(CopyOutcome::NothingDue) => return,
             Err(_) if !copier.leads() => return,
             Err(error) => return warn(&format!("copy {}", copier.partition.topic_partition()), &error),
         };
@@ -83,14 +83,14 @@ impl Copier {
         partition.leader_epoch() == self.leader_epoch && partition.is_leader() && !partition.is_deleted()
     }
 
-    async fn copy_next(&mut self, job: &Job) -> Result<Outcome, TierError> {
+    async fn copy_next(&mut self, job: &Job) -> Result<CopyOutcome, TierError> {
         let (tiering, slot) = (self.tiering.clone(), job.take_slot().await);
         let Some(mut segment) = self.open_next().await? else {
-            return Ok(Outcome::NothingDue);
+            return Ok(CopyOutcome::NothingDue);
         };
         let (key, name) = (self.partition.id().key(), segment.partition.clone());
-        tiering.meters.add(&name.topic, Meter::CopyRequests, 1);
-        let count_error = |_: &TierError| tiering.meters.add(&name.topic, Meter::CopyErrors, 1);
+        tiering.meters.add(&name.topic, TierMeter::CopyRequests, 1);
+        let count_error = |_: &TierError| tiering.meters.add(&name.topic, TierMeter::CopyErrors, 1);
         tiering.check_store().await.inspect_err(count_error)?;
         // A second attempt gets another id. An announcement that arrived twice would make Apache Kafka forget
         // that the copy has finished.
@@ -104,10 +104,10 @@ impl Copier {
             Ok(custom_metadata) => segment.custom_metadata = custom_metadata,
             Err(error) => {
                 if self.leads() {
-                    tiering.meters.add(&name.topic, Meter::CopyErrors, 1);
+                    tiering.meters.add(&name.topic, TierMeter::CopyErrors, 1);
                     warn(&format!("copy {name}"), &error.into());
                 }
-                return Ok(Outcome::Failed(Arc::new(segment)));
+                return Ok(CopyOutcome::Failed(Arc::new(segment)));
             }
         }
         // From the first attempt on, a replica may count on the copy. So it is never given up here.
@@ -131,16 +131,16 @@ impl Copier {
             .is_none_or(|known| known.state != SegmentState::CopyFinished)
         {
             // Another broker has deleted the segment, perhaps before all of its objects were there.
-            return Ok(Outcome::Failed(Arc::new(segment)));
+            return Ok(CopyOutcome::Failed(Arc::new(segment)));
         }
         tiering
             .meters
-            .add(&name.topic, Meter::CopyBytes, segment.size_bytes);
+            .add(&name.topic, TierMeter::CopyBytes, segment.size_bytes);
         tracing::debug!(
             "{name}: the offsets {:?} were copied to remote storage",
             segment.offsets
         );
-        Ok(Outcome::Copied)
+        Ok(CopyOutcome::Copied)
     }
 
     async fn open_next(&mut self) -> Result<Option<RemoteSegment>, TierError> {

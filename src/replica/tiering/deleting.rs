@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::metrics::Meter;
+use super::metrics::TierMeter;
 use super::{Job, TierError, Tiering, warn};
 use crate::remote::events::Event;
 use crate::remote::{RemoteSegment, SegmentState};
@@ -79,9 +79,10 @@ impl Tiering {
     ) -> Result<(), TierError> {
         for (index, segment) in segments.iter().enumerate() {
             self.meters
-                .add(&segment.partition.topic, Meter::DeleteRequests, 1);
+                .add(&segment.partition.topic, TierMeter::DeleteRequests, 1);
             if let Err(error) = self.parts.store.delete(segment).await {
-                self.meters.add(&segment.partition.topic, Meter::DeleteErrors, 1);
+                self.meters
+                    .add(&segment.partition.topic, TierMeter::DeleteErrors, 1);
                 self.mark(key, &segments[..index], SegmentState::DeleteFinished)
                     .await?;
                 return Err(error.into());

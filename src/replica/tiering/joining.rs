@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::asking::OtherReplica;
-use super::metrics::Meter;
+use super::metrics::TierMeter;
 use super::{Job, NO_CATALOG, TierError, Tiering, warn};
 use crate::log::LocalBeginning;
 use crate::log::producer_state::snapshot::encode_snapshot;
@@ -44,11 +44,11 @@ pub(super) async fn run(
         let begun = manager.gate.run(&partition.log().parent_dir(), true, begin).await;
         Ok::<_, TierError>(begun.unwrap_or(Err(ReplicaError::RequestTimedOut))?)
     };
-    tiering.meters.add(&name.topic, Meter::JoinRequests, 1);
+    tiering.meters.add(&name.topic, TierMeter::JoinRequests, 1);
     match join.await {
         Ok(()) => manager.fetchers().restart(partition.id().key()),
         Err(error) => {
-            tiering.meters.add(&name.topic, Meter::JoinErrors, 1);
+            tiering.meters.add(&name.topic, TierMeter::JoinErrors, 1);
             warn(&format!("give the follower of {name} its beginning"), &error);
         }
     }

@@ -13,7 +13,7 @@ use crate::replica::{PartitionKey, TopicIdPartition};
 
 /// In the order of [`METERS`].
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Meter {
+pub(super) enum TierMeter {
     CopyBytes,
     CopyRequests,
     CopyErrors,
@@ -80,7 +80,7 @@ pub(super) struct TierMeters {
 }
 
 impl TierMeters {
-    pub(super) fn add(&self, topic: &Arc<str>, meter: Meter, amount: u64) {
+    pub(super) fn add(&self, topic: &Arc<str>, meter: TierMeter, amount: u64) {
         let mut counts = self.counts.lock();
         for name in [Arc::default(), topic.clone()] {
             counts.entry(name).or_default()[meter as usize] += amount;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use indexmap::IndexMap;
 
-use super::metrics::Meter;
+use super::metrics::TierMeter;
 use super::{NO_CATALOG, TierError, Tiering, warn};
 use crate::io::disk::FileSlice;
 use crate::log::leader_epoch_cache::EpochEntry;
@@ -96,14 +96,14 @@ impl Tiering {
             Poll::Ready(Ok(fetched)) => {
                 if let RemoteFetch::Records(slice, _) = &fetched {
                     self.fetch_quota.lock().record(now_ms, slice.length);
-                    self.meters.add(&name.topic, Meter::FetchRequests, 1);
+                    self.meters.add(&name.topic, TierMeter::FetchRequests, 1);
                     self.meters
-                        .add(&name.topic, Meter::FetchBytes, slice.length as u64);
+                        .add(&name.topic, TierMeter::FetchBytes, slice.length as u64);
                 }
                 fetched
             }
             Poll::Ready(Err(error)) => {
-                self.meters.add(&name.topic, Meter::FetchErrors, 1);
+                self.meters.add(&name.topic, TierMeter::FetchErrors, 1);
                 warn(&format!("read offset {offset} of {name}"), &error);
                 match error.is_lost_object() {
                     true => RemoteFetch::Lost,

@@ -6,7 +6,7 @@ use super::acls::in_words;
 use super::{ACLS, form_page};
 use crate::console::fields::Fields;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, forms, text};
 use crate::console::visit::Visit;
 use crate::security::acl::{AccessControlEntry, CLUSTER_NAME, ResourceType, codes};
@@ -20,7 +20,7 @@ fn operations_of(types: impl Iterator<Item = ResourceType>) -> Vec<i8> {
     operations
 }
 
-pub(super) async fn form(visit: &Visit) -> Outcome {
+pub(super) async fn form(visit: &Visit) -> ConsoleResult {
     Ok(page(visit).into())
 }
 
@@ -74,7 +74,7 @@ fn page(visit: &Visit) -> Page {
     form_page(ACLS, "Add ACLs", form)
 }
 
-fn acls_of(form: &Fields) -> Outcome<Vec<AccessControlEntry>> {
+fn acls_of(form: &Fields) -> ConsoleResult<Vec<AccessControlEntry>> {
     let choice = |name, options: &[(&str, i8)]| {
         let found = options.iter().find(|(it, _)| form.exact(name) == Some(it));
         found
@@ -126,7 +126,7 @@ fn acls_of(form: &Fields) -> Outcome<Vec<AccessControlEntry>> {
     chosen.into_iter().map(acl).collect()
 }
 
-pub(super) async fn add(visit: &Visit) -> Outcome {
+pub(super) async fn add(visit: &Visit) -> ConsoleResult {
     let adding = async {
         let acls = acls_of(&visit.form)?;
         visit.cluster.create_acls(&acls).await?;

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::{ACLS, form_page, list_page};
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
@@ -18,7 +18,7 @@ pub(super) fn in_words(name: &str) -> String {
     name.to_lowercase().replace('_', " ")
 }
 
-pub(super) async fn list(visit: &Visit) -> Outcome {
+pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     let list = match visit.cluster.describe_acls(ALL_ACLS).await {
         Err(error) if error.code() == ErrorCode::SecurityDisabled => {
             let advice = html! {
@@ -124,7 +124,7 @@ fn filter_of(acl: &AccessControlEntry) -> AclFilter<'_> {
 }
 
 /// The ACL must exist as the address spells it. So no code for "any" can widen the filter of a deletion.
-async fn named(visit: &Visit) -> Outcome<AccessControlEntry> {
+async fn named(visit: &Visit) -> ConsoleResult<AccessControlEntry> {
     let missing = || Problem::not_found("There is no such ACL.");
     let code = |name| visit.query.number::<i8>(name)?.ok_or_else(missing);
     let acl = AccessControlEntry {
@@ -142,7 +142,7 @@ async fn named(visit: &Visit) -> Outcome<AccessControlEntry> {
         .ok_or_else(missing)
 }
 
-pub(super) async fn preview(visit: &Visit) -> Outcome {
+pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let acl = named(visit).await?;
     let form = forms::post(
         visit,
@@ -168,7 +168,7 @@ pub(super) async fn preview(visit: &Visit) -> Outcome {
     Ok(form_page(ACLS, "Delete this ACL?", form).into())
 }
 
-pub(super) async fn delete(visit: &Visit) -> Outcome {
+pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let acl = named(visit).await?;
     visit.cluster.delete_acls(&[filter_of(&acl)]).await?;
     visit.cluster.settle().await;

@@ -16,7 +16,7 @@ use maud::{Markup, html};
 
 use super::Route;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::Section::Access;
 use crate::console::view::{Page, widgets};
 use crate::console::visit::Visit;
@@ -47,7 +47,7 @@ const USERS: Tab = ("users", "SCRAM users");
 const QUOTAS: Tab = ("quotas", "Quotas");
 
 /// `addition` is the path and the label of the form that adds to the list.
-fn list_page(visit: &Visit, tab: Tab, addition: Option<Tab>, list: Result<Markup, Problem>) -> Outcome {
+fn list_page(visit: &Visit, tab: Tab, addition: Option<Tab>, list: Result<Markup, Problem>) -> ConsoleResult {
     let tabs = [ACLS, USERS, QUOTAS].map(|(path, name)| (Link::to(path), name));
     let tabs = widgets::tabs(&tabs, tab.1);
     let mut page = match list {

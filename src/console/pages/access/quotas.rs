@@ -14,7 +14,7 @@ use crate::common::client_quotas::{
 use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::confirmation;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
@@ -48,7 +48,7 @@ fn link(path: &'static str, entity: &ClientQuotaEntity) -> Link {
 fn entity_of(
     fields: &Fields,
     name_of: for<'a> fn(&'a Fields, &str) -> Option<&'a str>,
-) -> Outcome<ClientQuotaEntity> {
+) -> ConsoleResult<ClientQuotaEntity> {
     let mut entity = ClientQuotaEntity::new();
     for (part, _) in PARTS {
         match (name_of(fields, part), fields.exact(&default_field(part))) {
@@ -94,7 +94,7 @@ fn limit(key: &str, value: f64) -> Markup {
     html! { @if is_whole { (text::number(value)) } @else { (value) } " " span.muted { (unit) } }
 }
 
-pub(super) async fn list(visit: &Visit) -> Outcome {
+pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     let ask = async |parts: &[&str]| {
         let filter = Vec::from_iter(parts.iter().map(|part| (*part, QuotaMatch::Any)));
         visit.cluster.describe_quotas(&filter).await
@@ -157,7 +157,7 @@ fn table(visit: &Visit, mut all: Vec<EntityQuotas>) -> Markup {
     }
 }
 
-pub(super) async fn form(visit: &Visit) -> Outcome {
+pub(super) async fn form(visit: &Visit) -> ConsoleResult {
     Ok(page(visit).into())
 }
 
@@ -217,7 +217,7 @@ fn value_of(key: &str, typed: &str) -> Option<f64> {
         .filter(|it: &f64| it.is_finite() && *it > 0.0)
 }
 
-pub(super) async fn set(visit: &Visit) -> Outcome {
+pub(super) async fn set(visit: &Visit) -> ConsoleResult {
     let setting = async {
         let entity =
             entity_of(&visit.query, Fields::exact).or_else(|_| entity_of(&visit.form, Fields::text))?;
@@ -235,7 +235,7 @@ pub(super) async fn set(visit: &Visit) -> Outcome {
         .or_else(|problem| Ok(page(visit).failed(problem).into()))
 }
 
-async fn quotas_of(visit: &Visit, entity: &ClientQuotaEntity) -> Outcome<Vec<(String, f64)>> {
+async fn quotas_of(visit: &Visit, entity: &ClientQuotaEntity) -> ConsoleResult<Vec<(String, f64)>> {
     let parts = entity.iter();
     let filter = parts.map(|(part, name)| {
         (
@@ -247,7 +247,7 @@ async fn quotas_of(visit: &Visit, entity: &ClientQuotaEntity) -> Outcome<Vec<(St
     Ok(found.into_iter().flat_map(|it| it.values).collect())
 }
 
-async fn named(visit: &Visit) -> Outcome<(ClientQuotaEntity, String, f64)> {
+async fn named(visit: &Visit) -> ConsoleResult<(ClientQuotaEntity, String, f64)> {
     let (entity, key) = (
         entity_of(&visit.query, Fields::exact)?,
         visit.query.required("key")?,
@@ -260,7 +260,7 @@ async fn named(visit: &Visit) -> Outcome<(ClientQuotaEntity, String, f64)> {
     Ok((entity, key, value))
 }
 
-pub(super) async fn preview(visit: &Visit) -> Outcome {
+pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let (entity, key, value) = named(visit).await?;
     let form = forms::post(
         visit,
@@ -278,7 +278,7 @@ pub(super) async fn preview(visit: &Visit) -> Outcome {
     Ok(form_page(QUOTAS, "Delete this quota?", form).into())
 }
 
-pub(super) async fn delete(visit: &Visit) -> Outcome {
+pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let (entity, key, value) = named(visit).await?;
     confirmation::require_unchanged(&visit.form, value.to_bits())?;
     visit.cluster.alter_quotas(&entity, &[(&key, None)]).await?;

@@ -9,13 +9,13 @@ use crate::cluster_client::admin::quotas::{EntityQuotas, QuotaMatch};
 use crate::cluster_client::admin::scram::{NewCredential, ScramUser};
 use crate::console::fields::Fields;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
 
-pub(super) async fn list(visit: &Visit) -> Outcome {
+pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     // `kavka configs --describe` asks for the same two things about users, so it needs the same permissions.
     let list = tokio::try_join!(
         visit.cluster.describe_scram_users(None),
@@ -91,12 +91,12 @@ fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> M
     }
 }
 
-fn mechanism_of(fields: &Fields) -> Outcome<ScramMechanism> {
+fn mechanism_of(fields: &Fields) -> ConsoleResult<ScramMechanism> {
     let mechanism = ScramMechanism::from_name(fields.required("mechanism")?);
     mechanism.ok_or_else(|| Problem::invalid("The mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512."))
 }
 
-pub(super) async fn form(visit: &Visit) -> Outcome {
+pub(super) async fn form(visit: &Visit) -> ConsoleResult {
     Ok(page(visit).into())
 }
 
@@ -143,7 +143,7 @@ fn page(visit: &Visit) -> Page {
     )
 }
 
-pub(super) async fn set(visit: &Visit) -> Outcome {
+pub(super) async fn set(visit: &Visit) -> ConsoleResult {
     let setting = async {
         let user = visit.query.exact("user").or(visit.form.text("user"));
         let user = user.ok_or_else(|| Problem::invalid("Name the user."))?;
@@ -165,7 +165,7 @@ pub(super) async fn set(visit: &Visit) -> Outcome {
         .or_else(|problem| Ok(page(visit).failed(problem).into()))
 }
 
-pub(super) async fn preview(visit: &Visit) -> Outcome {
+pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let (user, mechanism) = (visit.query.required("user")?, mechanism_of(&visit.query)?);
     let found = visit.cluster.describe_scram_users(Some(user)).await?.pop();
     let credentials = found.map(|it| it.credentials).transpose()?.unwrap_or_default();
@@ -192,7 +192,7 @@ pub(super) async fn preview(visit: &Visit) -> Outcome {
     Ok(form_page(USERS, "Delete this password?", form).into())
 }
 
-pub(super) async fn delete(visit: &Visit) -> Outcome {
+pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let (user, mechanism) = (visit.query.required("user")?, mechanism_of(&visit.query)?);
     visit.cluster.alter_scram_user(user, &[], &[mechanism]).await?;
     visit.cluster.settle().await;

@@ -8,7 +8,7 @@ use crate::cluster_client::admin::log_dirs::LogDir;
 use crate::common::ConfigResource;
 use crate::console::link::Link;
 use crate::console::pages::configs;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
@@ -17,7 +17,7 @@ use crate::tools::health::restart_check;
 use crate::tools::health::status::{self, Depth};
 use crate::tools::health::verdict::Verdict;
 
-pub(super) async fn list(visit: &Visit) -> Outcome {
+pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     let answers = status::ask(
         &visit.cluster,
         Depth {
@@ -89,7 +89,7 @@ fn fill(directory: &LogDir) -> Markup {
     }
 }
 
-fn id_of(visit: &Visit) -> Outcome<i32> {
+fn id_of(visit: &Visit) -> ConsoleResult<i32> {
     visit
         .query
         .number("id")?
@@ -97,7 +97,7 @@ fn id_of(visit: &Visit) -> Outcome<i32> {
 }
 
 /// Fails at once for a broker that is down, which a call would wait for.
-async fn running(visit: &Visit, id: i32) -> Outcome<crate::cluster_client::Node> {
+async fn running(visit: &Visit, id: i32) -> ConsoleResult<crate::cluster_client::Node> {
     let node = visit
         .cluster
         .nodes()
@@ -118,11 +118,11 @@ fn page(id: i32, tab: &str, body: Markup) -> Page {
     Page::new(format!("Broker {id}"), body).under(Link::to("brokers"), "Brokers")
 }
 
-fn or_unread(part: Outcome<Markup>) -> Markup {
+fn or_unread(part: ConsoleResult<Markup>) -> Markup {
     part.unwrap_or_else(|problem| html! { .card { (widgets::unread(problem)) } })
 }
 
-pub(super) async fn disks(visit: &Visit) -> Outcome {
+pub(super) async fn disks(visit: &Visit) -> ConsoleResult {
     let id = id_of(visit)?;
     let node = match running(visit, id).await {
         Ok(node) => node,
@@ -194,7 +194,7 @@ fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
     )
 }
 
-pub(super) async fn configs(visit: &Visit) -> Outcome {
+pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
     let id = id_of(visit)?;
     running(visit, id).await?;
     Ok(page(
@@ -205,7 +205,7 @@ pub(super) async fn configs(visit: &Visit) -> Outcome {
     .into())
 }
 
-pub(super) async fn restart(visit: &Visit) -> Outcome {
+pub(super) async fn restart(visit: &Visit) -> ConsoleResult {
     let id = id_of(visit)?;
     let _turn = visit.turn_at_heavy_work().await?;
     let verdict = Verdict::of(restart_check::investigate(&visit.cluster, id).await?, id, true);

@@ -8,7 +8,7 @@ use super::{findings, graphs};
 use crate::cluster_client::admin::lag::GroupLag;
 use crate::cluster_client::{ClusterError, ClusterResult};
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, ProblemKind};
+use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 use crate::tools::health::overview::{Answers, BrokerState, Overview, Part, Trouble, Voter};
@@ -18,7 +18,7 @@ use crate::tools::health::status::{self, Depth};
 const GROUPS_MAX: usize = 500;
 const ROWS_MAX: usize = 8;
 
-pub(super) async fn show(visit: &Visit) -> Outcome {
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let groups = visit.cluster.list_reachable_groups().await?.0.len();
     let depth = Depth {
         replicas: false,

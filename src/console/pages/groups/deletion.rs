@@ -8,7 +8,7 @@ use crate::cluster_client::{completed, take_group};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::confirmation;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
@@ -52,7 +52,7 @@ fn losses(visit: &Visit, group: &Group, partitions: &[TopicPartition]) -> Markup
     }
 }
 
-pub(super) async fn preview_group(visit: &Visit) -> Outcome {
+pub(super) async fn preview_group(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     group.require_inactive("be deleted")?;
     let partitions = stored(&group, None);
@@ -71,7 +71,7 @@ pub(super) async fn preview_group(visit: &Visit) -> Outcome {
     Ok(page_under(&group.id, "Delete this group?", body).into())
 }
 
-pub(super) async fn delete_group(visit: &Visit) -> Outcome {
+pub(super) async fn delete_group(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     group.require_inactive("be deleted")?;
     confirmation::require_unchanged(&visit.form, group.fingerprint(|_| true))?;
@@ -85,7 +85,7 @@ pub(super) async fn delete_group(visit: &Visit) -> Outcome {
     ))
 }
 
-fn deletable(group: &Group, topic: &str) -> Outcome<Vec<TopicPartition>> {
+fn deletable(group: &Group, topic: &str) -> ConsoleResult<Vec<TopicPartition>> {
     group.positions.as_ref()?;
     if group.kind == Kind::Share {
         group.require_inactive("lose its start offsets")?;
@@ -105,7 +105,7 @@ fn deletable(group: &Group, topic: &str) -> Outcome<Vec<TopicPartition>> {
 }
 
 /// Without a topic, it asks for one.
-pub(super) async fn preview_offsets(visit: &Visit) -> Outcome {
+pub(super) async fn preview_offsets(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let Some(topic) = visit.query.text("topic") else {
         let options = Vec::from_iter(group.topics().into_iter().map(|it| (it, it)));
@@ -129,7 +129,7 @@ pub(super) async fn preview_offsets(visit: &Visit) -> Outcome {
     Ok(page_under(&group.id, "Delete these offsets?", body).into())
 }
 
-pub(super) async fn delete_offsets(visit: &Visit) -> Outcome {
+pub(super) async fn delete_offsets(visit: &Visit) -> ConsoleResult {
     let (group, topic) = (reading::named(visit).await?, visit.query.required("topic")?);
     let partitions = deletable(&group, topic)?;
     confirmation::require_unchanged(&visit.form, group.fingerprint(|it| it == topic))?;

@@ -11,7 +11,7 @@ use crate::cluster_client::admin::group_members::{GroupMember, is_consumer_proto
 use crate::cluster_client::{ByPartition, ClusterResult};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::chart::Chart;
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, text, widgets};
@@ -22,7 +22,7 @@ use crate::tools::shell::units::listed;
 
 const OWNERS_SHOWN_MAX: usize = 3;
 
-fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Outcome {
+fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> ConsoleResult {
     let id = &group.id;
     let tabs = [
         (Link::group(id), "Partitions"),
@@ -55,7 +55,7 @@ fn page(visit: &Visit, group: &Group, tab: &str, content: Markup) -> Outcome {
     Ok(page.into())
 }
 
-pub(super) async fn partitions(visit: &Visit) -> Outcome {
+pub(super) async fn partitions(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let all = Vec::from_iter(group.partitions());
     let logs = Logs::read(&visit.cluster, all.iter().copied(), Wanted::ENDS).await;
@@ -230,7 +230,7 @@ fn host(member: &GroupMember) -> Markup {
     text::name(member.host.trim_start_matches('/'))
 }
 
-pub(super) async fn members(visit: &Visit) -> Outcome {
+pub(super) async fn members(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let mut all = Vec::from_iter(group.members());
     all.sort_by_key(|it| (&it.client_id, &it.member_id));

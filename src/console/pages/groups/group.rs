@@ -8,7 +8,7 @@ use crate::cluster_client::admin::group_members::{GroupDescription, GroupMember}
 use crate::cluster_client::{ByPartition, ClusterResult};
 use crate::common::TopicPartition;
 use crate::console::pages::confirmation;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
 use crate::tools::groups::{Kind, is_inactive};
 
@@ -99,7 +99,7 @@ impl Group {
     }
 
     /// `change` completes the sentence "Only a group without members can ...".
-    pub(super) fn require_inactive(&self, change: &str) -> Outcome<()> {
+    pub(super) fn require_inactive(&self, change: &str) -> ConsoleResult<()> {
         let description = self.description.as_ref()?;
         if is_inactive(&description.state) {
             return Ok(());

@@ -10,7 +10,7 @@ use super::{reading, state_badge, topic_link};
 use crate::cluster_client::admin::group_members::is_consumer_protocol;
 use crate::cluster_client::admin::groups::ListedGroup;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
@@ -19,7 +19,7 @@ use crate::tools::groups::logs::{Logs, Wanted};
 
 const TOPICS_SHOWN_MAX: usize = 3;
 
-pub(super) async fn show(visit: &Visit) -> Outcome {
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let listing = Listing::of(&visit.here, &visit.query);
     let state = visit.query.text("state");
     let (mut listed, failures) = visit.cluster.list_reachable_groups().await?;

@@ -7,7 +7,7 @@ use crate::cluster_client::admin::group_members::GroupDescription;
 use crate::cluster_client::admin::groups::GroupOffsets;
 use crate::cluster_client::{ByGroup, ByPartition, Cluster, ClusterResult, take_group};
 use crate::common::TopicPartition;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::tools::groups::Kind;
@@ -16,7 +16,7 @@ use crate::tools::groups::logs::Logs;
 pub(super) const KINDS: [Kind; 3] = [Kind::Consumer, Kind::Share, Kind::Streams];
 
 /// The group that the address names. No request tells the type of one group, so each is tried.
-pub(super) async fn named(visit: &Visit) -> Outcome<Group> {
+pub(super) async fn named(visit: &Visit) -> ConsoleResult<Group> {
     let id = visit.query.required("id")?;
     for kind in KINDS {
         let Some(group) = of_kind(&visit.cluster, kind, &[id.to_owned()]).await.pop() else {

@@ -13,7 +13,7 @@ use crate::common::TopicPartition;
 use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
@@ -47,7 +47,7 @@ impl Row {
     }
 }
 
-fn require_fit(group: &Group) -> Outcome<()> {
+fn require_fit(group: &Group) -> ConsoleResult<()> {
     let protocol = &group.description.as_ref()?.protocol_type;
     if group.kind == Kind::Consumer && !is_consumer_protocol(protocol) {
         return Err(Problem::invalid(format!(
@@ -57,7 +57,7 @@ fn require_fit(group: &Group) -> Outcome<()> {
     group.require_inactive("have its offsets reset")
 }
 
-pub(super) async fn form(visit: &Visit) -> Outcome {
+pub(super) async fn form(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let warning = require_fit(&group).err();
     Ok(form_page(visit, &group, warning).into())
@@ -98,7 +98,7 @@ fn form_page(visit: &Visit, group: &Group, warning: Option<Problem>) -> Page {
     page_under(&group.id, "Reset offsets", body)
 }
 
-fn target_of(query: &Fields, kind: Kind) -> Outcome<Target> {
+fn target_of(query: &Fields, kind: Kind) -> ConsoleResult<Target> {
     let number = || {
         query
             .number("value")?
@@ -125,7 +125,7 @@ fn about(subject: impl std::fmt::Display, problem: impl Into<Problem>) -> Proble
     Problem::new(problem.kind, format!("{subject}: {}", problem.message))
 }
 
-async fn scope(visit: &Visit, group: &Group) -> Outcome<Vec<TopicPartition>> {
+async fn scope(visit: &Visit, group: &Group) -> ConsoleResult<Vec<TopicPartition>> {
     let known = group.positions.as_ref()?;
     let partitions = match (visit.query.text("topic"), visit.query.number("partition")?) {
         (Some(topic), Some(index)) => vec![TopicPartition::new(topic, index)],
@@ -154,7 +154,7 @@ async fn scope(visit: &Visit, group: &Group) -> Outcome<Vec<TopicPartition>> {
     }
 }
 
-async fn plan(visit: &Visit, group: &Group) -> Outcome<(Vec<Row>, u64)> {
+async fn plan(visit: &Visit, group: &Group) -> ConsoleResult<(Vec<Row>, u64)> {
     require_fit(group)?;
     let target = target_of(&visit.query, group.kind)?;
     let partitions = scope(visit, group).await?;
@@ -190,7 +190,7 @@ fn fingerprint(group: &Group, topics: &[&str], metadata: &Metadata) -> u64 {
     confirmation::fingerprint((ids, group.fingerprint(|topic| topics.contains(topic))))
 }
 
-pub(super) async fn preview(visit: &Visit) -> Outcome {
+pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let (rows, seen) = match plan(visit, &group).await {
         Ok(plan) => plan,
@@ -261,7 +261,7 @@ fn row(row: &Row) -> Markup {
     }
 }
 
-pub(super) async fn commit(visit: &Visit) -> Outcome {
+pub(super) async fn commit(visit: &Visit) -> ConsoleResult {
     let offsets = Vec::from_iter(confirmation::entries::<i64>(&visit.form)?);
     if offsets.iter().any(|(_, offset)| *offset < 0) {
         return Err(Problem::invalid("An offset cannot be negative."));

@@ -10,7 +10,7 @@ use crate::balance::layout::{Drain, Layout};
 use crate::balance::planner::{self, Change, Goal, Load, Move, Place, Plan, Wishes};
 use crate::balance::{MIN_DIFFERENCE_BYTES, report, survey};
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
@@ -19,7 +19,7 @@ const PLANNING_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLICAS_MAX: usize = 300_000;
 const UNMET_SHOWN_MAX: usize = 20;
 
-async fn plan(visit: &Visit) -> Outcome<(Layout, Plan)> {
+async fn plan(visit: &Visit) -> ConsoleResult<(Layout, Plan)> {
     let _turn = visit.turn_at_heavy_work().await?;
     let too_large = || Problem::invalid("This cluster is too large to plan here. Run `kavka balance`.");
     let metadata = visit.cluster.metadata(None).await?;
@@ -47,7 +47,7 @@ async fn plan(visit: &Visit) -> Outcome<(Layout, Plan)> {
     }
 }
 
-pub(super) async fn download(visit: &Visit) -> Outcome {
+pub(super) async fn download(visit: &Visit) -> ConsoleResult {
     let document = report::reassignment_json(&plan(visit).await?.1);
     Ok(Reply::Download(
         "reassignment.json".to_owned(),
@@ -55,7 +55,7 @@ pub(super) async fn download(visit: &Visit) -> Outcome {
     ))
 }
 
-pub(super) async fn show(visit: &Visit) -> Outcome {
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let (layout, plan) = match plan(visit).await {
         Ok(planned) => planned,
         Err(problem) => return Ok(page("Balance", html! {}).failed(problem).into()),

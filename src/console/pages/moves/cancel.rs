@@ -9,7 +9,7 @@ use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
@@ -25,7 +25,7 @@ fn fingerprint(reassignment: &Reassignment) -> u64 {
 async fn take_out_lossy(
     visit: &Visit,
     moves: &mut BTreeMap<TopicPartition, Reassignment>,
-) -> Outcome<Vec<String>> {
+) -> ConsoleResult<Vec<String>> {
     let topics = confirmation::topics_of(moves.keys());
     let metadata = visit.cluster.metadata(Some(&topics)).await?;
     let is_lossy = |partition: &TopicPartition, it: &Reassignment| {
@@ -52,7 +52,7 @@ fn about_lossy(partitions: &[String]) -> String {
     )
 }
 
-pub(super) async fn preview(visit: &Visit) -> Outcome {
+pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let only = visit.query.exact("partition");
     let mut all = visit.cluster.list_reassignments().await?;
     all.retain(|it, _| only.is_none_or(|only| it.to_string() == only));
@@ -108,7 +108,7 @@ pub(super) async fn preview(visit: &Visit) -> Outcome {
         .into())
 }
 
-pub(super) async fn cancel(visit: &Visit) -> Outcome {
+pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
     let shown = confirmation::entries::<u64>(&visit.form)?;
     let mut running = visit.cluster.list_reassignments().await?;
     running.retain(|partition, it| shown.get(partition) == Some(&fingerprint(it)));

@@ -7,13 +7,13 @@ use crate::cluster_client::admin::reassignments::ElectionType;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
 use crate::console::pages::confirmation::{self, PARTITIONS_MAX};
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 
-pub(super) async fn preview(visit: &Visit) -> Outcome {
+pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let metadata = visit.cluster.metadata(None).await?;
     let (mut due, mut unready) = (Vec::new(), 0_usize);
     for (name, topic) in metadata.known_topics() {
@@ -74,7 +74,7 @@ pub(super) async fn preview(visit: &Visit) -> Outcome {
     Ok(page("Preferred leaders", body).into())
 }
 
-pub(super) async fn elect(visit: &Visit) -> Outcome {
+pub(super) async fn elect(visit: &Visit) -> ConsoleResult {
     let mut shown = confirmation::entries::<i32>(&visit.form)?;
     let metadata = visit
         .cluster

@@ -11,7 +11,7 @@ use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{ClusterResult, Node};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::reply::Outcome;
+use crate::console::reply::ConsoleResult;
 use crate::console::view::lists::Listing;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
@@ -21,7 +21,7 @@ const COPIES_SHOWN_MAX: usize = 50;
 /// The path and the size of each replica, by its broker, its partition, and whether it is a future one.
 type Stored<'a> = BTreeMap<(i32, &'a TopicPartition, bool), (&'a str, u64)>;
 
-pub(super) async fn show(visit: &Visit) -> Outcome {
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let all = match visit.cluster.list_reassignments().await {
         Ok(all) => Vec::from_iter(all),
         Err(error) => return Ok(page("Running", html! {}).failed(error.into()).into()),

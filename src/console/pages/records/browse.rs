@@ -10,7 +10,7 @@ use super::row::COLUMNS;
 use super::search::{Direction, Search};
 use crate::console::link::Link;
 use crate::console::pages::topics::subject::Subject;
-use crate::console::reply::{Outcome, Reply};
+use crate::console::reply::{ConsoleResult, Reply};
 use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 
@@ -23,7 +23,7 @@ const ORIGINS: [(&str, &str); 4] = [
 ];
 const ISOLATIONS: [(&str, &str); 2] = [("all", "All records"), ("committed", "Committed only")];
 
-pub(super) async fn show(visit: &Visit) -> Outcome {
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
     let list = async {
         let choice = Choice::of(&visit.query, subject.topic.partitions.len())?;
@@ -40,7 +40,7 @@ pub(super) async fn show(visit: &Visit) -> Outcome {
             &Bounds::OF_A_PAGE,
         )
         .await?;
-        Outcome::Ok(list(
+        ConsoleResult::Ok(list(
             visit,
             &subject,
             &choice,
@@ -192,7 +192,7 @@ fn nothing(choice: &Choice, found: &Found, has_passed_some: bool) -> Markup {
 }
 
 /// The newest records since the cursor. What does not fit is skipped, so the page never falls behind.
-pub(super) async fn follow(visit: &Visit) -> Outcome {
+pub(super) async fn follow(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
     let choice = Choice::of(&visit.query, subject.topic.partitions.len())?;
     let starts = starts(visit, &subject, &choice).await;

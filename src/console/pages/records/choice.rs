@@ -8,7 +8,7 @@ use super::payload::Format;
 use super::search::Direction;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::console::fields::Fields;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
 
 /// An address holds an offset for each partition, and must pass through proxies.
@@ -65,7 +65,7 @@ pub(super) struct Choice {
 }
 
 impl Choice {
-    pub(super) fn of(query: &Fields, partition_count: usize) -> Outcome<Self> {
+    pub(super) fn of(query: &Fields, partition_count: usize) -> ConsoleResult<Self> {
         let origin = match query.text("from").unwrap_or("newest") {
             "newest" => Some(Origin::Newest),
             "beginning" => Some(Origin::Beginning),
@@ -108,7 +108,7 @@ impl Choice {
 }
 
 /// Reads `3` or `500-999`.
-fn partitions(text: Option<&str>, count: usize) -> Outcome<Range<usize>> {
+fn partitions(text: Option<&str>, count: usize) -> ConsoleResult<Range<usize>> {
     let Some(text) = text else {
         return Ok(0..count.min(PARTITIONS_MAX));
     };

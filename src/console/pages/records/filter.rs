@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::record::RawRecord;
 
 const FILTER_BYTES_MAX: usize = 256;
@@ -14,7 +14,7 @@ const FILTER_BYTES_MAX: usize = 256;
 pub(super) struct Filter(Regex);
 
 impl Filter {
-    pub(super) fn new(text: &str) -> Outcome<Self> {
+    pub(super) fn new(text: &str) -> ConsoleResult<Self> {
         if text.len() > FILTER_BYTES_MAX {
             return Err(Problem::invalid(format!(
                 "A filter may have at most {FILTER_BYTES_MAX} bytes."

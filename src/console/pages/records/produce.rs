@@ -8,7 +8,7 @@ use crate::cluster_client::producer::{Headers, NewRecord};
 use crate::console::fields::Fields;
 use crate::console::link::Link;
 use crate::console::pages::topics::subject::Subject;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, forms, text};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -28,7 +28,7 @@ const VALUE_FORMATS: [(&str, &str); 4] = [
     ("null", "Null"),
 ];
 
-pub(super) async fn form(visit: &Visit) -> Outcome {
+pub(super) async fn form(visit: &Visit) -> ConsoleResult {
     Ok(page(visit, &Subject::of(visit, "topic").await?).into())
 }
 
@@ -64,14 +64,14 @@ fn page(visit: &Visit, subject: &Subject<'_>) -> Page {
     subject.form_page("Produce a record", forms::post(visit, &action, fields))
 }
 
-pub(super) async fn send(visit: &Visit) -> Outcome {
+pub(super) async fn send(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
     produce(visit, &subject)
         .await
         .or_else(|problem| Ok(page(visit, &subject).failed(problem).into()))
 }
 
-async fn produce(visit: &Visit, subject: &Subject<'_>) -> Outcome {
+async fn produce(visit: &Visit, subject: &Subject<'_>) -> ConsoleResult {
     let (key, value) = (bytes_of(&visit.form, "key")?, bytes_of(&visit.form, "value")?);
     let partition = match visit.form.number("partition")? {
         Some(index) => Some(subject.partition(index)?),
@@ -121,7 +121,7 @@ fn choose<'a>(partitions: &'a [Partition], key: Option<&[u8]>) -> Option<&'a Par
 }
 
 /// A browser sends each line end as CRLF.
-fn bytes_of(form: &Fields, name: &str) -> Outcome<Option<Vec<u8>>> {
+fn bytes_of(form: &Fields, name: &str) -> ConsoleResult<Option<Vec<u8>>> {
     let typed = form.exact(name).unwrap_or_default().replace("\r\n", "\n");
     let invalid = |what: &str| Problem::invalid(format!("The {name} {what}."));
     match form.text(&format!("{name}-format")) {

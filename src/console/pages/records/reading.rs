@@ -12,7 +12,7 @@ use crate::cluster_client::consumer::{Slice, SliceRequest};
 use crate::cluster_client::{ClusterError, ClusterResult};
 use crate::console::pages::topics::measures::impatient;
 use crate::console::pages::topics::subject::Subject;
-use crate::console::reply::{Outcome, Problem, ProblemKind};
+use crate::console::reply::{ConsoleResult, Problem, ProblemKind};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 
@@ -60,7 +60,7 @@ pub(super) async fn run(
     mut search: Search,
     isolation_level: IsolationLevel,
     bounds: &Bounds,
-) -> Outcome<(Search, Option<&'static str>)> {
+) -> ConsoleResult<(Search, Option<&'static str>)> {
     if search.offsets_left() == 0 {
         return Ok((search, None));
     }
@@ -131,7 +131,9 @@ pub(super) async fn fetch(
     impatient(visit).fetch_slice(&request).await
 }
 
-pub(super) async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Outcome<T> {
+pub(super) async fn off_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> ConsoleResult<T> {
     let result = tokio::task::spawn_blocking(work).await;
     result.map_err(|_| Problem::unavailable("The records could not be read."))
 }

@@ -10,7 +10,7 @@ use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::cluster_client::consumer::ConsumerRecord;
 use crate::console::link::Link;
 use crate::console::pages::topics::subject::Subject;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -21,7 +21,7 @@ async fn read<T: Send + 'static>(
     visit: &Visit,
     subject: &Subject<'_>,
     keep: impl Fn(&ConsumerRecord<'_>) -> T + Send + 'static,
-) -> Outcome<T> {
+) -> ConsoleResult<T> {
     let place = visit
         .query
         .number::<i32>("partition")?
@@ -58,7 +58,7 @@ async fn read<T: Send + 'static>(
     .await?
 }
 
-pub(super) async fn show(visit: &Visit) -> Outcome {
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
     let row = read(visit, &subject, |record| Row::of(record, Cut::FOR_A_PAGE)).await?;
     let format = Format::named(visit.query.text("format"));
@@ -129,7 +129,7 @@ fn download_link(payload: Option<&Payload>, link: Link) -> Markup {
     html! { @if let Some(it) = payload { a href=(link) { "Download " (text::bytes(it.size as u64)) } } }
 }
 
-pub(super) async fn download(visit: &Visit) -> Outcome {
+pub(super) async fn download(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "topic").await?;
     let part = visit.query.text("part").unwrap_or("value").to_owned();
     let keep = move |record: &ConsumerRecord<'_>| {

@@ -9,13 +9,13 @@ use super::measures::Measures;
 use super::subject::Subject;
 use crate::cluster_client::admin::topics::NewPartitions;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 
 const NAMED_GROUPS_MAX: usize = 10;
 
-pub(super) async fn growth_form(visit: &Visit) -> Outcome {
+pub(super) async fn growth_form(visit: &Visit) -> ConsoleResult {
     Ok(growth_page(visit, &Subject::of(visit, "name").await?).into())
 }
 
@@ -41,7 +41,7 @@ fn growth_page(visit: &Visit, subject: &Subject<'_>) -> Page {
     )
 }
 
-pub(super) async fn grow(visit: &Visit) -> Outcome {
+pub(super) async fn grow(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
     subject.check_id_field(visit)?;
     let attempt = async {
@@ -69,7 +69,7 @@ pub(super) async fn grow(visit: &Visit) -> Outcome {
         .or_else(|problem| Ok(growth_page(visit, &subject).failed(problem).into()))
 }
 
-pub(super) async fn deletion_preview(visit: &Visit) -> Outcome {
+pub(super) async fn deletion_preview(visit: &Visit) -> ConsoleResult {
     Ok(deletion_page(visit, &Subject::of(visit, "name").await?)
         .await
         .into())
@@ -123,7 +123,7 @@ fn names(readers: &Readers) -> Markup {
     }
 }
 
-pub(super) async fn delete(visit: &Visit) -> Outcome {
+pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
     subject.check_id_field(visit)?;
     if visit.form.text("confirm") != Some(subject.name) {

@@ -7,7 +7,7 @@ use maud::html;
 use crate::cluster_client::admin::topics::NewTopic;
 use crate::console::fields::Fields;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, forms};
 use crate::console::visit::Visit;
 
@@ -27,7 +27,7 @@ const RETENTIONS: [(&str, &str); 6] = [
     ("-1", "Forever"),
 ];
 
-pub(super) async fn form(visit: &Visit) -> Outcome {
+pub(super) async fn form(visit: &Visit) -> ConsoleResult {
     Ok(page(visit).into())
 }
 
@@ -64,7 +64,7 @@ fn page(visit: &Visit) -> Page {
         .under(Link::to("topics"), "Topics")
 }
 
-pub(super) async fn create(visit: &Visit) -> Outcome {
+pub(super) async fn create(visit: &Visit) -> ConsoleResult {
     let attempt = async {
         let topic = new_topic(&visit.form)?;
         visit.cluster.create_topic(&topic).await?;
@@ -79,7 +79,7 @@ pub(super) async fn create(visit: &Visit) -> Outcome {
         .or_else(|problem| Ok(page(visit).failed(problem).into()))
 }
 
-fn new_topic(form: &Fields) -> Outcome<NewTopic> {
+fn new_topic(form: &Fields) -> ConsoleResult<NewTopic> {
     let name = form
         .text("name")
         .ok_or_else(|| Problem::invalid("The topic needs a name."))?;

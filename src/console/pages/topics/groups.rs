@@ -9,7 +9,7 @@ use super::measures::{Total, impatient, offsets_at};
 use super::subject::Subject;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::console::link::Link;
-use crate::console::reply::Outcome;
+use crate::console::reply::ConsoleResult;
 use crate::console::view::lists::Listing;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
@@ -42,7 +42,7 @@ pub(super) struct Readers {
 
 impl Readers {
     /// Looks at the groups in the order of their ids, from `first` on.
-    pub(super) async fn of(visit: &Visit, subject: &Subject<'_>, first: &str) -> Outcome<Self> {
+    pub(super) async fn of(visit: &Visit, subject: &Subject<'_>, first: &str) -> ConsoleResult<Self> {
         let _turn = visit.turn_at_heavy_work().await?;
         let (cluster, partitions) = (impatient(visit), subject.partitions());
         let (listed, ends, coordinators) = tokio::join!(
@@ -104,7 +104,7 @@ impl Readers {
     }
 }
 
-pub(super) async fn show(visit: &Visit) -> Outcome {
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
     let body = match Readers::of(visit, &subject, visit.query.exact("from").unwrap_or_default()).await {
         Ok(readers) => list(visit, &subject, &readers),

@@ -6,12 +6,12 @@ use super::measures::{self, Measures};
 use crate::cluster_client::{ClusterResult, Node, Topic};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::reply::Outcome;
+use crate::console::reply::ConsoleResult;
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
 
-pub(super) async fn show(visit: &Visit) -> Outcome {
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let listing = Listing::of(&visit.here, &visit.query);
     let shows_internal = visit.query.text("internal").is_some();
     let metadata = visit.cluster.metadata(None).await?;

@@ -8,7 +8,7 @@ use super::subject::Subject;
 use crate::common::ConfigResource;
 use crate::console::link::Link;
 use crate::console::pages::configs;
-use crate::console::reply::Outcome;
+use crate::console::reply::ConsoleResult;
 use crate::console::view::lists::Listing;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
@@ -16,7 +16,7 @@ use crate::console::visit::Visit;
 /// The graph costs many requests, and has no more than a point in a minute.
 const REFRESH_SECONDS: u32 = 60;
 
-pub(super) async fn show(visit: &Visit) -> Outcome {
+pub(super) async fn show(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
     let (all, states) = (subject.partitions(), &subject.topic.partitions);
     let measures = Measures::of(visit, &subject.brokers, &all).await;
@@ -103,7 +103,7 @@ fn partitions(visit: &Visit, subject: &Subject<'_>, measures: &Measures) -> Mark
     )
 }
 
-pub(super) async fn configs(visit: &Visit) -> Outcome {
+pub(super) async fn configs(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
     let page = match configs::list(visit, &ConfigResource::topic(subject.name)).await {
         Ok(body) => subject.tab(visit, "Configs", body),

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use crate::cluster_client::{Node, Partition, Topic};
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem};
+use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::{Page, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
@@ -21,7 +21,7 @@ pub(in crate::console::pages) struct Subject<'a> {
 
 impl<'a> Subject<'a> {
     /// The topic whose name is in this field of the query.
-    pub(in crate::console::pages) async fn of(visit: &'a Visit, field: &str) -> Outcome<Self> {
+    pub(in crate::console::pages) async fn of(visit: &'a Visit, field: &str) -> ConsoleResult<Self> {
         let name = visit.query.required(field)?;
         let missing = || Problem::not_found(format!("There is no topic \"{name}\"."));
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
@@ -40,7 +40,7 @@ impl<'a> Subject<'a> {
         })
     }
 
-    pub(in crate::console::pages) fn partition(&self, index: i32) -> Outcome<&Partition> {
+    pub(in crate::console::pages) fn partition(&self, index: i32) -> ConsoleResult<&Partition> {
         let found = self.topic.partitions.iter().find(|it| it.index == index);
         found.ok_or_else(|| Problem::not_found(format!("The topic has no partition {index}.")))
     }
@@ -66,7 +66,7 @@ impl<'a> Subject<'a> {
         html! { input type="hidden" name=(TOPIC_ID) value=(self.topic.id.to_string()); }
     }
 
-    pub(super) fn check_id_field(&self, visit: &Visit) -> Outcome<()> {
+    pub(super) fn check_id_field(&self, visit: &Visit) -> ConsoleResult<()> {
         if visit.form.required(TOPIC_ID)? == self.topic.id.to_string() {
             return Ok(());
         }

@@ -11,13 +11,13 @@ use super::subject::Subject;
 use crate::cluster_client::admin::offsets::IsolationLevel;
 use crate::common::TopicPartition;
 use crate::console::link::Link;
-use crate::console::reply::{Outcome, Problem, Reply};
+use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 
 const TITLE: &str = "Delete records";
 
-pub(super) async fn form(visit: &Visit) -> Outcome {
+pub(super) async fn form(visit: &Visit) -> ConsoleResult {
     Ok(form_page(visit, &Subject::of(visit, "name").await?).into())
 }
 
@@ -40,7 +40,7 @@ fn form_page(visit: &Visit, subject: &Subject<'_>) -> Page {
     subject.form_page(TITLE, form)
 }
 
-pub(super) async fn preview(visit: &Visit) -> Outcome {
+pub(super) async fn preview(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
     Ok(match plan(visit, &subject).await {
         Ok((doomed, unread)) => subject.form_page(TITLE, confirmation(visit, &subject, &doomed, unread)),
@@ -53,7 +53,7 @@ pub(super) async fn preview(visit: &Visit) -> Outcome {
 async fn plan(
     visit: &Visit,
     subject: &Subject<'_>,
-) -> Outcome<(BTreeMap<TopicPartition, Range<i64>>, usize)> {
+) -> ConsoleResult<(BTreeMap<TopicPartition, Range<i64>>, usize)> {
     let mut partitions = subject.partitions();
     if let Some(index) = visit.query.number("partition")? {
         subject.partition(index)?;
@@ -132,7 +132,7 @@ fn parse_offsets(topic: &str, text: &str) -> Option<BTreeMap<TopicPartition, i64
     text.split(',').map(entry).collect()
 }
 
-pub(super) async fn delete(visit: &Visit) -> Outcome {
+pub(super) async fn delete(visit: &Visit) -> ConsoleResult {
     let subject = Subject::of(visit, "name").await?;
     subject.check_id_field(visit)?;
     let offsets = parse_offsets(subject.name, visit.form.required("offsets")?);
