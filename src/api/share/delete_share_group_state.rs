@@ -1,8 +1,7 @@
 //! DeleteShareGroupState (key 86), version 0: a group coordinator deletes the stored state of share
 //! partitions (KIP-932).
 
-use super::error_fields;
-use super::state_operations::{self, Operations, Results};
+use super::state_operations::{self, Operations, Results, response_topics};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::share::StateOperation;
 use crate::protocol::messages::delete_share_group_state_response::{DeleteStateResult, PartitionResult};
@@ -28,19 +27,8 @@ fn operations(request: &DeleteShareGroupStateRequest) -> Operations {
 }
 
 fn response(results: Results) -> DeleteShareGroupStateResponse {
-    let topics = results.into_iter().map(|(topic_id, partitions)| {
-        let partitions = partitions.into_iter().map(|(partition, result)| {
-            let (error_code, message) = error_fields(&result);
-            PartitionResult::default()
-                .with_partition(partition)
-                .with_error_code(error_code)
-                .with_error_message(message)
-        });
-        DeleteStateResult::default()
-            .with_topic_id(topic_id)
-            .with_partitions(partitions.collect())
-    });
-    DeleteShareGroupStateResponse::default().with_results(topics.collect())
+    let topics = response_topics!(results, DeleteStateResult, PartitionResult);
+    DeleteShareGroupStateResponse::default().with_results(topics)
 }
 
 impl ErrorResponse<DeleteShareGroupStateRequest> for DeleteShareGroupStateResponse {

@@ -1,8 +1,7 @@
 //! InitializeShareGroupState (key 83), version 0: a group coordinator creates or replaces the stored state of
 //! share partitions (KIP-932).
 
-use super::error_fields;
-use super::state_operations::{self, Operations, Results};
+use super::state_operations::{self, Operations, Results, response_topics};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::share::StateOperation;
 use crate::protocol::messages::initialize_share_group_state_response::{
@@ -35,19 +34,8 @@ fn operations(request: &InitializeShareGroupStateRequest) -> Operations {
 }
 
 fn response(results: Results) -> InitializeShareGroupStateResponse {
-    let topics = results.into_iter().map(|(topic_id, partitions)| {
-        let partitions = partitions.into_iter().map(|(partition, result)| {
-            let (error_code, message) = error_fields(&result);
-            PartitionResult::default()
-                .with_partition(partition)
-                .with_error_code(error_code)
-                .with_error_message(message)
-        });
-        InitializeStateResult::default()
-            .with_topic_id(topic_id)
-            .with_partitions(partitions.collect())
-    });
-    InitializeShareGroupStateResponse::default().with_results(topics.collect())
+    let topics = response_topics!(results, InitializeStateResult, PartitionResult);
+    InitializeShareGroupStateResponse::default().with_results(topics)
 }
 
 impl ErrorResponse<InitializeShareGroupStateRequest> for InitializeShareGroupStateResponse {

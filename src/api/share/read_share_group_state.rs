@@ -1,10 +1,9 @@
 //! ReadShareGroupState (key 84), version 0: a partition's leader reads the stored state of share partitions,
 //! and fences the former leaders (KIP-932).
 
-use super::error_fields;
-use super::state_operations::{self, Operations, Results};
+use super::state_operations::{self, Operations, Results, response_topics};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::share::StateOperation;
+use crate::coordinator::share::{StateAnswer, StateOperation};
 use crate::protocol::messages::read_share_group_state_response::{PartitionResult, ReadStateResult};
 use crate::protocol::messages::{ReadShareGroupStateRequest, ReadShareGroupStateResponse};
 
@@ -28,26 +27,15 @@ fn operations(request: &ReadShareGroupStateRequest) -> Operations {
 }
 
 fn response(results: Results) -> ReadShareGroupStateResponse {
-    let topics = results.into_iter().map(|(topic_id, partitions)| {
-        let partitions = partitions.into_iter().map(|(partition, result)| {
-            let (error_code, message) = error_fields(&result);
-            let answered = PartitionResult::default()
-                .with_partition(partition)
-                .with_error_code(error_code)
-                .with_error_message(message);
-            match result {
-                Err(_) => answered,
-                Ok(answer) => answered
-                    .with_state_epoch(answer.state_epoch)
-                    .with_start_offset(answer.start_offset)
-                    .with_state_batches(answer.batches.iter().map(Into::into).collect()),
-            }
-        });
-        ReadStateResult::default()
-            .with_topic_id(topic_id)
-            .with_partitions(partitions.collect())
-    });
-    ReadShareGroupStateResponse::default().with_results(topics.collect())
+    let topics = response_topics!(results, ReadStateResult, PartitionResult, with_answer);
+    ReadShareGroupStateResponse::default().with_results(topics)
+}
+
+fn with_answer(partition: PartitionResult, answer: &StateAnswer) -> PartitionResult {
+    partition
+        .with_state_epoch(answer.state_epoch)
+        .with_start_offset(answer.start_offset)
+        .with_state_batches(answer.batches.iter().map(Into::into).collect())
 }
 
 impl ErrorResponse<ReadShareGroupStateRequest> for ReadShareGroupStateResponse {

@@ -3,10 +3,9 @@
 //!
 //! Version 1 adds the number of finished records, from which the lag is counted (KIP-1226).
 
-use super::error_fields;
-use super::state_operations::{self, Operations, Results};
+use super::state_operations::{self, Operations, Results, response_topics};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
-use crate::coordinator::share::StateOperation;
+use crate::coordinator::share::{StateAnswer, StateOperation};
 use crate::protocol::messages::read_share_group_state_summary_response::{
     PartitionResult, ReadStateSummaryResult,
 };
@@ -32,27 +31,16 @@ fn operations(request: &ReadShareGroupStateSummaryRequest) -> Operations {
 }
 
 fn response(results: Results) -> ReadShareGroupStateSummaryResponse {
-    let topics = results.into_iter().map(|(topic_id, partitions)| {
-        let partitions = partitions.into_iter().map(|(partition, result)| {
-            let (error_code, message) = error_fields(&result);
-            let answered = PartitionResult::default()
-                .with_partition(partition)
-                .with_error_code(error_code)
-                .with_error_message(message);
-            match result {
-                Err(_) => answered,
-                Ok(answer) => answered
-                    .with_state_epoch(answer.state_epoch)
-                    .with_leader_epoch(answer.leader_epoch)
-                    .with_start_offset(answer.start_offset)
-                    .with_delivery_complete_count(answer.delivery_complete_count),
-            }
-        });
-        ReadStateSummaryResult::default()
-            .with_topic_id(topic_id)
-            .with_partitions(partitions.collect())
-    });
-    ReadShareGroupStateSummaryResponse::default().with_results(topics.collect())
+    let topics = response_topics!(results, ReadStateSummaryResult, PartitionResult, with_answer);
+    ReadShareGroupStateSummaryResponse::default().with_results(topics)
+}
+
+fn with_answer(partition: PartitionResult, answer: &StateAnswer) -> PartitionResult {
+    partition
+        .with_state_epoch(answer.state_epoch)
+        .with_leader_epoch(answer.leader_epoch)
+        .with_start_offset(answer.start_offset)
+        .with_delivery_complete_count(answer.delivery_complete_count)
 }
 
 impl ErrorResponse<ReadShareGroupStateSummaryRequest> for ReadShareGroupStateSummaryResponse {

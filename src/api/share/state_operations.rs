@@ -16,6 +16,30 @@ pub(super) type Operations = Vec<(Uuid, Vec<(i32, StateOperation)>)>;
 /// A partition that a request names twice has one result, as in Kafka: that of its last operation.
 pub(super) type Results = IndexMap<Uuid, IndexMap<i32, Result<StateAnswer, ApiError>>>;
 
+/// Turns [`Results`] into the topics of a response. Each of the five responses has its own types for a topic
+/// and a partition. The function `$with_answer` adds what a partition without an error has besides.
+macro_rules! response_topics {
+    ($results:expr, $topic:ty, $partition:ty $(, $with_answer:ident)?) => {
+        Vec::from_iter($results.into_iter().map(|(topic_id, partitions)| {
+            let partitions = partitions.into_iter().map(|(index, result)| {
+                let (error_code, message) = $crate::api::share::error_fields(&result);
+                let partition = <$partition>::default()
+                    .with_partition(index)
+                    .with_error_code(error_code)
+                    .with_error_message(message);
+                $(if let Ok(answer) = result {
+                    return $with_answer(partition, &answer);
+                })?
+                partition
+            });
+            <$topic>::default()
+                .with_topic_id(topic_id)
+                .with_partitions(partitions.collect())
+        }))
+    };
+}
+pub(super) use response_topics;
+
 pub(super) fn authorize(context: &RequestContext) -> Result<(), ApiError> {
     context.authorize(AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
 }

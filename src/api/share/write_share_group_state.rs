@@ -3,8 +3,7 @@
 //!
 //! Version 1 adds the number of finished records, from which the lag is counted (KIP-1226).
 
-use super::error_fields;
-use super::state_operations::{self, Operations, Results};
+use super::state_operations::{self, Operations, Results, response_topics};
 use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::coordinator::share::{StateOperation, StateUpdate};
 use crate::protocol::messages::write_share_group_state_response::{PartitionResult, WriteStateResult};
@@ -36,19 +35,8 @@ fn operations(request: &WriteShareGroupStateRequest) -> Operations {
 }
 
 fn response(results: Results) -> WriteShareGroupStateResponse {
-    let topics = results.into_iter().map(|(topic_id, partitions)| {
-        let partitions = partitions.into_iter().map(|(partition, result)| {
-            let (error_code, message) = error_fields(&result);
-            PartitionResult::default()
-                .with_partition(partition)
-                .with_error_code(error_code)
-                .with_error_message(message)
-        });
-        WriteStateResult::default()
-            .with_topic_id(topic_id)
-            .with_partitions(partitions.collect())
-    });
-    WriteShareGroupStateResponse::default().with_results(topics.collect())
+    let topics = response_topics!(results, WriteStateResult, PartitionResult);
+    WriteShareGroupStateResponse::default().with_results(topics)
 }
 
 impl ErrorResponse<WriteShareGroupStateRequest> for WriteShareGroupStateResponse {
