@@ -150,6 +150,7 @@ impl LogLevels {
                     .flat_map(|other| targets::in_all_folders(other)),
             )
             .chain(set.into_iter().map(directive))
+            .flat_map(targets::with_console)
             .collect();
         directives.join(",")
     }

@@ -5,11 +5,10 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use regex::bytes::Regex;
 use uuid::Uuid;
 
+use crate::common::ids::directory_id_text;
 use crate::config::java::java_order::sort_as_java_hash_map;
 use crate::config::java::java_pattern;
 use crate::config::value::split_list;
@@ -36,7 +35,7 @@ impl Client<'_> {
     /// The value of a key of `match`.
     pub(super) fn property(&self, name: &str) -> Option<String> {
         match name {
-            "client_instance_id" => Some(URL_SAFE_NO_PAD.encode(self.instance_id.as_bytes())),
+            "client_instance_id" => Some(directory_id_text(self.instance_id)),
             "client_id" => self.client_id.map(str::to_owned),
             "client_software_name" => Some(self.software_name.to_owned()),
             "client_software_version" => Some(self.software_version.to_owned()),

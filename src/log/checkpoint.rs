@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::TopicPartition;
 use super::leader_epoch_cache::EpochEntry;
+use crate::common::ids::directory_id_text;
 
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 pub const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
@@ -134,7 +135,7 @@ pub fn format_epochs(epochs: &[EpochEntry]) -> String {
 pub fn format_partition_metadata(topic_id: Uuid) -> String {
     format!(
         "version: {CURRENT_VERSION}\ntopic_id: {}",
-        URL_SAFE_NO_PAD.encode(topic_id.as_bytes())
+        directory_id_text(topic_id)
     )
 }
 

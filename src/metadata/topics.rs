@@ -47,6 +47,11 @@ impl TopicsImage {
         self.by_id.get(&id)?.partitions.get(&partition)
     }
 
+    /// Returns `None` if the partition does not exist, and `NO_LEADER` if it has no leader.
+    pub(crate) fn leader_of(&self, topic: &str, partition: i32) -> Option<i32> {
+        Some(self.by_name(topic)?.partitions.get(&partition)?.leader)
+    }
+
     /// The topics in the order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.by_id.values()

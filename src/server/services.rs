@@ -44,7 +44,7 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
     let NodeEnvironment { config, clock, .. } = node;
     let cache = plane.loader.cache().clone();
     let current_config = Arc::new(CurrentConfig::new(config.clone()));
-    let replica_manager = wired_replica_manager(node, storage, plane, &current_config);
+    let replica_manager = build_replica_manager(node, storage, plane, current_config.clone());
     let coordinator_log = Arc::new(ReplicaLog::new(replica_manager.clone()));
     let (group_coordinator, share_coordinator) = build_group_coordinators(node, &coordinator_log, &cache);
     let producer_ids = ProducerIdManager::new(producer_id_allocator(node, plane), clock.clone());
@@ -109,23 +109,6 @@ fn build_broker(node: &NodeEnvironment, storage: &Storage, plane: &ControlPlane)
         transaction_coordinator,
         markers,
     }
-}
-
-fn wired_replica_manager(
-    node: &NodeEnvironment,
-    storage: &Storage,
-    plane: &ControlPlane,
-    current_config: &Arc<CurrentConfig>,
-) -> Arc<ReplicaManager> {
-    let replica_manager = build_replica_manager(
-        node,
-        storage,
-        current_config.clone(),
-        plane.loader.cache().clone(),
-    );
-    replica_manager.read_removals_from(plane.raft.clone());
-    replica_manager.set_session_timeout_ms(node.config.broker_session_timeout_ms);
-    replica_manager
 }
 
 fn marker_writer(
@@ -198,8 +181,8 @@ fn producer_id_allocator(node: &NodeEnvironment, plane: &ControlPlane) -> Arc<Co
 fn build_replica_manager(
     node: &NodeEnvironment,
     storage: &Storage,
+    plane: &ControlPlane,
     current: Arc<CurrentConfig>,
-    cache: MetadataCache,
 ) -> Arc<ReplicaManager> {
     let config = &node.config;
     let settings = ReplicaManagerConfig {
@@ -218,10 +201,10 @@ fn build_replica_manager(
         data_workers: super::data_threads(),
         transaction_partition_verification_enable: config.transaction_partition_verification_enable,
     };
-    ReplicaManager::new(
+    let replica_manager = ReplicaManager::new(
         settings,
         storage.logs.clone(),
-        cache,
+        plane.loader.cache().clone(),
         Arc::new(move |overrides| {
             for error in LogConfig::invalid_overrides(overrides) {
                 tracing::warn!(%error, "a topic has an invalid config; its other configs are in force");
@@ -232,5 +215,8 @@ fn build_replica_manager(
             })
         }),
         node.clock.clone(),
-    )
+    );
+    replica_manager.read_removals_from(plane.raft.clone());
+    replica_manager.set_session_timeout_ms(config.broker_session_timeout_ms);
+    replica_manager
 }

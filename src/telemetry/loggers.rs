@@ -90,14 +90,9 @@ pub(super) fn is_of_kafka(name: &str) -> bool {
 
 /// Returns each logger but the root with its modules.
 pub(super) fn all() -> impl Iterator<Item = (String, &'static [&'static str])> {
-    let own = MODULES.iter().map(|module| {
-        let governed: &[&str] = match *module {
-            // Released versions had the console within this module.
-            "kavka::cli" => &["kavka::cli", "kavka::console"],
-            _ => std::slice::from_ref(module),
-        };
-        (module.replace("::", "."), governed)
-    });
+    let own = MODULES
+        .iter()
+        .map(|module| (module.replace("::", "."), std::slice::from_ref(module)));
     own.chain(
         OF_KAFKA
             .iter()

@@ -55,16 +55,19 @@ pub(super) fn in_all_folders(directive: &str) -> Vec<String> {
                 .map(|folder| format!("kavka::{layer}::{folder}::{rest}")),
         );
     }
-    let (path, level) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
-    match path.strip_prefix(OLD_CONSOLE) {
-        Some(rest) => directives.push(format!("kavka::console{rest}{level}")),
-        None if ["kavka::cli", "kavka::cli::tools"].contains(&path) => {
-            directives.push(format!("kavka::console{level}"));
-        }
-        None => {}
-    }
     directives.push(directive.to_owned());
     directives
+}
+
+/// Returns the directive, after a copy for the console if it selects the console's old path.
+pub(super) fn with_console(directive: String) -> impl Iterator<Item = String> {
+    let (path, level) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
+    let rest = match path {
+        "kavka::cli" | "kavka::cli::tools" => Some(""),
+        _ => path.strip_prefix(OLD_CONSOLE),
+    };
+    let copy = rest.map(|rest| format!("kavka::console{rest}{level}"));
+    copy.into_iter().chain([directive])
 }
 
 #[cfg(test)]

@@ -49,8 +49,8 @@ impl LatestOffsets {
 
     fn leader_of(&self, partition: &TopicPartition) -> Option<i32> {
         let image = self.remote.brokers.metadata.load();
-        let topic = image.topics.by_name(&partition.topic)?;
-        Some(topic.partitions.get(&partition.partition)?.leader).filter(|leader| *leader != NO_LEADER)
+        let leader = image.topics.leader_of(&partition.topic, partition.partition);
+        leader.filter(|leader| *leader != NO_LEADER)
     }
 }
 

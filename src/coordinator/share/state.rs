@@ -3,11 +3,10 @@
 
 use std::fmt;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use uuid::Uuid;
 
 use super::StateBatch;
+use crate::common::ids::directory_id_text;
 use crate::protocol::{ApiKey, StrBytes};
 
 /// The start offset that the partition's leader has yet to choose by `share.auto.offset.reset`.
@@ -23,7 +22,7 @@ pub(crate) struct SharePartitionKey {
 /// The key of FindCoordinator, whose hash selects the partition of `__share_group_state`.
 impl fmt::Display for SharePartitionKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let topic_id = URL_SAFE_NO_PAD.encode(self.topic_id.as_bytes());
+        let topic_id = directory_id_text(self.topic_id);
         write!(formatter, "{}:{topic_id}:{}", self.group_id, self.partition)
     }
 }

@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use super::PartitionErrors;
 use super::shard::{MarkerSink, TransactionMarkers, TransactionShard};
 use super::transaction_state::TransactionVersion;
-use super::{PartitionErrors, leader_of};
 use crate::coordinator::futures::{join_all, without_panic};
 use crate::coordinator::runtime::{CoordinatorRuntime, ProducerIdAndEpoch, TransactionEnd};
 use crate::log::TopicPartition;
@@ -157,7 +157,7 @@ impl MarkerSender {
         let image = self.metadata.load();
         let mut by_leader: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for partition in partitions {
-            if let Some(leader) = leader_of(&image, &partition.topic, partition.partition) {
+            if let Some(leader) = image.topics.leader_of(&partition.topic, partition.partition) {
                 by_leader.entry(leader).or_default().push(partition);
             }
         }

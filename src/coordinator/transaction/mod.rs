@@ -36,7 +36,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::log::TopicPartition;
-use crate::metadata::MetadataImage;
 use crate::protocol::internal_topics::TRANSACTION_STATE_TOPIC;
 use crate::protocol::{ErrorCode, StrBytes};
 
@@ -61,11 +60,6 @@ pub fn by_topic<'a>(
     topics
         .into_iter()
         .map(|(name, partitions)| (StrBytes::from_string(name.to_string()), partitions))
-}
-
-/// Returns `None` if the partition does not exist, and `NO_LEADER` if it has no leader.
-fn leader_of(image: &MetadataImage, topic: &str, partition: i32) -> Option<i32> {
-    Some(image.topics.by_name(topic)?.partitions.get(&partition)?.leader)
 }
 
 #[cfg(test)]

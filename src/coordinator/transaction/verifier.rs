@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::broker_requests::{PartitionsEntry, VerificationEntry};
 use super::service::{Transaction, TransactionCoordinatorService};
 use super::transaction_state::TransactionVersion;
-use super::{PartitionErrors, TRANSACTION_STATE_TOPIC, leader_of, same_error};
+use super::{PartitionErrors, TRANSACTION_STATE_TOPIC, same_error};
 use crate::config::KafkaConfig;
 use crate::coordinator::broker_channel::{BrokerChannel, BrokerDirectory};
 use crate::log::{LogError, TopicPartition, VerificationRequest};
@@ -169,7 +169,11 @@ impl TransactionVerifier {
         let verify_only = !operation.supports_epoch_bump();
         let brokers = &self.remote.brokers;
         let state_partition = self.coordinator.partition_for(&transaction.transactional_id);
-        let leader = leader_of(&brokers.metadata.load(), TRANSACTION_STATE_TOPIC, state_partition);
+        let leader = brokers
+            .metadata
+            .load()
+            .topics
+            .leader_of(TRANSACTION_STATE_TOPIC, state_partition);
         let Some(leader) = leader.filter(|leader| *leader != NO_LEADER) else {
             return same_error(&partitions, ErrorCode::CoordinatorNotAvailable);
         };

@@ -7,10 +7,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use uuid::Uuid;
 
+use crate::common::ids::directory_id_text;
 use crate::raft::files::control::ControlRecord;
 use crate::raft::{OffsetAndEpoch, RaftEndpoint};
 
@@ -57,7 +56,7 @@ impl VoterNode {
 /// Prints as in Kafka's error messages.
 impl fmt::Display for ReplicaKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let directory = self.directory_id.map(|id| URL_SAFE_NO_PAD.encode(id));
+        let directory = self.directory_id.map(directory_id_text);
         write!(
             formatter,
             "ReplicaKey(id={}, directoryId={})",

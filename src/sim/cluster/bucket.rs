@@ -7,14 +7,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::log_files::StoredBatch;
+use crate::common::ids::directory_id_text;
 use crate::log::TopicPartition;
 use crate::remote::store::{Bucket, StoreError, StoreResult, Upload};
 use crate::sim::isolation::now_ms;
@@ -69,7 +68,7 @@ impl SimBucket {
         topic_id: Uuid,
         offsets: Range<i64>,
     ) -> BTreeMap<(i64, i32), StoredBatch> {
-        let topic_id = URL_SAFE_NO_PAD.encode(topic_id.as_bytes());
+        let topic_id = directory_id_text(topic_id);
         let state = self.0.lock();
         let has = |key: &String, suffix| state.objects.contains_key(&format!("{key}.{suffix}"));
         let is_within =

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::heartbeat::{HeartbeatClient, heartbeat_error};
+use crate::common::ids::directory_id_text;
 use crate::coordinator::group::assignor::Assignor;
 use crate::coordinator::group::config::GroupConfig;
 use crate::coordinator::group::membership::{
     JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER_EPOCH,
 };
-use crate::coordinator::group::migration::classic_members::uuid_text;
 use crate::coordinator::group::service::{GroupCoordinatorService, random_uuid};
 use crate::coordinator::group::shard::GroupShard;
 use crate::coordinator::runtime::coordinator_error;
@@ -106,7 +106,7 @@ impl GroupCoordinatorService {
         let client = HeartbeatClient {
             client_id,
             client_host,
-            new_member_id: uuid_text(random_uuid()),
+            new_member_id: StrBytes::from_string(directory_id_text(random_uuid())),
             requester,
         };
         let result = self.write_assigning(&group_id, move |shard, operation| {

@@ -5,10 +5,10 @@
 //! and Heartbeat tells the member to join again whenever its assignment can move on.
 
 use indexmap::IndexMap;
-use uuid::Uuid;
 
 use super::downgrade::may_downgrade_with_replaced;
 use super::embedded_protocol as embedded;
+use crate::common::ids::directory_id_text;
 use crate::coordinator::group::classic::group::{CONSUMER_PROTOCOL_TYPE, ClassicGroupMember, MemberProtocol};
 use crate::coordinator::group::classic::join::ParkedJoin;
 use crate::coordinator::group::classic::session::leave_each;
@@ -27,13 +27,6 @@ use crate::protocol::messages::leave_group_request::MemberIdentity;
 use crate::protocol::messages::{JoinGroupResponse, LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 
-/// Formats an id as Kafka's `Uuid.toString` does.
-pub fn uuid_text(id: Uuid) -> StrBytes {
-    use base64::Engine;
-    let text = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(id.as_bytes());
-    StrBytes::from_string(text)
-}
-
 impl GroupShard {
     pub fn join_consumer_group(
         &mut self,
@@ -43,7 +36,7 @@ impl GroupShard {
         let (group_id, mut joining) = (owned(&join.request.group_id), join.member());
         let is_new = joining.member_id.is_empty();
         if is_new {
-            joining.member_id = uuid_text(join.client.random);
+            joining.member_id = StrBytes::from_string(directory_id_text(join.client.random));
         }
         let (member_id, instance_id) = (&joining.member_id, joining.group_instance_id.as_ref());
         let mut consumer = self.consumer(None, &group_id, context.now_ms)?;

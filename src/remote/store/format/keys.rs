@@ -2,11 +2,9 @@
 //!
 //! Custom metadata is a section of Kafka's tagged fields. Its prefix and key override the computed ones.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use uuid::Uuid;
 
+use crate::common::ids::directory_id_text;
 use crate::config::store_settings::CustomFields;
 use crate::record::varint::put_varlong;
 use crate::remote::RemoteSegment;
@@ -31,10 +29,6 @@ pub(crate) struct ObjectKeys {
     main: String,
 }
 
-pub(super) fn id_text(id: Uuid) -> String {
-    URL_SAFE_NO_PAD.encode(id.as_bytes())
-}
-
 /// False for a key that could lead out of a directory, or that a store would take for another one.
 pub(crate) fn is_plain_key(key: &str) -> bool {
     key.len() <= KEY_BYTES_MAX
@@ -47,8 +41,8 @@ impl ObjectKeys {
     pub(crate) fn of(segment: &RemoteSegment, prefix: &str) -> StoreResult<Self> {
         let (topic, partition) = (&segment.partition.topic, segment.partition.partition);
         let (topic_id, id, start) = (
-            id_text(segment.topic_id),
-            id_text(segment.id),
+            directory_id_text(segment.topic_id),
+            directory_id_text(segment.id),
             segment.offsets.start,
         );
         let mut keys = Self {

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::chunks::{ChunkIndex, decode_ends, encode_sizes};
 use super::cipher::WrappedKey;
-use super::keys::id_text;
+use crate::common::ids::directory_id_text;
 use crate::remote::RemoteSegment;
 use crate::remote::store::{StoreResult, damaged};
 
@@ -141,7 +141,7 @@ fn segment_json(segment: &RemoteSegment) -> String {
     );
     let partition = format!(
         r#"{{"topicId":"{}","topicPartition":{{"topic":{topic},"partition":{partition}}}}}"#,
-        id_text(segment.topic_id)
+        directory_id_text(segment.topic_id)
     );
     let epochs = segment
         .epochs
@@ -150,7 +150,7 @@ fn segment_json(segment: &RemoteSegment) -> String {
     let fields = [
         format!(
             r#""remoteLogSegmentId":{{"topicIdPartition":{partition},"id":"{}"}}"#,
-            id_text(segment.id)
+            directory_id_text(segment.id)
         ),
         format!(r#""startOffset":{}"#, segment.offsets.start),
         format!(r#""endOffset":{}"#, segment.offsets.end.saturating_sub(1)),

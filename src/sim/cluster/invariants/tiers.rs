@@ -5,14 +5,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-
 use super::super::log_files::StoredBatch;
 use super::super::setup::TIERED_RETENTION_BYTES;
 use super::super::workloads::producers::PLAIN;
 use super::super::world::World;
 use super::PartitionInvariants;
+use crate::common::ids::directory_id_text;
 use crate::log::UnifiedLog;
 use crate::protocol::internal_topics::REMOTE_LOG_METADATA_TOPIC;
 use crate::record::records_of;
@@ -135,7 +133,7 @@ fn garbage_in_bucket(world: &World) -> Option<String> {
                 let outlines = Vec::from_iter(logs().map(|log| log.outline()));
                 return Some(format!("{segment:?} stays among {all:?} beside {outlines:?}"));
             }
-            let id = URL_SAFE_NO_PAD.encode(segment.id.as_bytes());
+            let id = directory_id_text(segment.id);
             strays.retain(|key| !key.contains(&id));
         }
     }
