@@ -136,19 +136,20 @@ impl UnifiedLog {
                 return Ok(index);
             }
             bytes_after -= segment.size() as i64;
-            let is_below_start = next_base.is_some_and(|next| next <= self.log_start_offset());
+            if next_base.is_some_and(|next| next <= self.log_start_offset()) {
+                continue;
+            }
+            if !config.is_deleting() {
+                return Ok(index);
+            }
             // A negative `retention.bytes` means no limit.
-            let is_too_much = (0..=bytes_after).contains(&config.retention_bytes);
+            if (0..=bytes_after).contains(&config.retention_bytes) {
+                continue;
+            }
             let may_age =
                 config.retention_ms >= 0 && (!self.is_follower() || end_offset <= self.log_start_offset());
-            let is_expired = match config.is_deleting() {
-                _ if is_below_start => true,
-                false => false,
-                true if is_too_much => true,
-                // This comes last, because it may read the disk.
-                true => may_age && self.age_ms(&segments[index..], now_ms)? > config.retention_ms,
-            };
-            if !is_expired {
+            // The age comes last, because it may read the disk.
+            if !may_age || self.age_ms(&segments[index..], now_ms)? <= config.retention_ms {
                 return Ok(index);
             }
         }

@@ -242,7 +242,8 @@ impl Rounds<'_> {
             partition.set_lacks_records(log, false);
         }
         let asks_leader = hole_end.is_some() || is_tiered && situation.is_held_back_by_retired();
-        // Before the barrier it is not known how many of the records stay.
+        // Before the barrier it is not known how many of the records stay. `hole_end` cannot stand in for the
+        // last term, because it also counts a segment that could not be read.
         let restores = !is_tiered
             && !offsets.is_empty()
             && remote.is_all_retired()
