@@ -64,6 +64,7 @@ pub mod metrics;
 #[doc(hidden)]
 pub mod security;
 mod shared_map;
+mod stable_sort;
 #[doc(hidden)]
 pub mod telemetry;
 #[doc(hidden)]

@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
+use crate::stable_sort::CollectByInsert;
+
 /// Its level applies to every logger that has none of its own.
 pub const ROOT: &str = "root";
 
@@ -137,7 +139,7 @@ impl LogLevels {
         let set: BTreeSet<&str> = loggers::all()
             .filter(|(name, _)| self.by_logger.contains_key(name))
             .flat_map(|(_, modules)| modules.iter().copied())
-            .collect();
+            .collect_by_insert();
         let is_kafkas_set = self.by_logger.keys().any(|name| loggers::is_of_kafka(name));
         let shielded = loggers::WITH_OWN_LEVEL.into_iter().filter(|_| is_kafkas_set);
         // Of two directives for one module, the later one counts.

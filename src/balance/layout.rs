@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::common::TopicPartition;
+use crate::stable_sort::{CollectByInsert, StableSort};
 
 /// A disk that is fuller than this gives replicas away.
 pub(super) const FULL_PERCENT: u64 = 85;
@@ -77,15 +78,15 @@ pub(crate) struct Drain {
 impl Layout {
     /// A broker that is named only by a partition is down.
     pub(super) fn new(mut brokers: Vec<Broker>, mut partitions: Vec<PartitionLayout>) -> Self {
-        let mut ids: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect();
+        let mut ids: BTreeSet<i32> = brokers.iter().map(|broker| broker.id).collect_by_insert();
         let named = partitions.iter().flat_map(PartitionLayout::all_replicas);
         let missing = named.map(|replica| replica.broker).filter(|id| ids.insert(*id));
         brokers.extend(missing.map(|id| Broker {
             id,
             ..Broker::default()
         }));
-        brokers.sort_by_key(|broker| broker.id);
-        partitions.sort_by(|a, b| a.name.cmp(&b.name));
+        brokers.stable_sort_by_key(|broker| broker.id);
+        partitions.stable_sort_by(|a, b| a.name.cmp(&b.name));
         Self { brokers, partitions }
     }
 
@@ -103,7 +104,7 @@ impl Layout {
             .iter()
             .filter(|it| it.is_live)
             .map(|it| it.id)
-            .collect()
+            .collect_by_insert()
     }
 
     pub(super) fn partition(&self, name: &TopicPartition) -> Option<&PartitionLayout> {

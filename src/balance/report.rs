@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::layout::{Broker, Drain, Layout};
 use super::planner::{Change, Goal, Load, Move, Place, Plan};
+use crate::stable_sort::StableSort;
 use crate::tools::shell::table::aligned;
 use crate::tools::shell::units::{bytes, counted, listed};
 
@@ -102,7 +103,7 @@ fn move_table(plan: &Plan) -> String {
         ]
     };
     let mut largest: Vec<_> = moves(plan).collect();
-    largest.sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
+    largest.stable_sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
     let count = largest.len() + reorders(plan).count();
     let mut rows = vec![["PARTITION", "SIZE", "FROM", "TO", "REASON"].map(str::to_owned)];
     rows.extend(

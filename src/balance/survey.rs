@@ -12,6 +12,7 @@ use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::cluster_client::{Cluster, ClusterError, Metadata, Node, Partition};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::ToolResult;
 
 /// A broker that is silent for this long counts as down, even if the controller has not fenced it yet.
@@ -96,7 +97,7 @@ async fn refuse_hidden_topics(cluster: &Cluster, metadata: &Metadata, stored: &S
 }
 
 fn broker(node: &Node, mut log_dirs: Vec<LogDir>, stored: &mut Stored) -> Broker {
-    log_dirs.sort_by(|a, b| a.path.cmp(&b.path));
+    log_dirs.stable_sort_by(|a, b| a.path.cmp(&b.path));
     let disk = |(position, log_dir): (usize, LogDir)| {
         let (replica_count, mut replica_bytes) = (log_dir.replicas.len(), 0_u64);
         for each in log_dir.replicas {

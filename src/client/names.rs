@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use crate::stable_sort::StableSort;
+
 /// A look-up gets this long before the remembered addresses are used. A healthy name server answers sooner,
 /// so a container that has returned with another address is found at the first attempt.
 const FRESH_ANSWER_WAIT: Duration = Duration::from_millis(20);
@@ -130,7 +132,7 @@ impl HostName {
                     // What connections have learnt about the order outlives the answer.
                     let rank =
                         |address: &SocketAddr| state.addresses.iter().position(|known| known == address);
-                    found.sort_by_key(|address| rank(address).unwrap_or(usize::MAX));
+                    found.stable_sort_by_key(|address| rank(address).unwrap_or(usize::MAX));
                     state.addresses = found;
                 }
                 Ok(_) => state.last_failure = "the name has no address".to_owned(),
@@ -157,12 +159,12 @@ impl HostName {
 
     pub(super) fn try_first(&self, address: SocketAddr) {
         self.state
-            .send_modify(|state| state.addresses.sort_by_key(|each| *each != address));
+            .send_modify(|state| state.addresses.stable_sort_by_key(|each| *each != address));
     }
 
     pub(super) fn try_last(&self, address: SocketAddr) {
         self.state
-            .send_modify(|state| state.addresses.sort_by_key(|each| *each == address));
+            .send_modify(|state| state.addresses.stable_sort_by_key(|each| *each == address));
     }
 
     /// True if the name now leads elsewhere. An answer without any address of this family does not show

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::otlp::{self, Buckets, Kind, Point, Value};
 use super::subscriptions::Client;
+use crate::stable_sort::StableSort;
 
 /// The lines that all clients together, and one of them, may have on the page.
 pub(super) const SERIES_MAX: usize = 50_000;
@@ -291,7 +292,7 @@ pub(super) fn write_lines(clients: &[Arc<ClientSeries>], page: &mut String) {
                 .map(|(key, value)| (key, client.identity.as_str(), value)),
         );
     }
-    all.sort_by(|left, right| left.0.name.cmp(&right.0.name));
+    all.stable_sort_by(|left, right| left.0.name.cmp(&right.0.name));
     let mut last_name = "";
     // Writing to a String cannot fail.
     for (key, identity, value) in all {

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use super::{Cluster, ClusterError, ClusterResult, Node, Route, check, text};
 use crate::protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse, GroupId};
 use crate::protocol::{ErrorCode, Request};
+use crate::stable_sort::CollectByInsert;
 
 /// This bounds the size of a response, and the time for which a request occupies a coordinator.
 const GROUPS_PER_ROUND: usize = 500;
@@ -23,7 +24,7 @@ impl Cluster {
         build: impl Fn(i16, Vec<GroupId>) -> R,
         read: impl Fn(R::Response, &Node) -> ByGroup<T>,
     ) -> ByGroup<T> {
-        let mut open: BTreeSet<&str> = groups.iter().map(String::as_str).collect();
+        let mut open: BTreeSet<&str> = groups.iter().map(String::as_str).collect_by_insert();
         let (mut results, mut retry) = (ByGroup::new(), self.retry());
         let last_failure = 'attempts: loop {
             let mut failure = None;

@@ -8,6 +8,7 @@ use super::{Cluster, ClusterError, ClusterResult, Metadata, Route, topic_name};
 use crate::common::TopicPartition;
 use crate::protocol::messages::TopicName;
 use crate::protocol::{ErrorCode, Request};
+use crate::stable_sort::CollectByInsert;
 
 pub(crate) type ByPartition<T> = BTreeMap<TopicPartition, ClusterResult<T>>;
 
@@ -33,7 +34,7 @@ impl Cluster {
         build: impl Fn(i16, &[TopicPartition]) -> R,
         read: impl Fn(R::Response) -> ByPartition<T>,
     ) -> ClusterResult<ByPartition<T>> {
-        let mut open: BTreeSet<TopicPartition> = partitions.into_iter().collect();
+        let mut open: BTreeSet<TopicPartition> = partitions.into_iter().collect_by_insert();
         let (mut results, mut retry) = (BTreeMap::new(), self.retry());
         if open.is_empty() {
             return Ok(results);

@@ -10,6 +10,7 @@ use crate::common::TopicPartition;
 use crate::protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use crate::protocol::messages::{BrokerId, MetadataResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::stable_sort::StableSort;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {
@@ -90,7 +91,7 @@ impl Topic {
     fn of(topic: MetadataResponseTopic) -> ClusterResult<Self> {
         check(topic.error_code, None)?;
         let mut partitions: Vec<Partition> = topic.partitions.iter().map(Partition::of).collect();
-        partitions.sort_by_key(|partition| partition.index);
+        partitions.stable_sort_by_key(|partition| partition.index);
         Ok(Self {
             id: topic.topic_id,
             is_internal: topic.is_internal,

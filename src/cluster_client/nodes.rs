@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::{CoordinatorKind, Node};
 use crate::client::{Address, Peer};
+use crate::stable_sort::StableSort;
 
 const IDLE_PEERS_OF_A_NODE_MAX: usize = 8;
 const SPARING_IDLE_PEERS_MAX: usize = 2;
@@ -46,7 +47,7 @@ impl Nodes {
                 candidates.push(address.clone());
             }
         }
-        candidates.sort_by_key(|address| self.demoted.iter().position(|each| each == address));
+        candidates.stable_sort_by_key(|address| self.demoted.iter().position(|each| each == address));
         candidates
     }
 

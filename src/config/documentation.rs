@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use super::definition::topic_synonyms;
 use super::{ConfigDefinition, support};
+use crate::stable_sort::StableSort;
 
 /// Patterns with their texts. The node's default for a topic's key shares that key's text.
 static TEXTS: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
@@ -17,7 +18,7 @@ static TEXTS: LazyLock<Vec<(&str, &str)>> = LazyLock::new(|| {
             texts.extend(topic_synonyms(key.name).iter().map(|synonym| (*synonym, text)));
         }
     }
-    texts.sort_by_key(|(pattern, _)| pattern.contains('*'));
+    texts.stable_sort_by_key(|(pattern, _)| pattern.contains('*'));
     texts
 });
 

@@ -10,6 +10,7 @@ use super::listeners::{self, Endpoint, QuorumVoter, SecurityProtocol, SecurityPr
 use super::providers::ConfigProviders;
 use super::value::{self, ConfigValue, FromConfigValue};
 use super::{ConfigDefinition, ConfigError, LogConfig, listener_changes, properties, support};
+use crate::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ProcessRole {
@@ -480,7 +481,7 @@ pub fn development_properties() -> BTreeMap<String, String> {
     ]
     .into_iter()
     .map(|(key, text)| (key.to_owned(), text.to_owned()))
-    .collect()
+    .collect_by_insert()
 }
 
 /// `broker.id` is the old name of `node.id`. The two must agree, and DescribeConfigs shows both.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use super::dynamic_config::{CLUSTER_LEVEL_LISTENER_CONFIGS, DYNAMIC_SECURITY_CONFIGS};
 use super::{ConfigError, Endpoint, KafkaConfig, listeners, support, value};
+use crate::stable_sort::CollectByInsert;
 
 pub(crate) const LISTENERS: &str = "listeners";
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
@@ -96,7 +97,7 @@ fn settled_keys<'a>(config: &'a KafkaConfig, name: &str) -> BTreeMap<&'a str, &'
     own.filter(|(key, _)| {
         !DYNAMIC_SECURITY_CONFIGS.contains(key) && !CLUSTER_LEVEL_LISTENER_CONFIGS.contains(key)
     })
-    .collect()
+    .collect_by_insert()
 }
 
 /// Words a fault in the list of `listeners` as Kafka does in its answer to a request.

@@ -14,6 +14,7 @@ use crate::protocol::records::metadata::register_controller_record::{ControllerE
 use crate::protocol::records::metadata::{
     BrokerRegistrationChangeRecord, RegisterBrokerRecord, RegisterControllerRecord,
 };
+use crate::stable_sort::{CollectByInsert, StableSort};
 
 pub use crate::common::feature_table::VersionRange;
 
@@ -59,7 +60,7 @@ macro_rules! record_lists {
                     let (min, max) = (feature.min_supported_version, feature.max_supported_version);
                     (feature.name.to_string(), VersionRange { min, max })
                 };
-                features.iter().map(read).collect()
+                features.iter().map(read).collect_by_insert()
             }
 
             pub fn write_features(features: &BTreeMap<String, VersionRange>) -> Vec<$feature> {
@@ -218,7 +219,7 @@ impl BrokerRegistration {
 /// Sorts as Java does, which compares both halves of an id as signed numbers.
 pub fn sorted_directories(directories: &[Uuid]) -> Vec<Uuid> {
     let mut sorted = directories.to_vec();
-    sorted.sort_by_key(|id| {
+    sorted.stable_sort_by_key(|id| {
         let (most, least) = id.as_u64_pair();
         (most.cast_signed(), least.cast_signed())
     });

@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::image::ReplayError;
 use super::partition::PartitionRegistration;
 use super::shared_map::SharedMap;
+use crate::stable_sort::StableSort;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicImage {
@@ -67,7 +68,7 @@ impl TopicsImage {
 
     pub fn sorted_by_name(&self) -> Vec<&Arc<TopicImage>> {
         let mut topics: Vec<_> = self.by_id.values().collect();
-        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        topics.stable_sort_by(|left, right| left.name.cmp(&right.name));
         topics
     }
 

@@ -31,6 +31,7 @@ use crate::config::{Endpoint, KafkaConfig};
 use crate::io::calm_queue;
 use crate::io::clock::Clock;
 use crate::security::tls::ListenerTls;
+use crate::stable_sort::StableSort;
 
 /// How long an accept loop rests after the process ran out of descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -204,7 +205,7 @@ fn addresses(endpoint: &Endpoint, shares_port: bool) -> io::Result<Vec<SocketAdd
     let mut addresses: Vec<SocketAddr> = (endpoint.host.as_str(), endpoint.port)
         .to_socket_addrs()?
         .collect();
-    addresses.sort_by_key(SocketAddr::is_ipv6);
+    addresses.stable_sort_by_key(SocketAddr::is_ipv6);
     addresses.truncate(1);
     Ok(addresses)
 }

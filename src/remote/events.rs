@@ -10,6 +10,7 @@ use crate::protocol::murmur2::partition_of_key;
 use crate::protocol::records::storage::remote_log_segment_metadata_record as announcement;
 use crate::protocol::records::storage::remote_log_segment_metadata_update_record as update;
 use crate::protocol::{Decodable, Encodable, StrBytes};
+use crate::stable_sort::StableSort;
 
 /// Each value begins with the version of this frame, the type of its message and the version of that.
 const ANNOUNCEMENT: [u8; 3] = [1, 0, 0];
@@ -158,7 +159,7 @@ fn segment_of(record: announcement::RemoteLogSegmentMetadataRecord) -> Option<Re
         epoch: it.leader_epoch,
         start_offset: it.offset,
     }));
-    epochs.sort_by_key(|entry| entry.epoch);
+    epochs.stable_sort_by_key(|entry| entry.epoch);
     let has_history = !epochs.is_empty() && epochs.is_sorted_by_key(|entry| entry.start_offset);
     let owner = &record.remote_log_segment_id.topic_id_partition;
     (offsets.start >= 0 && !offsets.is_empty() && has_history).then_some(())?;

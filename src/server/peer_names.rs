@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::client::look_up_ahead;
 use crate::config::KafkaConfig;
 use crate::metadata::{MetadataDelta, MetadataImage, MetadataPublisher};
+use crate::stable_sort::CollectByInsert;
 
 pub(super) struct PeerNames(pub Arc<KafkaConfig>);
 
@@ -46,7 +47,7 @@ fn changed_hosts<'a>(
     let mut hosts: BTreeSet<&str> = brokers
         .chain(controllers)
         .map(|listener| &*listener.host)
-        .collect();
+        .collect_by_insert();
     if delta.previous().is_empty() {
         hosts.extend(config.controller_quorum_voters.iter().map(|voter| &*voter.host));
     }

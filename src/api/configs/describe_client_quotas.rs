@@ -9,6 +9,7 @@ use crate::protocol::messages::describe_client_quotas_response::{EntityData, Ent
 use crate::protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use crate::stable_sort::StableSort;
 
 const MATCH_TYPE_EXACT: i8 = 0;
 const MATCH_TYPE_DEFAULT: i8 = 1;
@@ -24,7 +25,7 @@ pub async fn handle(
     let image = context.broker.metadata.image();
     let all = image.client_quotas.by_entity.iter();
     let mut found: Vec<_> = all.filter(|(entity, _)| is_match(&request, entity)).collect();
-    found.sort_by_key(|(entity, _)| *entity);
+    found.stable_sort_by_key(|(entity, _)| *entity);
     let entries = found.into_iter().map(|(entity, values)| entry(entity, values));
     Ok(DescribeClientQuotasResponse::default()
         .with_entries(Some(entries.collect()))

@@ -6,6 +6,7 @@ use crate::api::{ApiError, ErrorResponse, Reply, RequestContext};
 use crate::protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use crate::protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use crate::security::acl::AclOperation;
+use crate::stable_sort::CollectByInsert;
 
 pub async fn handle(
     context: &RequestContext,
@@ -31,7 +32,7 @@ impl ErrorResponse<AlterUserScramCredentialsRequest> for AlterUserScramCredentia
         let deleted = request.deletions.iter().map(|deletion| &deletion.name);
         let users: BTreeSet<_> = deleted
             .chain(request.upsertions.iter().map(|upsertion| &upsertion.name))
-            .collect();
+            .collect_by_insert();
         let failed = AlterUserScramCredentialsResult::default()
             .with_error_code(error.code.code())
             .with_error_message(error.message.clone().map(Into::into));

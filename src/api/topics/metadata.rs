@@ -21,6 +21,7 @@ use crate::protocol::messages::metadata_response::{
 use crate::protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::security::acl::{AclOperation, ResourceType};
+use crate::stable_sort::CollectByInsert;
 
 const NO_ID: i32 = -1;
 
@@ -147,7 +148,7 @@ impl Wanted {
             .iter()
             .map(|topic| topic.topic_id)
             .filter(|id| !id.is_nil())
-            .collect();
+            .collect_by_insert();
         if !ids.is_empty() {
             return Ok(Self::Ids(ids));
         }

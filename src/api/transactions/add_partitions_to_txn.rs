@@ -27,6 +27,7 @@ use crate::protocol::messages::add_partitions_to_txn_response::{
 use crate::protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::security::acl::{AclOperation, ResourceType};
+use crate::stable_sort::CollectByInsert;
 
 const FIRST_BROKER_VERSION: i16 = 4;
 
@@ -98,7 +99,7 @@ async fn add(
             refusal(topic, partition).unwrap_or(ErrorCode::OperationNotAttempted)
         }));
     }
-    let partitions: BTreeSet<TopicPartition> = partitions_of(&requested.topics).collect();
+    let partitions: BTreeSet<TopicPartition> = partitions_of(&requested.topics).collect_by_insert();
     let (producer_id, epoch) = (requested.producer_id.0, requested.producer_epoch);
     let transaction = Transaction::new(&requested.transactional_id, producer_id, epoch);
     let coordinator = &context.broker.transaction_coordinator;

@@ -27,6 +27,7 @@ use throttle::Needs;
 use super::layout::{Drain, Layout};
 use super::planner::Change;
 use crate::common::TopicPartition;
+use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::ToolResult;
 
 /// The controller refuses a request that makes too many records.
@@ -179,7 +180,7 @@ impl<'a, S: Site> Executor<'a, S> {
         let due = changes.iter().filter(is_due);
         let targets: BTreeMap<_, _> = due
             .map(|it| (it.partition.clone(), Some(it.after.clone())))
-            .collect();
+            .collect_by_insert();
         if !targets.is_empty() {
             self.tally.refusals.extend(self.site.reassign(&targets).await?);
         }

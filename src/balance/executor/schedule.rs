@@ -7,6 +7,7 @@ use super::{PARTITIONS_PER_REQUEST, Refusals};
 use crate::balance::layout::{BRIM_PERCENT, Drain, Layout, PartitionLayout};
 use crate::balance::planner::{Change, Place};
 use crate::common::TopicPartition;
+use crate::stable_sort::CollectByInsert;
 
 /// A move of less is over before the next look at the cluster, so several count as one.
 const SMALL_BYTES: u64 = 1 << 20;
@@ -59,7 +60,7 @@ impl<'a> Schedule<'a> {
             let targets = || change.moves.iter().map(|it| &it.to);
             let is_copied = change.moves.iter().any(|it| it.from.broker != it.to.broker);
             let source = partition.leader.filter(|_| is_copied);
-            let brokers: BTreeSet<i32> = targets().map(|to| to.broker).chain(source).collect();
+            let brokers: BTreeSet<i32> = targets().map(|to| to.broker).chain(source).collect_by_insert();
             let weight = weight(partition);
             let is_free = |id: &i32| usage.weights.get(id).unwrap_or(&0) + weight <= self.weight_max;
             let may_start = (brokers.iter().all(is_free) || (!has_running_moves && starting.is_empty()))

@@ -10,6 +10,7 @@ use crate::balance::layout::Layout;
 use crate::cluster_client::admin::configs::{
     FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS, LOG_DIR_RATE,
 };
+use crate::stable_sort::CollectByInsert;
 
 const RATES: [&str; 3] = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE];
 
@@ -96,5 +97,8 @@ pub(super) fn next(
 
 fn entries(list: Option<&str>) -> BTreeSet<String> {
     let entries = list.unwrap_or("").split(',').map(str::trim);
-    entries.filter(|it| !it.is_empty()).map(str::to_owned).collect()
+    entries
+        .filter(|it| !it.is_empty())
+        .map(str::to_owned)
+        .collect_by_insert()
 }

@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 use super::Goal;
 use super::state::{Slot, Spot, State};
 use crate::balance::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
+use crate::stable_sort::{CollectByInsert, StableSort};
 
 pub(super) fn drain(state: &mut State<'_>) -> bool {
     let is_due = |it: &usize| state.holds[*it].is_none() && state.slots[*it].iter().any(Slot::must_leave);
     let mut partitions: Vec<usize> = (0..state.slots.len()).filter(is_due).collect();
     // The small ones fit into the gaps that the large ones leave.
-    partitions.sort_by_key(|partition| Reverse(state.size(*partition)));
+    partitions.stable_sort_by_key(|partition| Reverse(state.size(*partition)));
     let mut has_moved = false;
     for partition in partitions {
         match drain_partition(state, partition) {
@@ -72,7 +73,7 @@ pub(super) fn open_racks(state: &State<'_>) -> BTreeSet<usize> {
         .open
         .iter()
         .filter_map(|broker| state.brokers[*broker].rack)
-        .collect()
+        .collect_by_insert()
 }
 
 /// A broker that shares its rack with another replica, if one of `racks` has none.
@@ -92,7 +93,7 @@ pub(super) fn spread_over_racks(state: &mut State<'_>) -> bool {
     for partition in 0..state.slots.len() {
         while doubled_in_rack(state, partition, &racks).is_some() {
             let mut brokers: Vec<usize> = state.slots[partition].iter().map(|it| it.at.broker).collect();
-            brokers.sort_by_key(|from| Reverse(crowding(state, partition, *from)));
+            brokers.stable_sort_by_key(|from| Reverse(crowding(state, partition, *from)));
             let way = |from: usize| Some((from, best_spot(state, partition, from, 1)?));
             let Some((from, spot)) = brokers.into_iter().find_map(way) else {
                 break;
@@ -141,7 +142,7 @@ fn relieve(state: &mut State<'_>, broker: usize, disk: usize, partitions: &[usiz
         .max();
     let fits = |it: &usize| (1..=most_room.unwrap_or(0)).contains(&state.size(*it));
     let mut partitions: Vec<usize> = partitions.iter().copied().filter(fits).collect();
-    partitions.sort_by_key(|partition| state.size(*partition));
+    partitions.stable_sort_by_key(|partition| state.size(*partition));
     // The largest go first as long as they do not free more than is needed, and then the smallest that does.
     let large_first = partitions.iter().rev().map(|it| (*it, false));
     let mut has_moved = false;

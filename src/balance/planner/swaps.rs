@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Goal;
 use super::state::{Obstacle, State};
+use crate::stable_sort::StableSort;
 
 const TOLERANCE_PERCENT: u64 = 10;
 /// A swap must gain a tenth of the larger replica's size, and this part of the minimum difference.
@@ -110,7 +111,7 @@ fn exchange_arrivals(state: &mut State<'_>, band: Band, stocks: &mut [Stock]) ->
 
 fn sweep(state: &mut State<'_>, band: Band, stocks: &mut [Stock], choices_max: usize) -> bool {
     let mut brokers = state.open.clone();
-    brokers.sort_by_key(|broker| state.brokers[*broker].bytes);
+    brokers.stable_sort_by_key(|broker| state.brokers[*broker].bytes);
     let mut has_swapped = false;
     for &heavy in brokers.iter().rev() {
         let mut closed_racks = BTreeSet::new();

@@ -7,6 +7,7 @@ use super::state::{Obstacle, Slot, State};
 use super::swaps::{Band, Strictness};
 use super::{Goal, Unmet, counts, placing};
 use crate::balance::layout::{BRIM_PERCENT, FILL_PERCENT, FULL_PERCENT};
+use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::units::{bytes, counted, listed};
 
 pub(super) fn explain(state: &State<'_>) -> Vec<Unmet> {
@@ -123,7 +124,8 @@ fn uneven_counts(state: &State<'_>, partitions: &Range<usize>, what: &str) -> Op
     let here = partitions
         .clone()
         .filter(|it| state.slot(*it, from).is_some() && state.slot(*it, to).is_none());
-    let obstacles: BTreeSet<Option<Obstacle>> = here.map(|it| state.way(it, from, to).err()).collect();
+    let obstacles: BTreeSet<Option<Obstacle>> =
+        here.map(|it| state.way(it, from, to).err()).collect_by_insert();
     let text = |it: Option<Obstacle>| it.map_or("a move would make a topic less even".to_owned(), cause);
     let causes: Vec<String> = obstacles.into_iter().map(text).collect();
     let (from, to) = (state.layout.brokers[from].id, state.layout.brokers[to].id);

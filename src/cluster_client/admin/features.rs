@@ -6,6 +6,7 @@ use crate::client::api_versions_request;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Route, check, text};
 use crate::protocol::messages::update_features_request::FeatureUpdateKey;
 use crate::protocol::messages::{ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse};
+use crate::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UpgradeType {
@@ -56,6 +57,6 @@ impl Cluster {
         levels
             .keys()
             .map(|name| (name.clone(), result_of(name)))
-            .collect()
+            .collect_by_insert()
     }
 }

@@ -13,6 +13,7 @@ use crate::protocol::messages::{
     ShareGroupDescribeResponse, consumer_group_describe_response, describe_groups_response,
     share_group_describe_response,
 };
+use crate::stable_sort::CollectByInsert;
 
 const TOPIC_NAME_BYTES_MAX: usize = 249;
 
@@ -126,7 +127,7 @@ fn partitions_of<'a>(topics: impl Iterator<Item = (&'a str, &'a Vec<i32>)>) -> B
             .iter()
             .map(move |index| TopicPartition::new(name.clone(), *index))
     });
-    partitions.collect()
+    partitions.collect_by_insert()
 }
 
 fn consumer_group(

@@ -14,6 +14,7 @@ use crate::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use crate::protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use crate::protocol::messages::{ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest};
 use crate::protocol::special_timestamps::LATEST;
+use crate::stable_sort::{CollectByInsert, StableSort};
 
 const GROUPS_PER_REQUEST: usize = 100;
 const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
@@ -69,7 +70,10 @@ impl Cluster {
         listed.retain(|group| !group.group_type.eq_ignore_ascii_case("share"));
         let mut result = Ok(());
         for some in listed.chunks(GROUPS_PER_REQUEST) {
-            let states: BTreeMap<_, _> = some.iter().map(|it| (&it.group_id, &it.group_state)).collect();
+            let states: BTreeMap<_, _> = some
+                .iter()
+                .map(|it| (&it.group_id, &it.group_state))
+                .collect_by_insert();
             let request = |_| {
                 let all_offsets = OffsetFetchRequestGroup::default().with_topics(None);
                 let wanted = some
@@ -109,7 +113,9 @@ impl Cluster {
         answers: impl Fn(i32) -> bool,
     ) -> ClusterResult<Vec<GroupLag>> {
         let committed = commits.groups.values().flat_map(|group| &group.offsets);
-        let mut partitions: BTreeSet<_> = committed.map(|(partition, _)| partition.clone()).collect();
+        let mut partitions: BTreeSet<_> = committed
+            .map(|(partition, _)| partition.clone())
+            .collect_by_insert();
         partitions.retain(|it| {
             metadata
                 .partition(it)
@@ -123,7 +129,7 @@ impl Cluster {
             .iter()
             .map(|(id, group)| group.lag(id, &ends))
             .collect();
-        lags.sort_by_key(|group| std::cmp::Reverse(group.lag));
+        lags.stable_sort_by_key(|group| std::cmp::Reverse(group.lag));
         Ok(lags)
     }
 }

@@ -16,6 +16,7 @@ use crate::protocol::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId, ElectLeadersRequest,
     ElectLeadersResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
+use crate::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Reassignment {
@@ -155,7 +156,7 @@ impl Cluster {
                     results.push((partition, check(it.error_code, it.error_message.as_ref())));
                 }
             }
-            let mut left_out: BTreeSet<_> = partitions.into_iter().flatten().collect();
+            let mut left_out: BTreeSet<_> = partitions.into_iter().flatten().collect_by_insert();
             for (partition, _) in &results {
                 left_out.remove(partition);
             }

@@ -10,6 +10,7 @@ use super::reassignments::Reassignment;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Metadata};
 use crate::common::{ConfigResource, TopicPartition};
 use crate::protocol::ErrorCode;
+use crate::stable_sort::CollectByInsert;
 
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
 /// A voter that is alive fetches about twice a second.
@@ -117,7 +118,7 @@ impl Cluster {
             .map(|it| &*it.partition.topic);
         let unlisted: BTreeSet<&str> = stored
             .filter(|topic| !metadata.topics.contains_key(*topic))
-            .collect();
+            .collect_by_insert();
         if unlisted.is_empty() {
             return Ok(Vec::new());
         }

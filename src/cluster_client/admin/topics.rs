@@ -25,6 +25,7 @@ use crate::protocol::messages::{
     MetadataResponse,
 };
 use crate::protocol::{ErrorCode, StrBytes};
+use crate::stable_sort::StableSort;
 
 /// By default a broker describes no more partitions in one response.
 pub(crate) const PARTITIONS_PER_RESPONSE: i32 = 2000;
@@ -250,7 +251,9 @@ impl Cluster {
             cursor = Some(at_topic.with_partition_index(next.partition_index));
         }
         for topic in described.values_mut().flatten() {
-            topic.partitions.sort_by_key(|partition| partition.state.index);
+            topic
+                .partitions
+                .stable_sort_by_key(|partition| partition.state.index);
         }
         Ok(described)
     }

@@ -10,6 +10,7 @@ use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
+use crate::stable_sort::CollectByInsert;
 
 type Offsets = BTreeMap<TopicPartition, i64>;
 
@@ -44,7 +45,7 @@ impl Cluster {
         let log_starts = within(patience, log_starts).await?;
         let mut starts = ends.clone();
         let mut missing: BTreeMap<TopicPartition, usize> =
-            ends.keys().map(|it| (it.clone(), count)).collect();
+            ends.keys().map(|it| (it.clone(), count)).collect_by_insert();
         let mut length = i64::try_from(count).unwrap_or(i64::MAX);
         loop {
             let mut windows = BTreeMap::new();

@@ -19,6 +19,7 @@ use super::{ConsumerSettings, OffsetReset, Plan, Start, Subscription};
 use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Topic};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::CollectByInsert;
 
 /// A broker that lags behind may deny a topic that exists, so one answer does not prove a deletion.
 const DENIALS_OF_A_DELETED_TOPIC: u32 = 10;
@@ -158,7 +159,7 @@ impl Progress {
             .partitions
             .iter()
             .filter(|(_, it)| it.denials >= DENIALS_OF_A_DELETED_TOPIC);
-        let deleted: BTreeSet<TopicPartition> = deleted.map(|(it, _)| it.clone()).collect();
+        let deleted: BTreeSet<TopicPartition> = deleted.map(|(it, _)| it.clone()).collect_by_insert();
         let is_pattern = matches!(self.plan.subscription, Subscription::Pattern(_));
         if is_pattern && self.settings.group.is_none() && !deleted.is_empty() {
             self.remove(&deleted);
@@ -346,7 +347,7 @@ impl Progress {
     }
 
     pub(super) fn all_partitions(&self) -> BTreeSet<TopicPartition> {
-        self.partitions.keys().cloned().collect()
+        self.partitions.keys().cloned().collect_by_insert()
     }
 
     /// The group has given our partitions to others, so nothing of them may be committed any more.

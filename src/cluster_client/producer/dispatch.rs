@@ -10,6 +10,7 @@ use crate::client::Backoff;
 use crate::cluster_client::{ClusterError, check, text, topic_name};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::{ProduceRequest, ProduceResponse, TransactionalId};
+use crate::stable_sort::CollectByInsert;
 
 /// From the next version on, a Produce request adds its partitions to the transaction (KIP-890).
 const LAST_VERSION_OF_TRANSACTIONS_V1: i16 = 11;
@@ -155,7 +156,7 @@ impl Producer {
         broker.has_unconfirmed = response.is_none();
         let topics = response.iter().flat_map(|response| &response.responses);
         let answers = topics.flat_map(|topic| &topic.partition_responses);
-        let answers: BTreeMap<i32, _> = answers.map(|answer| (answer.index, answer)).collect();
+        let answers: BTreeMap<i32, _> = answers.map(|answer| (answer.index, answer)).collect_by_insert();
         for partition in broker.in_flight.pop_front().unwrap_or_default() {
             let answer = answers.get(&(partition as i32));
             let result = match answer {

@@ -9,6 +9,7 @@ use super::{Browser, secret};
 use crate::cluster_client::{ClientSettings, Cluster};
 use crate::console::history::Samples;
 use crate::security::sasl::secrets_are_equal;
+use crate::stable_sort::StableSort;
 
 pub(super) const LIFETIME_MS: i64 = 12 * 3_600_000;
 const IDLE_MS_MAX: i64 = 3_600_000;
@@ -102,7 +103,7 @@ impl Sessions {
     /// At a limit, the session that has been idle longest ends.
     pub(super) fn add(&self, session: Rc<Session>) {
         let mut all = self.0.borrow_mut();
-        all.sort_by_key(|each| each.last_used_ms.get());
+        all.stable_sort_by_key(|each| each.last_used_ms.get());
         let of_user = |each: &Rc<Session>| each.user == session.user;
         if all.iter().filter(|each| of_user(each)).count() >= SESSIONS_OF_A_USER_MAX {
             let idlest = all.iter().position(of_user).unwrap_or(0);

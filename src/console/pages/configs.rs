@@ -11,6 +11,7 @@ use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Section, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::stable_sort::StableSort;
 
 pub(super) const ROUTES: &[Route] = &[
     Route::prepares("config", Section::None, |visit| Box::pin(form(visit))),
@@ -31,7 +32,7 @@ pub(super) async fn list(visit: &Visit, resource: &ConfigResource) -> ConsoleRes
     let listing = Listing::of(&visit.here, &visit.query);
     let mut entries = visit.cluster.configs_of(resource).await?;
     entries.retain(|entry| listing.matches(&entry.name));
-    entries.sort_by(|a, b| (a.config_source, &a.name).cmp(&(b.config_source, &b.name)));
+    entries.stable_sort_by(|a, b| (a.config_source, &a.name).cmp(&(b.config_source, &b.name)));
     let rows = html! {
         @for entry in listing.shown(&entries) {
             tr {

@@ -22,6 +22,7 @@ use crate::protocol::records::metadata::register_broker_record::{BrokerEndpoint,
 use crate::protocol::records::metadata::{RegisterBrokerRecord, UnregisterBrokerRecord};
 use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::VersionedRecord;
+use crate::stable_sort::CollectByInsert;
 
 /// From this request version on a broker says whether it was shut down cleanly.
 const FIRST_VERSION_WITH_PREVIOUS_BROKER_EPOCH: i16 = 3;
@@ -121,7 +122,7 @@ impl ControllerState {
         if directories.iter().any(|id| directory_id::is_reserved(*id)) {
             return invalid("Reserved directory ID in request".to_owned());
         }
-        if directories.iter().collect::<BTreeSet<_>>().len() != directories.len() {
+        if directories.iter().collect_by_insert::<BTreeSet<_>>().len() != directories.len() {
             return invalid("Duplicate directory ID in request".to_owned());
         }
         let mut owners: HashMap<Uuid, &BrokerRegistration> = HashMap::new();
@@ -260,9 +261,9 @@ impl ControllerState {
         if let Some(cordoned) = &request.cordoned_log_dirs
             && version.is_cordoned_log_dirs_supported()
         {
-            let new: BTreeSet<&Uuid> = cordoned.iter().collect();
+            let new: BTreeSet<&Uuid> = cordoned.iter().collect_by_insert();
             let known = broker.cordoned_directories.as_ref();
-            let is_known = known.is_some_and(|known| known.iter().collect::<BTreeSet<_>>() == new);
+            let is_known = known.is_some_and(|known| known.iter().collect_by_insert::<BTreeSet<_>>() == new);
             if !is_known {
                 let mut record = registration_change(broker);
                 record.cordoned_log_dirs = Some(cordoned.clone());

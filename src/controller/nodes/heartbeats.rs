@@ -12,6 +12,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::stable_sort::StableSort;
+
 pub type BrokerIdAndEpoch = (i32, i64);
 
 /// How long a new active controller waits for a live broker before it lets another process take its place.
@@ -178,7 +180,7 @@ impl Heartbeats {
         let found =
             sessions.filter_map(|(broker, it)| Some((it.last_contact_ms, *broker, it.death.as_ref()?)));
         let mut dead: Vec<_> = found.collect();
-        dead.sort_by_key(|(last_contact_ms, ..)| *last_contact_ms);
+        dead.stable_sort_by_key(|(last_contact_ms, ..)| *last_contact_ms);
         dead.into_iter().map(|(_, broker, death)| (broker, death))
     }
 

@@ -37,6 +37,7 @@ use crate::metadata::lifecycle::incarnation;
 use crate::metadata::{BrokerRegistration, MetadataImage};
 use crate::protocol::messages::BrokerRegistrationRequest;
 use crate::raft::VoterSet;
+use crate::stable_sort::StableSort;
 
 /// Once one listener has accepted, the others are tried this often in all.
 const LEARNING_ROUNDS: usize = 8;
@@ -134,7 +135,7 @@ impl Liveness {
         let brokers = status.image.cluster.brokers.values();
         let others = brokers.filter(|broker| !broker.fenced && broker.id != suspect);
         let mut others: Vec<_> = others.map(|broker| (broker.id, broker.epoch)).collect();
-        others.sort_by_key(|key| status.disconnected_brokers.contains(key));
+        others.stable_sort_by_key(|key| status.disconnected_brokers.contains(key));
         let of_brokers = others
             .into_iter()
             .filter_map(|key| self.addresses_of(key).into_iter().next());

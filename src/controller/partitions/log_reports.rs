@@ -20,6 +20,7 @@ use crate::metadata::lifecycle::log_report::LogReport;
 use crate::metadata::{MetadataImage, PartitionRegistration};
 use crate::protocol::records::metadata::{MetadataRecord, PartitionChangeRecord};
 use crate::raft::VersionedRecord;
+use crate::stable_sort::CollectByInsert;
 
 #[derive(Debug)]
 struct ReceivedReport {
@@ -156,7 +157,7 @@ impl ControllerState {
                 MetadataRecord::ClearElr(record) => Some(record.topic_name.as_str()),
                 _ => None,
             })
-            .collect();
+            .collect_by_insert();
         if cleared.is_empty() {
             return Vec::new();
         }

@@ -16,6 +16,7 @@ use super::log_reports::LogVerdict;
 use crate::metadata::partition::{NO_LEADER, NO_LEADER_CHANGE, NO_RECOVERY_STATE_CHANGE};
 use crate::metadata::{LeaderRecoveryState, MetadataVersion, PartitionRegistration};
 use crate::protocol::records::metadata::PartitionChangeRecord;
+use crate::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Election {
@@ -224,7 +225,7 @@ impl<'a> PartitionChangeBuilder<'a> {
             .iter()
             .chain(&self.partition.isr)
             .copied()
-            .collect();
+            .collect_by_insert();
         self.target_elr = candidates
             .into_iter()
             .filter(|id| !self.target_isr.contains(id) && !self.unclean_shutdown_replicas.contains(id))

@@ -12,6 +12,7 @@ use crate::protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScram
 use crate::protocol::records::metadata::{MetadataRecord, RemoveUserScramCredentialRecord};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
+use crate::stable_sort::StableSort;
 
 impl ControllerState {
     pub fn alter_user_scram_credentials(
@@ -41,7 +42,7 @@ impl ControllerState {
         // Kafka lists deletions, upsertions and errors, each in the order of a map.
         let mut changes: Vec<_> = by_user.into_iter().collect();
         sort_as_java_hash_map(&mut changes, |(name, _)| name.as_str());
-        changes.sort_by_key(|(_, change)| {
+        changes.stable_sort_by_key(|(_, change)| {
             (
                 change.is_err(),
                 matches!(change, Ok(MetadataRecord::UserScramCredential(_))),

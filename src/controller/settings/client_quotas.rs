@@ -14,6 +14,7 @@ use crate::protocol::messages::alter_client_quotas_response::{EntityData, EntryD
 use crate::protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use crate::protocol::{ApiError, ErrorCode};
 use crate::raft::VersionedRecord;
+use crate::stable_sort::CollectByInsert;
 
 impl ControllerState {
     /// `unknown_hosts` are the names of `ip` entities that have no address.
@@ -37,7 +38,7 @@ impl ControllerState {
             let operations = entry.ops.iter();
             let changes: BTreeMap<&str, Option<f64>> = operations
                 .map(|change| (change.key.as_str(), (!change.remove).then_some(change.value)))
-                .collect();
+                .collect_by_insert();
             // As in Kafka, the first mention of an entity takes effect although the second is reported.
             let outcome = match changes.len() < entry.ops.len() || outcomes.contains_key(&entity) {
                 true => invalid(format!("Ignoring duplicate entity {}", java_text(&entity))),

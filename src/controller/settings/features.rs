@@ -16,6 +16,7 @@ use crate::protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use crate::protocol::records::metadata::{ConfigRecord, NoOpRecord};
 use crate::protocol::{ErrorCode, StrBytes};
 use crate::raft::VersionedRecord;
+use crate::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UpgradeType {
@@ -61,8 +62,10 @@ impl ControllerState {
         let mut updates: Vec<(&str, (i16, UpgradeType))> = by_name.into_iter().collect();
         // Only the first refusal is reported, so the order must be Kafka's.
         sort_as_java_hash_map(&mut updates, |(name, _)| name);
-        let proposed: BTreeMap<&str, i16> =
-            updates.iter().map(|(name, (level, _))| (*name, *level)).collect();
+        let proposed: BTreeMap<&str, i16> = updates
+            .iter()
+            .map(|(name, (level, _))| (*name, *level))
+            .collect_by_insert();
         let mut records = Vec::new();
         for (name, (level, upgrade_type)) in &updates {
             let decided = self.update_feature(inputs, name, *level, *upgrade_type, &proposed);

@@ -28,6 +28,7 @@ use crate::protocol::messages::{
 use crate::protocol::records::metadata::{ClearElrRecord, ConfigRecord, RemoveTopicRecord, TopicRecord};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 use crate::raft::{CLUSTER_METADATA_TOPIC_NAME, VersionedRecord};
+use crate::stable_sort::{CollectByInsert, StableSort};
 
 const MAX_PARTITIONS_PER_REQUEST: i64 = 10_000;
 
@@ -202,7 +203,7 @@ impl ControllerState {
     ) -> Result<Vec<CreatableTopicConfigs>, ApiError> {
         let mut described = describe::topic_configs(self.effective_config(), overrides)
             .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
-        described.sort_by(|left, right| left.name.cmp(&right.name));
+        described.stable_sort_by(|left, right| left.name.cmp(&right.name));
         let shape = |entry: DescribedConfig| {
             let mut out = CreatableTopicConfigs::default();
             out.name = text(entry.name);
@@ -690,7 +691,7 @@ fn creation_configs(
         .configs
         .iter()
         .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())))
-        .collect();
+        .collect_by_insert();
     if configs
         .values()
         .any(|value| value.encode_utf16().count() > i16::MAX as usize)

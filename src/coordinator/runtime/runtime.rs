@@ -17,6 +17,7 @@ use crate::io::clock::Clock;
 use crate::log::TopicPartition;
 use crate::metadata::{LocalReplicaChanges, MetadataCache, MetadataImage};
 use crate::protocol::{ApiError, ErrorCode};
+use crate::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone)]
 pub struct RuntimeConfig {
@@ -136,7 +137,7 @@ impl<S: CoordinatorShard> CoordinatorRuntime<S> {
         partitions
             .iter()
             .map(|(index, handle)| (*index, handle.control.state_name()))
-            .collect()
+            .collect_by_insert()
     }
 
     /// Every shard sees the new metadata before its next operation.

@@ -25,6 +25,7 @@ use crate::metadata::{MetadataCache, MetadataDelta, MetadataImage, MetadataPubli
 use crate::metrics::Page;
 use crate::protocol::internal_topics::SHARE_GROUP_STATE_TOPIC;
 use crate::protocol::{ApiError, ErrorCode};
+use crate::stable_sort::CollectByInsert;
 
 pub(crate) struct ShareCoordinatorService {
     node_id: i32,
@@ -201,7 +202,7 @@ impl MetadataPublisher for ShareCoordinatorService {
     fn on_metadata_update(&self, delta: &MetadataDelta, image: &Arc<MetadataImage>) {
         let topics = delta.topics_delta();
         self.runtime.on_local_changes(&topics.local_changes(self.node_id));
-        let deleted: BTreeSet<Uuid> = topics.deleted_topics().map(|topic| topic.id).collect();
+        let deleted: BTreeSet<Uuid> = topics.deleted_topics().map(|topic| topic.id).collect_by_insert();
         if !deleted.is_empty() || topics.changed_topics().next().is_some() {
             self.runtime.on_metadata_update(image, &TopicChanges::default());
         }

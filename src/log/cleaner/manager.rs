@@ -19,6 +19,7 @@ use parking_lot::{Condvar, Mutex};
 use super::pass::LogToClean;
 use crate::log::segment::floor_segment;
 use crate::log::{LogError, TopicPartition, UnifiedLog};
+use crate::stable_sort::StableSort;
 
 /// An older queue is dropped, so that a log that fills quickly does not wait for a long round to end.
 const QUEUE_AGE_MS_MAX: u64 = 15_000;
@@ -79,7 +80,7 @@ impl LogCleanerManager {
                 dirty.push((candidate.cleanable_ratio(), Arc::downgrade(&candidate.log)));
             }
         }
-        dirty.sort_by(|a, b| b.0.total_cmp(&a.0));
+        dirty.stable_sort_by(|a, b| b.0.total_cmp(&a.0));
         let mut state = self.state.lock();
         state.max_dirty_percent = (100.0 * max_ratio) as i32;
         state.queue = dirty.into_iter().rev().map(|(_, log)| log).collect();

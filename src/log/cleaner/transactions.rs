@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::log::segment::transaction_index::AbortedTxn;
 use crate::record::control_record::{ControlRecordType, control_type_of};
 use crate::record::{BatchHeader, RecordError};
+use crate::stable_sort::CollectByInsert;
 
 #[derive(Debug, Clone, Copy)]
 struct OngoingAborted {
@@ -30,7 +31,7 @@ pub(crate) struct CleanedTransactions {
 impl CleanedTransactions {
     /// Adds the aborted transactions of the segment that is cleaned next.
     pub fn add_aborted(&mut self, aborted: impl IntoIterator<Item = AbortedTxn>) {
-        let added: BTreeSet<AbortedTxn> = aborted.into_iter().collect();
+        let added: BTreeSet<AbortedTxn> = aborted.into_iter().collect_by_insert();
         self.upcoming.extend(added.into_iter().map(Reverse));
     }
 

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use crate::log::{LogManager, TopicPartition, UnifiedLog};
+use crate::stable_sort::StableSort;
 
 /// One of `log.dirs`, by its absolute path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,7 +73,7 @@ impl LogManager {
                 });
             }
         }
-        replicas.sort_by(|one, other| {
+        replicas.stable_sort_by(|one, other| {
             (&one.topic_partition, one.is_future).cmp(&(&other.topic_partition, other.is_future))
         });
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);

@@ -12,6 +12,7 @@ use crate::protocol::special_timestamps::{EARLIEST, EARLIEST_LOCAL, EARLIEST_PEN
 use crate::remote::RemoteSegment;
 use crate::remote::catalog::RemoteLog;
 use crate::replica::{ClusterLinks, Partition, ReplicaError, ReplicaManager};
+use crate::stable_sort::StableSort;
 
 pub(super) async fn run(
     job: Job,
@@ -132,7 +133,7 @@ fn best_first<'a>(
     segments: impl Iterator<Item = &'a Arc<RemoteSegment>>,
 ) -> Vec<Arc<RemoteSegment>> {
     let mut segments = Vec::from_iter(segments.cloned());
-    segments.sort_by_key(|segment| (remote.is_retired(segment), segment.offsets.end));
+    segments.stable_sort_by_key(|segment| (remote.is_retired(segment), segment.offsets.end));
     segments
 }
 

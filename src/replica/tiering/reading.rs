@@ -19,6 +19,7 @@ use crate::remote::catalog::RemoteLog;
 use crate::remote::store::{ReadRequest, RemoteRead};
 use crate::replica::partition::ReadLimits;
 use crate::replica::{OffsetSpec, PartitionKey};
+use crate::stable_sort::StableSort;
 
 const START_PATIENCE_MS: i64 = 30_000;
 const ABORT_SEARCHES_MAX: usize = 1024;
@@ -284,7 +285,7 @@ impl RemotePart<'_> {
         };
         pieces.retain(|piece| Some(piece.segment.max_timestamp_ms) >= wanted.or(local));
         if wanted.is_none() {
-            pieces.sort_by_key(|piece| std::cmp::Reverse(piece.segment.max_timestamp_ms));
+            pieces.stable_sort_by_key(|piece| std::cmp::Reverse(piece.segment.max_timestamp_ms));
         }
         for piece in pieces {
             let timestamp = wanted.unwrap_or(piece.segment.max_timestamp_ms);

@@ -22,6 +22,7 @@ use crate::remote::SegmentState;
 use crate::remote::catalog::RemoteLog;
 use crate::remote::planner::{Deleter, Retention, Situation};
 use crate::replica::{Partition, PartitionKey, ReplicaError, ReplicaManager};
+use crate::stable_sort::StableSort;
 
 /// News come in bursts, and each look visits all partitions of the broker.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -102,7 +103,7 @@ pub(super) async fn on_disk<T: Send + 'static>(
 impl Rounds<'_> {
     async fn visit_partitions(&mut self) {
         let mut partitions = self.manager.online_partitions();
-        partitions.sort_by_key(|partition| partition.id().key());
+        partitions.stable_sort_by_key(|partition| partition.id().key());
         let (before, mut stalled_dirs) = (std::mem::take(&mut self.seen), Vec::new());
         let (has_catalog, no_segments) = (self.tiering.has_catalog(), Arc::<RemoteLog>::default());
         for partition in partitions {

@@ -17,6 +17,7 @@ use super::trust::PeerRole;
 use crate::config::ConfigError;
 use crate::config::java::java_security::security_property;
 use crate::config::java::jvm_options::{system_property, variable_of};
+use crate::stable_sort::StableSort;
 
 /// The defaults of `jdk.tls.maxCertificateChainLength` and `jdk.tls.maxHandshakeMessageSize`.
 const CHAIN_LENGTH_MAX: usize = 10;
@@ -323,7 +324,7 @@ fn groups(
         unlisted.or_else(|| disabled.against(&used).map(ToString::to_string))
     };
     let mut groups = permitted("key exchange", key_exchange::groups(), against)?;
-    groups.sort_by_key(|group| listed.as_ref().and_then(|list| list.position_of(group.name)));
+    groups.stable_sort_by_key(|group| listed.as_ref().and_then(|list| list.position_of(group.name)));
     Ok(groups.iter().map(|group| group.group).collect())
 }
 

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::ListenerTls;
 use crate::config::{ConfigError, KafkaConfig};
+use crate::stable_sort::CollectByInsert;
 
 const FILE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,7 +31,9 @@ impl NodeTls {
             .listeners
             .iter()
             .map(|endpoint| endpoint.listener_name.as_str());
-        let names: BTreeSet<&str> = bound.chain([config.controller_listener_name()]).collect();
+        let names: BTreeSet<&str> = bound
+            .chain([config.controller_listener_name()])
+            .collect_by_insert();
         let mut listeners = Vec::new();
         for name in names {
             let protocol = config.listener_security_protocol_map.get(name);

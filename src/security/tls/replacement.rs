@@ -9,6 +9,7 @@ use super::host_name::{address_of, alternative_names};
 use super::store::Stores;
 use crate::config::java::java_order::java_hash;
 use crate::config::{ConfigError, ListenerSettings};
+use crate::stable_sort::StableSort;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReplacementRules {
@@ -98,7 +99,7 @@ fn alternative_name_texts(certificate: &X509Certificate<'_>) -> Vec<String> {
     };
     let mut names: Vec<_> = alternative_names(certificate).iter().map(typed).collect();
     let buckets = (names.len() * 4 / 3 + 1).next_power_of_two().max(16);
-    names.sort_by_key(|(name_type, text)| {
+    names.stable_sort_by_key(|(name_type, text)| {
         let hash = java_hash(text).wrapping_add(31 * (31 + name_type));
         (hash ^ (hash >> 16)) as usize % buckets
     });

@@ -9,6 +9,7 @@ use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Node, Route};
 use crate::protocol::ApiKey;
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::messages::api_versions_response::ApiVersion;
+use crate::stable_sort::{CollectByInsert, StableSort};
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::java_style::{DEFAULT_CAPACITY, java_hash, joined, sort_by_hash};
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
@@ -94,7 +95,7 @@ pub(super) fn print(call: &Call, answers: Vec<Answer>, error_text: fn(&ClusterEr
         );
     }
     if call.out.is_json() {
-        documents.sort_by_key(|node| node["id"].as_i64());
+        documents.stable_sort_by_key(|node| node["id"].as_i64());
         call.out.json(&json!({ "nodes": documents }));
     }
 }
@@ -124,7 +125,7 @@ fn api_json(api: &ApiVersion) -> Value {
 fn versions_text(offered: &[ApiVersion]) -> String {
     let of_clients = ApiKey::all().filter(|key| key.info().on_broker);
     let unsupported = |key: ApiKey| (key.code(), format!("{}({}): UNSUPPORTED", key.name(), key.code()));
-    let mut lines: BTreeMap<i16, String> = of_clients.map(unsupported).collect();
+    let mut lines: BTreeMap<i16, String> = of_clients.map(unsupported).collect_by_insert();
     lines.extend(offered.iter().map(|api| (api.api_key, api_text(api))));
     format!("(\n\t{}\n)", joined(lines.values(), ",\n\t"))
 }

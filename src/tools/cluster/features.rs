@@ -11,6 +11,7 @@ use crate::cluster_client::Route;
 use crate::cluster_client::admin::features::UpgradeType;
 use crate::common::MetadataVersion;
 use crate::common::feature_table::{FEATURES, Feature};
+use crate::stable_sort::{CollectByInsert, StableSort};
 use crate::tools::shell::connection::{broker_flags, controller_flag};
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::{Call, Flags, Syntax, Tool, ToolResult};
@@ -98,7 +99,7 @@ async fn describe(call: &Call) -> ToolResult {
     let mut versions = call.cluster()?.api_versions(route).await?;
     versions
         .supported_features
-        .sort_by(|one, other| one.name.cmp(&other.name));
+        .stable_sort_by(|one, other| one.name.cmp(&other.name));
     let epoch = present(versions.finalized_features_epoch);
     let features = versions.supported_features.iter().map(|it| {
         let finalized = versions
@@ -179,7 +180,9 @@ fn levels_of(version: MetadataVersion) -> BTreeMap<String, i16> {
     let others = FEATURES
         .iter()
         .map(|feature| (feature.name.to_owned(), feature.default_level(version)));
-    others.chain([(METADATA_VERSION.to_owned(), version.0)]).collect()
+    others
+        .chain([(METADATA_VERSION.to_owned(), version.0)])
+        .collect_by_insert()
 }
 
 fn wanted_levels(flags: &Flags, operation: &str) -> ToolResult<BTreeMap<String, i16>> {

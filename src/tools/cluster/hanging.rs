@@ -14,6 +14,7 @@ use crate::cluster_client::admin::transactions::{ProducerState, TransactionFilte
 use crate::cluster_client::{Cluster, ClusterResult};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::{
     DEFAULT_CAPACITY, distinct, partition_hash, sort_as_java_hash_map, sort_by_hash,
 };
@@ -120,7 +121,7 @@ fn sort_as_java_does(hanging: &mut [OpenTransaction], mut ids: Vec<i64>) {
     ids.reverse();
     sort_by_hash(&mut ids, DEFAULT_CAPACITY, |id| (id ^ (id >> 32)) as u32);
     let ranks: HashMap<i64, usize> = ids.into_iter().zip(0..).collect();
-    hanging.sort_by_key(|(_, producer)| ranks.get(&producer.producer_id.0));
+    hanging.stable_sort_by_key(|(_, producer)| ranks.get(&producer.producer_id.0));
 }
 
 /// `producer_ids` are those of all open transactions, also of those that do not hang.

@@ -7,6 +7,7 @@ use super::{api_versions, required_number};
 use crate::cluster_client::admin::registrations::Registration;
 use crate::cluster_client::{Cluster, ClusterError, Node};
 use crate::protocol::ErrorCode;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::connection::{broker_flags, controller_flag};
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::java_style::{DEFAULT_CAPACITY, sort_by_hash};
@@ -65,7 +66,7 @@ async fn run(call: &Call) -> ToolResult {
         "api-versions" => {
             let registrations = cluster.registrations(false).await?.nodes;
             let mut nodes: Vec<Node> = registrations.into_iter().map(|it| it.node).collect();
-            nodes.sort_by_key(|node| node.id);
+            nodes.stable_sort_by_key(|node| node.id);
             let answers = api_versions::ask_each(&cluster, nodes).await;
             api_versions::print(call, answers, ClusterError::java_text);
             Ok(())

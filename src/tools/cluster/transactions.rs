@@ -8,6 +8,7 @@ use super::{hanging, now_ms, present, required_number};
 use crate::cluster_client::admin::transactions::{AbortMarker, ProducerState, TransactionFilter};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, CoordinatorKind};
 use crate::common::TopicPartition;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::java_style::{DEFAULT_CAPACITY, joined, partition_hash, sort_by_hash};
@@ -163,7 +164,7 @@ async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
     let coordinator = cluster.coordinator(CoordinatorKind::Transaction, id).await?.id;
     let duration_ms = it.start_time_ms.map(|start| now_ms() - start);
     if call.out.is_json() {
-        it.partitions.sort();
+        it.partitions.stable_sort();
         let partitions = it
             .partitions
             .iter()

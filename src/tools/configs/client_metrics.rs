@@ -10,6 +10,7 @@ use crate::cluster_client::Cluster;
 use crate::cluster_client::admin::configs::ConfigChange;
 use crate::common::ids::random_uuid;
 use crate::common::{ConfigResource, ConfigResourceType};
+use crate::stable_sort::StableSort;
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::java_style::{joined, sort_as_java_hash_map};
@@ -94,7 +95,7 @@ fn check_flags(flags: &Flags, action: &str) -> ToolResult {
 async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     let mut names = cluster.list_config_resources(KIND).await?;
     if call.out.is_json() {
-        names.sort();
+        names.stable_sort();
         let subscriptions = Vec::from_iter(names.iter().map(|name| json!({ "name": name })));
         call.out.json(&json!({ "subscriptions": subscriptions }));
     } else {

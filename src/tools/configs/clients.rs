@@ -13,6 +13,7 @@ use crate::common::client_quotas::{
 };
 use crate::config::value::java_double;
 use crate::security::sasl::scram::{MIN_ITERATIONS, ScramMechanism};
+use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::{java_hash, joined, sort_by_hash};
 use crate::tools::shell::{Call, ToolError, ToolResult};
 
@@ -148,7 +149,7 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>
     }
     let credentials = Vec::from_iter(users.iter().flat_map(|user| show_credentials(call, user)));
     if call.out.is_json() {
-        quotas.sort_by(|one, other| one.entity.cmp(&other.entity));
+        quotas.stable_sort_by(|one, other| one.entity.cmp(&other.entity));
         let quotas = Vec::from_iter(quotas.iter().map(quotas_json));
         call.out
             .json(&json!({ "quotas": quotas, "scram_credentials": credentials }));

@@ -2,6 +2,7 @@
 
 use crate::common::ConfigResourceType;
 use crate::common::client_quotas::{CLIENT_ID, IP, USER};
+use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::joined;
 use crate::tools::shell::{Flags, ToolResult};
 
@@ -195,6 +196,6 @@ fn short_forms(flags: &Flags) -> ToolResult<(Vec<EntityType>, Vec<&str>)> {
 fn long_names(flags: &Flags) -> Vec<&str> {
     let placed = |flag| flags.positions(flag).iter().zip(flags.texts(flag));
     let mut names = Vec::from_iter(placed("entity-name").chain(placed("entity-default")));
-    names.sort();
+    names.stable_sort();
     names.into_iter().map(|(_, name)| name.as_str()).collect()
 }

@@ -12,6 +12,7 @@ use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
 use crate::common::{ConfigResource, ConfigResourceType, topic_name};
 use crate::config::describe::ConfigSource;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::{CollectByInsert, StableSort};
 use crate::tools::shell::java_style::{DEFAULT_CAPACITY, joined, sort_as_java_hash_map, sort_by_hash};
 use crate::tools::shell::{Call, Manner, ToolError, ToolResult};
 
@@ -42,7 +43,7 @@ pub(super) async fn alter(
     }
     if kind == ConfigResourceType::BrokerLogger {
         let loggers = cluster.configs_of(&resource).await?;
-        let loggers: BTreeSet<&str> = loggers.iter().map(|it| it.name.as_str()).collect();
+        let loggers: BTreeSet<&str> = loggers.iter().map(|it| it.name.as_str()).collect_by_insert();
         let unknown = Vec::from_iter(changes.keys().filter(|key| !loggers.contains(key)));
         if !unknown.is_empty() {
             fail!("Invalid broker logger(s): {}", unknown.join(","));
@@ -77,7 +78,7 @@ pub(super) async fn describe(
         let described = described.as_mut().map_err(|error| error.clone())?;
         let mut configs = described.remove(resource).transpose()?.unwrap_or_default();
         configs.retain(|it| shows_all || it.config_source == own_source(resource) as i8);
-        configs.sort_by(|one, other| one.name.cmp(&other.name));
+        configs.stable_sort_by(|one, other| one.name.cmp(&other.name));
         if call.out.is_json() {
             documents.push(json!({
                 "entity_type": entity_type.name,
@@ -90,7 +91,8 @@ pub(super) async fn describe(
         }
     }
     if call.out.is_json() {
-        documents.sort_by(|one, other| one["entity_name"].as_str().cmp(&other["entity_name"].as_str()));
+        documents
+            .stable_sort_by(|one, other| one["entity_name"].as_str().cmp(&other["entity_name"].as_str()));
         call.out.json(&json!({ "entities": documents }));
     }
     Ok(())
@@ -135,7 +137,12 @@ async fn require_running(call: &Call, cluster: &Cluster, entity: &Entity<'_>) ->
     let Some(id) = id.filter(|_| entity.first_type.is_node() && call.manner == Manner::Kavka) else {
         return Ok(());
     };
-    let running: BTreeSet<i32> = cluster.nodes().await?.iter().map(|node| node.id).collect();
+    let running: BTreeSet<i32> = cluster
+        .nodes()
+        .await?
+        .iter()
+        .map(|node| node.id)
+        .collect_by_insert();
     if !running.contains(&id) {
         fail!(
             "Node {id} is not among the running nodes, which are {}.",

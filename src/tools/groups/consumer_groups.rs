@@ -19,6 +19,7 @@ use crate::cluster_client::admin::groups::CommittedOffset;
 use crate::cluster_client::{ClusterResult, take_group};
 use crate::common::TopicPartition;
 use crate::common::subscription_regex::SubscriptionRegex;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::flags::{optional_value, value};
 use crate::tools::shell::java_style::sort_as_java_hash_map;
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
@@ -185,7 +186,7 @@ fn rows_of(
     logs: &Logs,
 ) -> ClusterResult<Vec<Value>> {
     let mut members: Vec<&GroupMember> = group.members.iter().collect();
-    members.sort_by_key(|member| Reverse(member.assignment.len()));
+    members.stable_sort_by_key(|member| Reverse(member.assignment.len()));
     let assigned: HashSet<&TopicPartition> = members.iter().flat_map(|it| &it.assignment).collect();
     let owned = members
         .iter()

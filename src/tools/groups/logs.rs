@@ -12,6 +12,7 @@ use crate::cluster_client::{ByPartition, Cluster, ClusterError, ClusterResult, M
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
 use crate::protocol::special_timestamps::{EARLIEST, LATEST};
+use crate::stable_sort::CollectByInsert;
 
 pub(crate) struct Logs {
     pub(crate) metadata: Metadata,
@@ -46,7 +47,7 @@ impl Logs {
         partitions: impl IntoIterator<Item = &TopicPartition>,
         wanted: Wanted,
     ) -> ClusterResult<Self> {
-        let mut partitions: BTreeSet<&TopicPartition> = partitions.into_iter().collect();
+        let mut partitions: BTreeSet<&TopicPartition> = partitions.into_iter().collect_by_insert();
         let mut topics: Vec<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
         topics.dedup();
         let metadata = cluster.metadata(Some(&topics)).await?;

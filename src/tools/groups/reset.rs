@@ -17,6 +17,7 @@ use crate::cluster_client::admin::streams_groups::StreamsGroup;
 use crate::cluster_client::{ByPartition, ClusterError, ClusterResult, take_group};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::{CollectByInsert, StableSort};
 use crate::tools::shell::java_style::{
     distinct, java_hash, joined, sort_as_java_hash_map, sort_by_hash, sort_by_partition_hash,
 };
@@ -264,7 +265,7 @@ fn plan(
                 .collect();
         }
         Target::Shift(_) | Target::Current => {
-            let present: BTreeMap<_, _> = group.positions(true)?.into_iter().collect();
+            let present: BTreeMap<_, _> = group.positions(true)?.into_iter().collect_by_insert();
             for (partition, base) in &mut bases {
                 *base = present.get(partition).copied().flatten();
             }
@@ -284,7 +285,7 @@ fn plan(
     }
     // Java's order decides which failure is reported, and the order of the request. Kafka's tool puts the
     // partitions that have a base into its map first.
-    bases.sort_by_key(|(_, base)| base.is_none());
+    bases.stable_sort_by_key(|(_, base)| base.is_none());
     sort_by_partition_hash(&mut bases, |(partition, _)| partition);
     new_offsets(target, bases, logs, remarks).map(Some)
 }
@@ -350,7 +351,7 @@ fn check_partitions(partitions: &[TopicPartition], logs: &Logs) -> Outcome {
             Ok(_) => {}
         }
     }
-    leaderless.sort();
+    leaderless.stable_sort();
     for (faulty, fault) in [(missing, "do not exist"), (leaderless, "have no leader")] {
         if !faulty.is_empty() {
             return Err(Failure::Thrown(format!(

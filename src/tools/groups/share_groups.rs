@@ -14,6 +14,7 @@ use super::{deletion, listing, offset_deletion, reset, syntax, target};
 use crate::cluster_client::admin::group_members::GroupDescription;
 use crate::cluster_client::admin::share_offsets::ShareOffset;
 use crate::common::TopicPartition;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::sort_as_java_hash_map;
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
 
@@ -95,7 +96,7 @@ fn print_offsets(
     name: &str,
     mut offsets: Vec<(TopicPartition, ShareOffset)>,
 ) -> Vec<Value> {
-    offsets.sort_by(|(one, _), (other, _)| one.cmp(other));
+    offsets.stable_sort_by(|(one, _), (other, _)| one.cmp(other));
     let rows = offsets.iter().map(|(partition, it)| {
         json!({
             "group": name,
@@ -124,7 +125,7 @@ fn print_offsets(
 /// Returns the rows.
 fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) -> Vec<Value> {
     let mut members = Vec::from_iter(&group.members);
-    members.sort_by_key(|member| &member.member_id);
+    members.stable_sort_by_key(|member| &member.member_id);
     let rows = members.into_iter().map(|it| {
         json!({
             "group": name,

@@ -18,6 +18,7 @@ use crate::cluster_client::admin::streams_groups::StreamsGroup;
 use crate::cluster_client::{ByGroup, ClusterResult};
 use crate::common::TopicPartition;
 use crate::protocol::messages::streams_group_describe_response::{Assignment, TaskIds};
+use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::java_style::{distinct, joined, sort_as_java_hash_map, sort_by_partition_hash};
 use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
@@ -171,7 +172,7 @@ impl Offsets {
             .into_iter()
             .flatten()
             .map(|(it, commit)| (it, commit))
-            .collect();
+            .collect_by_insert();
         let rows = active_partitions(group).into_iter().map(|partition| {
             let log = self.logs.range(&partition).map_err(failed_at(Stage::ReadLag))?;
             let commit = committed.get(&partition);

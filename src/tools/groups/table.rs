@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cluster_client::Node;
 use crate::common::TopicPartition;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::joined;
 use crate::tools::shell::table::{java_length, padded};
 
@@ -128,7 +129,7 @@ pub(super) fn assignment_text(assignment: &Value) -> String {
         format!("{name}:{}", joined(indexes.as_array().into_iter().flatten(), ","))
     };
     let mut texts: Vec<String> = topics.map(text).collect();
-    texts.sort();
+    texts.stable_sort();
     texts.join(";")
 }
 

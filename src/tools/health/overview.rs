@@ -14,6 +14,7 @@ use crate::cluster_client::admin::replica_sets::{ReplicaSet, VOTER_PATIENCE};
 use crate::cluster_client::{ClusterError, ClusterResult, Metadata, Node};
 use crate::common::TopicPartition;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
+use crate::stable_sort::StableSort;
 
 pub(crate) struct Answers {
     pub(crate) brokers: Vec<Node>,
@@ -216,7 +217,7 @@ impl Overview {
             .into_iter()
             .filter_map(|set| Some((trouble(&set)?, set)))
             .collect();
-        in_trouble.sort_by_key(|(trouble, _)| *trouble);
+        in_trouble.stable_sort_by_key(|(trouble, _)| *trouble);
         self.partitions = Some(Partitions {
             topics: metadata.topics.len(),
             total,
@@ -344,7 +345,7 @@ fn voters_of(quorum: &Quorum) -> ClusterResult<Vec<Voter>> {
         last_fetch_ms_ago: behind(leader.last_fetch_timestamp, it.last_fetch_timestamp),
     });
     let mut voters: Vec<_> = voters.collect();
-    voters.sort_by_key(|voter| voter.id);
+    voters.stable_sort_by_key(|voter| voter.id);
     Ok(voters)
 }
 

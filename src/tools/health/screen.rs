@@ -3,6 +3,7 @@
 use super::ROWS_MAX;
 use super::overview::{Broker, BrokerState, Overview, Part, Trouble};
 use crate::cluster_client::admin::log_dirs::LogDir;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::joined;
 use crate::tools::shell::table::aligned;
 use crate::tools::shell::units::{bytes, counted};
@@ -67,7 +68,7 @@ fn brokers(overview: &Overview) -> Section {
     let mut brokers: Vec<(&i32, &Broker)> = overview.brokers.iter().collect();
     // The end of a long list is cut, so the brokers in trouble come first.
     let has_offline_disk = |it: &Broker| it.log_dirs.iter().flatten().any(|it| it.error.is_some());
-    brokers.sort_by_key(|(_, it)| it.state == BrokerState::Running && !has_offline_disk(it));
+    brokers.stable_sort_by_key(|(_, it)| it.state == BrokerState::Running && !has_offline_disk(it));
     let running = brokers
         .iter()
         .filter(|(_, it)| it.state == BrokerState::Running)

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{ROWS_MAX, set_json};
 use crate::cluster_client::admin::replica_sets::ReplicaSet;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::joined;
 
 #[derive(Debug, Default)]
@@ -44,7 +45,7 @@ impl Verdict {
             }
         }
         sets.retain(|set| set.needs(node));
-        sets.sort_by_key(|set| set.partition.is_some());
+        sets.stable_sort_by_key(|set| set.partition.is_some());
         let (behind, without_spare) = sets
             .into_iter()
             .partition(|set| set.has_spare() || set.in_sync.len() < set.members.len());

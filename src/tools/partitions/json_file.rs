@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::common::TopicPartition;
+use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::files::read_text;
 use crate::tools::shell::{Output, ToolError, ToolResult};
 
@@ -160,7 +161,10 @@ impl<'a> Place<'a> {
 /// The values that occur more than once.
 pub(super) fn duplicates<T: Ord + Copy>(values: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
-    values.into_iter().filter(|value| !seen.insert(*value)).collect()
+    values
+        .into_iter()
+        .filter(|value| !seen.insert(*value))
+        .collect_by_insert()
 }
 
 fn shortened(text: &str) -> String {

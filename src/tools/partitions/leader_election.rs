@@ -10,6 +10,7 @@ use crate::cluster_client::admin::reassignments::ElectionType;
 use crate::cluster_client::{ClusterError, ClusterResult};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::java_style::{
@@ -176,7 +177,7 @@ fn print_text(
 
 fn print_json(call: &Call, elections: &[Election]) {
     let mut elections = Vec::from_iter(elections);
-    elections.sort_by(|(one, _), (other, _)| one.cmp(other));
+    elections.stable_sort_by(|(one, _), (other, _)| one.cmp(other));
     let entries = elections.into_iter().map(|(partition, result)| {
         json!({
             "topic": &*partition.topic,

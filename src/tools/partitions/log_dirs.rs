@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::cluster_client::ClusterError;
 use crate::cluster_client::admin::log_dirs::{LogDir, StoredReplica};
+use crate::stable_sort::{CollectByInsert, StableSort};
 use crate::tools::shell::connection::broker_flags;
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::java_style::{java_hash, joined, sort_by_hash, sort_by_partition_hash};
@@ -72,8 +73,8 @@ async fn run(call: &Call) -> ToolResult {
 
 /// Java's order decides which broker's failure is reported.
 fn chosen_brokers(wanted: Vec<i32>, running: Vec<i32>) -> ToolResult<Vec<i32>> {
-    let known: BTreeSet<i32> = running.iter().copied().collect();
-    let unknown: BTreeSet<&i32> = wanted.iter().filter(|id| !known.contains(id)).collect();
+    let known: BTreeSet<i32> = running.iter().copied().collect_by_insert();
+    let unknown: BTreeSet<&i32> = wanted.iter().filter(|id| !known.contains(id)).collect_by_insert();
     if !unknown.is_empty() {
         fail!(
             "ERROR: The given brokers do not exist from --broker-list: {}. Current existent brokers: {}",
@@ -132,10 +133,10 @@ fn stock_text(mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSet<&str>) -> S
 }
 
 fn print_json(call: &Call, mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSet<&str>) {
-    brokers.sort_by_key(|(id, _)| *id);
+    brokers.stable_sort_by_key(|(id, _)| *id);
     let mut entries = Vec::new();
     for (id, mut log_dirs) in brokers {
-        log_dirs.sort_by(|one, other| one.path.cmp(&other.path));
+        log_dirs.stable_sort_by(|one, other| one.path.cmp(&other.path));
         for mut log_dir in log_dirs {
             keep_topics(&mut log_dir.replicas, topics);
             if let Some(error) = &log_dir.error {
@@ -151,7 +152,7 @@ fn print_json(call: &Call, mut brokers: Vec<(i32, Vec<LogDir>)>, topics: &HashSe
 fn to_json(broker: i32, mut log_dir: LogDir) -> Value {
     log_dir
         .replicas
-        .sort_by(|one, other| one.partition.cmp(&other.partition));
+        .stable_sort_by(|one, other| one.partition.cmp(&other.partition));
     let replicas = log_dir.replicas.iter().map(|it| {
         json!({
             "topic": &*it.partition.topic,

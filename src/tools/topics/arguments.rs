@@ -10,6 +10,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use uuid::Uuid;
 
 use crate::config::{ConfigDefinition, LogConfig};
+use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::java_style::{
     DEFAULT_CAPACITY, java_hash, joined, list, sort_as_java_hash_map, sort_by_hash, topic_pattern,
 };
@@ -73,7 +74,11 @@ pub(super) fn assignment(text: &str) -> ToolResult<Vec<Vec<i32>>> {
         let replicas = part.trim_end_matches(':').split(':').map(str::trim).map(id);
         let replicas = replicas.collect::<ToolResult<Vec<i32>>>()?;
         let mut seen = BTreeSet::new();
-        let repeated: BTreeSet<i32> = replicas.iter().copied().filter(|id| !seen.insert(*id)).collect();
+        let repeated: BTreeSet<i32> = replicas
+            .iter()
+            .copied()
+            .filter(|id| !seen.insert(*id))
+            .collect_by_insert();
         if !repeated.is_empty() {
             let mut repeated = Vec::from_iter(repeated);
             sort_by_hash(&mut repeated, DEFAULT_CAPACITY, |id| id.cast_unsigned());

@@ -14,6 +14,7 @@ use crate::common::{ConfigResource, TopicPartition};
 use crate::config::describe::ConfigSource;
 use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::is_internal;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::{joined, sort_as_java_hash_map};
 use crate::tools::shell::{Call, Flags, ToolResult};
 
@@ -97,7 +98,7 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster) -> ToolResult {
         }
     }
     if call.out.is_json() {
-        documents.sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
+        documents.stable_sort_by(|one, other| one["name"].as_str().cmp(&other["name"].as_str()));
         call.out.json(&json!({ "topics": documents }));
     }
     Ok(())

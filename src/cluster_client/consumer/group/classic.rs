@@ -23,6 +23,7 @@ use crate::protocol::records::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, consumer_protocol_assignment,
 };
 use crate::protocol::{Encodable, ErrorCode};
+use crate::stable_sort::CollectByInsert;
 
 const PROTOCOL_TYPE: &str = "consumer";
 const ASSIGNOR: &str = "range";
@@ -101,7 +102,7 @@ impl Consumer {
         let mut assignments = Vec::new();
         if joined.leader == joined.member_id {
             let subscribers = subscribers_of(&joined)?;
-            let topics: BTreeSet<&String> = subscribers.iter().flat_map(|it| &it.topics).collect();
+            let topics: BTreeSet<&String> = subscribers.iter().flat_map(|it| &it.topics).collect_by_insert();
             basis.partition_counts = self.partition_counts(topics.into_iter()).await?;
             if !joined.skip_assignment {
                 assignments = assignments_for(&subscribers, &basis.partition_counts)?;

@@ -18,6 +18,7 @@ use crate::cluster_client::{ClusterResult, check, text, topic_name};
 use crate::common::TopicPartition;
 use crate::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use crate::stable_sort::CollectByInsert;
 
 /// With this epoch a static member keeps its partitions until its session ends.
 const STATIC_LEAVE_EPOCH: i32 = -2;
@@ -176,11 +177,19 @@ fn named_target(progress: &Progress) -> BTreeMap<TopicPartition, Uuid> {
     let names: HashMap<Uuid, &Arc<str>> = followed.chain(known).collect();
     let named =
         |(id, index): &(Uuid, i32)| Some((TopicPartition::new(Arc::clone(names.get(id)?), *index), *id));
-    progress.membership.target.iter().filter_map(named).collect()
+    progress
+        .membership
+        .target
+        .iter()
+        .filter_map(named)
+        .collect_by_insert()
 }
 
 fn take_over(progress: &mut Progress, wanted: BTreeMap<TopicPartition, Uuid>) {
-    let owned: BTreeSet<(Uuid, i32)> = wanted.iter().map(|(it, id)| (*id, it.partition)).collect();
+    let owned: BTreeSet<(Uuid, i32)> = wanted
+        .iter()
+        .map(|(it, id)| (*id, it.partition))
+        .collect_by_insert();
     let is_complete = owned == progress.membership.target;
     progress.needs_metadata |= !is_complete;
     if !owned.is_empty() {

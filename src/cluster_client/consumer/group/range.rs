@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use crate::stable_sort::StableSort;
+
 #[derive(Debug)]
 pub(super) struct Subscriber {
     pub(super) member_id: String,
@@ -17,7 +19,7 @@ pub(super) fn assign<'a>(
     partition_counts: &BTreeMap<String, i32>,
 ) -> BTreeMap<&'a str, Vec<(&'a str, Range<i32>)>> {
     let mut ordered: Vec<&Subscriber> = subscribers.iter().collect();
-    ordered.sort_by_key(|it| (it.instance_id.is_none(), &it.instance_id, &it.member_id));
+    ordered.stable_sort_by_key(|it| (it.instance_id.is_none(), &it.instance_id, &it.member_id));
     let mut by_topic = BTreeMap::<&str, Vec<&str>>::new();
     let mut assignments = BTreeMap::<&str, Vec<_>>::new();
     for subscriber in ordered {

@@ -23,6 +23,7 @@ use crate::protocol::messages::share_acknowledge_request::{
 };
 use crate::protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use crate::protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse};
+use crate::stable_sort::CollectByInsert;
 
 const OPENING_EPOCH: i32 = 0;
 const CLOSING_EPOCH: i32 = -1;
@@ -125,7 +126,9 @@ impl<'a> Session<'a> {
     fn next_request(&mut self, state: &ShareState) -> Option<ShareFetchRequest> {
         let settings = &self.consumer.settings;
         let led = state.led_partitions().filter(|it| it.0 == self.leader);
-        let wanted: BTreeSet<(Uuid, i32)> = led.map(|(_, topic_id, index)| (topic_id, index)).collect();
+        let wanted: BTreeSet<(Uuid, i32)> = led
+            .map(|(_, topic_id, index)| (topic_id, index))
+            .collect_by_insert();
         let left = state
             .records_left
             .map_or(i32::MAX, |left| left.try_into().unwrap_or(i32::MAX));

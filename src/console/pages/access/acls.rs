@@ -10,6 +10,7 @@ use crate::console::view::{Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::security::acl::{AccessControlEntry, AclFilter, codes};
+use crate::stable_sort::StableSort;
 use crate::tools::security::ALL_ACLS;
 use crate::tools::security::acl_text::{operation_name, permission_type_name, resource_type_name};
 
@@ -51,7 +52,7 @@ fn table(visit: &Visit, mut acls: Vec<AccessControlEntry>) -> Markup {
             .iter()
             .any(|it| listing.matches(it))
     });
-    acls.sort_by(|a, b| a.principal.cmp(&b.principal));
+    acls.stable_sort_by(|a, b| a.principal.cmp(&b.principal));
     let rows = html! {
         @for acl in listing.shown(&acls) {
             tr {

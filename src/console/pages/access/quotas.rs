@@ -18,6 +18,7 @@ use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::units::parse_bytes;
 
 const PARTS: [(&str, &str); 3] = [(USER, "User"), (CLIENT_ID, "Client id"), (IP, "IP address")];
@@ -102,7 +103,7 @@ pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     let list = try_join_all(ENTITY_TYPES.map(ask)).await.map(|mut lists| {
         lists
             .iter_mut()
-            .for_each(|list| list.sort_by(|a, b| a.entity.cmp(&b.entity)));
+            .for_each(|list| list.stable_sort_by(|a, b| a.entity.cmp(&b.entity)));
         table(visit, lists.concat())
     });
     list_page(

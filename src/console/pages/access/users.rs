@@ -14,6 +14,7 @@ use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
 use crate::security::sasl::scram::{MAX_ITERATIONS, MIN_ITERATIONS, ScramMechanism};
+use crate::stable_sort::StableSort;
 
 pub(super) async fn list(visit: &Visit) -> ConsoleResult {
     // `kavka configs --describe` asks for the same two things about users, so it needs the same permissions.
@@ -43,7 +44,7 @@ fn table(visit: &Visit, mut users: Vec<ScramUser>, quotas: &[EntityQuotas]) -> M
     let limited = HashSet::<&str>::from_iter(names);
     let listing = Listing::of(&visit.here, &visit.query);
     users.retain(|it| listing.matches(&it.name));
-    users.sort_by(|a, b| a.name.cmp(&b.name));
+    users.stable_sort_by(|a, b| a.name.cmp(&b.name));
     let rows = html! {
         @for user in listing.shown(&users) {
             @if let Err(error) = &user.credentials {

@@ -12,6 +12,7 @@ use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, text, widgets};
 use crate::console::visit::Visit;
+use crate::stable_sort::StableSort;
 use crate::tools::health::overview::{Broker, BrokerState, stored_bytes};
 use crate::tools::health::restart_check;
 use crate::tools::health::status::{self, Depth};
@@ -166,7 +167,7 @@ fn largest_replicas(visit: &Visit, log_dirs: &[LogDir]) -> Markup {
             .iter()
             .flat_map(|it| it.replicas.iter().map(move |replica| (it, replica))),
     );
-    all.sort_by_key(|(_, replica)| (std::cmp::Reverse(replica.size_bytes), &replica.partition));
+    all.stable_sort_by_key(|(_, replica)| (std::cmp::Reverse(replica.size_bytes), &replica.partition));
     let listing = Listing::of(&visit.here, &visit.query);
     let rows = html! {
         @for (directory, replica) in listing.shown(&all) {

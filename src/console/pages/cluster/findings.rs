@@ -4,6 +4,7 @@ use maud::{Markup, html};
 
 use crate::console::link::Link;
 use crate::console::view::{Tone, text};
+use crate::stable_sort::StableSort;
 use crate::tools::health::overview::{Broker, BrokerState, Overview, Trouble};
 
 /// The balancer keeps disks below the same share.
@@ -34,7 +35,7 @@ pub(super) fn of(overview: &Overview) -> Vec<Finding> {
             },
         });
     }
-    findings.sort_by_key(|finding| finding.tone);
+    findings.stable_sort_by_key(|finding| finding.tone);
     findings
 }
 

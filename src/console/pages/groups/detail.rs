@@ -16,6 +16,7 @@ use crate::console::view::chart::Chart;
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, text, widgets};
 use crate::console::visit::Visit;
+use crate::stable_sort::StableSort;
 use crate::tools::groups::Kind;
 use crate::tools::groups::logs::{Logs, Wanted};
 use crate::tools::shell::units::listed;
@@ -233,7 +234,7 @@ fn host(member: &GroupMember) -> Markup {
 pub(super) async fn members(visit: &Visit) -> ConsoleResult {
     let group = reading::named(visit).await?;
     let mut all = Vec::from_iter(group.members());
-    all.sort_by_key(|it| (&it.client_id, &it.member_id));
+    all.stable_sort_by_key(|it| (&it.client_id, &it.member_id));
     let listing = Listing::of(&visit.here, &visit.query);
     let rows = html! {
         @for member in listing.shown(&all) {

@@ -10,6 +10,7 @@ use crate::common::TopicPartition;
 use crate::console::pages::confirmation;
 use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::text;
+use crate::stable_sort::CollectByInsert;
 use crate::tools::groups::{Kind, is_inactive};
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -51,7 +52,7 @@ impl Group {
             .iter()
             .flat_map(BTreeMap::keys)
             .chain(assigned)
-            .collect()
+            .collect_by_insert()
     }
 
     pub(super) fn topics(&self) -> Vec<&str> {

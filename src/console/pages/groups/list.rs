@@ -14,6 +14,7 @@ use crate::console::reply::{ConsoleResult, Problem};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::stable_sort::CollectByInsert;
 use crate::tools::groups::Kind;
 use crate::tools::groups::logs::{Logs, Wanted};
 
@@ -29,7 +30,7 @@ pub(super) async fn show(visit: &Visit) -> ConsoleResult {
         .iter()
         .flat_map(|it| it.states())
         .copied()
-        .collect();
+        .collect_by_insert();
     let mut options = vec![("", "Any state")];
     options.extend(states.into_iter().map(|it| (it, it)));
     let filter = html! { label.check { "State" (forms::select("state", &options, state)) } };
@@ -73,7 +74,11 @@ async fn rows(visit: &Visit, shown: &[ListedGroup]) -> Markup {
         reading::of_kind(&visit.cluster, kind, &Vec::from_iter(ids)).await
     };
     let groups = join_all(reading::KINDS.map(read)).await;
-    let groups: BTreeMap<&str, &Group> = groups.iter().flatten().map(|it| (&*it.id, it)).collect();
+    let groups: BTreeMap<&str, &Group> = groups
+        .iter()
+        .flatten()
+        .map(|it| (&*it.id, it))
+        .collect_by_insert();
     let partitions = groups.values().flat_map(|it| it.partitions());
     let logs = Logs::read(&visit.cluster, partitions, Wanted::ENDS).await;
     html! {

@@ -14,6 +14,7 @@ use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Tone, text, widgets};
 use crate::console::visit::Visit;
+use crate::stable_sort::StableSort;
 
 const PLANNING_TIME_MAX: Duration = Duration::from_secs(5);
 const REPLICAS_MAX: usize = 300_000;
@@ -161,7 +162,7 @@ fn loads(layout: &Layout, plan: &Plan) -> Markup {
 
 fn moves(visit: &Visit, plan: &Plan) -> Markup {
     let mut all: Vec<(&Change, Option<&Move>)> = report::moves(plan).map(|(it, a)| (it, Some(a))).collect();
-    all.sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
+    all.stable_sort_by_key(|(change, _)| std::cmp::Reverse(change.bytes));
     all.extend(report::reorders(plan).map(|change| (change, None)));
     let listing = Listing::of(&visit.here, &visit.query);
     let place = |it: &Place| {

@@ -13,6 +13,7 @@ use crate::console::reply::{ConsoleResult, Problem, Reply};
 use crate::console::view::lists::Listing;
 use crate::console::view::{Page, Tone, forms, text, widgets};
 use crate::console::visit::Visit;
+use crate::stable_sort::CollectByInsert;
 
 const NAMED_MAX: usize = 5;
 
@@ -113,7 +114,7 @@ pub(super) async fn cancel(visit: &Visit) -> ConsoleResult {
     let mut running = visit.cluster.list_reassignments().await?;
     running.retain(|partition, it| shown.get(partition) == Some(&fingerprint(it)));
     take_out_lossy(visit, &mut running).await?;
-    let targets: BTreeMap<_, _> = running.into_keys().map(|it| (it, None)).collect();
+    let targets: BTreeMap<_, _> = running.into_keys().map(|it| (it, None)).collect_by_insert();
     if targets.is_empty() {
         return Err(Problem::invalid(
             "These moves have ended or changed since, so none was cancelled.",

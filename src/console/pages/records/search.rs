@@ -13,6 +13,7 @@ use crate::cluster_client::consumer::{Slice, SliceReading};
 use crate::common::TopicPartition;
 use crate::console::view::text;
 use crate::record::RecordError;
+use crate::stable_sort::StableSort;
 
 /// The most that one batch may inflate to. Producers begin a new batch after about a megabyte.
 pub(super) const INFLATED_BATCH_MAX: usize = 16 << 20;
@@ -192,7 +193,7 @@ impl Search {
             let is_beyond = last_rank.is_some_and(|rank| lane.seen_rank >= rank);
             !(lane.left.is_empty() || lane.is_outrun || is_beyond || lane.failure.is_some())
         }));
-        open.sort_by_key(|(_, lane)| lane.seen_rank);
+        open.stable_sort_by_key(|(_, lane)| lane.seen_rank);
         let step = |(index, lane): (usize, &Lane)| Step {
             lane: index,
             offset: match self.direction {

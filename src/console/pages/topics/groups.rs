@@ -16,6 +16,7 @@ use crate::console::visit::Visit;
 use crate::protocol::ErrorCode;
 use crate::protocol::internal_topics::GROUP_METADATA_TOPIC;
 use crate::protocol::special_timestamps::LATEST;
+use crate::stable_sort::StableSort;
 
 const GROUPS_AT_ONCE: usize = 500;
 const GROUPS_MAX: usize = 20_000;
@@ -95,7 +96,9 @@ impl Readers {
                 }));
             }
         }
-        readers.found.sort_by_key(|it| std::cmp::Reverse(it.lag.sum));
+        readers
+            .found
+            .stable_sort_by_key(|it| std::cmp::Reverse(it.lag.sum));
         Ok(readers)
     }
 

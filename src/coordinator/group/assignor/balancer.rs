@@ -7,6 +7,8 @@
 //!
 //! A member outside both ranges still has the load that it had at `begin`, so nothing is sorted again.
 
+use crate::stable_sort::StableSort;
+
 #[derive(Default)]
 pub struct Balancer {
     /// Member indexes, sorted by load and then by index.
@@ -38,7 +40,8 @@ impl Balancer {
     pub fn begin(&mut self, subscribers: &[usize], sizes: &[usize]) -> isize {
         self.members.clear();
         self.members.extend_from_slice(subscribers);
-        self.members.sort_by_key(|member| (sizes[*member], *member));
+        self.members
+            .stable_sort_by_key(|member| (sizes[*member], *member));
         let count = self.members.len();
         let (lowest, highest) = (self.load(0, sizes), self.load(count - 1, sizes));
         self.least = LeastLoaded {

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions};
 use crate::protocol::StrBytes;
+use crate::stable_sort::StableSort;
 
 /// Hands out the partitions of one topic.
 #[derive(Default)]
@@ -69,14 +70,14 @@ pub fn assign(group: &GroupSpec) -> GroupAssignment {
 
 fn sorted_members(group: &GroupSpec) -> Vec<(&StrBytes, &MemberSpec)> {
     let mut members: Vec<_> = group.members.iter().collect();
-    members.sort_by(
-        |(left_id, left), (right_id, right)| match (&left.instance_id, &right.instance_id) {
+    members.stable_sort_by(|(left_id, left), (right_id, right)| {
+        match (&left.instance_id, &right.instance_id) {
             (Some(left), Some(right)) => compare_as_java(left, right),
             (Some(_), None) => Ordering::Less,
             (None, Some(_)) => Ordering::Greater,
             (None, None) => compare_as_java(left_id, right_id),
-        },
-    );
+        }
+    });
     members
 }
 

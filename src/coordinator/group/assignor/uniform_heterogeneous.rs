@@ -17,6 +17,7 @@ use uuid::Uuid;
 use super::balancer::Balancer;
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions, compare_topic_ids};
 use crate::protocol::StrBytes;
+use crate::stable_sort::StableSort;
 
 /// Limits the passes over all topics. Two are enough unless subscriptions overlap in unusual ways.
 const PASSES_MAX: usize = 16;
@@ -69,7 +70,7 @@ impl<'a> AssignmentBuilder<'a> {
             }
         }
         let mut topics: Vec<TopicOwners> = topics.into_values().collect();
-        topics.sort_by(compare_topics);
+        topics.stable_sort_by(compare_topics);
         Self {
             sizes: vec![0; members.len()],
             changed: vec![false; members.len()],

@@ -19,6 +19,7 @@ use uuid::Uuid;
 use super::member::{ConsumerMember, MemberState, PartitionEpochs};
 use crate::coordinator::group::assignor::TopicPartitions;
 use crate::protocol::{ApiError, ErrorCode};
+use crate::stable_sort::CollectByInsert;
 
 /// The inputs of one step.
 pub struct Reconciliation<'a> {
@@ -97,7 +98,11 @@ impl Reconciliation<'_> {
         let mut revoked = PartitionEpochs::new();
         let mut added: Vec<(Uuid, i32)> = Vec::new();
         let mut has_unreleased = false;
-        let topic_ids: BTreeSet<&Uuid> = self.target.keys().chain(member.assigned.keys()).collect();
+        let topic_ids: BTreeSet<&Uuid> = self
+            .target
+            .keys()
+            .chain(member.assigned.keys())
+            .collect_by_insert();
         for topic_id in topic_ids {
             let is_subscribed = self.subscribed_topic_ids.contains(topic_id);
             let target = self

@@ -27,6 +27,7 @@ use crate::protocol::messages::consumer_group_heartbeat_response::{
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
 use crate::security::acl::Requester;
+use crate::stable_sort::CollectByInsert;
 
 /// The sender of a heartbeat.
 #[derive(Debug, Clone)]
@@ -351,7 +352,7 @@ fn updated_member(
         updated.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
     if let Some(names) = &request.subscribed_topic_names {
-        let names: BTreeSet<StrBytes> = names.iter().map(|name| owned(&name.0)).collect();
+        let names: BTreeSet<StrBytes> = names.iter().map(|name| owned(&name.0)).collect_by_insert();
         if names != *updated.subscribed_topic_names {
             updated.subscribed_topic_names = Arc::new(names);
         }

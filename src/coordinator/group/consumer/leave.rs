@@ -13,6 +13,7 @@ use crate::coordinator::group::shard::{GroupOutcome, GroupShard};
 use crate::coordinator::runtime::OperationContext;
 use crate::protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::protocol::{ApiError, StrBytes};
+use crate::stable_sort::CollectByInsert;
 
 impl GroupShard {
     pub(super) fn consumer_group_leave(
@@ -72,7 +73,7 @@ impl ConsumerOperation<'_> {
             self.remove_member(&member.member_id);
             count_names(&mut remaining, member.regex(), false);
         }
-        let mut unused: BTreeSet<StrBytes> = group.subscribed_regexes().keys().cloned().collect();
+        let mut unused: BTreeSet<StrBytes> = group.subscribed_regexes().keys().cloned().collect_by_insert();
         unused.retain(|regex| !remaining.contains_key(regex));
         let tombstone = |regex| records::regular_expression_tombstone(group_id, regex);
         self.records.extend(unused.iter().map(tombstone));

@@ -15,6 +15,7 @@ use crate::coordinator::group::assignor::{
 use crate::coordinator::group::membership::assignor_slot::AssignorInput;
 use crate::metadata::MetadataImage;
 use crate::protocol::{ApiError, StrBytes};
+use crate::stable_sort::CollectByInsert;
 
 /// Ids of the topics that a member subscribes to and that exist.
 pub fn subscribed_topic_ids(
@@ -25,7 +26,9 @@ pub fn subscribed_topic_ids(
     let resolved = member.regex().and_then(|regex| regexes.get(regex));
     let by_regex = resolved.into_iter().flat_map(|resolved| &resolved.topics);
     let names = member.subscribed_topic_names.iter().chain(by_regex);
-    names.filter_map(|name| image.topics.id_of(name)).collect()
+    names
+        .filter_map(|name| image.topics.id_of(name))
+        .collect_by_insert()
 }
 
 impl AssignorInput for (Assignor, GroupSpec) {

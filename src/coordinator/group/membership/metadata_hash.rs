@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::metadata::MetadataImage;
 use crate::metadata::topics::TopicImage;
 use crate::protocol::StrBytes;
+use crate::stable_sort::CollectByInsert;
 
 const TOPIC_HASH_MAGIC: u8 = 0;
 
@@ -55,7 +56,7 @@ fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> i64 {
         bytes.extend_from_slice(&partition.to_le_bytes());
         let replicas = registration.replicas.iter();
         let racks = replicas.filter_map(|id| image.cluster.broker(*id)?.rack.as_deref());
-        for rack in racks.collect::<BTreeSet<_>>() {
+        for rack in racks.collect_by_insert::<BTreeSet<_>>() {
             let length = rack.encode_utf16().count() as i32;
             bytes.extend_from_slice(&length.to_le_bytes());
             put_string(&mut bytes, rack);

@@ -9,6 +9,7 @@ use crate::metadata::MetadataImage;
 use crate::protocol::records::consumer_protocol::consumer_protocol_assignment::TopicPartition;
 use crate::protocol::records::consumer_protocol::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use crate::protocol::{Encodable, StrBytes};
+use crate::stable_sort::CollectByInsert;
 
 pub use crate::common::embedded_protocol::{
     MalformedProtocol, assignment, subscribed_topics, subscription, version,
@@ -62,7 +63,7 @@ fn by_topic_id<'a>(
     image: &MetadataImage,
 ) -> TopicPartitions {
     let topics = topics.filter_map(|(topic, partitions)| {
-        let partitions: BTreeSet<i32> = partitions.iter().copied().collect();
+        let partitions: BTreeSet<i32> = partitions.iter().copied().collect_by_insert();
         Some((image.topics.id_of(topic)?, partitions))
     });
     topics.collect()

@@ -15,6 +15,7 @@ use uuid::Uuid;
 pub use self::expiry::ExpiryRound;
 use super::records::GroupRecord;
 use crate::protocol::StrBytes;
+use crate::stable_sort::CollectByInsert;
 use crate::timeline::TimelineMap;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -256,7 +257,7 @@ impl OffsetStore {
 
 /// One tombstone for each distinct key, in the order of the keys.
 fn tombstones<'a>(keys: impl Iterator<Item = &'a OffsetKey>) -> Vec<GroupRecord> {
-    let keys: BTreeSet<_> = keys.collect();
+    let keys: BTreeSet<_> = keys.collect_by_insert();
     keys.into_iter().map(GroupRecord::offset_tombstone).collect()
 }
 

@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::coordinator::group::assignor::{GroupAssignment, MemberSpec, TopicPartitions};
 use crate::coordinator::group::membership::assignor_slot::AssignorInput;
 use crate::protocol::StrBytes;
+use crate::stable_sort::StableSort;
 
 pub const ASSIGNOR_NAME: &str = "simple";
 
@@ -58,7 +59,7 @@ impl AssignorInput for ShareGroupSpec {
         let mut loads = vec![0; members.len()];
         for (mut subscribers, partitions) in pools {
             // A partition that is left over goes to a member that has few from other pools.
-            subscribers.sort_by_key(|index| loads[*index]);
+            subscribers.stable_sort_by_key(|index| loads[*index]);
             let previous = subscribers
                 .iter()
                 .map(|index| positions_in(&partitions, &members[*index].assignment));

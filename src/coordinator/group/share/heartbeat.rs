@@ -29,6 +29,7 @@ use crate::protocol::messages::share_group_heartbeat_response::{
 };
 use crate::protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::stable_sort::CollectByInsert;
 
 /// A member that waits for partitions is told to come back early, but not earlier than this.
 const SHORT_INTERVAL_MS: i64 = 100;
@@ -244,7 +245,9 @@ impl HeartbeatOperation<'_> {
 
     fn topic_ids_of(&self, member: &ShareMember) -> BTreeSet<Uuid> {
         let names = member.subscribed_topic_names.iter();
-        names.filter_map(|name| self.image.topics.id_of(name)).collect()
+        names
+            .filter_map(|name| self.image.topics.id_of(name))
+            .collect_by_insert()
     }
 
     /// Runs the assignor as if `updated` were in the group already, and returns that member's target.

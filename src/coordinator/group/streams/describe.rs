@@ -14,6 +14,7 @@ use crate::protocol::messages::streams_group_describe_response::{
     Topology,
 };
 use crate::protocol::messages::{GroupId, TopicName};
+use crate::stable_sort::StableSort;
 
 const DESCRIPTION_NOT_STORED: i8 = 1;
 const DESCRIPTION_AVAILABLE: i8 = 3;
@@ -63,7 +64,7 @@ impl GroupShard {
 fn describe_topology(topology: &StreamsTopology, configured: Option<&ConfiguredTopology>) -> Topology {
     let names = |names: &[StrBytes]| {
         let mut names: Vec<TopicName> = names.iter().cloned().map(TopicName).collect();
-        names.sort();
+        names.stable_sort();
         names
     };
     let internal = |topic: &InternalTopic| {
@@ -84,7 +85,7 @@ fn describe_topology(topology: &StreamsTopology, configured: Option<&ConfiguredT
     };
     let topics = |topics: &[InternalTopic]| {
         let mut topics: Vec<TopicInfo> = topics.iter().map(internal).collect();
-        topics.sort_by(|one, other| one.name.cmp(&other.name));
+        topics.stable_sort_by(|one, other| one.name.cmp(&other.name));
         topics
     };
     let subtopologies = topology.subtopologies.iter().map(|(id, subtopology)| {

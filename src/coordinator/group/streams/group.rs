@@ -16,6 +16,7 @@ use super::tasks::{Task, TaskId, TaskOffsets, TaskRole};
 use super::topology::StreamsTopology;
 use crate::coordinator::group::membership::{Membership, MembershipChange};
 use crate::protocol::StrBytes;
+use crate::stable_sort::StableSort;
 
 /// What the record of the group epoch has beside that epoch and the metadata hash.
 #[derive(Debug, Clone, PartialEq)]
@@ -181,7 +182,7 @@ impl StreamsGroup {
                 member_id: member_id.clone(),
                 process_id: member.process_id.clone(),
             });
-            holders.sort();
+            holders.stable_sort();
         }
     }
 }

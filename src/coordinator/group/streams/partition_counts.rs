@@ -17,6 +17,7 @@ use super::topology::{InternalTopic, StreamsTopology, Subtopology};
 use crate::config::java_order::sort_as_java_hash_map;
 use crate::metadata::MetadataImage;
 use crate::protocol::{ApiError, ErrorCode, StrBytes};
+use crate::stable_sort::CollectByInsert;
 
 /// The target assignment of more tasks would not fit into a batch of the default size.
 pub const TASKS_MAX: usize = 250_000;
@@ -114,7 +115,9 @@ impl<'a> PartitionCounts<'a> {
     fn configure(&mut self, topology: &StreamsTopology) -> Result<ConfiguredTopology, Unfit> {
         let groups = self.copartition_groups().ok_or_else(malformed)?;
         let sources = self.all().flat_map(|subtopology| &subtopology.source_topics);
-        let missing: BTreeSet<_> = sources.filter(|topic| self.existing(topic).is_none()).collect();
+        let missing: BTreeSet<_> = sources
+            .filter(|topic| self.existing(topic).is_none())
+            .collect_by_insert();
         if !missing.is_empty() {
             let detail = format!("Source topics {} are missing.", summary(missing.into_iter()));
             return Err(Unfit::Topics(StreamsStatus::MissingSourceTopics, detail));
@@ -190,8 +193,9 @@ impl<'a> PartitionCounts<'a> {
                 }
             }
         }
-        let mut queue: BTreeSet<(usize, usize)> =
-            (0..self.subtopologies.len()).map(|index| (0, index)).collect();
+        let mut queue: BTreeSet<(usize, usize)> = (0..self.subtopologies.len())
+            .map(|index| (0, index))
+            .collect_by_insert();
         let mut is_done = vec![false; self.subtopologies.len()];
         while let Some((round, index)) = queue.pop_first() {
             if is_done[index] {

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use super::tasks::{TaskEpochs, TaskId, TaskOffsets, TaskRole, Tasks};
 use crate::coordinator::group::membership::assignor_slot::AssignorInput;
 use crate::protocol::StrBytes;
+use crate::stable_sort::StableSort;
 
 pub const ASSIGNOR_NAME: &str = "sticky";
 
@@ -119,7 +120,7 @@ fn placements(spec: &TaskSpec) -> Vec<TaskPlacement> {
             });
         }
     }
-    tasks.sort_by_key(|task| task.id.partition);
+    tasks.stable_sort_by_key(|task| task.id.partition);
     tasks
 }
 
@@ -222,7 +223,7 @@ fn assign_active(tasks: &mut [TaskPlacement], loads: &mut Loads) {
     ] {
         if let Preference::LeastLoaded = preference {
             // Handing them out in this order spreads each subtopology over the members.
-            tasks.sort_by(|one, other| one.id.cmp(&other.id));
+            tasks.stable_sort_by(|one, other| one.id.cmp(&other.id));
         }
         for task in tasks.iter_mut().filter(|task| task.members.is_empty()) {
             let limit = share + usize::from(larger_shares > 0);

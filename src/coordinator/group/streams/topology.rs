@@ -8,6 +8,7 @@ use crate::coordinator::group::owned;
 use crate::protocol::StrBytes;
 use crate::protocol::messages::streams_group_heartbeat_request as request;
 use crate::protocol::records::group::{StreamsGroupTopologyValue, streams_group_topology_value as stored};
+use crate::stable_sort::CollectByInsert;
 
 /// A repartition topic or a changelog, which the coordinator has created if it is missing.
 #[derive(Debug, Clone, PartialEq)]
@@ -55,7 +56,7 @@ impl StreamsTopology {
         let subtopologies = value.subtopologies.iter();
         let subtopologies: BTreeMap<StrBytes, Subtopology> = subtopologies
             .map(|stored| (owned(&stored.subtopology_id), subtopology_of(stored)))
-            .collect();
+            .collect_by_insert();
         let mut topics = BTreeMap::new();
         for (id, subtopology) in &subtopologies {
             topics.extend(

@@ -12,6 +12,7 @@ use crate::config::{ConfigError, ListenerSettings};
 use crate::security::tls::distinguished_name::rfc2253;
 use crate::security::tls::signature::{KeyType, SUPPORTED_KEYS, SubjectKey};
 use crate::security::tls::trust::TrustAnchors;
+use crate::stable_sort::StableSort;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
@@ -38,7 +39,7 @@ impl Stores {
 
     fn load_keys(&mut self, source: &StoreSource) -> Result<(), StoreError> {
         let mut entries = source.read()?;
-        entries.sort_by_key(|entry| (entry.key.is_none(), entry.alias.clone()));
+        entries.stable_sort_by_key(|entry| (entry.key.is_none(), entry.alias.clone()));
         let mut failure = StoreError::NoKey;
         for StoreEntry {
             alias,

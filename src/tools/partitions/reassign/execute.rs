@@ -12,6 +12,7 @@ use super::{placement, plural, refusal};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::CollectByInsert;
 use crate::tools::partitions::as_java_set;
 use crate::tools::shell::java_style::{joined, sort_by_partition_hash};
 use crate::tools::shell::{Call, ToolResult};
@@ -127,12 +128,19 @@ fn print_rollback_plan(call: &Call, current: &Assignment, log_dirs: &LogDirs) {
 
 pub(super) async fn cancel(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolResult {
     let timeout = timeout(call)?;
-    let planned: BTreeSet<&TopicPartition> = plan.entries.iter().map(|(partition, _)| partition).collect();
+    let planned: BTreeSet<&TopicPartition> = plan
+        .entries
+        .iter()
+        .map(|(partition, _)| partition)
+        .collect_by_insert();
     let mut under_way = cluster.list_reassignments().await?;
     under_way.retain(|partition, it| {
         planned.contains(partition) && !(it.adding.is_empty() && it.removing.is_empty())
     });
-    let targets: BTreeMap<_, _> = under_way.into_keys().map(|partition| (partition, None)).collect();
+    let targets: BTreeMap<_, _> = under_way
+        .into_keys()
+        .map(|partition| (partition, None))
+        .collect_by_insert();
     if targets.is_empty() {
         say!(call, "None of the specified partition reassignments are active.");
     } else {

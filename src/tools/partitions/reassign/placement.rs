@@ -9,6 +9,7 @@ use crate::cluster_client::admin::log_dirs::ReplicaLocation;
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Node};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::Call;
 
 /// The brokers of all partitions of these topics.
@@ -40,7 +41,7 @@ pub(super) async fn log_dirs_of(
     assignment: &Assignment,
     running: &[Node],
 ) -> ClusterResult<LogDirs> {
-    let running: BTreeSet<i32> = running.iter().map(|node| node.id).collect();
+    let running: BTreeSet<i32> = running.iter().map(|node| node.id).collect_by_insert();
     let mut replicas = Vec::new();
     for (partition, brokers) in assignment {
         let brokers = brokers.iter().filter(|id| running.contains(id));

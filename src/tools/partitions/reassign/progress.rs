@@ -11,6 +11,7 @@ use crate::cluster_client::admin::log_dirs::ReplicaLocation;
 use crate::cluster_client::admin::reassignments::Reassignment;
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::java_style::joined;
 use crate::tools::shell::{Call, ToolResult};
 
@@ -131,7 +132,7 @@ async fn partition_progress(
     if plan.entries.iter().any(|(it, _)| !under_way.contains_key(it)) {
         cluster.settle().await;
     }
-    let topics: BTreeSet<&str> = plan.entries.iter().map(|(it, _)| &*it.topic).collect();
+    let topics: BTreeSet<&str> = plan.entries.iter().map(|(it, _)| &*it.topic).collect_by_insert();
     let metadata = cluster.metadata(Some(&Vec::from_iter(topics))).await?;
     let mut progress = Vec::new();
     for (partition, target) in plan.assignment() {
