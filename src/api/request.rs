@@ -2,10 +2,12 @@
 //!
 //! As in Kafka, bytes after the body are ignored, and invalid UTF-8 is replaced as Java does.
 
+use std::fmt::Display;
+
 use bytes::{Buf, Bytes};
 
 use super::request_error::RequestError;
-use crate::protocol::{ApiKey, Decodable, StrBytes, WireError, java_text, layout};
+use crate::protocol::{ApiKey, Decodable, StrBytes, java_text, layout};
 
 /// One request may carry this many array elements. Each takes about 200 bytes once it is decoded.
 const ELEMENTS_MAX: usize = 2_000_000;
@@ -86,20 +88,28 @@ fn unsigned_varint(frame: &mut Bytes) -> Option<u32> {
 }
 
 /// Checks the body against its layout before it decodes it, so that no claimed length is reserved on trust.
-pub fn decode<T: Decodable>(api_key: ApiKey, version: i16, mut body: Bytes) -> Result<T, RequestError> {
-    let failed = |reason: String| RequestError::Body {
+pub fn decode<T: Decodable>(api_key: ApiKey, version: i16, body: Bytes) -> Result<T, RequestError> {
+    let mut body = checked_body(api_key, version, body)?;
+    T::decode(&mut body, version).map_err(|error| unreadable(api_key, version, &error))
+}
+
+fn unreadable(api_key: ApiKey, version: i16, reason: &dyn Display) -> RequestError {
+    RequestError::Body {
         api: api_key.name(),
         version,
-        reason,
-    };
-    let checked = layout::check_request(api_key.code(), version, &body)
-        .map_err(|error: WireError| failed(error.to_string()))?;
+        reason: reason.to_string(),
+    }
+}
+
+fn checked_body(api_key: ApiKey, version: i16, body: Bytes) -> Result<Bytes, RequestError> {
+    let failed = |reason: &dyn Display| unreadable(api_key, version, reason);
+    let checked = layout::check_request(api_key.code(), version, &body).map_err(|error| failed(&error))?;
     if checked.elements > ELEMENTS_MAX {
-        return Err(failed(format!("{} elements are too many", checked.elements)));
+        return Err(failed(&format!("{} elements are too many", checked.elements)));
     }
     if checked.invalid_strings > 0 {
         let valid = layout::replace_invalid_text(api_key.code(), version, &body);
-        body = Bytes::from(valid.map_err(|error| failed(error.to_string()))?);
+        return valid.map(Bytes::from).map_err(|error| failed(&error));
     }
-    T::decode(&mut body, version).map_err(|error| failed(error.to_string()))
+    Ok(body)
 }

@@ -26,7 +26,7 @@ macro_rules! table {
             advertised_min_version: table!(@advertised $min $($advertised)?),
             on_broker: table!(@scope $scope).0,
             on_controller: table!(@scope $scope).1,
-            handler: |context, body| Box::pin(answer(context, body, table!(@scope $scope).2, super::$folder::$module::handle)),
+            handler: |context, body| answer(context, body, table!(@scope $scope).2, super::$folder::$module::handle),
             check: |key, version, body| decode_for(key, version, body, super::$folder::$module::handle),
             refuse: |context, body, error| refuse_for(context, body, error, super::$folder::$module::handle),
         },)*]

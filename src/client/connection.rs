@@ -44,6 +44,13 @@ pub(super) struct Connection {
     pub(super) renewal: Option<Instant>,
 }
 
+/// The response must be decoded with the same version and correlation id.
+pub(super) struct EncodedRequest {
+    pub(super) frame: Bytes,
+    pub(super) version: i16,
+    pub(super) correlation_id: i32,
+}
+
 impl Connection {
     pub(super) async fn open(
         address: &Address,
@@ -136,29 +143,36 @@ impl Connection {
         max_version: i16,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        let (version, correlation_id) = self.write_request(max_version, build).await?;
-        codec::decode_response::<R>(self.read_frame().await?, version, correlation_id)
+        let request = self.encode(max_version, build)?;
+        codec::decode_response::<R>(
+            self.round_trip(request.frame).await?,
+            request.version,
+            request.correlation_id,
+        )
     }
 
-    /// Returns the version and the correlation id with which the response must be decoded.
-    pub(super) async fn write_request<R: Request>(
+    /// Makes the next request of this connection.
+    pub(super) fn encode<R: Request>(
         &mut self,
         max_version: i16,
         build: impl FnOnce(i16) -> R,
-    ) -> Result<(i16, i32), ClientError> {
+    ) -> Result<EncodedRequest, ClientError> {
         let version = codec::choose_version(R::KEY, max_version, &self.api_versions.api_keys)?;
         self.correlation_id = self.correlation_id.checked_add(1).unwrap_or(0);
-        let frame = codec::encode_request(
-            &build(version),
+        let client_id = Some(self.client_id.clone());
+        Ok(EncodedRequest {
+            frame: codec::encode_request(&build(version), version, self.correlation_id, client_id)?,
             version,
-            self.correlation_id,
-            Some(self.client_id.clone()),
-        )?;
-        self.write_frame(frame).await?;
-        Ok((version, self.correlation_id))
+            correlation_id: self.correlation_id,
+        })
     }
 
-    async fn write_frame(&mut self, request: Bytes) -> Result<(), ClientError> {
+    pub(super) async fn round_trip(&mut self, request: Bytes) -> Result<Bytes, ClientError> {
+        self.write_frame(request).await?;
+        self.read_frame().await
+    }
+
+    pub(super) async fn write_frame(&mut self, request: Bytes) -> Result<(), ClientError> {
         let size = i32::try_from(request.len())
             .map_err(ClientError::invalid_request)?
             .to_be_bytes();

@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 
 use super::connection::Connection;
-use super::{Address, ClientError, PeerError, Pipeline, Traffic, sasl};
+use super::{Address, ClientError, PeerError, Pipeline, Traffic, codec, sasl};
 use crate::protocol::messages::ApiVersionsResponse;
 use crate::protocol::{Request, StrBytes};
 use crate::security::sasl::SaslClient;
@@ -128,6 +131,27 @@ pub struct Peer {
     connect_timeout: Duration,
 }
 
+/// A call that has its connection. Its steps return boxed futures, because a plain future would be compiled
+/// anew into each of the hundreds of places that send a request.
+struct OpenCall {
+    connection: Connection,
+    /// The old connection stays open until the new one has carried a request, because a controller suspects a
+    /// broker whose last heartbeat came on a connection that has closed.
+    _expiring: Option<Connection>,
+    began: Instant,
+    timeout: Duration,
+}
+
+impl OpenCall {
+    fn round_trip(&mut self, request: Bytes) -> BoxFuture<'_, Result<Bytes, ClientError>> {
+        Box::pin(async move {
+            let time_left = self.timeout.saturating_sub(self.began.elapsed());
+            let response = tokio::time::timeout(time_left, self.connection.round_trip(request)).await;
+            response.unwrap_or(Err(ClientError::TimedOut))
+        })
+    }
+}
+
 impl Peer {
     pub fn address(&self) -> &Address {
         &self.address
@@ -161,18 +185,26 @@ impl Peer {
         timeout: Duration,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, PeerError> {
-        let attempt = async {
-            // The old connection stays open until the new one has carried a request, because a controller
-            // suspects a broker whose last heartbeat came on a connection that has closed.
-            let _expiring = self.connection.take_if(|connection| connection.needs_renewal());
-            let mut connection = self.take_connection().await?;
-            let response = connection.send(max_version, build).await?;
-            self.connection = Some(connection);
-            Ok(response)
-        };
-        tokio::time::timeout(timeout, attempt)
-            .await
-            .unwrap_or(Err(ClientError::TimedOut.into()))
+        let mut call = self.begin_call(timeout).await?;
+        let request = call.connection.encode(max_version, build)?;
+        let frame = call.round_trip(request.frame).await?;
+        let response = codec::decode_response::<R>(frame, request.version, request.correlation_id)?;
+        self.connection = Some(call.connection);
+        Ok(response)
+    }
+
+    fn begin_call(&mut self, timeout: Duration) -> BoxFuture<'_, Result<OpenCall, PeerError>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let expiring = self.connection.take_if(|connection| connection.needs_renewal());
+            let connection = tokio::time::timeout(timeout, self.take_connection()).await;
+            Ok(OpenCall {
+                connection: connection.unwrap_or(Err(ClientError::TimedOut.into()))?,
+                _expiring: expiring,
+                began,
+                timeout,
+            })
+        })
     }
 
     /// Connects and logs in now, unless there is a connection that can carry a request.

@@ -32,10 +32,11 @@ impl Pipeline {
         max_version: i16,
         build: impl FnOnce(i16) -> R,
     ) -> Result<InFlight<R>, ClientError> {
-        let (version, correlation_id) = self.connection.write_request(max_version, build).await?;
+        let request = self.connection.encode(max_version, build)?;
+        self.connection.write_frame(request.frame).await?;
         Ok(InFlight {
-            version,
-            correlation_id,
+            version: request.version,
+            correlation_id: request.correlation_id,
             request: PhantomData,
         })
     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 
@@ -130,7 +131,7 @@ impl Cluster {
     ) -> ClusterResult<T> {
         if let Some(address) = &self.only_address {
             let peer = self.peer_at(address.clone());
-            return read(self.exchange(peer, max_version, build).await?);
+            return read(self.exchange(peer, max_version, &build).await?);
         }
         self.make_first_contact().await?;
         let mut retry = self.retry();
@@ -202,7 +203,13 @@ impl Cluster {
     }
 
     /// Makes one attempt to connect. The caller may keep the peer, for requests that wait at the node.
-    pub(crate) async fn connect(&self, route: Route<'_>) -> ClusterResult<Peer> {
+    ///
+    /// The future is boxed, because a plain one would be compiled anew into each place that sends a request.
+    pub(crate) fn connect<'a>(&'a self, route: Route<'a>) -> BoxFuture<'a, ClusterResult<Peer>> {
+        Box::pin(self.connect_along(route))
+    }
+
+    async fn connect_along(&self, route: Route<'_>) -> ClusterResult<Peer> {
         if let Some(address) = &self.only_address {
             return self.connect_to(address.clone()).await;
         }
@@ -230,7 +237,11 @@ impl Cluster {
     }
 
     /// Waits until a node answers, since a script may start a tool before its node.
-    pub(crate) async fn make_first_contact(&self) -> ClusterResult<()> {
+    pub(crate) fn make_first_contact(&self) -> BoxFuture<'_, ClusterResult<()>> {
+        Box::pin(self.wait_for_first_answer())
+    }
+
+    async fn wait_for_first_answer(&self) -> ClusterResult<()> {
         if self.nodes.lock().has_had_contact {
             return Ok(());
         }

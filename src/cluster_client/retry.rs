@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::{ClusterError, ClusterResult};
@@ -49,12 +50,14 @@ impl Retry {
     }
 
     /// Waits before the next attempt. If there is no time for one, the error names `failure`.
-    pub(crate) async fn pause(&mut self, failure: &ClusterError) -> ClusterResult<()> {
-        tokio::time::sleep(self.backoff.next_delay().min(self.time_left())).await;
-        match failure {
-            _ if !self.time_left().is_zero() => Ok(()),
-            ClusterError::TimedOut(_) => Err(failure.clone()),
-            _ => Err(ClusterError::TimedOut(failure.to_string())),
-        }
+    pub(crate) fn pause<'a>(&'a mut self, failure: &'a ClusterError) -> BoxFuture<'a, ClusterResult<()>> {
+        Box::pin(async move {
+            tokio::time::sleep(self.backoff.next_delay().min(self.time_left())).await;
+            match failure {
+                _ if !self.time_left().is_zero() => Ok(()),
+                ClusterError::TimedOut(_) => Err(failure.clone()),
+                _ => Err(ClusterError::TimedOut(failure.to_string())),
+            }
+        })
     }
 }

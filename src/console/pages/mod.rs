@@ -17,7 +17,7 @@ use super::reply::ConsoleResult;
 use super::view::Section;
 use super::visit::Visit;
 
-const FOLDERS: &[&[Route]] = &[
+static FOLDERS: &[&[Route]] = &[
     cluster::ROUTES,
     configs::ROUTES,
     topics::ROUTES,
