@@ -89,9 +89,12 @@ fn amount(flags: &Flags, name: &str) -> ToolResult<Option<u64>> {
         .transpose()
 }
 
-pub(super) fn read(flags: &Flags) -> ToolResult<(Wishes, Pace)> {
-    flags.exclude("cancel", &["execute", "throttle", "plan-file"])?;
+/// `kavka balance` drains nothing.
+fn read_drain(flags: &Flags) -> ToolResult<Drain> {
     let mut drain = Drain::default();
+    if !flags.declares("broker") {
+        return Ok(drain);
+    }
     for id in flags.texts("broker").iter().flat_map(|text| text.split(',')) {
         match id.trim().parse() {
             Ok(id @ 0..) => drain.brokers.insert(id),
@@ -102,6 +105,12 @@ pub(super) fn read(flags: &Flags) -> ToolResult<(Wishes, Pace)> {
     if !drain.paths.is_empty() && drain.brokers.len() > 1 {
         misuse!("--log-dir goes with a single --broker.");
     }
+    Ok(drain)
+}
+
+pub(super) fn read(flags: &Flags) -> ToolResult<(Wishes, Pace)> {
+    flags.exclude("cancel", &["execute", "throttle", "plan-file"])?;
+    let (drain, mut min_difference) = (read_drain(flags)?, None);
     let pace = Pace {
         moves_per_broker: flags.number("moves-per-broker")?.unwrap_or(MOVES_PER_BROKER),
         bytes_per_second: amount(flags, "throttle")?,
@@ -109,7 +118,10 @@ pub(super) fn read(flags: &Flags) -> ToolResult<(Wishes, Pace)> {
     if pace.moves_per_broker == 0 || pace.bytes_per_second == Some(0) {
         misuse!("Nothing would move with a --throttle or --moves-per-broker of 0.");
     }
-    let min_difference_bytes = amount(flags, "min-difference")?.unwrap_or(MIN_DIFFERENCE_BYTES);
+    if flags.declares("min-difference") {
+        min_difference = amount(flags, "min-difference")?;
+    }
+    let min_difference_bytes = min_difference.unwrap_or(MIN_DIFFERENCE_BYTES);
     Ok((
         Wishes {
             drain,

@@ -2,11 +2,21 @@
 
 use std::path::Path;
 
+use clap::Arg;
+
 use super::CliError;
 use crate::client::Connector;
 use crate::cluster_client::{ClientSettings, Properties};
 use crate::config::java::jvm_options;
 use crate::config::properties;
+use crate::tools::shell::flags::file;
+
+pub(super) fn flag() -> Arg {
+    file(
+        "command-config",
+        "The TLS and SASL settings of a client, as for kafka-topics.sh.",
+    )
+}
 
 pub(super) fn apply(path: Option<&Path>, connector: Connector) -> Result<Connector, CliError> {
     let Some(path) = path else {

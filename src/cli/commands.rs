@@ -1,12 +1,36 @@
 //! The table of all commands.
 
-use super::{node_scripts, setup};
-use crate::tools::shell::Tool;
+use clap::Command;
+
+use super::basic_command::{BasicCommand, titled};
+use super::{check, daemon, docker, dump_log, node_scripts, setup, storage};
+use crate::tools::shell::{Manner, Tool};
 use crate::tools::{cluster, configs, consume, groups, health, partitions, produce, security, topics};
 use crate::{balance, console};
 
-const FOLDERS: &[&[Tool]] = &[
-    // One line for each folder.
+pub(super) enum Entry {
+    /// It chooses what runs, so `invocation.rs` carries it out.
+    Launcher(&'static daemon::Launcher),
+    Basic(&'static BasicCommand),
+    Tool(&'static Tool),
+}
+
+static LAUNCHERS: [daemon::Launcher; 2] = [daemon::SERVER_START, daemon::RUN_CLASS];
+
+static BASIC_COMMANDS: [BasicCommand; 9] = [
+    docker::COMMAND,
+    super::health::COMMAND,
+    check::COMMAND,
+    storage::FORMAT,
+    storage::INFO,
+    storage::RANDOM_UUID,
+    storage::VERSION_MAPPING,
+    storage::FEATURE_DEPENDENCIES,
+    dump_log::COMMAND,
+];
+
+// With `const`, the compiler would put a copy of all tools beside each function that reads the list.
+static TOOLS_BY_FOLDER: &[&[Tool]] = &[
     groups::TOOLS,
     produce::TOOLS,
     cluster::TOOLS,
@@ -22,25 +46,61 @@ const FOLDERS: &[&[Tool]] = &[
     console::TOOLS,
 ];
 
-pub(super) fn all() -> impl Iterator<Item = &'static Tool> {
-    FOLDERS.iter().copied().flatten()
+impl Entry {
+    pub(super) fn name(&self) -> &'static str {
+        match self {
+            Self::Launcher(launcher) => launcher.name,
+            Self::Basic(basic) => basic.name,
+            Self::Tool(tool) => tool.name,
+        }
+    }
+
+    pub(super) fn summary(&self) -> &'static str {
+        match self {
+            Self::Launcher(launcher) => launcher.summary,
+            Self::Basic(basic) => basic.summary,
+            Self::Tool(tool) => tool.summary,
+        }
+    }
+
+    /// The flags from which the parser, the help and the completion are made.
+    pub(super) fn command(&self) -> Command {
+        match self {
+            Self::Launcher(launcher) => (launcher.flags)(titled(launcher.name, launcher.summary)),
+            Self::Basic(basic) => basic.command(),
+            Self::Tool(tool) => tool.command(Manner::Kavka),
+        }
+    }
 }
 
-pub(super) fn named(name: &str) -> Option<&'static Tool> {
-    all().find(|tool| tool.name == name)
+/// Each NAME for which `kavka NAME` works.
+pub(super) fn all() -> impl Iterator<Item = Entry> {
+    // `kavka dump-log` is a basic command. The tool of that name serves `kafka-dump-log.sh`.
+    let tools = tools().filter(|tool| BASIC_COMMANDS.iter().all(|basic| basic.name != tool.name));
+    let launchers = LAUNCHERS.iter().map(Entry::Launcher);
+    let basic_commands = BASIC_COMMANDS.iter().map(Entry::Basic);
+    tools.map(Entry::Tool).chain(launchers).chain(basic_commands)
 }
 
-pub(super) fn with_class(class: &str) -> Option<&'static Tool> {
-    all().find(|tool| tool.classes.contains(&class))
+pub(super) fn named(name: &str) -> Option<Entry> {
+    all().find(|entry| entry.name() == name)
 }
 
-pub(super) fn summaries() -> impl Iterator<Item = (&'static str, &'static str)> {
-    all().map(|tool| (tool.name, tool.summary))
+fn tools() -> impl Iterator<Item = &'static Tool> {
+    TOOLS_BY_FOLDER.iter().copied().flatten()
+}
+
+pub(super) fn tool_named(name: &str) -> Option<&'static Tool> {
+    tools().find(|tool| tool.name == name)
+}
+
+pub(super) fn tool_with_class(class: &str) -> Option<&'static Tool> {
+    tools().find(|tool| tool.classes.contains(&class))
 }
 
 /// Each NAME for which `kafka-NAME.sh` and `kafka-NAME` work.
 pub(super) fn script_names() -> impl Iterator<Item = &'static str> {
-    let with_class = all()
+    let with_class = tools()
         .filter(|tool| !tool.classes.is_empty())
         .map(|tool| tool.name);
     with_class.chain(["server-start", "server-stop", "run-class"])

@@ -1,16 +1,89 @@
-//! `-daemon` of `server-start` and `run-class`: runs the program again in the background, with its output in
-//! a file.
+//! The flags of `server-start` and `run-class`. With `-daemon`, they run the program again in the background,
+//! with its output in a file.
 
 use std::env;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use clap::Arg;
+
 use super::invocation::{Daemon, NODE_CLASS};
 use super::{CliError, start};
 use crate::io::print_error;
 use crate::tools::shell::Manner;
+use crate::tools::shell::flags::{switch, value};
+
+const NODE_DAEMON_NAME: &str = "kafkaServer";
+
+/// A command that starts a node or a tool, and hands the rest of its line to that.
+pub(super) struct Launcher {
+    pub(super) name: &'static str,
+    pub(super) summary: &'static str,
+    pub(super) flags: fn(clap::Command) -> clap::Command,
+}
+
+pub(super) const SERVER_START: Launcher = Launcher {
+    name: "server-start",
+    summary: "runs a node, with -daemon in the background",
+    flags: |command| {
+        let command = command.args(launcher_flags()).args(start::flags());
+        command.after_help("As kafka-server-start.sh, it needs the FILE.")
+    },
+};
+
+pub(super) const RUN_CLASS: Launcher = Launcher {
+    name: "run-class",
+    summary: "runs the tool that has this main class in Apache Kafka",
+    flags: |command| {
+        let class = Arg::new("class").value_name("CLASS").required(true);
+        command.args(launcher_flags()).args([
+            class.help("For example kafka.tools.GetOffsetShell, or kafka.Kafka for a node."),
+            Arg::new("flags")
+                .value_name("FLAG")
+                .num_args(0..)
+                .help("The flags of that class."),
+        ])
+    },
+};
+
+fn launcher_flags() -> [Arg; 3] {
+    [
+        switch(
+            "daemon",
+            "Runs it in the background, with its log in $LOG_DIR/NAME.out.",
+        ),
+        value(
+            "name",
+            "NAME",
+            "The name of that log. The default is logs/kafkaServer.out.",
+        ),
+        switch("loggc", "Has no effect."),
+    ]
+    .map(|flag| flag.help_heading("Flags that come first, with one dash or two"))
+}
+
+/// Drops the flags of `kafka-run-class.sh` itself. With `-daemon`, it also returns the daemon's name.
+pub(super) fn without_launcher_flags(arguments: Vec<OsString>) -> (Option<OsString>, Vec<OsString>) {
+    let (mut is_daemon, mut name) = (false, None);
+    let mut words = arguments.into_iter();
+    while let Some(flag) = words.as_slice().first().and_then(|word| word.to_str()) {
+        match flag {
+            "-daemon" | "--daemon" => is_daemon = true,
+            "-loggc" | "--loggc" => {}
+            "-name" | "--name" => {
+                name = words.nth(1);
+                continue;
+            }
+            _ => break,
+        }
+        words.next();
+    }
+    let name = name.unwrap_or_else(|| NODE_DAEMON_NAME.into());
+    (is_daemon.then_some(name), words.collect())
+}
 
 pub(super) fn run(program: &Path, daemon: Daemon) -> Result<(), CliError> {
     let mut command = Command::new(env::current_exe()?);
@@ -20,7 +93,7 @@ pub(super) fn run(program: &Path, daemon: Daemon) -> Result<(), CliError> {
     };
     // Kafka's script reports no failure, so only a person hears of one.
     if daemon.manner == Manner::Kavka && daemon.class == NODE_CLASS {
-        start::check(daemon.arguments.clone())?;
+        start::check(&daemon.arguments)?;
     }
     let mut name = daemon.name;
     name.push(".out");

@@ -2,7 +2,6 @@
 //!
 //! It does not use the `log` module, so that it can show files which that module would refuse.
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
@@ -14,41 +13,25 @@ use crate::record::control_record::{ControlRecordType, EndTransactionMarker};
 use crate::record::reader::{KeptRecord, RecordReader};
 use crate::record::{BatchHeader, LOG_OVERHEAD, Record, RecordError, crc_is_valid, increment_sequence};
 
-use super::dump_log_decoders::{FieldDecoder, RecordDecoder, quorum_control};
+use super::CliError;
+use super::basic_command::BasicCommand;
+use super::dump_log_decoders::quorum_control;
 use super::dump_log_indexes as indexes;
-use super::{CliError, flag_value};
+use super::dump_log_options::{self, DumpOptions};
+
+pub(super) const COMMAND: BasicCommand = BasicCommand {
+    name: "dump-log",
+    summary: "prints log segments, indexes and snapshots",
+    flags: |command| {
+        command
+            .args(dump_log_options::flags())
+            .arg(dump_log_options::plain_files())
+    },
+    main: |flags, _| run(&DumpOptions::of_basic_command(flags)?),
+};
 
 /// A key, a value or headers that inflate beyond this size and beyond their batch's are cut off.
 const PRINTED_SIZE_MAX: usize = 32 << 20;
-
-#[derive(Debug)]
-pub(super) struct DumpOptions {
-    pub files: Vec<PathBuf>,
-    pub print_data_log: bool,
-    pub deep_iteration: bool,
-    pub index_sanity_check: bool,
-    pub verify_index_only: bool,
-    pub skip_record_metadata: bool,
-    pub decoder: RecordDecoder,
-    pub max_bytes: u64,
-    pub max_message_size: usize,
-}
-
-impl Default for DumpOptions {
-    fn default() -> Self {
-        Self {
-            files: Vec::new(),
-            print_data_log: false,
-            deep_iteration: false,
-            index_sanity_check: false,
-            verify_index_only: false,
-            skip_record_metadata: false,
-            decoder: RecordDecoder::Text,
-            max_bytes: i32::MAX as u64,
-            max_message_size: 5 * 1024 * 1024,
-        }
-    }
-}
 
 /// Wrong index entries and gaps between offsets. They are printed to stderr after the last file.
 #[derive(Debug, Default)]
@@ -60,11 +43,10 @@ pub(super) struct Mismatches {
     pub non_consecutive: Vec<(PathBuf, i64, i64)>,
 }
 
-pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
-    let options = parse_arguments(arguments)?;
+pub(super) fn run(options: &DumpOptions) -> Result<(), CliError> {
     let mut mismatches = Mismatches::default();
     let mut out = BufWriter::new(io::stdout().lock());
-    let result = dump(&options, &mut out, &mut mismatches);
+    let result = dump(options, &mut out, &mut mismatches);
     match out.flush() {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
         flushed => flushed?,
@@ -73,68 +55,6 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
     io::stderr()
         .write_all(mismatches.text().as_bytes())
         .map_err(CliError::new)
-}
-
-fn parse_arguments(arguments: Vec<OsString>) -> Result<DumpOptions, CliError> {
-    use lexopt::Arg::{Long, Value};
-    let mut options = DumpOptions::default();
-    let (mut key, mut value) = (None, None);
-    let mut parser = lexopt::Parser::from_args(arguments);
-    while let Some(argument) = parser.next()? {
-        match argument {
-            Long("files") => {
-                let list = flag_value(&mut parser)?;
-                options
-                    .files
-                    .extend(list.split(',').map(|name| PathBuf::from(name.trim())));
-            }
-            Value(file) => options.files.push(PathBuf::from(file)),
-            Long("print-data-log") => options.print_data_log = true,
-            Long("deep-iteration") => options.deep_iteration = true,
-            Long("index-sanity-check") => options.index_sanity_check = true,
-            Long("verify-index-only") => options.verify_index_only = true,
-            Long("skip-record-metadata") => options.skip_record_metadata = true,
-            Long("offsets-decoder") => options.decoder = RecordDecoder::Offsets,
-            Long("transaction-log-decoder") => options.decoder = RecordDecoder::TransactionLog,
-            Long("cluster-metadata-decoder") => options.decoder = RecordDecoder::ClusterMetadata,
-            Long("share-group-state-decoder") => options.decoder = RecordDecoder::ShareGroupState,
-            Long("max-bytes") => options.max_bytes = number(&mut parser)?,
-            Long("max-message-size") => options.max_message_size = number(&mut parser)? as usize,
-            Long("key-decoder-class") => key = Some(field_decoder(&mut parser)?),
-            Long("value-decoder-class") => value = Some(field_decoder(&mut parser)?),
-            Long("remote-log-metadata-decoder") => options.decoder = RecordDecoder::RemoteLogMetadata,
-            other => refuse!("kavka dump-log: {}", other.unexpected()),
-        }
-    }
-    if options.files.is_empty() {
-        refuse!("Missing required argument \"[files]\"");
-    }
-    if options.decoder == RecordDecoder::Text && key.or(value).is_some() {
-        options.decoder = RecordDecoder::Fields(key.unwrap_or_default(), value.unwrap_or_default());
-    }
-    options.print_data_log |= options.decoder != RecordDecoder::Text;
-    options.deep_iteration |= options.print_data_log;
-    Ok(options)
-}
-
-/// Without a class, the flag means Kafka's default.
-fn field_decoder(parser: &mut lexopt::Parser) -> Result<FieldDecoder, CliError> {
-    let Some(class) = parser.values().ok().and_then(|mut values| values.next()) else {
-        return Ok(FieldDecoder::String);
-    };
-    let class = class.to_string_lossy();
-    let Some(decoder) = FieldDecoder::of_class(&class) else {
-        refuse!(
-            "kavka cannot run the Java class {class}. It has StringDecoder, IntegerDecoder and LongDecoder."
-        );
-    };
-    Ok(decoder)
-}
-
-fn number(parser: &mut lexopt::Parser) -> Result<u64, CliError> {
-    let text = flag_value(parser)?;
-    text.parse()
-        .map_err(|_| CliError::new(format!("Cannot parse argument '{text}' as a number")))
 }
 
 pub(super) fn dump(

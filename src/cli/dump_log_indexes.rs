@@ -9,7 +9,8 @@ use crate::record::decrement_sequence;
 use crate::record::reader::RecordReader;
 
 use super::CliError;
-use super::dump_log::{DumpOptions, LogFile, Mismatches, absolute, base_offset, optional_long};
+use super::dump_log::{LogFile, Mismatches, absolute, base_offset, optional_long};
+use super::dump_log_options::DumpOptions;
 
 const OFFSET_ENTRY_SIZE: usize = 8;
 const TIME_ENTRY_SIZE: usize = 12;

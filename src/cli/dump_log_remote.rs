@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::record::Record;
+use crate::stable_sort::CollectByInsert;
 use crate::tools::record_json::{self, FieldReader, Json};
 
 const SEGMENT_STATES: &[&str] = &[
@@ -107,7 +108,7 @@ fn print_field(data: &Json, name: &str) -> String {
             let by_epoch: BTreeMap<_, _> = entries
                 .iter()
                 .filter_map(|it| number(it, "leaderEpoch").zip(number(it, "offset")))
-                .collect();
+                .collect_by_insert();
             let entries: Vec<_> = by_epoch
                 .iter()
                 .map(|(epoch, offset)| format!("{epoch}={offset}"))

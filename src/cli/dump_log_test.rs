@@ -7,7 +7,8 @@ fn golden(path: &str) -> PathBuf {
 }
 
 fn options(arguments: &[&str]) -> DumpOptions {
-    parse_arguments(arguments.iter().map(OsString::from).collect()).unwrap()
+    let flags = COMMAND.parse(&arguments.iter().map(Into::into).collect::<Vec<_>>());
+    DumpOptions::of_basic_command(&flags.unwrap()).unwrap()
 }
 
 /// Dumps `files` of one folder; "Dumping" lines have the bare name, and other lines the path that the golden
@@ -143,5 +144,5 @@ fn arguments_parsed_as_list_and_bare_names() {
     assert_eq!(parsed.files, ["a.log", "b.index", "c.log"].map(PathBuf::from));
     assert!(options(&["a", "--offsets-decoder"]).print_data_log);
     assert!(options(&["a", "--print-data-log"]).deep_iteration);
-    assert!(parse_arguments(Vec::new()).is_err());
+    assert!(COMMAND.run(&[]).is_err());
 }

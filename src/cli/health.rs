@@ -1,55 +1,74 @@
 //! `kavka health`: asks a node as a client would, and tells by the exit code whether it serves.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{CliError, command_config, docker, flag_value, running_nodes};
+use clap::Command;
+
+use super::basic_command::BasicCommand;
+use super::{CliError, command_config, docker, running_nodes};
 use crate::client::{Address, ClientError, Connector, api_versions_request};
 use crate::cluster_client::{ClientSettings, Cluster, ClusterError, ClusterResult, Route};
 use crate::common::HealthQuestion;
-use crate::config::listeners::parse_host_port;
 use crate::config::{KafkaConfig, ProcessRole, SecurityProtocol};
 use crate::protocol::{ApiKey, ErrorCode};
 use crate::server::security::own_connector;
+use crate::tools::shell::Flags;
+use crate::tools::shell::flags::{switch, value};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
-    let (mut nodes, mut client_settings) = (Vec::new(), None);
-    let mut question = HealthQuestion::default();
-    let mut is_local = false;
-    let mut parser = lexopt::Parser::from_args(arguments.clone());
-    while let Some(argument) = parser.next()? {
-        let role = match argument {
-            lexopt::Arg::Long("bootstrap-server") => ProcessRole::Broker,
-            lexopt::Arg::Long("bootstrap-controller") => ProcessRole::Controller,
-            lexopt::Arg::Long("command-config") => {
-                client_settings = Some(PathBuf::from(parser.value()?));
-                continue;
-            }
-            lexopt::Arg::Long("ready") => {
-                question.must_be_ready = true;
-                continue;
-            }
-            lexopt::Arg::Long("local") => {
-                is_local = true;
-                continue;
-            }
-            other => refuse!("kavka health: {}", other.unexpected()),
-        };
-        for text in flag_value(&mut parser)?.split(',') {
-            let Some((host, port)) = parse_host_port(text) else {
-                refuse!("{text}: expected HOST:PORT");
-            };
-            nodes.push((role, Address::new(host, port)));
-        }
+pub(super) const COMMAND: BasicCommand = BasicCommand {
+    name: "health",
+    summary: "checks that a node serves",
+    flags,
+    main: run,
+};
+
+fn flags(command: Command) -> Command {
+    let ready = "The node must also follow the quorum and be in sync for all its partitions that have a leader. \
+                 This paces a rolling restart.";
+    let local = "Asks the node that runs among this user's processes, however it was started. This is the image's \
+                 health check, so it passes if no node runs and no variable describes one.";
+    let without_flags = "Without an address, it checks all roles of the node that the KAFKA_* variables describe, or \
+                         else localhost:9092. Without --command-config, it asks that node with the node's own credentials.";
+    command.after_help(without_flags).args([
+        value(
+            "bootstrap-server",
+            "HOST:PORT,...",
+            "Exits with 0 if one of these brokers is registered and unfenced.",
+        ),
+        value(
+            "bootstrap-controller",
+            "HOST:PORT,...",
+            "Exits with 0 if one of these controllers has a quorum.",
+        ),
+        switch("ready", ready),
+        switch("local", local),
+        command_config::flag(),
+    ])
+}
+
+fn run(flags: &Flags, arguments: &[OsString]) -> Result<(), CliError> {
+    let mut nodes = Vec::new();
+    for (role, flag) in [
+        (ProcessRole::Broker, "bootstrap-server"),
+        (ProcessRole::Controller, "bootstrap-controller"),
+    ] {
+        nodes.extend(
+            super::addresses(flags, flag)?
+                .into_iter()
+                .map(|address| (role, address)),
+        );
     }
+    let (is_local, client_settings) = (flags.has("local"), flags.last_path("command-config"));
+    let mut question = HealthQuestion::default();
+    question.must_be_ready = flags.has("ready");
     let connector = Connector::new("kavka-health", TIMEOUT);
     let mut connector = command_config::apply(client_settings.as_deref(), connector)?;
     if nodes.is_empty() {
         let config = match is_local {
-            true => local_node(&arguments)?,
+            true => local_node(arguments)?,
             false => docker::described_node(&super::environment().collect())?.map(|node| node.config),
         };
         nodes.push(match config {
@@ -271,7 +290,7 @@ mod health_test {
     }
 
     fn health(flag: &str, address: &str) -> Result<(), CliError> {
-        run(vec![format!("--bootstrap-{flag}={address}").into()])
+        COMMAND.run(&[format!("--bootstrap-{flag}={address}").into()])
     }
 
     #[test]
@@ -322,10 +341,7 @@ mod health_test {
         let versions = encoded(&ApiVersionsResponse::default().with_api_keys(offers), 4);
         let kafka = || server(vec![versions.clone(), metadata.clone(), versions.clone()]);
         health("server", &kafka()).unwrap();
-        let refusal = run(vec![
-            "--ready".into(),
-            format!("--bootstrap-server={}", kafka()).into(),
-        ]);
+        let refusal = COMMAND.run(&["--ready".into(), format!("--bootstrap-server={}", kafka()).into()]);
         assert!(
             refusal
                 .unwrap_err()

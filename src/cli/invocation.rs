@@ -4,28 +4,18 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::{commands, help, start};
+use super::basic_command::BasicCommand;
+use super::commands::{self, Entry};
+use super::daemon::without_launcher_flags;
+use super::{help, start};
 use crate::config::properties;
 use crate::tools::shell::{KAFKA_VERSION, Manner, Tool};
 
 pub(super) const NODE_CLASS: &str = "kafka.Kafka";
-const NODE_DAEMON_NAME: &str = "kafkaServer";
-/// These have parsers of their own. No file can take their place.
-const BASIC_COMMANDS: [&str; 9] = [
-    "format",
-    "info",
-    "random-uuid",
-    "version-mapping",
-    "feature-dependencies",
-    "dump-log",
-    "check",
-    "health",
-    "docker-run",
-];
 
 pub(super) enum Invocation {
     Node(Vec<OsString>),
-    Basic(&'static str, Vec<OsString>),
+    Basic(&'static BasicCommand, Vec<OsString>),
     Tool(&'static Tool, Manner, Vec<OsString>),
     Daemon(Daemon),
     /// Text for stdout, and the exit code.
@@ -76,14 +66,12 @@ impl Process<'_> {
         if first == "help" {
             return help_for(word(1).unwrap_or_default());
         }
-        if let Some(command) = BASIC_COMMANDS.into_iter().find(|command| *command == first) {
-            return match wants_help(&arguments) {
-                true => help_for(command),
-                false => Invocation::Basic(command, rest),
-            };
-        }
-        if help::command_names().any(|name| name == first) && !self.names_node_file(&arguments) {
-            return self.command(first, Manner::Kavka, rest);
+        match commands::named(first) {
+            // No file can take the place of a basic command.
+            Some(Entry::Basic(_)) if wants_help(&arguments) => return help_for(first),
+            Some(Entry::Basic(command)) => return Invocation::Basic(command, rest),
+            Some(_) if !self.names_node_file(&arguments) => return self.command(first, Manner::Kavka, rest),
+            _ => {}
         }
         let is_file = self.working_directory.join(first).exists();
         match first {
@@ -102,7 +90,7 @@ impl Process<'_> {
 
     /// True for `kavka cluster` if `cluster` is a node's properties file. That is older than the tool.
     fn names_node_file(&self, arguments: &[OsString]) -> bool {
-        let Ok(parsed) = start::parse_arguments(arguments.to_vec()) else {
+        let Ok(parsed) = start::parse_arguments(arguments) else {
             return false;
         };
         let path = self.working_directory.join(parsed.file.unwrap_or_default());
@@ -112,7 +100,7 @@ impl Process<'_> {
     }
 
     fn command(&self, name: &str, manner: Manner, arguments: Vec<OsString>) -> Invocation {
-        if let Some(tool) = commands::named(name) {
+        if let Some(tool) = commands::tool_named(name) {
             return Invocation::Tool(tool, manner, arguments);
         }
         let (daemon_name, arguments) = without_launcher_flags(arguments);
@@ -147,29 +135,9 @@ impl Process<'_> {
     }
 }
 
-/// Drops the flags of `kafka-run-class.sh` itself. With `-daemon`, it also returns the daemon's name.
-fn without_launcher_flags(arguments: Vec<OsString>) -> (Option<OsString>, Vec<OsString>) {
-    let (mut is_daemon, mut name) = (false, None);
-    let mut words = arguments.into_iter();
-    while let Some(flag) = words.as_slice().first().and_then(|word| word.to_str()) {
-        match flag {
-            "-daemon" | "--daemon" => is_daemon = true,
-            "-loggc" | "--loggc" => {}
-            "-name" | "--name" => {
-                name = words.nth(1);
-                continue;
-            }
-            _ => break,
-        }
-        words.next();
-    }
-    let name = name.unwrap_or_else(|| NODE_DAEMON_NAME.into());
-    (is_daemon.then_some(name), words.collect())
-}
-
 fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invocation {
     if class != NODE_CLASS {
-        return match commands::with_class(class) {
+        return match commands::tool_with_class(class) {
             Some(tool) => Invocation::Tool(tool, manner, arguments.to_vec()),
             None => Invocation::Refusal(format!(
                 "kavka cannot run the Java class {class}. It has only {NODE_CLASS} and the tools that `kavka \
@@ -182,7 +150,7 @@ fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invo
         _ => word.clone(),
     };
     let arguments: Vec<OsString> = arguments.iter().map(with_two_dashes).collect();
-    let lacks_file = start::parse_arguments(arguments.clone()).is_ok_and(|parsed| parsed.file.is_none());
+    let lacks_file = start::parse_arguments(&arguments).is_ok_and(|parsed| parsed.file.is_none());
     match manner {
         Manner::Kavka if wants_help(&arguments) => help_for("server-start"),
         _ if arguments.iter().any(|word| word == "--version") => {
@@ -198,7 +166,7 @@ fn class_invocation(class: &str, manner: Manner, arguments: &[OsString]) -> Invo
 
 /// The first command in a line that cannot be meant for a node.
 fn command_after_flags(arguments: &[OsString]) -> Option<&'static str> {
-    start::parse_arguments(arguments.to_vec()).err()?;
+    start::parse_arguments(arguments).err()?;
     let command = |word: &OsString| help::command_names().find(|name| word == name);
     arguments.iter().find_map(command)
 }
@@ -240,7 +208,7 @@ mod invocation_test {
         let text = |words: Vec<OsString>| words.join(" ".as_ref()).into_string().unwrap();
         match process.invocation(words.map(OsString::from).collect()) {
             Invocation::Node(words) => format!("node {}", text(words)),
-            Invocation::Basic(name, words) => format!("basic {name} {}", text(words)),
+            Invocation::Basic(command, words) => format!("basic {} {}", command.name, text(words)),
             Invocation::Tool(_, manner, words) => format!("tool {manner:?} {}", text(words)),
             Invocation::Daemon(it) => format!("daemon {:?} {} {}", it.name, it.class, text(it.arguments)),
             Invocation::Print(text, code) => format!("print {code} {text}"),

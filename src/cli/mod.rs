@@ -11,6 +11,7 @@ macro_rules! refuse {
     };
 }
 
+mod basic_command;
 mod check;
 mod command_config;
 mod commands;
@@ -19,6 +20,7 @@ mod docker;
 mod dump_log;
 mod dump_log_decoders;
 mod dump_log_indexes;
+mod dump_log_options;
 mod first_start;
 mod founding;
 mod health;
@@ -39,8 +41,10 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
+use crate::client::Address;
+use crate::config::listeners::parse_host_port;
 use crate::telemetry::log_output;
-use crate::tools::shell::ToolError;
+use crate::tools::shell::{Flags, ToolError};
 use invocation::{Invocation, Process};
 
 /// The line that tells the user why a command failed. Every error converts into it.
@@ -79,15 +83,9 @@ pub fn run_as(program: &Path, arguments: impl Iterator<Item = OsString>) -> Exit
     };
     let result = match process.invocation(arguments.collect()) {
         Invocation::Tool(tool, manner, arguments) => return tool.run(manner, arguments),
-        Invocation::Node(arguments) => start::run(arguments),
+        Invocation::Node(arguments) => start::run(&arguments),
         Invocation::Daemon(daemon) => daemon::run(program, daemon),
-        Invocation::Basic("check", arguments) => check::run(arguments),
-        Invocation::Basic("health", arguments) => health::run(arguments),
-        Invocation::Basic("dump-log", arguments) => dump_log::run(arguments),
-        Invocation::Basic("docker-run", arguments) => docker::run(environment(), arguments),
-        Invocation::Basic(command, arguments) => {
-            storage::run(command, arguments, &mut std::io::stdout().lock())
-        }
+        Invocation::Basic(command, arguments) => command.run(&arguments),
         Invocation::Refusal(text) => Err(CliError::new(text.trim_end())),
         Invocation::Print(text, code) => match std::io::stdout().write_all(text.as_bytes()) {
             Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(error.into()),
@@ -114,7 +112,12 @@ fn print(text: &str) -> Result<(), CliError> {
     Ok(std::io::stdout().write_all(text.as_bytes())?)
 }
 
-/// The value of the flag that `parser` has just returned.
-fn flag_value(parser: &mut lexopt::Parser) -> Result<String, CliError> {
-    Ok(parser.value()?.to_string_lossy().into_owned())
+/// The addresses in all values of a flag such as `--bootstrap-server`.
+fn addresses(flags: &Flags, name: &str) -> Result<Vec<Address>, CliError> {
+    let address = |text: &str| match parse_host_port(text) {
+        Some((host, port)) => Ok(Address::new(host, port)),
+        None => refuse!("{text}: expected HOST:PORT"),
+    };
+    let lists = flags.texts(name).iter();
+    lists.flat_map(|list| list.split(',')).map(address).collect()
 }

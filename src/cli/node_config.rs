@@ -4,20 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{CliError, flag_value};
+use super::CliError;
 use crate::config::KafkaConfig;
 use crate::config::kafka_config::development_properties;
 use crate::config::value::split_list;
 use crate::log::meta_properties::META_PROPERTIES_NAME;
-
-/// Parses the value of `--override`.
-pub(super) fn parse_override(parser: &mut lexopt::Parser) -> Result<(String, String), CliError> {
-    let text = flag_value(parser)?;
-    let Some((key, value)) = text.split_once('=') else {
-        refuse!("--override {text}: expected key=value");
-    };
-    Ok((key.trim().to_owned(), value.to_owned()))
-}
+use crate::stable_sort::CollectByInsert;
 
 pub(super) fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Result<KafkaConfig, CliError> {
     if file.is_some() {
@@ -28,7 +20,7 @@ pub(super) fn load(file: Option<&Path>, overrides: &[(String, String)]) -> Resul
 
 /// The properties of a node that is started without a file.
 pub(super) fn without_file(overrides: &[(String, String)]) -> BTreeMap<String, String> {
-    let mut node: BTreeMap<String, String> = overrides.iter().cloned().collect();
+    let mut node: BTreeMap<String, String> = overrides.iter().cloned().collect_by_insert();
     let mut defaults = development_properties();
     set_default_log_dir(&mut node, &defaults.remove("log.dirs").unwrap_or_default());
     let is_controller = node

@@ -14,6 +14,7 @@ use rustix::process::Pid;
 use super::invocation::{Invocation, Process};
 use super::{CliError, docker, node_config, start};
 use crate::config::properties;
+use crate::stable_sort::CollectByInsert;
 
 pub(super) struct RunningNode {
     pub(super) pid: Pid,
@@ -55,13 +56,13 @@ fn node_at(folder: &Path, own: &Path) -> Option<RunningNode> {
         let (name, value) = text.split_once('=')?;
         Some((name.to_owned(), value.to_owned()))
     };
-    let environment: BTreeMap<String, String> = variables.iter().filter_map(variable).collect();
+    let environment: BTreeMap<String, String> = variables.iter().filter_map(variable).collect_by_insert();
     let properties = match process.invocation(words.collect()) {
         Invocation::Node(arguments) => node_properties(process.working_directory, arguments),
         // Its file may have been removed since, and then the line looks like a mistyped command.
         Invocation::Refusal(_) if has_log_thread(folder) => Err(CliError::new("its file is gone")),
-        Invocation::Basic("docker-run", arguments) => {
-            docker::described_properties(environment.clone(), arguments, process.working_directory)
+        Invocation::Basic(command, arguments) if command.name == docker::COMMAND.name => {
+            docker::described_properties(environment.clone(), &arguments, process.working_directory)
         }
         _ => return None,
     };
@@ -85,7 +86,7 @@ fn strings_in(path: &Path) -> Option<Vec<OsString>> {
 }
 
 fn node_properties(folder: &Path, arguments: Vec<OsString>) -> Result<BTreeMap<String, String>, CliError> {
-    let arguments = start::parse_arguments(arguments)?;
+    let arguments = start::parse_arguments(&arguments)?;
     let Some(file) = arguments.file else {
         return Ok(node_config::without_file(&arguments.overrides));
     };

@@ -4,14 +4,18 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use clap::{Arg, Command, ValueHint};
+
 use crate::config::KafkaConfig;
 use crate::io::disk::{Disk, SystemDisk};
 use crate::security::pattern_warnings;
 
 use super::first_start::{self, Launch};
-use super::{CliError, help, node_config};
+use super::{CliError, basic_command, help, node_config};
 use crate::console::NodeConsole;
 use crate::telemetry::logging;
+use crate::tools::shell::Flags;
+use crate::tools::shell::flags::value;
 
 #[derive(Debug, PartialEq, Eq, Default)]
 pub(super) struct StartArguments {
@@ -19,7 +23,7 @@ pub(super) struct StartArguments {
     pub(super) overrides: Vec<(String, String)>,
 }
 
-pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
+pub(super) fn run(arguments: &[OsString]) -> Result<(), CliError> {
     let arguments = parse_arguments(arguments)?;
     let file = arguments.file.as_deref();
     logging::init();
@@ -28,7 +32,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
 }
 
 /// Fails if [`run`] would refuse the arguments or the configuration.
-pub(super) fn check(arguments: Vec<OsString>) -> Result<(), CliError> {
+pub(super) fn check(arguments: &[OsString]) -> Result<(), CliError> {
     let arguments = parse_arguments(arguments)?;
     node_config::load(arguments.file.as_deref(), &arguments.overrides).map(drop)
 }
@@ -46,18 +50,32 @@ pub(super) fn run_node(config: KafkaConfig, launch: Launch) -> Result<(), CliErr
     crate::server::run_observed(config, observer).map_err(CliError::new)
 }
 
-pub(super) fn parse_arguments(arguments: Vec<OsString>) -> Result<StartArguments, CliError> {
-    use lexopt::Arg::{Long, Value};
-    let mut parsed = StartArguments::default();
-    let mut parser = lexopt::Parser::from_args(arguments);
-    while let Some(argument) = parser.next()? {
-        match argument {
-            Long("override") => parsed.overrides.push(node_config::parse_override(&mut parser)?),
-            Value(file) if parsed.file.is_none() => parsed.file = Some(PathBuf::from(file)),
-            other => refuse!("{}\n`kavka --help` lists the commands.", other.unexpected()),
-        }
-    }
-    Ok(parsed)
+pub(super) fn parse_arguments(arguments: &[OsString]) -> Result<StartArguments, CliError> {
+    let flags = basic_command::parse(Command::new("kavka").args(flags()), arguments)
+        .map_err(|cause| CliError(format!("{cause}\n`kavka --help` lists the commands.")))?;
+    Ok(StartArguments {
+        file: flags.last_path("file"),
+        overrides: overrides(&flags)?,
+    })
+}
+
+pub(super) fn flags() -> [Arg; 2] {
+    let file = Arg::new("file")
+        .value_name("FILE")
+        .value_hint(ValueHint::FilePath);
+    [file.help("The node's server.properties."), override_flag()]
+}
+
+pub(super) fn override_flag() -> Arg {
+    value("override", "KEY=VALUE", "Overrides a property of the node.")
+}
+
+pub(super) fn overrides(flags: &Flags) -> Result<Vec<(String, String)>, CliError> {
+    let pair = |text: &String| match text.split_once('=') {
+        Some((key, value)) => Ok((key.trim().to_owned(), value.to_owned())),
+        None => refuse!("--override {text}: expected key=value"),
+    };
+    flags.texts("override").iter().map(pair).collect()
 }
 
 #[cfg(test)]
@@ -65,7 +83,7 @@ mod start_test {
     use super::*;
 
     fn parse(arguments: &[&str]) -> Result<StartArguments, CliError> {
-        parse_arguments(arguments.iter().map(OsString::from).collect())
+        parse_arguments(&arguments.iter().map(OsString::from).collect::<Vec<_>>())
     }
 
     #[test]

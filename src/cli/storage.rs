@@ -1,14 +1,14 @@
 //! The commands of `kafka-storage.sh`, with the same flags and the same output.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
-use std::io::Write;
+use std::io::{Write, stdout};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use clap::Arg;
+
 use crate::common::ids::random_uuid;
 use crate::config::KafkaConfig;
-use crate::config::error::hide_password;
 use crate::io::clock::{Clock, SystemClock};
 use crate::io::disk::{Disk, SystemDisk};
 use crate::log::meta_properties::{META_PROPERTIES_NAME, MetaProperties};
@@ -16,78 +16,142 @@ use crate::tools::cluster::feature_levels::{
     feature_dependencies, parse_feature, parse_release, version_mapping,
 };
 
-use super::{CliError, flag_value, node_config, scram};
+use super::basic_command::BasicCommand;
+use super::{CliError, node_config, scram, start};
 use crate::server::formatting::{self, DynamicVoter, FormatOptions, InitialControllers};
+use crate::stable_sort::CollectByInsert;
+use crate::tools::shell::Flags;
+use crate::tools::shell::flags::{file, switch, value};
 
-/// The flags of all storage commands. Each command accepts only its own.
-#[derive(Debug, Default)]
-pub(super) struct StorageArguments {
-    pub config: Option<PathBuf>,
-    pub overrides: Vec<(String, String)>,
-    release_version: Option<String>,
-    features: Vec<(String, i16)>,
-    pub format: FormatOptions,
-    /// The `NAME=VALUE` arguments of `docker-run`.
-    pub variables: Vec<OsString>,
-    /// The file that `docker-run` writes instead of running the node.
-    pub written_config: Option<PathBuf>,
+pub(super) const FORMAT: BasicCommand = BasicCommand {
+    name: "format",
+    summary: "formats log directories",
+    flags: |command| command.args(config_flags()).args(format_flags()),
+    main: |flags, _| run(FORMAT.name, flags, &mut stdout()),
+};
+
+pub(super) const INFO: BasicCommand = BasicCommand {
+    name: "info",
+    summary: "prints what log directories hold",
+    flags: |command| command.args(config_flags()),
+    main: |flags, _| run(INFO.name, flags, &mut stdout()),
+};
+
+pub(super) const RANDOM_UUID: BasicCommand = BasicCommand {
+    name: "random-uuid",
+    summary: "prints a new cluster or directory id",
+    flags: |command| command,
+    main: |flags, _| run(RANDOM_UUID.name, flags, &mut stdout()),
+};
+
+pub(super) const VERSION_MAPPING: BasicCommand = BasicCommand {
+    name: "version-mapping",
+    summary: "prints the feature levels of a release",
+    flags: |command| command.arg(release_flag()),
+    main: |flags, _| run(VERSION_MAPPING.name, flags, &mut stdout()),
+};
+
+pub(super) const FEATURE_DEPENDENCIES: BasicCommand = BasicCommand {
+    name: "feature-dependencies",
+    summary: "prints what a feature level requires",
+    flags: |command| command.arg(feature_flag()),
+    main: |flags, _| run(FEATURE_DEPENDENCIES.name, flags, &mut stdout()),
+};
+
+pub(super) fn config_flags() -> [Arg; 2] {
+    [
+        file("config", "The node's server.properties.").short('c'),
+        start::override_flag(),
+    ]
 }
 
-pub(super) fn run(command: &str, arguments: Vec<OsString>, out: &mut dyn Write) -> Result<(), CliError> {
-    let arguments = parse_arguments(command, arguments)?;
-    let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
+fn release_flag() -> Arg {
+    let help = "Takes the feature levels of a release, such as 4.0. The default is the latest.";
+    value("release-version", "RELEASE", help).short('r')
+}
+
+fn feature_flag() -> Arg {
+    value(
+        "feature",
+        "NAME=LEVEL",
+        "The level of one feature. It may be repeated.",
+    )
+    .short('f')
+}
+
+pub(super) fn format_flags() -> Vec<Arg> {
+    let cluster_id = value(
+        "cluster-id",
+        "ID",
+        "The same on all nodes. `kavka random-uuid` makes one.",
+    );
+    let user = "Adds a user, such as SCRAM-SHA-256=[name=alice,password=secret].";
+    let mut flags = vec![
+        cluster_id.short('t').allow_hyphen_values(true),
+        switch(
+            "ignore-formatted",
+            "Skips formatted directories. This adds a new disk.",
+        )
+        .short('g'),
+        release_flag(),
+        feature_flag(),
+        value("add-scram", "USER", user).short('S'),
+    ];
+    let voters = "All first voters, as ID@HOST:PORT:DIRECTORY_ID,... Each of them needs the same list.";
+    let of_quorum = [
+        switch("standalone", "This node is the first and only voter.").short('s'),
+        value("initial-controllers", "LIST", voters).short('I'),
+        switch("no-initial-controllers", "This node joins an existing quorum.").short('N'),
+    ];
+    let heading = "A controller without controller.quorum.voters needs one of these";
+    flags.extend(of_quorum.map(|flag| flag.help_heading(heading)));
+    flags
+}
+
+pub(super) fn run(command: &str, flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
     match command {
         "random-uuid" => Ok(writeln!(out, "{}", random_uuid())?),
-        "version-mapping" => Ok(version_mapping(arguments.release_version.as_deref(), out)?),
-        "feature-dependencies" => Ok(feature_dependencies(&arguments.features, out)?),
-        "info" => info(&*disk, &load_config(&arguments)?, out),
-        _ => format(&disk, arguments, out),
+        "version-mapping" => {
+            let release = flags.texts("release-version").last();
+            release.map(|text| parse_release(text)).transpose()?;
+            Ok(version_mapping(release.map(String::as_str), out)?)
+        }
+        "feature-dependencies" => Ok(feature_dependencies(&features(flags)?, out)?),
+        "info" => info(&SystemDisk::new(), &load_config(flags)?, out),
+        _ => format(flags, out),
     }
 }
 
-pub(super) fn parse_arguments(command: &str, arguments: Vec<OsString>) -> Result<StorageArguments, CliError> {
-    use lexopt::Arg::{Long, Short, Value};
-    let mut parsed = StorageArguments::default();
-    let options = &mut parsed.format;
-    let parser = &mut lexopt::Parser::from_args(arguments);
-    let is_format = matches!(command, "format" | "docker-run");
-    let takes_config = is_format || command == "info";
-    while let Some(argument) = parser.next()? {
-        match argument {
-            Long("config") | Short('c') if takes_config => parsed.config = Some(parser.value()?.into()),
-            Long("override") if takes_config => parsed.overrides.push(node_config::parse_override(parser)?),
-            Long("release-version") | Short('r') if is_format || command == "version-mapping" => {
-                let release = parsed.release_version.insert(flag_value(parser)?);
-                options.release_version = Some(parse_release(release)?);
-            }
-            Long("feature") | Short('f') if is_format || command == "feature-dependencies" => {
-                parsed.features.push(parse_feature(&flag_value(parser)?)?);
-            }
-            Long("write-config") if command == "docker-run" => {
-                parsed.written_config = Some(parser.value()?.into())
-            }
-            Value(variable) if command == "docker-run" => parsed.variables.push(variable),
-            other if !is_format => refuse!("kavka {command}: {}", other.unexpected()),
-            Long("cluster-id") | Short('t') => options.cluster_id = flag_value(parser)?,
-            Long("add-scram") | Short('S') => {
-                let user = scram::parse(&flag_value(parser)?, crate::io::random)?;
-                options.scram_users.push(user);
-            }
-            Long("ignore-formatted") | Short('g') => options.ignore_formatted = true,
-            Long("standalone") | Short('s') => set_initial(options, InitialControllers::Standalone)?,
-            Long("no-initial-controllers") | Short('N') => set_initial(options, InitialControllers::None)?,
-            Long("initial-controllers") | Short('I') => {
-                let voters = DynamicVoter::parse_list(&flag_value(parser)?)?;
-                set_initial(options, InitialControllers::Voters(voters))?;
-            }
-            other => refuse!(
-                "kavka {command}: {}",
-                hide_password(&other.unexpected().to_string())
-            ),
-        }
+fn features(flags: &Flags) -> Result<Vec<(String, i16)>, CliError> {
+    let texts = flags.texts("feature").iter();
+    texts.map(|text| Ok(parse_feature(text)?)).collect()
+}
+
+/// Reads the [`format_flags`].
+pub(super) fn format_options(flags: &Flags) -> Result<FormatOptions, CliError> {
+    let mut options = FormatOptions::default();
+    for release in flags.texts("release-version") {
+        options.release_version = Some(parse_release(release)?);
     }
-    options.features = parsed.features.iter().cloned().collect();
-    Ok(parsed)
+    options.features.extend(features(flags)?);
+    options.cluster_id = flags.texts("cluster-id").last().cloned().unwrap_or_default();
+    for user in flags.texts("add-scram") {
+        options.scram_users.push(scram::parse(user, crate::io::random)?);
+    }
+    options.ignore_formatted = flags.has("ignore-formatted");
+    if flags.has("standalone") {
+        set_initial(&mut options, InitialControllers::Standalone)?;
+    }
+    if flags.has("no-initial-controllers") {
+        set_initial(&mut options, InitialControllers::None)?;
+    }
+    for list in flags.texts("initial-controllers") {
+        set_initial(
+            &mut options,
+            InitialControllers::Voters(DynamicVoter::parse_list(list)?),
+        )?;
+    }
+    Ok(options)
 }
 
 fn set_initial(options: &mut FormatOptions, initial: InitialControllers) -> Result<(), CliError> {
@@ -98,23 +162,26 @@ fn set_initial(options: &mut FormatOptions, initial: InitialControllers) -> Resu
     Ok(())
 }
 
-fn load_config(arguments: &StorageArguments) -> Result<KafkaConfig, CliError> {
-    if arguments.config.is_none() && arguments.overrides.is_empty() {
+fn load_config(flags: &Flags) -> Result<KafkaConfig, CliError> {
+    let (file, overrides) = (flags.last_path("config"), start::overrides(flags)?);
+    if file.is_none() && overrides.is_empty() {
         refuse!("argument --config/-c is required");
     }
-    node_config::load(arguments.config.as_deref(), &arguments.overrides)
+    node_config::load(file.as_deref(), &overrides)
 }
 
-fn format(disk: &Arc<dyn Disk>, arguments: StorageArguments, out: &mut dyn Write) -> Result<(), CliError> {
-    let config = load_config(&arguments)?;
-    if arguments.format.cluster_id.is_empty() {
+fn format(flags: &Flags, out: &mut dyn Write) -> Result<(), CliError> {
+    let options = format_options(flags)?;
+    let config = load_config(flags)?;
+    if options.cluster_id.is_empty() {
         refuse!("argument --cluster-id/-t is required");
     }
+    let disk: Arc<dyn Disk> = Arc::new(SystemDisk::new());
     let now_ms = SystemClock::new().now_ms();
     Ok(formatting::format(
-        disk,
+        &disk,
         &config,
-        &arguments.format,
+        &options,
         now_ms,
         crate::io::random,
         out,
@@ -129,9 +196,8 @@ pub(super) struct StorageInfo {
     pub(super) problems: Vec<String>,
 }
 
-pub(super) fn info_for(arguments: Vec<OsString>) -> Result<StorageInfo, CliError> {
-    let config = load_config(&parse_arguments("info", arguments)?)?;
-    Ok(inspect(&SystemDisk::new(), &config))
+pub(super) fn info_for(flags: &Flags) -> Result<StorageInfo, CliError> {
+    Ok(inspect(&SystemDisk::new(), &load_config(flags)?))
 }
 
 fn inspect(disk: &dyn Disk, config: &KafkaConfig) -> StorageInfo {
@@ -139,7 +205,7 @@ fn inspect(disk: &dyn Disk, config: &KafkaConfig) -> StorageInfo {
     let mut found: Vec<PathBuf> = Vec::new();
     let mut first: Option<MetaProperties> = None;
     let dirs = config.log_dirs.iter().chain([&config.metadata_log_dir]);
-    for dir in dirs.cloned().collect::<BTreeSet<_>>() {
+    for dir in dirs.cloned().collect_by_insert::<BTreeSet<_>>() {
         match disk.list(&dir) {
             Ok(_) => found.push(dir.clone()),
             Err(_) if disk.exists(&dir) => problems.push(format!("{} is not a directory", dir.display())),

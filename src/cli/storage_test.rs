@@ -1,10 +1,17 @@
 use super::*;
+use crate::cli::commands::{self, Entry};
 use crate::io::sim_disk::SimDisk;
 use crate::log::meta_properties;
 
 fn lines(command: &str, arguments: &[&str]) -> Result<String, String> {
     let mut out = Vec::new();
-    run(command, arguments.iter().map(OsString::from).collect(), &mut out).map_err(|error| error.0)?;
+    let Some(Entry::Basic(basic)) = commands::named(command) else {
+        panic!("{command}")
+    };
+    let flags = basic.parse(&arguments.iter().map(Into::into).collect::<Vec<_>>());
+    flags
+        .and_then(|flags| run(command, &flags, &mut out))
+        .map_err(|error| error.0)?;
     Ok(String::from_utf8(out).unwrap())
 }
 

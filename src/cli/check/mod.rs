@@ -15,23 +15,32 @@ mod tiering;
 mod topics;
 mod usage;
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+
+use clap::Command;
 
 use self::report::{Report, Subject};
 use self::settings::SettingsInForce;
 use self::survey::Survey;
-use super::{CliError, command_config, flag_value, node_config, print};
+use super::basic_command::BasicCommand;
+use super::{CliError, command_config, print, start};
 use crate::client::{Address, Connector};
-use crate::config::listeners::parse_host_port;
 use crate::config::{KafkaConfig, properties};
 use crate::remote::store::SegmentStore;
+use crate::tools::shell::Flags;
+use crate::tools::shell::flags::{file, value};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-#[derive(Default)]
+pub(super) const COMMAND: BasicCommand = BasicCommand {
+    name: "check",
+    summary: "says whether kavka can take over a node of Apache Kafka",
+    flags,
+    main: |flags, _| run(read_flags(flags)?),
+};
+
 struct CheckArguments {
     file: Option<PathBuf>,
     overrides: Vec<(String, String)>,
@@ -42,8 +51,7 @@ struct CheckArguments {
     wait_in_sync: Option<Duration>,
 }
 
-pub(super) fn run(arguments: Vec<OsString>) -> Result<(), CliError> {
-    let arguments = parse_arguments(arguments)?;
+fn run(arguments: CheckArguments) -> Result<(), CliError> {
     let Some(file) = &arguments.file else {
         refuse!("kavka check needs the node's server.properties; see `kavka check --help`");
     };
@@ -196,36 +204,51 @@ async fn check_in_sync(
     lag.map_or(Ok(()), |lag| Err(CliError(lag)))
 }
 
-fn parse_arguments(arguments: Vec<OsString>) -> Result<CheckArguments, CliError> {
-    use lexopt::Arg::{Long, Value};
-    use lexopt::ValueExt;
-    let mut parsed = CheckArguments::default();
-    let mut parser = lexopt::Parser::from_args(arguments);
-    while let Some(argument) = parser.next()? {
-        match argument {
-            Long("override") => parsed.overrides.push(node_config::parse_override(&mut parser)?),
-            Long("command-config") => parsed.command_config = Some(parser.value()?.into()),
-            Long("request-metrics") => parsed.request_metrics.push(parser.value()?.into()),
-            Long("wait-in-sync") => parsed.wait_in_sync = Some(Duration::from_secs(parser.value()?.parse()?)),
-            Long("accept") => {
-                for name in flag_value(&mut parser)?.split(',') {
-                    parsed.accepted.push(Subject::acceptable(name).map_err(CliError)?);
-                }
-            }
-            Long("bootstrap-server") => {
-                for text in flag_value(&mut parser)?.split(',') {
-                    let Some((host, port)) = parse_host_port(text) else {
-                        refuse!("{text}: expected HOST:PORT");
-                    };
-                    parsed.bootstrap.push(Address::new(host, port));
-                }
-            }
-            Value(file) if parsed.file.is_none() => parsed.file = Some(file.into()),
-            other => refuse!("kavka check: {}", other.unexpected()),
-        }
-    }
-    if parsed.wait_in_sync.is_some() && parsed.bootstrap.is_empty() {
+fn flags(command: Command) -> Command {
+    let metrics = "Checks the request versions that clients have sent. Give one for each broker. FILE is a Prometheus \
+                   page, or the output of kafka-jmx.sh --one-time true --report-format properties --object-name \
+                   'kafka.network:name=RequestsPerSec,*'";
+    let subjects = "Accepts obstacles about groups, requests, replication, offline, overrides, peers or tls.";
+    let command = command.args(start::flags()).args([
+        value(
+            "bootstrap-server",
+            "HOST:PORT,...",
+            "Also checks features, groups, ACLs, quotas, dynamic configs and replicas.",
+        ),
+        command_config::flag(),
+        file("request-metrics", metrics),
+        value("accept", "SUBJECT,...", subjects),
+        value(
+            "wait-in-sync",
+            "SECONDS",
+            "Checks nothing else, but waits until the restarted node has caught up.",
+        ),
+    ]);
+    command.after_help(
+        "It exits with 0 if nothing is in the way. It only reads, so Apache Kafka may be running.",
+    )
+}
+
+fn read_flags(flags: &Flags) -> Result<CheckArguments, CliError> {
+    let subjects = flags.texts("accept").iter().flat_map(|list| list.split(','));
+    let seconds = |text: &String| match text.parse() {
+        Ok(seconds) => Ok(Duration::from_secs(seconds)),
+        Err(_) => refuse!("--wait-in-sync {text}: expected a number of seconds"),
+    };
+    let arguments = CheckArguments {
+        file: flags.last_path("file"),
+        overrides: start::overrides(flags)?,
+        bootstrap: super::addresses(flags, "bootstrap-server")?,
+        command_config: flags.last_path("command-config"),
+        request_metrics: flags.words("request-metrics").iter().map(PathBuf::from).collect(),
+        accepted: subjects
+            .map(Subject::acceptable)
+            .collect::<Result<_, _>>()
+            .map_err(CliError)?,
+        wait_in_sync: flags.texts("wait-in-sync").last().map(seconds).transpose()?,
+    };
+    if arguments.wait_in_sync.is_some() && arguments.bootstrap.is_empty() {
         refuse!("--wait-in-sync needs --bootstrap-server");
     }
-    Ok(parsed)
+    Ok(arguments)
 }

@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use crate::stable_sort::StableSort;
+
 /// How many names a finding lists before it only counts the others.
 const NAMES_MAX: usize = 8;
 
@@ -116,7 +118,7 @@ impl Report {
 /// Lists the first few names in order, or returns `None` if there are none.
 pub(super) fn some_of<T: ToString>(names: impl IntoIterator<Item = T>) -> Option<String> {
     let mut names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
-    names.sort();
+    names.stable_sort();
     names.dedup();
     match names.len() {
         0 => None,

@@ -11,6 +11,7 @@ use crate::cli::CliError;
 use crate::config::value::split_list;
 use crate::log::meta_properties::{CLUSTER_METADATA_DIR_NAME, META_PROPERTIES_NAME};
 use crate::raft::QUORUM_STATE_FILE_NAME;
+use crate::stable_sort::StableSort;
 
 /// The default of this image and of cp-kafka. Both declare a volume here.
 pub(in crate::cli) const DATA_DIR: &str = "/var/lib/kafka/data";
@@ -38,7 +39,7 @@ pub(super) fn choose(container: &Container, node: &mut Description) -> Result<()
             .into_iter()
             .filter_map(|folder| Some((volume_of(folder, &mounts)?, folder))),
     );
-    volumes.sort_by_key(|(volume, _)| *volume);
+    volumes.stable_sort_by_key(|(volume, _)| *volume);
     let own = if container.is_bitnami_image() {
         BITNAMI_DIR
     } else {

@@ -26,16 +26,20 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use clap::{Arg, ArgAction};
 
 use crate::config::KafkaConfig;
 
+use super::basic_command::BasicCommand;
 use super::first_start::{Launch, bootstraps_from_itself, is_loopback};
-use super::storage::{self, StorageArguments};
-use super::{CliError, node_config, scram, start};
+use super::{CliError, node_config, scram, start, storage};
 use crate::server::formatting::{DynamicVoter, FormatOptions, InitialControllers};
 use crate::telemetry::logging;
+use crate::tools::shell::Flags;
+use crate::tools::shell::flags::file;
 pub(super) use data_folder::{DATA_DIR, OFFICIAL_IMAGE_DIRS};
 use description::{Container, Description, Source};
 use files::SystemFiles;
@@ -46,12 +50,53 @@ pub(super) type Settings = BTreeMap<String, String>;
 /// The first line of a file that `--write-config` has written.
 const WRITTEN_MARK: &str = "# kavka docker-run has written this file from the container's variables.";
 
-pub(super) fn run(
-    environment: impl Iterator<Item = (String, String)>,
-    mut words: Vec<OsString>,
-) -> Result<(), CliError> {
-    let environment: Settings = environment.collect();
-    let arguments = storage::parse_arguments("docker-run", words.clone())?;
+pub(super) const COMMAND: BasicCommand = BasicCommand {
+    name: "docker-run",
+    summary: "runs a node configured by KAFKA_* environment variables",
+    flags,
+    main: run,
+};
+
+fn flags(command: clap::Command) -> clap::Command {
+    let variables = Arg::new("variable")
+        .value_name("NAME=VALUE")
+        .action(ArgAction::Append);
+    let sources = "Like the apache/kafka image, it reads KAFKA_* variables and /mnt/shared/config/server.properties, \
+                   and formats a new node with CLUSTER_ID. It also reads Bitnami's KAFKA_CFG_*. With --config, the \
+                   keys come from that file, and not from the variables.";
+    command
+        .arg(variables.help("Counts as an environment variable."))
+        .arg(file(
+            "write-config",
+            "Writes the node's properties to this file, and runs nothing.",
+        ))
+        .args(storage::config_flags())
+        .args(storage::format_flags())
+        .after_help(sources)
+}
+
+struct RunArguments {
+    config: Option<PathBuf>,
+    overrides: Vec<(String, String)>,
+    format: FormatOptions,
+    /// The words of the form `NAME=VALUE`.
+    variables: Vec<OsString>,
+}
+
+impl RunArguments {
+    fn of(flags: &Flags) -> Result<Self, CliError> {
+        Ok(Self {
+            config: flags.last_path("config"),
+            overrides: start::overrides(flags)?,
+            format: storage::format_options(flags)?,
+            variables: flags.words("variable").to_vec(),
+        })
+    }
+}
+
+fn run(flags: &Flags, words: &[OsString]) -> Result<(), CliError> {
+    let environment: Settings = super::environment().collect();
+    let arguments = RunArguments::of(flags)?;
     let assigned = assignments(&arguments)?;
     let mut variables = environment.clone();
     variables.extend(assigned.clone());
@@ -71,6 +116,7 @@ pub(super) fn run(
         .iter()
         .any(|(name, value)| environment.get(name) != Some(value))
     {
+        let mut words = words.to_vec();
         words.retain(|word| {
             let text = word.to_string_lossy();
             !arguments.variables.contains(word) || !is_exported(text.split('=').next().unwrap_or_default())
@@ -87,8 +133,8 @@ pub(super) fn run(
         bitnami::check_complete(&node.properties)?;
     }
     let config = KafkaConfig::from_properties(node.properties.clone())?;
-    match &arguments.written_config {
-        Some(path) => write_config(path, &node),
+    match flags.last_path("write-config") {
+        Some(path) => write_config(&path, &node),
         None => {
             let options = format_options(arguments.format, &node, &config)?;
             start::run_node(config, Launch::Image(options))
@@ -97,7 +143,7 @@ pub(super) fn run(
 }
 
 /// Arguments of the form `NAME=VALUE` count as variables, as in the official image.
-fn assignments(arguments: &StorageArguments) -> Result<Settings, CliError> {
+fn assignments(arguments: &RunArguments) -> Result<Settings, CliError> {
     let assignment = |word: &OsString| match word.to_string_lossy().split_once('=') {
         Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
         None => refuse!("kavka docker-run: {}: expected NAME=VALUE", word.display()),
@@ -105,7 +151,7 @@ fn assignments(arguments: &StorageArguments) -> Result<Settings, CliError> {
     arguments.variables.iter().map(assignment).collect()
 }
 
-fn describe(container: &Container, arguments: &StorageArguments) -> Result<Description, CliError> {
+fn describe(container: &Container, arguments: &RunArguments) -> Result<Description, CliError> {
     let mut node = container.describe(arguments.config.as_deref())?;
     node.properties.extend(arguments.overrides.iter().cloned());
     Ok(node)
@@ -217,10 +263,10 @@ fn initial_controllers(config: &KafkaConfig, may_guess: bool) -> InitialControll
 /// The properties of the node that `docker-run` starts in `folder` with these variables and arguments.
 pub(super) fn described_properties(
     mut variables: Settings,
-    words: Vec<OsString>,
+    words: &[OsString],
     folder: &Path,
 ) -> Result<Settings, CliError> {
-    let mut arguments = storage::parse_arguments("docker-run", words)?;
+    let mut arguments = RunArguments::of(&COMMAND.parse(words)?)?;
     arguments.config = arguments.config.map(|file| folder.join(file));
     variables.extend(assignments(&arguments)?);
     let container = Container {

@@ -8,6 +8,7 @@ use rustix::process::{Signal, kill_process};
 
 use crate::cli::running_nodes;
 use crate::config::value::split_list;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::flags::value;
 use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolError, ToolResult};
 
@@ -96,7 +97,7 @@ fn is_chosen(properties: &BTreeMap<String, String>, node_id: Option<&str>, roles
     let property = |key: &str| properties.get(key).map(|text| text.trim());
     let sorted = |roles: &str| {
         let mut roles = split_list(roles);
-        roles.sort();
+        roles.stable_sort();
         roles
     };
     match node_id {

@@ -3,14 +3,13 @@
 //! clap writes the part for commands and flags. For topics, the script hands the typed line to this tool as
 //! text, and takes each line of the answer as text. The shell evaluates neither.
 
-use clap::{Arg, Command, ValueHint};
+use clap::{Arg, Command};
 use clap_complete::Shell;
 
 use super::topic_names;
-use crate::cli::commands::{all, named};
-use crate::cli::help;
-use crate::tools::shell::flags::{switch, value};
-use crate::tools::shell::{Call, Manner, Syntax, Tool, ToolResult};
+use crate::cli::{commands, help, start};
+use crate::tools::shell::flags::switch;
+use crate::tools::shell::{Call, Syntax, Tool, ToolResult};
 
 pub(super) const TOOL: Tool = Tool {
     name: "completion",
@@ -120,31 +119,11 @@ fn without_placeholders(command: Command) -> Command {
 }
 
 fn all_commands() -> Command {
-    let storage = named("storage").map(|tool| tool.command(Manner::Kavka));
-    let of_storage = |name| storage.as_ref()?.find_subcommand(name).cloned();
-    let tools = all().map(|tool| tool.command(Manner::Kavka).about(tool.summary));
-    let others = help::OTHER_COMMANDS.iter().map(|(name, summary)| {
-        let command = of_storage(*name).unwrap_or_else(|| with_flags_of_help(name));
-        command.about(*summary)
-    });
-    let file = Arg::new("file").value_hint(ValueHint::FilePath);
-    let root = Command::new("kavka").disable_help_subcommand(true).args([
-        value("override", "KEY=VALUE", "Overrides a property of the node."),
-        switch("version", "Prints the version."),
-    ]);
+    let root = Command::new("kavka").disable_help_subcommand(true);
     let names = Arg::new("command").value_parser(help::command_names().collect::<Vec<_>>());
-    root.subcommands(tools)
-        .subcommands(others.map(|command| command.arg(&file)))
+    root.args([start::override_flag(), switch("version", "Prints the version.")])
+        .subcommands(commands::all().map(|entry| entry.command().about(entry.summary())))
         .subcommand(Command::new("help").about("explains a command").arg(names))
-}
-
-/// For a command with a parser of its own.
-fn with_flags_of_help(name: &'static str) -> Command {
-    let flag = |(name, takes_value)| match takes_value {
-        true => value(name, "VALUE", ""),
-        false => switch(name, ""),
-    };
-    Command::new(name).args(help::flags_of(name).into_iter().map(flag))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::time::Duration;
 
-use crate::cli::commands::named;
+use crate::cli::commands::tool_named;
 use crate::cluster_client::ClusterError;
 use crate::tools::shell::connection::cluster_of_partial_line;
 use crate::tools::shell::{Call, ToolResult};
@@ -16,7 +16,7 @@ const LINE_BYTES_MAX: u64 = 1 << 20;
 pub(super) async fn print(call: &Call) -> ToolResult {
     let line = std::io::read_to_string(std::io::stdin().take(LINE_BYTES_MAX))?;
     let words = split(&line, &std::env::var("HOME").unwrap_or_default());
-    let tool = words.iter().find_map(|word| named(word));
+    let tool = words.iter().find_map(|word| tool_named(word));
     let cluster = cluster_of_partial_line(words, tool.map_or(&[], |tool| tool.old_spellings))?;
     let metadata = tokio::time::timeout(TIMEOUT, cluster.metadata(None)).await;
     let metadata =

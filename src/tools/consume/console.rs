@@ -15,6 +15,7 @@ use super::formatter::{self, Formatter};
 use super::stdout::{self, Stdout};
 use crate::cluster_client::consumer::{ConsumerRecord, RecordSource, Verdict};
 use crate::cluster_client::{Cluster, ClusterError, ClusterResult, Properties};
+use crate::stable_sort::CollectByInsert;
 use crate::tools::shell::files::read_properties;
 use crate::tools::shell::flags::{switch, value};
 use crate::tools::shell::{Call, ToolError, ToolResult, property_keys};
@@ -62,7 +63,12 @@ pub(super) fn flags() -> [Arg; 8] {
 
 /// The group that the flag, the properties and the file agree on.
 pub(super) fn group_id(call: &Call, merged: &Properties) -> ToolResult<Option<String>> {
-    let mut ids: BTreeSet<String> = call.flags.text("group")?.map(str::to_owned).into_iter().collect();
+    let mut ids: BTreeSet<String> = call
+        .flags
+        .text("group")?
+        .map(str::to_owned)
+        .into_iter()
+        .collect_by_insert();
     let flagged = call
         .flags
         .key_values("command-property")
@@ -181,7 +187,10 @@ impl<'a> Console<'a> {
             ),
             Ending::CannotWrite(error) => (Some(format!("Cannot write to stdout: {error}")), 1),
             Ending::CannotFormat(reason) => (Some(reason), 1),
-            Ending::Failed(error) => (Some(error.to_string()), call.flags.has("exit-at-end").into()),
+            Ending::Failed(error) => (
+                Some(error.to_string()),
+                call.flags.has_if_declared("exit-at-end").into(),
+            ),
         };
         problem
             .iter()

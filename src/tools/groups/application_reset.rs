@@ -349,7 +349,7 @@ impl Reset<'_> {
     fn target(&self, partitions: &[TopicPartition]) -> ToolResult<Target> {
         let flags = &self.call.flags;
         for flag in target::FLAGS {
-            flags.text(flag)?;
+            flags.text_if_declared(flag)?;
         }
         let target = target::target_of(flags, Some(self.application))?.unwrap_or(Target::Earliest);
         if let Target::File(plans) = &target {

@@ -25,7 +25,7 @@ pub(super) async fn delete(session: &Session<'_>) -> Outcome {
     };
     // Java's order decides in which order the internal topics of the groups are looked up.
     sort_as_java_hash_map(&mut groups, |group| group);
-    let topics = match session.has("delete-all-internal-topics") {
+    let topics = match session.call.flags.has_if_declared("delete-all-internal-topics") {
         true => internal_topics::of_groups(session, &groups).await,
         false => HashMap::new(),
     };

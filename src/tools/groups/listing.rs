@@ -108,7 +108,7 @@ fn row(group: &ListedGroup) -> Value {
 pub(super) async fn list(session: &Session<'_>) -> Outcome {
     let (call, kind) = (session.call, session.kind);
     let filter = |name, valid| {
-        let list = call.flags.text(name).map_err(Failure::of_flag)?;
+        let list = call.flags.text_if_declared(name).map_err(Failure::of_flag)?;
         filter_of(name, list.unwrap_or_default(), valid)
     };
     let (types, states) = (
@@ -119,7 +119,7 @@ pub(super) async fn list(session: &Session<'_>) -> Outcome {
         (types.is_empty() || types.contains(&type_of(group)))
             && (states.is_empty() || states.contains(&kind.state(&group.state)))
     };
-    let has_columns = session.has("type") || session.has("state");
+    let has_columns = call.flags.has_if_declared("type") || session.has("state");
     let groups = match has_columns {
         true => session
             .listed(is_wanted)
@@ -143,7 +143,11 @@ fn print_list(session: &Session<'_>, mut groups: Vec<ListedGroup>, has_columns: 
             .print(&names.flat_map(|name| [name, "\n"]).collect::<String>());
     } else if kind == Kind::Consumer {
         let mut columns = vec![fixed("GROUP", "group", widest(names, 15) + 10)];
-        columns.extend(session.has("type").then_some(fixed("TYPE", "type", 20)));
+        columns.extend(
+            call.flags
+                .has_if_declared("type")
+                .then_some(fixed("TYPE", "type", 20)),
+        );
         columns.extend(session.has("state").then_some(fixed("STATE", "state", 20)));
         call.out.print(&table(&columns, &rows));
     } else {

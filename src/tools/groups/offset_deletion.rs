@@ -12,13 +12,14 @@ use super::table::{Column, PARTITION, TOPIC, fixed};
 use crate::cluster_client::{ClusterError, ClusterResult, take_group};
 use crate::common::TopicPartition;
 use crate::protocol::ErrorCode;
+use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::{distinct, sort_as_java_hash_map, sort_by_partition_hash};
 
 /// For consumer and streams groups.
 pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
     let group = session.only_group()?;
     let (mut partitions, mut results) = (Vec::new(), Vec::new());
-    if session.has("all-input-topics") {
+    if session.call.flags.has_if_declared("all-input-topics") {
         partitions = input_partitions(session, group)
             .await
             .map_err(failed_at(Stage::DescribeForChange))?;
@@ -103,7 +104,7 @@ pub(super) async fn delete_start_offsets(session: &Session<'_>) -> Outcome {
         }
         _ => {}
     }
-    topics.sort();
+    topics.stable_sort();
     let error_of = |topic| result_of(&answer, topic).err().map(|error| error.to_string());
     let rows = topics
         .iter()

@@ -70,14 +70,22 @@ pub(super) fn require(flags: &Flags, name: &str, others: &[&str]) -> ToolResult 
     Ok(())
 }
 
+/// The tools share these lists, so each has only some of the names.
 pub(super) fn at_most_one(flags: &Flags, names: &[&str]) -> ToolResult {
-    names.iter().try_for_each(|name| flags.exclude(name, names))
+    let names: Vec<&str> = names
+        .iter()
+        .copied()
+        .filter(|name| flags.declares(name))
+        .collect();
+    names.iter().try_for_each(|name| flags.exclude(name, &names))
 }
 
 pub(super) fn check(flags: &Flags, kind: Kind) -> ToolResult {
     let (topic, all_topics) = kind.topic_flags();
     for name in ["members", "offsets", "topology", "verbose"] {
-        require(flags, name, &["describe"])?;
+        if flags.declares(name) {
+            require(flags, name, &["describe"])?;
+        }
     }
     require(flags, "state", &["describe", "list"])?;
     at_most_one(flags, &VIEWS)?;

@@ -77,7 +77,10 @@ fn numbered_target(flags: &Flags) -> Outcome<Option<Target>> {
     let offset = offset
         .map(|text| text.parse().map_err(|_| invalid(text)))
         .transpose()?;
-    let distance = flags.number("shift-by").map_err(Failure::of_flag)?;
+    let distance = match flags.declares("shift-by") {
+        true => flags.number("shift-by").map_err(Failure::of_flag)?,
+        false => None,
+    };
     Ok(offset.map(Target::Offset).or(distance.map(Target::Shift)))
 }
 
@@ -86,7 +89,7 @@ pub(super) fn target_of(flags: &Flags, only_group: Option<&str>) -> Outcome<Opti
     let target = if let Some(text) = flags.texts("to-datetime").first() {
         // Negative times have other meanings in a request, and no record is older.
         Target::Time(parse_time_ms(text)?.max(0))
-    } else if let Some(text) = flags.text("by-duration").map_err(Failure::of_flag)? {
+    } else if let Some(text) = flags.text_if_declared("by-duration").map_err(Failure::of_flag)? {
         let invalid = || Failure::Thrown("Text cannot be parsed to a Duration".to_owned());
         let duration_ms = (duration_seconds(text).ok_or_else(invalid)? * 1000.0) as i64;
         Target::Time(
@@ -101,7 +104,7 @@ pub(super) fn target_of(flags: &Flags, only_group: Option<&str>) -> Outcome<Opti
         Target::Earliest
     } else if flags.has("to-latest") {
         Target::Latest
-    } else if flags.has("to-current") {
+    } else if flags.has_if_declared("to-current") {
         Target::Current
     } else {
         return numbered_target(flags);

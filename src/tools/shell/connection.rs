@@ -69,13 +69,12 @@ pub(crate) fn cluster_of_partial_line(
         let name = renamed.map_or(typed, |(_, new)| *new);
         if flag.starts_with('-') && command.get_arguments().any(|known| known.get_id() == name) {
             let value = value.or_else(|| words.next().map(String::as_str));
-            kept.push(format!("--{name}={}", value.unwrap_or_default()));
+            kept.push(format!("--{name}={}", value.unwrap_or_default()).into());
         }
     }
-    let matches = command.try_get_matches_from(kept);
-    let matches = matches.map_err(|error| ToolError::Usage(error.to_string()))?;
+    let flags = Flags::parse(command, Syntax::Plain, kept);
     let call = Call {
-        flags: Flags::of(&matches, Syntax::Plain),
+        flags: flags.map_err(|error| ToolError::Usage(error.to_string()))?,
         out: Output::new(Manner::Kavka),
         manner: Manner::Kavka,
     };
@@ -168,7 +167,7 @@ impl Call {
             properties.set(key, value);
         }
         let brokers = self.flags.text("bootstrap-server")?;
-        match (brokers, self.flags.text("bootstrap-controller")?) {
+        match (brokers, self.flags.text_if_declared("bootstrap-controller")?) {
             (Some(_), Some(_)) => {
                 misuse!("You cannot specify both --bootstrap-controller and --bootstrap-server.")
             }
@@ -195,9 +194,9 @@ mod connection_test {
             (&["kavka"][..], Some(DEFAULT_ADDRESS_ADVICE)),
             (&["kavka", "--bootstrap-server", DEFAULT_ADDRESS], None),
         ] {
-            let matches = Command::new("kavka").args(broker_flags()).get_matches_from(words);
+            let command = Command::new("kavka").args(broker_flags());
             let call = Call {
-                flags: Flags::of(&matches, Syntax::Plain),
+                flags: Flags::parse(command, Syntax::Plain, words.iter().map(Into::into).collect()).unwrap(),
                 out: Output::new(Manner::Kavka),
                 manner: Manner::Kavka,
             };

@@ -1,14 +1,19 @@
 //! Declares the flags of a tool, and gives the values that a command line has for them. Pure.
 //!
 //! Flags are named without their dashes. A default belongs to the code that reads the flag, and to its help.
+//! Reading a name that the command has not declared panics, so that a mistyped `has("dry-rnu")` is not false.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::PathBuf;
 use std::str::FromStr;
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint};
 
 use super::{Syntax, ToolError, ToolResult};
+use crate::config::error::hide_password;
 
 /// A flag without a value.
 pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
@@ -25,6 +30,11 @@ pub(crate) fn value(name: &'static str, placeholder: &'static str, help: &'stati
     flag.action(ArgAction::Append).allow_negative_numbers(true)
 }
 
+/// A flag whose value names a file.
+pub(crate) fn file(name: &'static str, help: &'static str) -> Arg {
+    value(name, "FILE", help).value_hint(ValueHint::FilePath)
+}
+
 /// A flag whose value may be left out.
 pub(crate) fn optional_value(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
     value(name, placeholder, help).num_args(0..=1)
@@ -34,52 +44,131 @@ pub(crate) fn optional_value(name: &'static str, placeholder: &'static str, help
 pub(crate) struct Flags {
     syntax: Syntax,
     subcommand: Option<String>,
-    values: BTreeMap<String, Vec<String>>,
-    /// For each flag, the positions of its values in the command line.
-    positions: BTreeMap<String, Vec<usize>>,
+    /// Each flag of the command and of its subcommands.
+    declared: BTreeMap<String, FlagUses>,
+}
+
+/// What a command line says about one flag.
+#[derive(Debug, Default)]
+struct FlagUses {
+    is_used: bool,
+    words: Vec<OsString>,
+    /// The same values, with invalid UTF-8 replaced.
+    texts: Vec<String>,
+    positions: Vec<usize>,
+}
+
+impl FlagUses {
+    fn of(flag: &Arg, matches: &ArgMatches) -> Option<Self> {
+        let name = flag.get_id().as_str();
+        let is_known = matches.ids().any(|id| id == name);
+        if !is_known || matches.value_source(name) != Some(ValueSource::CommandLine) {
+            return None;
+        }
+        let values = matches.get_raw(name).filter(|_| flag.get_action().takes_values());
+        let words: Vec<OsString> = values.into_iter().flatten().map(OsString::from).collect();
+        Some(Self {
+            is_used: true,
+            texts: words
+                .iter()
+                .map(|word| word.to_string_lossy().into_owned())
+                .collect(),
+            words,
+            positions: matches.indices_of(name).into_iter().flatten().collect(),
+        })
+    }
+}
+
+/// A shell splits `[name=a,password=my secret]` at the space, and clap would quote the second half.
+fn without_piece_of_password(error: clap::Error, words: &[OsString]) -> clap::Error {
+    let is_stray_word = error.kind() == ErrorKind::UnknownArgument
+        && error
+            .get(ContextKind::InvalidArg)
+            .is_some_and(|word| !word.to_string().starts_with('-'));
+    let mut texts = words.iter().map(|word| word.to_string_lossy());
+    match is_stray_word && texts.any(|text| hide_password(&text) != text) {
+        true => clap::Error::raw(
+            error.kind(),
+            "unexpected argument, which may be a piece of a password",
+        ),
+        false => error,
+    }
 }
 
 impl Flags {
-    pub(super) fn of(matches: &ArgMatches, syntax: Syntax) -> Self {
-        let mut flags = Self {
+    pub(crate) fn parse(
+        mut command: Command,
+        syntax: Syntax,
+        words: Vec<OsString>,
+    ) -> Result<Self, clap::Error> {
+        let matches = command.try_get_matches_from_mut(&words);
+        let matches = matches.map_err(|error| without_piece_of_password(error, &words))?;
+        let of_subcommand = matches.subcommand().map(|(_, matches)| matches);
+        let mut declared = BTreeMap::new();
+        for flag in command
+            .get_subcommands()
+            .chain([&command])
+            .flat_map(Command::get_arguments)
+        {
+            let uses = of_subcommand.and_then(|matches| FlagUses::of(flag, matches));
+            let uses = uses.or_else(|| FlagUses::of(flag, &matches));
+            declared.insert(flag.get_id().to_string(), uses.unwrap_or_default());
+        }
+        Ok(Self {
             syntax,
             subcommand: matches.subcommand_name().map(str::to_owned),
-            values: BTreeMap::new(),
-            positions: BTreeMap::new(),
-        };
-        for matches in [Some(matches), matches.subcommand().map(|(_, it)| it)]
-            .into_iter()
-            .flatten()
-        {
-            let names = matches.ids().map(clap::Id::as_str);
-            for name in names.filter(|name| matches.value_source(name) == Some(ValueSource::CommandLine)) {
-                let values = matches.try_get_many::<String>(name).ok().flatten();
-                let positions = matches.indices_of(name).into_iter().flatten();
-                flags
-                    .values
-                    .insert(name.to_owned(), values.into_iter().flatten().cloned().collect());
-                flags.positions.insert(name.to_owned(), positions.collect());
-            }
+            declared,
+        })
+    }
+
+    fn uses_of(&self, name: &str) -> &FlagUses {
+        match self.declared.get(name) {
+            Some(uses) => uses,
+            None => panic!("--{name} is read, but this command does not declare it"),
         }
-        flags
     }
 
     pub(crate) fn subcommand(&self) -> Option<&str> {
         self.subcommand.as_deref()
     }
 
+    /// For code that serves several tools, of which only some have this flag.
+    pub(crate) fn declares(&self, name: &str) -> bool {
+        self.declared.contains_key(name)
+    }
+
+    pub(crate) fn has_if_declared(&self, name: &str) -> bool {
+        self.declares(name) && self.has(name)
+    }
+
+    pub(crate) fn text_if_declared(&self, name: &str) -> ToolResult<Option<&str>> {
+        match self.declares(name) {
+            true => self.text(name),
+            false => Ok(None),
+        }
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
-        self.values.contains_key(name)
+        self.uses_of(name).is_used
     }
 
     /// All values of a flag that may be repeated.
     pub(crate) fn texts(&self, name: &str) -> &[String] {
-        self.values.get(name).map_or(&[], Vec::as_slice)
+        &self.uses_of(name).texts
+    }
+
+    /// The same values as they were typed. They need not be UTF-8.
+    pub(crate) fn words(&self, name: &str) -> &[OsString] {
+        &self.uses_of(name).words
+    }
+
+    pub(crate) fn last_path(&self, name: &str) -> Option<PathBuf> {
+        self.words(name).last().map(PathBuf::from)
     }
 
     /// Where each use of the flag stands, for tools in which the order of different flags matters.
     pub(crate) fn positions(&self, name: &str) -> &[usize] {
-        self.positions.get(name).map_or(&[], Vec::as_slice)
+        &self.uses_of(name).positions
     }
 
     /// The value of a flag that takes only one.
@@ -126,5 +215,32 @@ impl Flags {
             (Some(name), None) => Ok(name),
             _ => misuse!("Exactly one of these is required: --{}", names.join(", --")),
         }
+    }
+}
+
+#[cfg(test)]
+mod flags_test {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "--dry-rnu is read, but this command does not declare it")]
+    fn name_that_was_not_declared_cannot_be_read() {
+        let command = Command::new("tool").arg(switch("dry-run", ""));
+        let flags = Flags::parse(command, Syntax::Plain, vec!["tool".into()]).unwrap();
+        assert!(!flags.has("dry-run"));
+        flags.has("dry-rnu");
+    }
+
+    #[test]
+    fn second_half_of_an_unquoted_password_is_not_repeated() {
+        let refusal = |line: &str| {
+            let command = Command::new("tool").arg(value("user", "", ""));
+            let words = line.split(' ').map(OsString::from).collect();
+            Flags::parse(command, Syntax::Plain, words)
+                .unwrap_err()
+                .to_string()
+        };
+        assert!(!refusal("tool --user [password=my secret]").contains("secret"));
+        assert!(refusal("tool --user [name=a stray]").contains("stray"));
     }
 }

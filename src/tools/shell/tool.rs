@@ -83,11 +83,11 @@ impl Tool {
         let result = match self.parse(manner, words.collect(), &out) {
             Ok(flags) => {
                 out.set_json(
-                    flags
-                        .texts("output")
-                        .last()
-                        .is_some_and(|format| format == "json")
-                        && self.has_json,
+                    self.has_json
+                        && flags
+                            .texts("output")
+                            .last()
+                            .is_some_and(|format| format == "json"),
                 );
                 let call = Call { flags, out, manner };
                 let result = self.block_on(&call);
@@ -162,12 +162,12 @@ impl Tool {
             return Err(ToolError::Exit(0));
         }
         let normalized = syntax::normalize(self.syntax, &command, self.old_spellings, words)?;
-        let error = match command.try_get_matches_from(normalized.words) {
-            Ok(matches) => {
+        let words = normalized.words.into_iter().map(OsString::from).collect();
+        let error = match Flags::parse(command, self.syntax, words) {
+            Ok(flags) => {
                 // In a line that is refused, they would blame the value of an unknown flag.
                 normalized.warnings.iter().for_each(|warning| out.note(warning));
-                let flags = Flags::of(&matches, self.syntax);
-                if self.syntax != Syntax::Plain && flags.has("version") {
+                if self.syntax != Syntax::Plain && flags.has_if_declared("version") {
                     out.line(KAFKA_VERSION);
                     return Err(ToolError::Exit(0));
                 }
