@@ -2,13 +2,9 @@
 //! crate lacks, the API key and error code enums, and static layouts of every message.
 //!
 //! The generated code leans on `src/protocol/wire.rs`; nothing is generated that a function there can do.
-//!
-//! It also tells the linker in which order to put the program's functions.
 
 #[path = "src/protocol/codegen/mod.rs"]
 mod codegen;
-#[path = "src/server/function_order.rs"]
-mod function_order;
 
 use std::path::Path;
 use std::{env, fs};
@@ -42,5 +38,4 @@ fn main() {
         "versions_test.rs",
         codegen::tables::message_tests(&rpcs, &records),
     );
-    function_order::pass_to_linker(Path::new(&out));
 }

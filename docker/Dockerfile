@@ -6,7 +6,10 @@
 #
 # With --build-context binary=DIR, the images get DIR/kavka and nothing is compiled.
 
-FROM rust:1-slim-bookworm AS build
+# The published figures were measured with this compiler.
+ARG RUST_IMAGE=rust:1.95.0-slim-bookworm
+
+FROM $RUST_IMAGE AS build
 WORKDIR /build
 # All that Cargo.toml names, for Cargo wants to see it, whatever it builds.
 COPY Cargo.toml Cargo.lock build.rs ./
@@ -19,19 +22,19 @@ COPY src src
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/build/target,sharing=locked \
     find build.rs src benches -type f -exec touch {} + && \
-    cargo build --release --locked --bin kavka && \
-    mkdir -p /image/usr/local/bin && cp target/release/kavka /image/usr/local/bin/kavka
+    cargo build --profile production --locked --bin kavka && \
+    mkdir -p /image/usr/local/bin && cp target/production/kavka /image/usr/local/bin/kavka
 
 FROM scratch AS binary
 COPY --from=build /image/usr/local/bin/kavka /kavka
 
 # Each of the next stages fills /layer with one layer of the images.
-FROM rust:1-slim-bookworm AS bare-layer
+FROM $RUST_IMAGE AS bare-layer
 COPY --from=binary /kavka /usr/local/bin/kavka
 COPY LICENSE docker/image/assemble /source/
 RUN /source/assemble bare
 
-FROM rust:1-slim-bookworm AS shell-layer
+FROM $RUST_IMAGE AS shell-layer
 RUN apt-get update && apt-get install -y --no-install-recommends busybox netcat-openbsd procps
 COPY --from=bare-layer /layer /below
 COPY docker/image/assemble /source/

@@ -50,12 +50,12 @@ def build_load() -> Path:
     if given := os.environ.get("KAVKA_LOAD_BIN"):
         return Path(given).resolve()
     subprocess.run(
-        ["cargo", "build", "--release", "--quiet", "-p", "kavka-load", "--examples"],
+        ["cargo", "build", "--profile", "production", "--quiet", "-p", "kavka-load", "--examples"],
         cwd=ROOT,
         check=True,
         stdout=sys.stderr,
     )
-    return target_directory() / "release" / "examples" / "kavka-load"
+    return target_directory() / "production" / "examples" / "kavka-load"
 
 
 @functools.cache

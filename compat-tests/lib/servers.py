@@ -122,13 +122,13 @@ def java_command(main_class, *arguments, heap="512m", libs=None, log_level="erro
 
 
 @functools.cache
-def kavka_binary():
-    """The binary under test: $KAVKA_BIN, else a release build of this tree."""
+def kavka_binary(profile="release"):
+    """The binary under test: $KAVKA_BIN, else a build of this tree."""
     if os.environ.get("KAVKA_BIN"):
         return pathlib.Path(os.environ["KAVKA_BIN"]).resolve()
-    subprocess.run(["cargo", "build", "--release", "--quiet"], cwd=ROOT, check=True, stdout=sys.stderr)
+    subprocess.run(["cargo", "build", "--profile", profile, "--quiet"], cwd=ROOT, check=True, stdout=sys.stderr)
     target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-    return target / "release" / "kavka"
+    return target / profile / "kavka"
 
 
 class Server:
