@@ -19,8 +19,9 @@ use crate::protocol::messages::{
 };
 use crate::protocol::{ErrorCode, Request};
 
-/// A node that has not accepted a connection after this time gets a rival.
+/// If a node has not accepted a connection after this time, the next address is tried alongside it.
 const NEXT_CANDIDATE_DELAY: Duration = Duration::from_millis(250);
+/// The user is told of a first contact that takes longer. Each attempt at it gets at least this time.
 const SLOW_CONTACT: Duration = Duration::from_secs(2);
 /// A user who was just created may be unknown for a moment. More attempts could lock an account.
 const SECOND_LOGIN_DELAY: Duration = Duration::from_millis(200);
@@ -252,6 +253,7 @@ impl Cluster {
             let attempt = tokio::time::timeout(retry.time_left().max(SLOW_CONTACT), self.discover()).await;
             let failure = match attempt.unwrap_or_else(|_| Err(self.silence())) {
                 Ok(_) => return Ok(()),
+                // A refused login is tried once more.
                 Err(ClusterError::Login(..)) if !std::mem::replace(&mut has_tried_login, true) => {
                     tokio::time::sleep(SECOND_LOGIN_DELAY).await;
                     continue;
@@ -263,6 +265,7 @@ impl Cluster {
                 Err(error) if error.is_misrouted() => error,
                 Err(error) => return Err(error),
             };
+            // If no bootstrap host resolves, there is no node to wait for.
             if !self.has_resolvable_bootstrap().await {
                 return Err(ClusterError::Invalid(failure.to_string()));
             }

@@ -24,6 +24,7 @@ impl Cluster {
         build: impl Fn(i16, Vec<GroupId>) -> R,
         read: impl Fn(R::Response, &Node) -> ByGroup<T>,
     ) -> ByGroup<T> {
+        // `open` holds the groups without a final answer. Each attempt looks up their coordinators anew.
         let mut open: BTreeSet<&str> = groups.iter().map(String::as_str).collect_by_insert();
         let (mut results, mut retry) = (ByGroup::new(), self.retry());
         let last_failure = 'attempts: loop {

@@ -34,6 +34,7 @@ impl Cluster {
         build: impl Fn(i16, &[TopicPartition]) -> R,
         read: impl Fn(R::Response) -> ByPartition<T>,
     ) -> ClusterResult<ByPartition<T>> {
+        // `open` holds the partitions without a final answer. Each attempt looks up their leaders anew.
         let mut open: BTreeSet<TopicPartition> = partitions.into_iter().collect_by_insert();
         let (mut results, mut retry) = (BTreeMap::new(), self.retry());
         if open.is_empty() {

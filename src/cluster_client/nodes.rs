@@ -7,6 +7,7 @@ use crate::client::{Address, Peer};
 use crate::stable_sort::StableSort;
 
 const IDLE_PEERS_OF_A_NODE_MAX: usize = 8;
+/// `close_spare_connections` leaves this many for each node.
 const SPARING_IDLE_PEERS_MAX: usize = 2;
 const COORDINATORS_MAX: usize = 100_000;
 
@@ -47,6 +48,7 @@ impl Nodes {
                 candidates.push(address.clone());
             }
         }
+        // `None` sorts first, so the demoted nodes move to the end.
         candidates.stable_sort_by_key(|address| self.demoted.iter().position(|each| each == address));
         candidates
     }

@@ -24,7 +24,8 @@ const CLASS_KEYS: [(&str, Option<&str>); 4] = [
         Some("org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"),
     ),
 ];
-/// Each mechanism judges Kafka's own classes. A foreign one often comes with a foreign mechanism.
+/// Like `CLASS_KEYS`, but checked only with SASL. Kafka's own classes pass here, and are left to the
+/// mechanism.
 const SASL_CLASS_KEYS: [(&str, Option<&str>); 3] = [
     ("sasl.client.callback.handler.class", Some(SECURITY_PACKAGE)),
     ("sasl.login.callback.handler.class", Some(SECURITY_PACKAGE)),

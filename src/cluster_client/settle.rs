@@ -19,7 +19,8 @@ const BLIND_WAIT: Duration = Duration::from_millis(200);
 impl Cluster {
     /// Returns when each running node has applied the metadata that is committed now, or after a short time.
     pub(crate) async fn settle(&self) {
-        // The epoch of Apache Kafka's controllers moves only when a feature changes.
+        // Apache Kafka's controllers do not show how much metadata they have applied: the epoch of their
+        // features moves only when a feature changes. So they get only the short wait.
         let uses_controllers = self.settings().uses_controllers;
         let timeout = if uses_controllers {
             BLIND_WAIT

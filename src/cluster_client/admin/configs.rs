@@ -19,6 +19,10 @@ use crate::protocol::messages::{
 /// This keeps a response at about a megabyte.
 const RESOURCES_PER_REQUEST: usize = 500;
 
+// The operations of IncrementalAlterConfigs.
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
 // The throttles of replication: three rates of a broker, and two lists of a topic.
 pub(crate) const LEADER_RATE: &str = "leader.replication.throttled.rate";
 pub(crate) const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
@@ -38,8 +42,8 @@ pub(crate) enum ConfigChange {
 impl ConfigChange {
     fn encode(&self) -> AlterableConfig {
         let (operation, name, value) = match self {
-            Self::Set(name, value) => (0, name, Some(value)),
-            Self::Delete(name) => (1, name, None),
+            Self::Set(name, value) => (SET, name, Some(value)),
+            Self::Delete(name) => (DELETE, name, None),
         };
         AlterableConfig::default()
             .with_name(text(name))
@@ -52,6 +56,7 @@ impl Cluster {
     /// The names of the resources of one type, in the order of the response. Groups and subscriptions to
     /// metrics are listed if they have configs. Before Kafka 4.1, only subscriptions can be listed.
     pub(crate) async fn list_config_resources(&self, kind: ConfigResourceType) -> ClusterResult<Vec<String>> {
+        // Only `request` learns the version that the node speaks, so it leaves this note for `read`.
         let lacks_kind = AtomicBool::new(false);
         let request = |version| {
             lacks_kind.store(
@@ -208,6 +213,7 @@ fn by_node<'a>(
     by_node
 }
 
+/// Turns a routing error of one resource into an error of the whole call, which is then repeated.
 fn unless_misrouted<T>(results: ByResource<T>) -> ClusterResult<ByResource<T>> {
     let mut errors = results.values().filter_map(|result| result.as_ref().err());
     let misrouted = errors.find(|error| error.is_misrouted()).cloned();

@@ -50,6 +50,7 @@ impl Cluster {
             let results = results.as_ref().map_err(Clone::clone)?;
             match results.iter().find(|it| it.feature.as_str() == name) {
                 Some(it) => check(it.error_code, it.error_message.as_ref()),
+                // From version 2 on, the response has only the overall error, and lists no features.
                 None if results.is_empty() => Ok(()),
                 None => Err(ClusterError::left_out(name)),
             }

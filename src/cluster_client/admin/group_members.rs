@@ -16,6 +16,8 @@ use crate::protocol::messages::{
 use crate::stable_sort::CollectByInsert;
 
 const TOPIC_NAME_BYTES_MAX: usize = 249;
+/// In ConsumerGroupDescribe, the type of a member is 0 for classic and -1 if it is unknown.
+const CONSUMER_MEMBER_TYPE: i8 = 1;
 
 #[derive(Debug, Clone)]
 pub(crate) struct GroupDescription {
@@ -65,6 +67,7 @@ impl Cluster {
         };
         let is_missing =
             |result: &ClusterResult<GroupDescription>| has_failed(result, ErrorCode::GroupIdNotFound);
+        // A group that ConsumerGroupDescribe does not find, or cannot be asked about, may be a classic one.
         let others = described
             .iter()
             .filter(|(_, it)| is_missing(it) || has_failed(it, ErrorCode::UnsupportedVersion));
@@ -147,7 +150,7 @@ fn consumer_group(
         epoch: Some(it.member_epoch),
         assignment: partitions(&it.assignment),
         target_assignment: Some(partitions(&it.target_assignment)),
-        is_upgraded: (it.member_type >= 0).then_some(it.member_type == 1),
+        is_upgraded: (it.member_type >= 0).then_some(it.member_type == CONSUMER_MEMBER_TYPE),
     });
     Ok(GroupDescription {
         state: group.group_state.to_string(),

@@ -17,6 +17,7 @@ use crate::protocol::special_timestamps::LATEST;
 use crate::stable_sort::{CollectByInsert, StableSort};
 
 const GROUPS_PER_REQUEST: usize = 100;
+/// Later versions of OffsetFetch name topics by their ids.
 const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
 
 /// The committed offsets of consumer and streams groups. Share groups have none.
@@ -62,6 +63,7 @@ impl Cluster {
         commits
     }
 
+    /// `self` must be bound to one broker by `only_at`. What was read before a failure stays in `groups`.
     async fn add_commits(&self, groups: &mut BTreeMap<String, GroupCommits>) -> ClusterResult<()> {
         let read = |response: ListGroupsResponse| check(response.error_code, None).map(|()| response.groups);
         let mut listed = self

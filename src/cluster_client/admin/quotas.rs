@@ -29,6 +29,7 @@ impl Cluster {
         filter: &[(&str, QuotaMatch<'_>)],
     ) -> ClusterResult<Vec<EntityQuotas>> {
         let encode = |(entity_type, wanted): &(&str, QuotaMatch<'_>)| {
+            // The numbers are the match types of DescribeClientQuotas.
             let (match_type, name) = match wanted {
                 QuotaMatch::Name(name) => (0, Some(text(name))),
                 QuotaMatch::Default => (1, None),

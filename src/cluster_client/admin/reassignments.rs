@@ -68,7 +68,8 @@ impl Cluster {
     ) -> ClusterResult<ByPartition<()>> {
         let lacks_the_guard = AtomicBool::new(false);
         let request = |version| {
-            // The first version cannot forbid a change of the replication factor, so nothing may move.
+            // Version 0 cannot forbid a change of the replication factor, so nothing may move. The version is
+            // known only here, so an empty request is sent, and the flag makes `read` fail.
             lacks_the_guard.store(
                 version == 0 && !allows_replication_factor_change,
                 Ordering::Relaxed,

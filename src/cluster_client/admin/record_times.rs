@@ -65,7 +65,8 @@ impl Cluster {
         searches.collect::<Vec<_>>().await.into_iter().flatten().collect()
     }
 
-    /// A broker exceeds the limit of one byte by exactly one batch, but only for one partition of a fetch.
+    /// Fetches only the batch at `offset`, by asking for one byte. A broker sends the first batch of a
+    /// response whole, whatever the limit, so each partition needs a fetch of its own.
     async fn fetch_batch(
         &self,
         metadata: &Metadata,

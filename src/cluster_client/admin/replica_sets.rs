@@ -13,7 +13,7 @@ use crate::protocol::ErrorCode;
 use crate::stable_sort::CollectByInsert;
 
 pub(crate) const MIN_ISR: &str = "min.insync.replicas";
-/// A voter that is alive fetches about twice a second.
+/// A voter that has not fetched for this long counts as gone. One that is alive fetches about twice a second.
 pub(crate) const VOTER_PATIENCE: Duration = Duration::from_secs(3);
 const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
@@ -136,6 +136,7 @@ impl Cluster {
     /// so each must fetch again to count as in sync.
     pub(crate) async fn watch_voters(&self, node: i32) -> ClusterResult<ReplicaSet> {
         let (first, started) = (self.describe_quorum().await?.partition, Instant::now());
+        // This is the latest fetch before the watch began, by the leader's clock.
         let began_ms = first
             .current_voters
             .iter()
@@ -160,9 +161,9 @@ impl Cluster {
                 false => (quorum.observers, 0, vec![node]),
             };
             voters.retain(|voter| {
-                members.contains(&voter.replica_id.0)
-                    && Some(voter.last_fetch_timestamp) > began_ms
-                    && (0..=voter.log_end_offset).contains(&committed)
+                let has_fetched_again = Some(voter.last_fetch_timestamp) > began_ms;
+                let has_caught_up = (0..=voter.log_end_offset).contains(&committed);
+                members.contains(&voter.replica_id.0) && has_fetched_again && has_caught_up
             });
             if voters.len() == members.len() || started.elapsed() >= VOTER_PATIENCE {
                 return Ok(ReplicaSet {

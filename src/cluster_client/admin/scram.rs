@@ -70,7 +70,8 @@ impl Cluster {
             .with_deletions(deletions.collect())
             .with_upsertions(upsertions.collect::<ClusterResult<_>>()?);
         let read = |response: AlterUserScramCredentialsResponse| {
-            if response.results.is_empty() && !(added.is_empty() && deleted.is_empty()) {
+            let has_changes = !added.is_empty() || !deleted.is_empty();
+            if response.results.is_empty() && has_changes {
                 return Err(ClusterError::left_out(format_args!("the user {user}")));
             }
             let mut results = response.results.iter();

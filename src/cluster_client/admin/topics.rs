@@ -29,6 +29,8 @@ use crate::stable_sort::StableSort;
 
 /// By default a broker describes no more partitions in one response.
 pub(crate) const PARTITIONS_PER_RESPONSE: i32 = 2000;
+/// From this version on, DeleteTopics lists entries that hold a name or an id.
+const FIRST_DELETE_VERSION_WITH_IDS: i16 = 6;
 
 pub(crate) type ByTopic<T> = BTreeMap<String, ClusterResult<T>>;
 
@@ -158,7 +160,7 @@ impl Cluster {
         let request = |version| {
             let names = names.iter().map(|name| topic_name(name));
             let request = DeleteTopicsRequest::default().with_timeout_ms(self.timeout_ms());
-            if version < 6 {
+            if version < FIRST_DELETE_VERSION_WITH_IDS {
                 return request.with_topic_names(names.collect());
             }
             let topics = names.map(|name| DeleteTopicState::default().with_name(Some(name)));
@@ -241,6 +243,7 @@ impl Cluster {
                 (left, cursor) = (later, None);
                 continue;
             };
+            // The names are sorted, so the topics before the cursor's are complete.
             let finished = asked.partition_point(|name| *name < next.topic_name.as_str());
             if finished == 0 && next.partition_index <= cursor.map_or(0, |it| it.partition_index) {
                 let message = "The cursor of DescribeTopicPartitions does not advance.";
@@ -296,6 +299,8 @@ fn brokers(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
 }
 
+/// Gives each of `asked` its result. A routing error of one topic fails the whole call, which is then
+/// repeated.
 fn by_name<'a>(
     asked: impl Iterator<Item = impl ToString>,
     results: impl Iterator<Item = (&'a str, i16, Option<&'a StrBytes>)>,

@@ -62,6 +62,7 @@ impl Cluster {
         &self,
         filter: &TransactionFilter,
     ) -> ClusterResult<BTreeMap<i32, Vec<ListedTransaction>>> {
+        // Only `request` learns the version that a broker speaks, so it notes here if one cannot filter.
         let is_too_old = AtomicBool::new(false);
         let request = |version| {
             let lacks_pattern = filter.pattern.is_some() && version < FIRST_VERSION_WITH_PATTERN;

@@ -44,6 +44,7 @@ impl Cluster {
         let log_starts = self.offsets_of_all(ends.keys().cloned().collect(), EARLIEST, settings);
         let log_starts = within(patience, log_starts).await?;
         let mut starts = ends.clone();
+        // `starts` moves back from the ends, and `missing` counts the records that are still to be found.
         let mut missing: BTreeMap<TopicPartition, usize> =
             ends.keys().map(|it| (it.clone(), count)).collect_by_insert();
         let mut length = i64::try_from(count).unwrap_or(i64::MAX);

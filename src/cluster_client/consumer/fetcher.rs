@@ -26,6 +26,7 @@ const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// With the pauses between requests for metadata, a leader has about 15 seconds to learn of a new epoch.
 const UNKNOWN_EPOCH_COUNT_MAX: u32 = 20;
 
+/// One partition of a fetch, as it stood when the fetch was planned.
 #[derive(Debug, Clone)]
 struct Wanted {
     partition: TopicPartition,
@@ -111,7 +112,9 @@ fn plan(progress: &Progress, busy: &BTreeSet<i32>) -> Option<BTreeMap<i32, Vec<W
         };
         let broker = followed.read_replica.unwrap_or(leader);
         let is_at_end = position.offset >= followed.end;
-        if !busy.contains(&broker) && !followed.is_revoked && (!is_at_end || followed.is_unchecked) {
+        // A partition that has reached the end of the plan is fetched only to learn of a truncation.
+        let needs_fetch = !is_at_end || followed.is_unchecked;
+        if !busy.contains(&broker) && !followed.is_revoked && needs_fetch {
             planned.entry(broker).or_default().push(Wanted {
                 partition: partition.clone(),
                 topic_id: followed.topic_id,
@@ -179,7 +182,8 @@ fn receive(
             .iter()
             .flat_map(|it| &it.records)
             .any(|bytes| !bytes.is_empty());
-        // A broker exceeds the limits of a fetch only for the first batch of its response.
+        // A broker exceeds the limits of a fetch only for the first batch of its response. So the first
+        // partition with bytes must bring a whole batch, while a later one may be cut off.
         let owes_batch = has_bytes && !std::mem::replace(&mut has_seen_bytes, true);
         // A rebalance, or the response of a new leader, may have overtaken this response.
         let is_current = |followed: &&mut Followed| {
@@ -210,6 +214,7 @@ fn receive(
     Ok(())
 }
 
+/// Updates a partition by the broker's answer. Clearing its `leader` makes it wait for new metadata.
 fn apply(
     followed: &mut Followed,
     wanted: &Wanted,
@@ -218,8 +223,9 @@ fn apply(
     settings: &ConsumerSettings,
 ) -> ClusterResult<Outcome> {
     let (partition, offset) = (&wanted.partition, wanted.position.offset);
+    // If what we have read diverges from the broker's log, `shared_end` is where they part, and else -1.
     let (checked, shared_end) = (check(answer.error_code, None), answer.diverging_epoch.end_offset);
-    // Only the leader's word counts.
+    // An error or a divergence that a follower reports is not trusted. The leader is asked instead.
     if followed.read_replica.is_some() && (checked.is_err() || shared_end >= 0) {
         followed.leader = None;
         return Ok(Outcome::Nothing);

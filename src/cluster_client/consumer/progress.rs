@@ -24,6 +24,7 @@ use crate::stable_sort::CollectByInsert;
 /// A broker that lags behind may deny a topic that exists, so one answer does not prove a deletion.
 const DENIALS_OF_A_DELETED_TOPIC: u32 = 10;
 
+/// Where the next fetch of a partition begins. The first two must be looked up before it can be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
     Committed,
@@ -31,6 +32,7 @@ pub(super) enum Next {
     At(Position),
 }
 
+/// The state of one partition that the consumer reads.
 #[derive(Debug)]
 pub(super) struct Followed {
     pub(super) topic_id: Uuid,
@@ -41,6 +43,7 @@ pub(super) struct Followed {
     pub(super) read_replica: Option<i32>,
     pub(super) next: Next,
     pub(super) consumed: Option<Position>,
+    /// Reading stops before this offset. It is `i64::MAX` if the plan has no ends.
     pub(super) end: i64,
     /// The log may have become shorter than `end`.
     pub(super) is_end_in_doubt: bool,
@@ -52,6 +55,7 @@ pub(super) struct Followed {
     pub(super) is_revoked: bool,
     /// Partitions that had to wait longest come first in a fetch, whose size is limited.
     pub(super) last_served: u64,
+    /// How often in a row the metadata has lacked the topic.
     denials: u32,
 }
 
@@ -77,6 +81,7 @@ pub(super) struct Progress {
     pub(super) is_group_at_end: bool,
     pub(super) queue: VecDeque<Fetched>,
     pub(super) queued_bytes: usize,
+    /// Counts the fetches of a partition that brought records, as a clock for `last_served`.
     pub(super) served_count: u64,
     pub(super) unconfirmed: BTreeMap<TopicPartition, Position>,
     pub(super) membership: Membership,
@@ -117,13 +122,14 @@ impl Progress {
         }
     }
 
+    /// Takes in new metadata. A consumer without a group also begins to follow the partitions that it finds.
     pub(super) fn learn(&mut self, metadata: Metadata) -> ClusterResult<()> {
         let is_first = self.metadata_count == 0;
         let undecided = metadata.topics.iter().filter(|(name, topic)| {
-            let is_open = topic
+            let is_undecided = topic
                 .as_ref()
                 .is_err_and(|it| it.code() != ErrorCode::UnknownTopicOrPartition);
-            is_open && (is_first || self.undecided_topics.contains(*name))
+            is_undecided && (is_first || self.undecided_topics.contains(*name))
         });
         let undecided = undecided.map(|(name, _)| name.clone()).collect();
         let were_undecided = std::mem::replace(&mut self.undecided_topics, undecided);
@@ -303,9 +309,11 @@ impl Progress {
         };
         let is_at_end =
             |it: &Followed| !it.is_unchecked && matches!(it.next, Next::At(next) if next.offset >= it.end);
+        // A member without partitions is at the end only when the rest of its group is.
+        let waits_for_others = self.partitions.is_empty() && !ends.is_empty() && !self.is_group_at_end;
         self.is_assigned
             && self.end_denials == 0
-            && (!self.partitions.is_empty() || ends.is_empty() || self.is_group_at_end)
+            && !waits_for_others
             && self.queue.is_empty()
             && self.partitions.values().all(is_at_end)
     }

@@ -76,7 +76,8 @@ impl Consumer {
             let hasty = self.cluster.with_timeouts(patience, patience);
             let has_reset = unless_transient(self.reset_offsets(&hasty).await)?.is_some();
             let has_ends = unless_transient(self.shorten_ends(&hasty).await)?.is_some();
-            // A leader that is only slow must get its time in the end.
+            // If the time ran out and no look-up was completed, the next round gets twice as long. A leader
+            // that is only slow must get its time in the end.
             patience = match began.elapsed() >= patience && self.progress.get(open_count) >= open_before {
                 true => (patience * 2).min(self.cluster.settings().request_timeout),
                 false => LOOK_UP_TIMEOUT,
@@ -86,7 +87,8 @@ impl Consumer {
         }
     }
 
-    /// An end never moves on, so what was written since the start stays unread.
+    /// Lowers the end of each partition whose log may have become shorter. An end never rises, so what was
+    /// written since the start stays unread.
     async fn shorten_ends(&self, cluster: &Cluster) -> ClusterResult<()> {
         let partitions: Vec<TopicPartition> = self.progress.get(|progress| {
             let doubted = progress.partitions.iter().filter(|(_, it)| it.is_end_in_doubt);
@@ -191,7 +193,8 @@ impl Consumer {
                     .map(|(partition, offset)| (partition, reset, offset)),
             );
         }
-        // One update sets them all, so that no record is read while a start that could be committed is open.
+        // One update sets them all. Otherwise records could be read and committed while another partition
+        // still has no position to commit.
         self.progress.update(|progress| {
             if progress.removal_count != removal_count {
                 progress.needs_positions = true;

@@ -69,6 +69,7 @@ impl Position {
     }
 }
 
+/// The batches of one partition in a response, and how far they have been read.
 #[derive(Debug)]
 pub(super) struct Fetched {
     pub(super) partition: TopicPartition,
@@ -89,6 +90,7 @@ pub(super) struct Fetched {
     open: Option<OpenBatch>,
     /// The first offset and the producer id of each aborted transaction ahead, the next one last.
     aborted: Vec<(i64, i64)>,
+    /// The producers whose aborted transaction has begun, and whose marker is still to come.
     aborting_producers: HashSet<i64>,
 }
 
@@ -283,6 +285,8 @@ impl Fetched {
         result
     }
 
+    /// True for a control batch or an aborted one. It also keeps track of the aborted transactions, so it
+    /// must see each batch once and in order.
     fn is_hidden(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<bool, RecordError> {
         while let Some((_, producer_id)) = self.aborted.pop_if(|(first, _)| *first <= header.last_offset()) {
             self.aborting_producers.insert(producer_id);

@@ -151,6 +151,7 @@ impl Batch {
             };
         }
         let header = BatchHeader::parse(&self.bytes)?;
+        // The numbers are missing in a batch that was just compressed, and outdated after a new epoch.
         if numbered(header) != header {
             self.bytes = finish(numbered(header), take(&mut self.bytes).into())?;
         }

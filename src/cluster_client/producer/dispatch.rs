@@ -18,7 +18,8 @@ const LAST_VERSION_OF_TRANSACTIONS_V1: i16 = 11;
 const SECOND_ATTEMPT_DELAY_MS: i64 = 200;
 
 impl Producer {
-    /// Returns the time at which it has more to do.
+    /// Sends what is due, and returns the time at which it has more to do. Without `lingers`, no batch waits
+    /// for `linger.ms`.
     pub(super) fn dispatch(&mut self, now_ms: i64, lingers: bool) -> i64 {
         let mut by_leader = BTreeMap::<i32, Vec<usize>>::new();
         let (mut due_ms, mut lacks_leader) = (i64::MAX, false);
@@ -28,6 +29,7 @@ impl Producer {
                 .filter(|leader| self.addresses.contains_key(leader))
             {
                 None => lacks_leader = true,
+                // The batches wait until the coordinator has added their partition to the transaction.
                 Some(_) if self.transaction.as_ref().is_some_and(|it| it.must_add(partition)) => {}
                 Some(leader) => by_leader.entry(leader).or_default().push(partition),
             }
@@ -100,6 +102,7 @@ impl Producer {
             if due_ms > now_ms {
                 return due_ms;
             }
+            // The request begins with the partition that last did not fit into one, so that none starves.
             let (earlier, later) =
                 partitions.split_at(partitions.partition_point(|it| *it < broker.first_partition));
             let (mut batches, mut request_size) = (Vec::new(), 0);
@@ -170,6 +173,7 @@ impl Producer {
                         .or(answer.error_message.as_ref());
                     check(answer.error_code, message)
                 }
+                // With `acks=0` there is no response, and a batch that was written counts as stored.
                 None if response.is_none() => Ok(()),
                 // The topic's id may have changed on the way.
                 None => Err(ErrorCode::UnknownTopicOrPartition.into()),
@@ -198,7 +202,8 @@ impl Producer {
         if std::mem::take(&mut broker.has_unconfirmed) {
             self.possible_loss = Some(error.clone());
         }
-        // Waiting does not mend a refused login, certificate or version.
+        // Waiting does not mend a refused login, certificate or version, so the second refusal in a row fails
+        // the broker's batches.
         let is_refusal = !error.code().is_retriable();
         let is_final = std::mem::replace(&mut broker.has_refused, is_refusal) && is_refusal;
         let delay_ms_min = if is_refusal { SECOND_ATTEMPT_DELAY_MS } else { 0 };

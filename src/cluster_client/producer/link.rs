@@ -19,7 +19,8 @@ use crate::protocol::messages::{ApiVersionsRequest, ProduceRequest, TopicName};
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 /// A quota delays the timeout by at most this, since a batch in flight cannot expire.
 const THROTTLE_MAX: Duration = Duration::from_secs(120);
-/// With `acks=0`, a pause this long is used to ask the broker. Later, it may close the connection as idle.
+/// With `acks=0`, the link asks after a pause this long whether the broker has taken all that was written. If
+/// it waited longer, the broker might close the connection as idle, which would look like a refusal.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(100);
 
 /// The contents of one request.
@@ -87,6 +88,8 @@ impl Link {
             let Some(shipment) = shipment else {
                 return Ok(self.drain(&mut session).await?);
             };
+            // The broker may have closed an idle connection. One is also replaced when its SASL session ends
+            // or the broker's name has moved.
             if (!is_waiting && !session.pipeline.is_usable()) || session.pipeline.needs_renewal() {
                 self.drain(&mut session).await?;
                 session = self.connect().await?;

@@ -23,6 +23,8 @@ use crate::record::{RecordError, increment_sequence};
 /// A broker that does not know a producer accepts any sequence, so a batch could overtake a refused one.
 /// Several batches are therefore in flight only for this long after an acknowledgement.
 const KNOWN_TO_BROKER_MS: i64 = 60_000;
+/// The backoff doubles with each retry. The bound keeps the shift from overflowing.
+const BACKOFF_DOUBLINGS_MAX: i64 = 20;
 
 /// What became of the next `count` records of a partition.
 #[derive(Debug)]
@@ -51,6 +53,7 @@ struct Entry {
     sequence: Option<i32>,
     /// True if no other batch was in flight when this one was last sent.
     was_first: bool,
+    /// True if an attempt has failed in a way that does not prove that the broker lacks the batch.
     may_be_stored: bool,
     /// True if a request with it got no response.
     may_arrive_late: bool,
@@ -88,6 +91,7 @@ pub(super) struct Queue {
     sent_to: Option<i32>,
     identity: Option<Identity>,
     next_sequence: i32,
+    /// True if the broker may expect another sequence than that of the oldest batch.
     has_gap: bool,
     /// True if the batch before the oldest was given up, but may still arrive.
     gap_may_close: bool,
@@ -191,7 +195,8 @@ impl Queue {
         added
     }
 
-    /// When the next batch may be sent, and its size. `None` if that takes more than time.
+    /// When the next batch may be sent, and its size. `None` if there is none, or if it must wait for a
+    /// response or a producer id.
     pub(super) fn next(
         &self,
         settings: &ProducerSettings,
@@ -246,12 +251,14 @@ impl Queue {
             ErrorCode::DuplicateSequenceNumber => Ok(()),
             _ => Err(error),
         });
+        // A sequence error behind another batch in flight only follows from that one's failure, and says
+        // nothing about this batch.
         if let Err(error) = &result
             && (entry.was_first || !is_sequence_error(error))
         {
             entry.may_be_stored |= !is_sequence_error(error);
             entry.may_arrive_late |= error.code() == ErrorCode::NetworkException;
-            let backoff_ms = settings.retry_backoff_ms << entry.retries.min(20);
+            let backoff_ms = settings.retry_backoff_ms << entry.retries.min(BACKOFF_DOUBLINGS_MAX);
             entry.not_before_ms = now_ms + backoff_ms.min(settings.retry_backoff_max_ms);
         }
         entry.stage = Stage::Answered(result);

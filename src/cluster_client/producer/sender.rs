@@ -29,6 +29,8 @@ const EVENTS_MAX: usize = 64;
 const REFRESH_BACKOFF: Backoff = Backoff::new(2, 250);
 /// A refused topic or login answers all records for this long, so that each does not ask the broker again.
 const REFUSAL_MS: i64 = 1000;
+/// A producer with nothing due sleeps for an hour at a time.
+const PAUSE_MS_MAX: i64 = 3_600_000;
 
 #[derive(Debug)]
 pub(super) enum Event {
@@ -60,6 +62,7 @@ pub(super) struct Broker {
     pub(super) first_partition: usize,
 }
 
+/// The state of the requests for the topic's metadata.
 #[derive(Debug)]
 struct Refresh {
     is_running: bool,
@@ -218,6 +221,7 @@ impl Producer {
         result
     }
 
+    /// Waits for the topic's metadata, refuses a record that can never fit, and then waits for memory.
     async fn wait_for_room(&mut self, size: usize) -> ClusterResult<()> {
         let max_block_ms = self.settings.max_block_ms;
         let deadline_ms = self.clock.monotonic_ms() + max_block_ms;
@@ -265,11 +269,12 @@ impl Producer {
         self.check()
     }
 
+    /// One round: sends what is due, waits for an event or until `deadline_ms`, and collects the outcomes.
     async fn work(&mut self, lingers: bool, deadline_ms: i64) {
         let now_ms = self.clock.monotonic_ms();
         self.ask_coordinator();
         let due_ms = self.dispatch(now_ms, lingers).min(self.refresh_metadata(now_ms));
-        let pause_ms = (due_ms.min(deadline_ms) - now_ms).clamp(0, 3_600_000);
+        let pause_ms = (due_ms.min(deadline_ms) - now_ms).clamp(0, PAUSE_MS_MAX);
         let mut event = tokio::select! {
             biased;
             Some(()) = self.jobs.next() => None,
@@ -353,6 +358,7 @@ impl Producer {
         if now_ms < due_ms {
             return due_ms;
         }
+        // After a quiet time, the pauses begin short again.
         if now_ms > refresh.not_before_ms + REFUSAL_MS {
             refresh.backoff.reset();
         }

@@ -90,8 +90,8 @@ impl ProducerSettings {
     }
 
     /// Lets batches outgrow `batch.size`. No record is lost by that, since a batch that is too large for its
-    /// topic is split. Only sequences keep later batches from overtaking the pieces, so it takes
-    /// idempotence.
+    /// topic is split. It needs idempotence, because only sequences keep later batches from overtaking the
+    /// pieces.
     pub(crate) fn allow_large_batches(&mut self) {
         if self.is_idempotent {
             self.first_batch_size = LARGE_BATCH_BYTES.min(self.max_request_size).max(self.batch_size);

@@ -93,6 +93,7 @@ impl Producer {
         };
         let (id, epoch) = coordinator.call(max_version, request, read).await?;
         transaction.added.clear();
+        // Only with version 2 of transactions does the response bring the identity for the next one.
         if id >= 0 {
             transaction.identity = Identity { id, epoch };
             for queue in &mut self.queues {

@@ -27,6 +27,7 @@ use crate::stable_sort::CollectByInsert;
 
 const PROTOCOL_TYPE: &str = "consumer";
 const ASSIGNOR: &str = "range";
+/// The version of the subscriptions and assignments that JoinGroup and SyncGroup carry as bytes.
 const EMBEDDED_VERSION: i16 = 3;
 /// The coordinator answers a join at the latest when the rebalance times out.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
@@ -74,6 +75,7 @@ impl Consumer {
             result = self.wait_for_change(basis) => result?,
         }
         let partitions = self.progress.get(Progress::all_partitions);
+        // Heartbeats go on while the partitions are released, although each is answered with the rebalance.
         let keep_session = async {
             loop {
                 if let Err(error) = self.heartbeat_until_rebalance(group).await {
@@ -174,6 +176,7 @@ impl Consumer {
         Ok(names.iter().map(|name| (name.to_string(), count(name))).collect())
     }
 
+    /// Returns when the subscribed topics or their partition counts differ from `basis`.
     async fn wait_for_change(&self, mut basis: Basis) -> ClusterResult<()> {
         // A topic with an error counts as 0 partitions. It may be another member's, for which nothing else
         // would make us ask again.

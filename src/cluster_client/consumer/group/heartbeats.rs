@@ -55,11 +55,14 @@ impl Consumer {
             let interval = milliseconds(response.heartbeat_interval_ms);
             let pause = self.progress.update(|progress| {
                 receive(progress, response);
+                // A new member without partitions sends its heartbeats sooner for a while. If it still has
+                // none after that, it takes the empty assignment as complete.
                 let has_no_target = progress.membership.target.is_empty();
                 let eager = eager_interval(joined, interval).filter(|_| has_no_target);
                 progress.is_assigned |= has_no_target && eager.is_none() && progress.partitions.is_empty();
                 eager.unwrap_or(interval)
             });
+            // A change is reported at once, without waiting for the interval.
             let _ = tokio::time::timeout(pause, self.progress.until(|it| news_count(it) != sent)).await;
         }
     }
@@ -185,6 +188,7 @@ fn named_target(progress: &Progress) -> BTreeMap<TopicPartition, Uuid> {
         .collect_by_insert()
 }
 
+/// Makes `wanted` the owned partitions. It is less than the target while the name of a topic is unknown.
 fn take_over(progress: &mut Progress, wanted: BTreeMap<TopicPartition, Uuid>) {
     let owned: BTreeSet<(Uuid, i32)> = wanted
         .iter()

@@ -32,6 +32,7 @@ pub(super) fn assign<'a>(
         members.dedup();
         let count = partition_counts.get(topic).copied().unwrap_or(0);
         let member_count = i32::try_from(members.len()).unwrap_or(i32::MAX);
+        // The first members get one partition more: 7 partitions for 3 members are 0..3, 3..5 and 5..7.
         let start_of = |rank: i32| rank * (count / member_count) + rank.min(count % member_count);
         for (rank, member) in (0..count).zip(members) {
             assignments

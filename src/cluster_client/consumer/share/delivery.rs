@@ -30,6 +30,7 @@ pub(super) struct Delivery {
     pub(super) is_confirmed: bool,
 }
 
+/// Each acquired offset moves from `unread` into a run of offsets with the same acknowledgement.
 #[derive(Debug)]
 struct Ledger {
     /// The acquired offsets that have not been read.
@@ -85,7 +86,8 @@ impl Delivery {
             return Ok(());
         }
         ledger.note_until(self.fetched.next_fetch.offset, Acknowledgement::Gap);
-        // A gap is never delivered again, and nobody knows what lies behind the last whole batch.
+        // The offsets behind the last whole batch may hold records. They are released, because the broker
+        // would never deliver a gap again.
         let damage = self.fetched.damage().filter(|_| !ledger.unread.is_empty());
         ledger.note_until(i64::MAX, Acknowledgement::Release);
         damage.map_or(Ok(()), Err)

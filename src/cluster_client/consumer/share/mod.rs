@@ -50,6 +50,7 @@ struct ShareState {
     has_joined: bool,
     /// Each leader has the partitions of at most one response here.
     deliveries: Vec<Delivery>,
+    /// How many more records may be acquired, if there is a limit.
     records_left: Option<u64>,
     failure: Option<ClusterError>,
     is_stopping: bool,
@@ -171,6 +172,7 @@ impl ShareConsumer {
         let (mut leaders, mut sessions) = (BTreeSet::new(), FuturesUnordered::new());
         let mut result = Ok(());
         loop {
+            // This yields a leader that has no session yet, or `None` after a stop.
             let news = self.state.found(|state| match state.is_stopping {
                 true => Some(None),
                 false => state

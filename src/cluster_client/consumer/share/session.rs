@@ -27,7 +27,8 @@ use crate::stable_sort::CollectByInsert;
 
 const OPENING_EPOCH: i32 = 0;
 const CLOSING_EPOCH: i32 = -1;
-/// A leader without records must not keep the others from their turns.
+/// With a limit on the records, the sessions fetch in turns. A fetch then waits only this long, so that a
+/// leader without records does not hold up the others.
 const TURN_WAIT_MS: i32 = 50;
 
 pub(super) struct Session<'a> {
@@ -90,6 +91,7 @@ impl<'a> Session<'a> {
                 .until(|state| state.is_stopping || has_work(state))
                 .await;
         }
+        // The consumer has stopped. Without partitions, the leader has no session to close.
         if self.partitions.is_empty() {
             return acknowledged;
         }
@@ -119,7 +121,7 @@ impl<'a> Session<'a> {
         let (cluster, wait_ms) = (&self.consumer.cluster, request.max_wait_ms);
         let response = send_to_broker(cluster, self.leader, &mut self.peer, wait_ms, |_| request).await;
         let response = response.and_then(|it| check(it.error_code, it.error_message.as_ref()).map(|()| it));
-        let response = self.count_request(response)?;
+        let response = self.advance_epoch(response)?;
         self.consumer.state.update(|state| self.receive(state, response))
     }
 
@@ -172,8 +174,8 @@ impl<'a> Session<'a> {
         Some(request)
     }
 
-    /// After a failure of a whole request, the next fetch opens a new session.
-    fn count_request<T>(&mut self, response: ClusterResult<T>) -> ClusterResult<T> {
+    /// Moves the session's epoch on. After a failure of a whole request, the next fetch opens a new session.
+    fn advance_epoch<T>(&mut self, response: ClusterResult<T>) -> ClusterResult<T> {
         match response {
             Ok(_) => self.epoch = self.epoch.checked_add(1).unwrap_or(1),
             Err(_) => (self.epoch, self.partitions) = (OPENING_EPOCH, BTreeSet::new()),
@@ -198,7 +200,8 @@ impl<'a> Session<'a> {
         result
     }
 
-    /// After a failure the group delivers the records again.
+    /// Takes this leader's deliveries, and acknowledges what is confirmed of them. With `CLOSING_EPOCH` it
+    /// sends a request even if nothing is. After a failure the group delivers the records again.
     async fn acknowledge(&mut self, epoch: i32) -> ClusterResult<()> {
         let deliveries: Vec<Delivery> = self.consumer.state.update(|state| {
             state
@@ -236,7 +239,7 @@ impl<'a> Session<'a> {
         })
         .await;
         let response = response.and_then(|it| check(it.error_code, it.error_message.as_ref()).map(|()| it));
-        match self.count_request(response) {
+        match self.advance_epoch(response) {
             _ if is_empty => Ok(()),
             response => {
                 let mut answers = response?.responses.into_iter().flat_map(|topic| topic.partitions);
