@@ -196,6 +196,7 @@ impl<'a> FieldReader<'a> {
 
     pub fn unsigned_varint(&mut self) -> Result<u32, DecodeError> {
         let mut value = 0u32;
+        // 32 bits take at most five bytes of seven bits each.
         for shift in (0..35).step_by(7) {
             let byte = self.array::<1>()?[0];
             value |= u32::from(byte & 0x7f).wrapping_shl(shift);
@@ -341,6 +342,7 @@ fn small_first_letter(name: &str) -> String {
     })
 }
 
+/// Replaces the number in the field `transactionStatus`, if there is one, with the name of that state.
 pub(crate) fn name_transaction_status(json: &mut Json) {
     const NAMES: &[&str] = &[
         "Empty",

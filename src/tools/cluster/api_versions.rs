@@ -28,7 +28,7 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
-/// `Boolean.hashCode(false)`
+/// Java's `Boolean.hashCode(false)`, which stands for `isFenced` in the hash of a node.
 const HASH_OF_FALSE: u32 = 1237;
 
 type Answer = (Node, ClusterResult<ApiVersionsResponse>);
@@ -100,7 +100,7 @@ pub(super) fn print(call: &Call, answers: Vec<Answer>, error_text: fn(&ClusterEr
     }
 }
 
-/// `Node.hashCode`
+/// Java's `Node.hashCode`, which decides the order in which Kafka's tool prints the nodes.
 fn node_hash(node: &Node) -> u32 {
     let fields = [
         java_hash(&node.address.host),

@@ -192,6 +192,7 @@ fn wanted_levels(flags: &Flags, operation: &str) -> ToolResult<BTreeMap<String, 
             misuse!("Can not specify `release-version` with other feature flags.");
         }
         levels = levels_of(parse_release(release)?);
+        // A release may have a feature at level 0, to which nothing can be upgraded.
         levels.retain(|_, level| *level > 0 || operation != "upgrade");
     }
     if let Some(release) = flags.text("metadata")? {

@@ -115,10 +115,11 @@ async fn tracked_by_coordinators(
     Ok(tracked)
 }
 
-/// Kafka's tool groups all open transactions by their producers' `ids` with `computeIfAbsent`, which puts a
-/// new key at the front of its bucket.
+/// Puts the transactions into the order of Kafka's tool, which keeps them in a `HashMap` by producer id. It
+/// fills that with `computeIfAbsent`, which puts a new key at the front of its bucket, so `ids` are reversed.
 fn sort_as_java_does(hanging: &mut [OpenTransaction], mut ids: Vec<i64>) {
     ids.reverse();
+    // The hash is Java's `Long.hashCode`.
     sort_by_hash(&mut ids, DEFAULT_CAPACITY, |id| (id ^ (id >> 32)) as u32);
     let ranks: HashMap<i64, usize> = ids.into_iter().zip(0..).collect();
     hanging.stable_sort_by_key(|(_, producer)| ranks.get(&producer.producer_id.0));

@@ -33,7 +33,7 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
-const DOUBT: &str = "Is this a valid controller configuration file?";
+const WRONG_FILE_HINT: &str = "Is this a valid controller configuration file?";
 
 fn flags(command: Command) -> Command {
     let dry_run = switch("dry-run", "Only prints what would be done.");
@@ -115,10 +115,12 @@ async fn add_controller(call: &Call) -> ToolResult {
 fn controller_id(properties: &Properties) -> ToolResult<i32> {
     let roles = properties.text("process.roles").unwrap_or_default();
     match properties.number("node.id")? {
-        None => fail!("node.id not found in configuration file. {DOUBT}"),
-        Some(..0) => fail!("node.id was negative in configuration file. {DOUBT}"),
+        None => fail!("node.id not found in configuration file. {WRONG_FILE_HINT}"),
+        Some(..0) => fail!("node.id was negative in configuration file. {WRONG_FILE_HINT}"),
         Some(id) if roles.contains("controller") => Ok(id),
-        Some(_) => fail!("process.roles did not contain 'controller' in configuration file. {DOUBT}"),
+        Some(_) => {
+            fail!("process.roles did not contain 'controller' in configuration file. {WRONG_FILE_HINT}")
+        }
     }
 }
 
@@ -127,7 +129,7 @@ fn metadata_directory_id(properties: &Properties) -> ToolResult<Uuid> {
         .text("metadata.log.dir")
         .or(entries(properties, "log.dirs").next())
     else {
-        fail!("Neither metadata.log.dir nor log.dirs were found. {DOUBT}");
+        fail!("Neither metadata.log.dir nor log.dirs were found. {WRONG_FILE_HINT}");
     };
     let unreadable = |cause| {
         ToolError::Failed(format!(
@@ -147,6 +149,7 @@ fn entries<'a>(properties: &'a Properties, key: &str) -> impl Iterator<Item = &'
 
 fn controller_listeners(properties: &Properties) -> ToolResult<Vec<(String, Address)>> {
     let mut endpoints = Vec::new();
+    // Of two endpoints with the same name, the first is taken below, so an advertised one wins.
     for key in ["advertised.listeners", "listeners"] {
         let entries: Vec<String> = entries(properties, key).map(str::to_owned).collect();
         // The quorum stores no security protocol, so the file need not have one for each listener.
@@ -170,7 +173,7 @@ fn controller_listeners(properties: &Properties) -> ToolResult<Vec<(String, Addr
         }
     }
     if listeners.is_empty() {
-        fail!("controller.listener.names was not found. {DOUBT}");
+        fail!("controller.listener.names was not found. {WRONG_FILE_HINT}");
     }
     Ok(listeners)
 }

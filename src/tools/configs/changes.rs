@@ -60,6 +60,7 @@ pub(super) fn parse_added(text: &str, mut warn: impl FnMut(&str)) -> ToolResult<
 
 /// A separator is inside brackets if the next bracket after it is a closing one.
 fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
+    // The text is scanned from its end, so `]` begins the inside and `[` ends it.
     let mut is_inside = false;
     let splits = |letter: char| {
         if BRACKETS.contains(&letter) {

@@ -67,6 +67,7 @@ fn credential(mechanism: ScramMechanism, text: &str) -> ToolResult<NewCredential
     let with_iterations = text
         .strip_prefix("iterations=")
         .and_then(|rest| rest.split_once(','));
+    // As in Kafka, -1 stands for the default number of iterations.
     let (iterations, rest) = with_iterations.unwrap_or(("-1", text));
     let (Ok(iterations), Some(password)) = (iterations.parse(), rest.strip_prefix("password=")) else {
         let name = mechanism.name();
@@ -144,6 +145,7 @@ pub(super) async fn describe(call: &Call, cluster: &Cluster, entity: &Entity<'_>
         call.out.print(&String::from_iter(quotas.iter().map(quotas_line)));
     }
     let mut users = Vec::new();
+    // Only users have credentials, and the default user, whose name is empty, has none.
     if entity.types == [EntityType::USERS] && !entity.names.contains(&"") {
         users = cluster.describe_scram_users(entity.given_name()).await?;
     }
@@ -180,7 +182,7 @@ fn show_credentials(call: &Call, user: &ScramUser) -> Vec<Value> {
     Vec::new()
 }
 
-/// `ClientQuotaEntity.hashCode`.
+/// Java's `ClientQuotaEntity.hashCode`, which decides the order in which Kafka's tool prints the entities.
 fn entity_hash(entity: &ClientQuotaEntity) -> u32 {
     let parts = entity
         .iter()

@@ -135,6 +135,7 @@ impl<'a> Entity<'a> {
             names,
         };
         if first_type.is_node() {
+            // This fails if the flag is repeated.
             flags.text("entity-name")?;
             if let Some(id) = entity.given_name().filter(|id| id.parse::<i32>().is_err()) {
                 misuse!(

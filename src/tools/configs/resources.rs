@@ -131,7 +131,9 @@ async fn chosen_names(
     Ok(vec![name.to_owned()])
 }
 
-/// A script may rely on the wait for a node that is starting. A person has more likely mistyped the id.
+/// Fails at once for a node that is not running, but only under the name `kavka configs`, where a person has
+/// likely mistyped the id. A script that calls `kafka-configs.sh` may rely on the wait for a node that is
+/// starting.
 async fn require_running(call: &Call, cluster: &Cluster, entity: &Entity<'_>) -> ToolResult {
     let id = entity.given_name().and_then(|name| name.parse::<i32>().ok());
     let Some(id) = id.filter(|_| entity.first_type.is_node() && call.manner == Manner::Kavka) else {
@@ -169,6 +171,7 @@ async fn list(cluster: &Cluster, kind: ConfigResourceType) -> ClusterResult<List
         ConfigResourceType::Topic => in_hash_order(cluster.list_topics().await?),
         ConfigResourceType::Broker | ConfigResourceType::BrokerLogger => {
             let mut nodes = cluster.nodes().await?;
+            // The empty name at the end stands for the defaults of all brokers.
             sort_by_hash(&mut nodes, DEFAULT_CAPACITY, |node| node.id.cast_unsigned());
             nodes
                 .iter()

@@ -69,6 +69,7 @@ pub(super) fn group_id(call: &Call, merged: &Properties) -> ToolResult<Option<St
         .map(str::to_owned)
         .into_iter()
         .collect_by_insert();
+    // In `merged`, a `--command-property` hides the id in the file, so the file is read again.
     let flagged = call
         .flags
         .key_values("command-property")
@@ -173,6 +174,7 @@ impl<'a> Console<'a> {
     /// Kafka's tools exit with 0 after a timeout, and after any error of their consumer.
     fn end(&self, ending: Ending) -> ToolResult {
         let call = self.call;
+        // `--exit-at-end` is kavka's own flag, so with it a failure of the consumer may exit with 1.
         let (problem, code) = match ending {
             Ending::NoContact => (Some("No broker has answered within --timeout-ms.".to_owned()), 0),
             Ending::ReaderLeft => return Ok(()),

@@ -2,7 +2,10 @@
 
 use jiff::Zoned;
 
+/// The letters that have a meaning in a pattern.
 const LETTERS: &str = "GyYMLwWDdFEuaHkKhmsSzZX";
+/// This bounds the width to which a field is padded.
+const REPEATS_MAX: usize = 100;
 
 #[derive(Debug)]
 pub(super) struct DateFormat(Vec<Part>);
@@ -19,13 +22,14 @@ impl DateFormat {
         let (mut parts, mut is_quoted) = (Vec::new(), false);
         let mut letters = pattern.chars().peekable();
         while let Some(letter) = letters.next() {
+            // A quote begins or ends literal text, and two in a row stand for one quote.
             if letter == '\'' && letters.next_if_eq(&'\'').is_none() {
                 is_quoted = !is_quoted;
             } else if is_quoted || !letter.is_ascii_alphabetic() {
                 parts.push(Part::Literal(letter));
             } else if LETTERS.contains(letter) {
                 let repeats = std::iter::from_fn(|| letters.next_if_eq(&letter)).count();
-                parts.push(Part::Field(letter, repeats.min(100) + 1));
+                parts.push(Part::Field(letter, repeats.min(REPEATS_MAX) + 1));
             } else {
                 return Err(format!("Illegal pattern character '{letter}'"));
             }
@@ -48,7 +52,8 @@ impl DateFormat {
 fn field(time: &Zoned, letter: char, width: usize) -> String {
     let named = |format: &str| time.strftime(format).to_string();
     let (day, hour) = (i16::from(time.day()), i16::from(time.hour()));
-    // Weeks begin on Sunday, and the first one is that which holds the first day.
+    // Weeks begin on Sunday, and week 1 is that which holds the first day of the year or month. So a week
+    // belongs to the year of its Saturday.
     let days_to_saturday = 6 - i16::from(time.weekday().to_sunday_zero_offset());
     let saturday = time
         .date()
@@ -70,12 +75,15 @@ fn field(time: &Zoned, letter: char, width: usize) -> String {
         ('Y', 2) => saturday.year() % 100,
         ('Y', _) => saturday.year(),
         ('M' | 'L', _) => time.month().into(),
+        // These are the week of the year and the week of the month.
         ('w', _) => (saturday.day_of_year() + 6) / 7,
         ('W', _) => (day + days_to_saturday + 6) / 7,
         ('D', _) => time.day_of_year(),
         ('d', _) => day,
+        // This is 2 on the second Tuesday of a month, for example.
         ('F', _) => (day + 6) / 7,
         ('u', _) => time.weekday().to_monday_one_offset().into(),
+        // Hours count from 0 to 23, from 1 to 24, from 0 to 11, and from 1 to 12.
         ('H', _) => hour,
         ('k', _) => (hour + 23) % 24 + 1,
         ('K', _) => hour % 12,

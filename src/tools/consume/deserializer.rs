@@ -44,6 +44,9 @@ impl Deserializer {
         let Some(class) = properties.text(&format!("{field}.deserializer")) else {
             return Ok(Self::ByteArray);
         };
+        // Java configures a deserializer for keys or for values, and headers count as values. The encoding of
+        // keys is `key.deserializer.key.deserializer.encoding`, or else
+        // `key.deserializer.deserializer.encoding`.
         let side = if field == "key" { "key" } else { "value" };
         let encoding =
             |prefix: &str| properties.text(&format!("{field}.deserializer.{prefix}deserializer.encoding"));
@@ -157,7 +160,8 @@ fn write_double(number: f64, out: &mut Vec<u8>) -> std::io::Result<()> {
     out.write_all(java_double(number).replace("inf", "Infinity").as_bytes())
 }
 
-/// Java also takes parts that are too short, and drops the digits that are too many.
+/// Reads a UUID as Java's `UUID.fromString` does. That takes five parts of any length, such as `1-2-3-4-5`,
+/// and keeps the low bits of each.
 fn java_uuid(text: &str) -> Option<Uuid> {
     let (mut parts, mut number) = (text.split('-'), 0u128);
     for bits in [32, 16, 16, 16, 48] {

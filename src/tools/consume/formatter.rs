@@ -102,6 +102,7 @@ impl Formatter {
                 });
             }
             Some("NoOp") => Self::NoOp,
+            // The numbers are the types of the records, with which their keys in `__consumer_offsets` begin.
             Some("Offsets") => group(&[0, 1]),
             Some("GroupMetadata") => group(&[2]),
             Some("ShareGroup") => group(&[10, 11, 12, 13, 14, 15]),

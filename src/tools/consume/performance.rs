@@ -140,6 +140,7 @@ async fn run(call: &Call) -> ToolResult {
         date_format: DateFormat::new(pattern).map_err(ToolError::Usage)?,
         consumer: Consumer::new(cluster.clone(), settings, Plan::new(subscription)),
     };
+    // A cluster that stays silent is no failure here. The measurement then ends with its own timeout.
     if let Ok(contact) = tokio::time::timeout(measurement.timeout(), cluster.make_first_contact()).await {
         contact?;
     }

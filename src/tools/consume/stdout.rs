@@ -57,6 +57,7 @@ impl Stdout {
 pub(super) async fn closed() {
     let watch = || {
         let stdout = io::stdout();
+        // `poll` reports errors and hang-ups even if no event is asked for.
         let mut watched = [PollFd::new(&stdout, PollFlags::empty())];
         let polled = rustix::io::retry_on_intr(|| poll(&mut watched, None));
         polled.is_ok() && watched[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)

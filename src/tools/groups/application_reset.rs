@@ -281,6 +281,7 @@ impl Reset<'_> {
             );
         }
         let (mut existing, mut has_found_all) = (Vec::new(), true);
+        // Kafka's tool prints a space after `Topic:` only for an input topic.
         for (role, topics, gap) in [
             ("input", &self.inputs, " "),
             ("intermediate", &self.intermediates, ""),
@@ -362,7 +363,8 @@ impl Reset<'_> {
         Ok(target)
     }
 
-    /// A shift begins where a consumer of the application would, also in a partition without a commit.
+    /// The offsets that `target` needs: those in its file, or the present ones for a shift. A shift begins
+    /// where a consumer of the application would, also in a partition without a commit.
     async fn bases(
         &self,
         target: &Target,
@@ -453,6 +455,9 @@ impl Reset<'_> {
     }
 }
 
+/// Warns of each wanted offset that is not inside its log, and then lists the new offsets. The warnings come
+/// in the order of Kafka's tool: that of the partitions for a file, and otherwise that of a `HashMap` that is
+/// just large enough.
 fn print_steps(call: &Call, target: &Target, steps: &[(&TopicPartition, Step, LogRange)]) {
     let mut remarked = steps.to_vec();
     if !matches!(target, Target::File(_)) {

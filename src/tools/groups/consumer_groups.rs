@@ -118,6 +118,7 @@ async fn describe(session: &Session<'_>) -> Outcome {
         check_protocol(Stage::Describe, &name, &group)?;
         groups.insert(name, group);
     }
+    // There are three views: the members, the state, and by default the offsets.
     let mut offsets = match session.has("members") || session.has("state") {
         true => BTreeMap::new(),
         false => offset_rows(session, &groups)
@@ -146,7 +147,7 @@ async fn describe(session: &Session<'_>) -> Outcome {
     Ok(())
 }
 
-/// Returns false if the group does not exist.
+/// Prints a remark unless the group is stable. Returns false if the group does not exist.
 fn remark_on_state(session: &Session<'_>, name: &str, group: &GroupDescription) -> bool {
     let (out, state) = (&session.call.out, session.kind.state(&group.state));
     match state {
@@ -269,6 +270,7 @@ fn print_members(session: &Session<'_>, name: &str, group: &GroupDescription) ->
             fixed("TARGET-EPOCH", "target_epoch", 15),
             growing("TARGET-ASSIGNMENT", "target_assignment", 20).shown_as(show),
         ]);
+        // Only a group that is half way between the two protocols gets this column.
         let has_member = |is_upgraded| group.members.iter().any(|it| it.is_upgraded == Some(is_upgraded));
         columns.extend((has_member(true) && has_member(false)).then_some(fixed("UPGRADED", "upgraded", 0)));
     } else {

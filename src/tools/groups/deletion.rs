@@ -68,7 +68,8 @@ async fn take_unfit(session: &Session<'_>, groups: &mut Vec<String>) -> Outcome<
 
 /// The groups that were not deleted, each with its exception, in the order in which Kafka's tool prints them.
 fn exceptions(kind: Kind, mut unfit: Unfit, refused: Vec<(String, ClusterError)>) -> Vec<(String, String)> {
-    // The tool for share groups copies the unfit ones into a map that is just large enough.
+    // Kafka's tool for share groups copies the unfit ones into a map that is just large enough, for which a
+    // capacity of 0 stands.
     let capacity = if kind == Kind::Share && !unfit.is_empty() {
         0
     } else {

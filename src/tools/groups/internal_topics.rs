@@ -21,6 +21,8 @@ const JOIN_ENDINGS: [&str; 2] = [
     "-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-",
 ];
 
+/// True for a name such as `app-store-changelog`, or
+/// `app-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-0000000014-topic` for a join by a foreign key.
 pub(super) fn is_internal(topic: &str, application: &str) -> bool {
     let is_of_join = topic.strip_suffix("-topic").is_some_and(|numbered| {
         let stem = numbered.trim_end_matches(|letter: char| letter.is_ascii_digit());
@@ -58,6 +60,7 @@ pub(super) async fn delete(cluster: &Cluster, topics: &[String]) -> Vec<(String,
     failures
 }
 
+/// The internal topics that the group's topology declares. One with a foreign name is reported and left out.
 fn of_group(session: &Session<'_>, group: &StreamsGroup) -> Vec<String> {
     let (name, inputs) = (
         group.described.group_id.as_str(),

@@ -7,7 +7,8 @@ use crate::tools::shell::java_style::distinct;
 pub(super) const UNKNOWN: &str = "Unknown";
 pub(super) const TYPES: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
 
-/// The one of `names` that `text` is in any case, or [`UNKNOWN`].
+/// Returns the entry of `names` that equals `text` when upper and lower case are ignored, so `share` becomes
+/// `Share`. Without such an entry it returns `UNKNOWN`.
 pub(super) fn spelled_as(names: &[&'static str], text: &str) -> &'static str {
     let found = names.iter().find(|name| name.eq_ignore_ascii_case(text));
     found.copied().unwrap_or(UNKNOWN)

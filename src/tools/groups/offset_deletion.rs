@@ -34,6 +34,7 @@ pub(super) async fn delete_committed(session: &Session<'_>) -> Outcome {
                 .and_then(|it| partitions_of(it, topic))
             {
                 Ok(all) => partitions.extend(all),
+                // The index -1 stands for the whole topic.
                 Err(error) => results.push((TopicPartition::new(topic.as_str(), -1), Err(error))),
             }
         }
@@ -69,6 +70,7 @@ fn print_results(
         }
         Some(code) => session.error(&format!("Encountered some unknown error: {}", code.name())),
     }
+    // Kafka's tool sorts by text, which puts partition 10 before partition 2.
     results.sort_by_cached_key(|(it, _)| format!("{}{}", it.topic, it.partition));
     let rows = results.into_iter().map(|(it, result)| {
         let (index, error) = (Some(it.partition).filter(|index| *index >= 0), result.err());

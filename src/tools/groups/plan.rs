@@ -52,7 +52,8 @@ impl Target {
             asked: None,
             has_no_record: false,
         };
-        // The start was read apart from the end, and may have passed it since.
+        // This is the offset in the log that is nearest to `asked`. `clamp` could panic, because the start
+        // was read apart from the end and may have passed it since.
         let near = |asked: i64| Step {
             asked: Some(asked),
             ..at(asked.max(log.start).min(log.end))

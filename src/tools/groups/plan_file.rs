@@ -33,6 +33,7 @@ pub(super) fn line(group: Option<&str>, partition: &TopicPartition, offset: i64)
 }
 
 fn quoted(text: &str) -> String {
+    // Kafka's tools quote a text with any character up to the comma in ASCII, such as a space or a quote.
     match java_length(text) > UNQUOTED_LENGTH_MAX || text.contains(|letter| letter <= ',') {
         true => format!("\"{}\"", text.replace('"', "\"\"")),
         false => text.to_owned(),
@@ -55,6 +56,8 @@ pub(super) fn parse(
         let mut cells: Vec<&str> = record.iter().collect();
         while cells.pop_if(|cell| cell.trim().is_empty()).is_some() {}
         let (group, topic, index, offset) = match (&cells[..], only_group) {
+            // Empty lines are skipped, and before the first offset also a spreadsheet's `sep=;` and its
+            // titles.
             ([], _) => continue,
             ([first, ..], _) if plans.is_empty() && first.starts_with("sep=") && cells.len() == 1 => continue,
             ([.., title, _], _) if plans.is_empty() && title.trim().eq_ignore_ascii_case("partition") => {
@@ -88,7 +91,8 @@ pub(super) fn parse(
         .ok_or(PlanFileError::Empty)
 }
 
-/// A group's name may hold any separator, but what stands before the last number of a file is the real one.
+/// Finds out whether commas, semicolons or tabs separate the cells. A group's name may hold any of them, so
+/// the one before the last number of the file is taken.
 fn separator(text: &str) -> u8 {
     let before_number = text
         .rfind(|letter: char| letter.is_ascii_digit())
@@ -97,7 +101,7 @@ fn separator(text: &str) -> u8 {
     bytes.rfind(|byte| b",;\t".contains(byte)).unwrap_or(b',')
 }
 
-/// The position of a record lies before the empty lines that precede it.
+/// `csv` gives the position before the empty lines that precede a record, so those are added.
 fn line_number(text: &str, record: &csv::StringRecord) -> usize {
     let start = record.position().and_then(|it| usize::try_from(it.byte()).ok());
     let (before, rest) = text.split_at_checked(start.unwrap_or(0)).unwrap_or_default();

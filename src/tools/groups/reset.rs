@@ -36,7 +36,8 @@ struct Group {
     streams: Option<ClusterResult<StreamsGroup>>,
 }
 
-/// What the command line asks for. As in Kafka's tools, a fault in it counts once a group can be reset.
+/// What the command line asks for. As in Kafka's tools, a fault in it is reported only when a group is found
+/// that could be reset, so the fields keep their errors until then.
 struct Request {
     named_partitions: Outcome<Vec<TopicPartition>>,
     target: Outcome<Target>,
@@ -204,8 +205,9 @@ async fn named_partitions(session: &Session<'_>) -> Outcome<Vec<TopicPartition>>
 
 async fn read_logs(session: &Session<'_>, request: &Request, groups: &[Group]) -> Outcome<Logs> {
     let mut partitions: Vec<&TopicPartition> = request.named_partitions.iter().flatten().collect();
+    let (_, all_topics) = session.kind.topic_flags();
     for group in groups {
-        if session.has(session.kind.topic_flags().1) {
+        if session.has(all_topics) {
             partitions.extend(group.positions.iter().flatten().map(|(partition, _)| partition));
         }
         if let Ok(Target::File(plans)) = &request.target {
@@ -252,6 +254,7 @@ fn plan(
         remarks.push(Remark::OtherTopics);
     }
     let target = request.target.as_ref().map_err(Clone::clone)?;
+    // A partition's base is the offset that the target needs: the one in the file, or the present one.
     let mut bases: Positions = scope.iter().flatten().map(|it| (it.clone(), None)).collect();
     match target {
         Target::File(plans) => {
@@ -270,11 +273,12 @@ fn plan(
                 *base = present.get(partition).copied().flatten();
             }
             if *target == Target::Current {
-                // The end of the log is no stand-in for an offset that is unknown or is still to be chosen.
+                // `--to-current` takes the end of the log where there is no base. That would be wrong for an
+                // offset that could not be read, or that a share group has yet to choose.
                 bases.retain(|(partition, _)| {
-                    let is_unread = present.get(partition) == Some(&None);
-                    remarks.extend(is_unread.then(|| Remark::NoStartOffset(partition.clone())));
-                    !is_unread && !group.unreadable.contains_key(partition)
+                    let has_no_start = present.get(partition) == Some(&None);
+                    remarks.extend(has_no_start.then(|| Remark::NoStartOffset(partition.clone())));
+                    !has_no_start && !group.unreadable.contains_key(partition)
                 });
             }
         }
@@ -295,9 +299,10 @@ fn missed_partitions(session: &Session<'_>, request: &Request, group: &Group) ->
     let needs_offsets =
         session.kind == Kind::Streams || matches!(request.target, Ok(Target::Current | Target::Shift(_)));
     let named: HashSet<&TopicPartition> = request.named_partitions.iter().flatten().collect();
+    let (_, all_topics) = session.kind.topic_flags();
     let mut missed = Vec::new();
     for (partition, error) in &group.unreadable {
-        if session.has(session.kind.topic_flags().1) || (needs_offsets && named.contains(partition)) {
+        if session.has(all_topics) || (needs_offsets && named.contains(partition)) {
             missed.push(Remark::Unreadable(partition.clone(), error.clone()));
         }
     }

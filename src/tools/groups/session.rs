@@ -83,6 +83,7 @@ pub(super) async fn run_session(
     kind: Kind,
     work: impl AsyncFnOnce(&Session<'_>) -> Outcome<u8>,
 ) -> ToolResult {
+    // Kafka's tools print a missing `--command-config` file to stdout, like a failure of the action.
     let path = call.flags.texts("command-config").first();
     let outcome = match call.cluster() {
         Ok(cluster) => async { work(&Session::new(call, &cluster, kind)?).await }.await,
@@ -94,6 +95,7 @@ pub(super) async fn run_session(
     let code = match outcome {
         Ok(code) => code,
         Err(failure) => {
+            // A failure that is no exception in Kafka's tool returns here, and goes to stderr.
             let (name, exception) = (kind.name(), failure.exception(kind).ok_or(failure)?);
             call.out.problem(&format!(
                 "\nError: Executing {name} group command failed due to {exception}"

@@ -34,6 +34,7 @@ pub(super) const TOOL: Tool = Tool {
     main: |call| Box::pin(run(call)),
 };
 
+// The values of `topology_description_status` that say why a description is missing.
 const DESCRIPTION_NOT_STORED: i8 = 1;
 const DESCRIPTION_ERROR: i8 = 2;
 
@@ -87,6 +88,7 @@ async fn describe(session: &Session<'_>) -> Outcome<u8> {
     let has_view = ["topology", "members", "state"]
         .into_iter()
         .any(|view| session.has(view));
+    // The offsets are the view that is shown if no flag names another.
     let offsets = match has_view || groups.values().all(Result::is_err) {
         true => None,
         false => Some(

@@ -140,8 +140,10 @@ fn parse_time_ms(text: &str) -> Outcome<i64> {
     zoned_time_ms(&text).ok_or_else(|| invalid(&format!("Unparseable date: \"{text}\"")))
 }
 
-/// As in Java, the digits after the point count milliseconds, so `.5` is 5 ms, and the zone `+0530` is `+05`.
+/// Reads a time such as `2026-01-31T08:00:00.000+01:00`. As in Java, the digits after the point count
+/// milliseconds, so `.5` is 5 ms, and the zone `+0530` is `+05`.
 fn zoned_time_ms(text: &str) -> Option<i64> {
+    // Groups 1 to 7 run from the year to the milliseconds. 8 to 10 are the zone's sign, hours and minutes.
     let pattern = "^(N+)-(N+)-(N+)T(N+):(N+):(N+)[.](N+)(?:Z|([-+])(NN)(?::([0-5]N))?)".replace('N', "[0-9]");
     let parts = regex::Regex::new(&pattern).ok()?.captures(text)?;
     let number = |index| {

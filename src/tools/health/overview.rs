@@ -142,6 +142,7 @@ impl Overview {
         it
     }
 
+    /// Returns the value of `answer`, or notes in `unread` why there is none.
     fn read<T>(&mut self, part: Part, what: &str, answer: ClusterResult<T>) -> Option<T> {
         answer
             .map_err(|error| self.unread.push((part, format!("Cannot read {what}: {error}"))))
@@ -161,6 +162,7 @@ impl Overview {
             .flat_map(|it| it.nodes)
             .map(|it| (it.node, it.is_fenced));
         let nodes = unfenced.into_iter().map(|node| (node, false)).chain(registered);
+        // A registration comes later, so it replaces the entry of the same broker and says if it is fenced.
         for (id, (node, is_fenced)) in BTreeMap::from_iter(nodes.map(|it| (it.0.id, it))) {
             let answer = log_dirs.remove(&id);
             let state = match answer {
@@ -258,6 +260,7 @@ impl Overview {
         let partitions = self.partitions.as_ref().map(|it| {
             let in_trouble = it.in_trouble.iter().map(|(trouble, set)| {
                 let mut document = set_json(set);
+                // A min ISR of 0 was not read, and becomes null.
                 document["required"] = json!(Some(set.required).filter(|required| *required > 0));
                 document["trouble"] = json!(trouble.name().to_lowercase().replace([' ', '-'], "_"));
                 document["is_reassigning"] = json!(set.is_reassigning);

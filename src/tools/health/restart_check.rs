@@ -96,6 +96,8 @@ fn cannot_tell(node: i32, error: &ClusterError) -> String {
     format!("Cannot tell whether node {node} can stop. {error}")
 }
 
+/// Gathers what the verdict on `node` needs: which brokers are sound, which means that they answer with the
+/// present metadata, then the replicas and min ISRs, and last the topics that this user cannot see.
 pub(crate) async fn investigate(cluster: &Cluster, node: i32) -> ClusterResult<Findings> {
     let brokers = cluster.nodes().await?;
     let quorum = cluster.describe_committed_quorum().await.map_err(|error| {
@@ -185,8 +187,9 @@ async fn log_dirs_of(cluster: &Cluster, broker: &Node) -> ClusterResult<Vec<LogD
         .await
 }
 
-/// Directories that show the topics of a doubtful broker. Its `own` list may be incomplete, so the sound
-/// brokers list those that it shares with them. Only the broker itself can show the others.
+/// The log directories from which to learn the topics of a broker that has failed its probe. Its `own` list
+/// may be incomplete, so those of the sound brokers are added, which show the topics that it shares with
+/// them. The rest only it can show, so without its list this user must be allowed to describe all topics.
 async fn log_dirs_around(
     cluster: &Cluster,
     sound: &[&Node],

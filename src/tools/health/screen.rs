@@ -73,6 +73,7 @@ fn brokers(overview: &Overview) -> Section {
         .iter()
         .filter(|(_, it)| it.state == BrokerState::Running)
         .count();
+    // Replicas and leaders were counted only if the partitions could be read.
     let count = |count: usize| or_unknown(overview.partitions.as_ref().map(|_| count));
     let rows = brokers.iter().map(|(id, it)| {
         [
@@ -152,6 +153,7 @@ fn partitions(overview: &Overview) -> Option<Section> {
         Trouble::Reassigning,
     ] {
         let all = partitions.in_trouble.iter();
+        // A partition counts under its worst trouble, but as reassigning even if it has a worse one.
         let count = all.filter(|(worst, set)| {
             *worst == trouble || (trouble == Trouble::Reassigning && set.is_reassigning)
         });

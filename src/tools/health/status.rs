@@ -53,7 +53,8 @@ async fn run(call: &Call) -> ToolResult {
     }
 }
 
-/// The answers that grow with the number of replicas or of groups. Those that are not asked for are empty.
+/// Whether to ask for the answers that grow with the number of replicas or of groups. Those that are not
+/// asked for are empty.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Depth {
     pub(crate) replicas: bool,

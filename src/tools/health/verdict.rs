@@ -9,19 +9,23 @@ use crate::cluster_client::admin::replica_sets::ReplicaSet;
 use crate::stable_sort::StableSort;
 use crate::tools::shell::java_style::joined;
 
+/// What the cluster has shown about the node that is to stop.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
+    /// The replicas of each partition, and the voters of the metadata quorum if the node is one of them.
     pub(super) sets: Vec<ReplicaSet>,
     /// The brokers that have just shown that they run and follow the controller.
     pub(super) sound_brokers: BTreeSet<i32>,
     /// The others that are not fenced, each with the reason.
     pub(super) doubtful_brokers: BTreeMap<i32, String>,
+    /// The topics that the node may hold, but that this user may not describe.
     pub(super) hidden_topics: Vec<String>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
     node: i32,
+    /// With `--accept-no-spare`, the sets in `without_spare` may pause while the node is down.
     accepts_no_spare: bool,
     /// These need the node until another replica is in sync.
     behind: Vec<ReplicaSet>,
@@ -32,20 +36,29 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
+    /// A set needs the node if fewer than its required replicas would be in sync without it. With a min ISR
+    /// of 2, a partition with three replicas of which another one lags is `behind`, which passes with time. A
+    /// partition with only two replicas, both in sync, is `without_spare`, which does not.
     pub(crate) fn of(findings: Findings, node: i32, accepts_no_spare: bool) -> Self {
         let mut sets = findings.sets;
         for set in &mut sets {
-            if set.partition.is_some() {
-                // A broker that has died stays in the ISR until the controller or the leader notices.
+            // The only set without a partition is the metadata quorum.
+            let is_partition = set.partition.is_some();
+            if is_partition {
+                // A broker that has died stays in the ISR until the controller or the leader notices, so of
+                // the other brokers only the sound ones count.
                 set.in_sync
                     .retain(|id| *id == node || findings.sound_brokers.contains(id));
             } else if set.members.contains(&node) && !set.in_sync.contains(&node) {
-                // A voter that is behind still votes, so the others must be a majority without it.
+                // `needs` ignores a node that is not in sync. But a voter that is behind still votes, so it
+                // is added here, and the others must be a majority without it.
                 set.in_sync.push(node);
             }
         }
         sets.retain(|set| set.needs(node));
+        // The quorum is listed first.
         sets.stable_sort_by_key(|set| set.partition.is_some());
+        // A set without a spare replica also counts as behind until all its replicas are in sync.
         let (behind, without_spare) = sets
             .into_iter()
             .partition(|set| set.has_spare() || set.in_sync.len() < set.members.len());
@@ -65,7 +78,8 @@ impl Verdict {
 
     /// True if something is in the way that does not pass with time.
     pub(super) fn needs_a_person(&self) -> bool {
-        !self.hidden_topics.is_empty() || !(self.accepts_no_spare || self.without_spare.is_empty())
+        let has_unaccepted_pause = !self.without_spare.is_empty() && !self.accepts_no_spare;
+        !self.hidden_topics.is_empty() || has_unaccepted_pause
     }
 
     pub(super) fn lines(&self) -> Vec<String> {

@@ -185,6 +185,7 @@ fn advice(text: &str, error: &serde_json::Error) -> &'static str {
     if line.starts_with("Current partition") || line.starts_with("Proposed partition") {
         return " This is the whole output of the tool. Keep only the line with the plan that you want.";
     }
+    // The error's column counts bytes from 1, so the last character that begins before it is the culprit.
     let mut letters = line.char_indices();
     match letters
         .rfind(|(start, _)| *start < error.column())
@@ -193,6 +194,7 @@ fn advice(text: &str, error: &serde_json::Error) -> &'static str {
         _ if error.is_eof() => " A closing bracket or quote is missing.",
         Some('\'' | '‘' | '’' | '“' | '”' | '„') => " JSON needs straight double quotes.",
         Some('`') => " Remove the backticks of Markdown.",
+        // These begin `NaN`, `None`, `Infinity`, `True` and `False`.
         Some('N' | 'I' | 'T' | 'F') => " JSON has no such word. A text needs double quotes.",
         Some('/' | '#') => " JSON has no comments.",
         Some('\u{a0}' | '\u{200b}' | '\u{feff}') => {

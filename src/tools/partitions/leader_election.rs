@@ -119,8 +119,11 @@ fn partitions(call: &Call) -> ToolResult<Option<Vec<TopicPartition>>> {
     Ok(Some(partitions))
 }
 
-/// The order of Java's request shows in the output wherever two partitions share a bucket of a hash table.
+/// Puts the elections into the order of Java's request: that of a `HashSet` of the partitions, with those of
+/// a topic gathered where its first one stands. It shows in the output wherever two partitions share a bucket
+/// of a hash table.
 fn sort_as_java_requests(elections: &mut [&Election], mut partitions: Vec<TopicPartition>) {
+    // This is the capacity of a `HashSet` that is made from a list.
     let capacity = (partitions.len() * 4 / 3 + 1).max(DEFAULT_CAPACITY);
     sort_by_hash(&mut partitions, capacity, partition_hash);
     let (mut first_of_topic, mut positions) = (HashMap::new(), HashMap::new());

@@ -155,6 +155,7 @@ fn reader_properties(call: &Call) -> ToolResult<Properties> {
 fn producer_properties(call: &Call) -> ToolResult<Properties> {
     let mut properties = call.client_properties()?;
     for (flag, key, _) in PROPERTY_FLAGS {
+        // All these flags but that of `acks` must be numbers.
         if key != "acks" {
             call.flags.number::<i64>(flag)?;
         }
@@ -179,7 +180,8 @@ fn producer_properties(call: &Call) -> ToolResult<Properties> {
     properties.set_if_absent("client.id", "console-producer");
     properties.set_if_absent("retries", 3);
     if let Some(delivery_ms) = properties.number::<i64>("delivery.timeout.ms")? {
-        // Kafka's tool waits 1.5 s for a response, so a short limit that suits it must work here too.
+        // `delivery.timeout.ms` must cover `request.timeout.ms`, whose default is 30 s here but 1.5 s in
+        // Kafka's tool. A short limit that suits that tool must work here too.
         properties.set_if_absent("request.timeout.ms", (delivery_ms / 2).clamp(1500, 30_000));
     }
     Ok(properties)
@@ -228,7 +230,7 @@ async fn run(call: &Call) -> ToolResult {
     console.losses.verdict()
 }
 
-/// Returns the exit that a shell expects after the signal.
+/// Returns the exit that a shell expects after the signal: 128 and the signal's number.
 async fn next_signal([interrupt, terminate]: &mut [Signal; 2]) -> ToolError {
     tokio::select! {
         _ = interrupt.recv() => ToolError::Exit(130),

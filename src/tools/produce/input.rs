@@ -52,6 +52,7 @@ impl Cutter {
 
     /// Returns the lines that `bytes` completes.
     fn push(&mut self, mut bytes: &[u8]) -> Option<String> {
+        // If a read has ended between CR and LF, the CR has already ended the line.
         if std::mem::replace(&mut self.follows_cr, bytes.ends_with(b"\r")) {
             bytes = bytes.strip_prefix(b"\n").unwrap_or(bytes);
         }

@@ -97,6 +97,7 @@ impl LineReader {
     ) -> ToolResult<NewRecord<'a>> {
         self.line_number += 1;
         let mut rest = line;
+        // This takes the field before `separator` off the front of `rest`, or nothing without a separator.
         let mut cut = |separator: Option<&String>, name: &str| match separator
             .map(|separator| rest.split_once(separator.as_str()))
         {
@@ -155,6 +156,7 @@ fn split_as_java(separator: &Regex, text: &str, mut take: impl FnMut(&str) -> To
     }
     let matches = separator.find_iter(text.as_bytes()).map(|it| it.range());
     let matches = matches.filter(|it| it.end > 0 && text.get(it.clone()).is_some());
+    // Empty parts are held back until a part with text follows, which drops those at the end.
     let (mut start, mut empty_parts) = (0, 0);
     for found in matches.chain(std::iter::once(text.len()..text.len())) {
         match text.get(start..found.start).unwrap_or_default() {

@@ -31,6 +31,7 @@ pub(super) const TOOL: Tool = Tool {
 
 /// The producer gets a turn each millisecond, and after this many bytes.
 const POLL_BYTES: usize = 16 << 10;
+const DEFAULT_TRANSACTION_MS: i64 = 3000;
 
 fn flags(command: Command) -> Command {
     command
@@ -190,7 +191,7 @@ fn producer_properties(call: &Call, plan: &mut Plan) -> ToolResult<Properties> {
         let id = format!("performance-producer-{}", crate::common::ids::random_uuid());
         properties.set_if_absent("transactional.id", id);
     } else if properties.text("transactional.id").is_some() {
-        plan.transaction_ms = Some(3000);
+        plan.transaction_ms = Some(DEFAULT_TRANSACTION_MS);
     }
     Ok(properties)
 }
@@ -317,6 +318,7 @@ impl Test<'_> {
 
     /// Keeps to `--throughput`, and returns the time.
     async fn wait_for_turn(&mut self, number: u64) -> i64 {
+        // A rate of -1 makes this time negative, so nothing waits.
         let due_ms = (number as f64 * 1000.0 / self.plan.records_per_second) as i64;
         loop {
             let now_ms = self.clock.monotonic_ms();
@@ -348,6 +350,7 @@ impl Test<'_> {
             }
             (self.batches, self.batch_bytes) = (self.batches + 1, self.batch_bytes + outcome.size);
             for sent in records {
+                // After the warm-up, the lines of progress are those of the steady state.
                 let mut report = self.stats.add(sent.bytes, sent.at_ms, now_ms);
                 if let Some(steady) = &mut self.steady_stats {
                     let counted = sent

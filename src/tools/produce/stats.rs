@@ -1,5 +1,6 @@
 //! The figures of `producer-perf-test`, in the lines that Kafka's tool prints. Pure.
 
+/// The percentiles of a long test rest on about this many latencies.
 const SAMPLES: u64 = 500_000;
 const MIB: f64 = (1 << 20) as f64;
 
@@ -71,12 +72,16 @@ impl Stats {
             return None;
         }
         let window = std::mem::replace(&mut self.window, Period::new(now_ms));
-        let is_news = self.is_steady_state && window.records == self.total.records;
+        let begins_steady_state = self.is_steady_state && window.records == self.total.records;
         let [rate, mib, mean, max] = window.figures(now_ms);
         Some(format!(
             "{}{} records sent, {rate:.1} records/sec ({mib:.2} MB/sec), {mean:.1} ms avg latency, \
              {max:.1} ms max latency.",
-            if is_news { "In steady state.\n" } else { "" },
+            if begins_steady_state {
+                "In steady state.\n"
+            } else {
+                ""
+            },
             window.records,
         ))
     }

@@ -111,6 +111,7 @@ pub(super) fn patterns(flags: &Flags) -> ToolResult<BTreeSet<Pattern>> {
             patterns.insert(pattern(resource_type, name, pattern_type));
         }
     }
+    // The cluster has only a literal pattern, so `--cluster` is ignored with any other pattern type.
     if flags.has("idempotent") || (flags.has("cluster") && pattern_type == codes::LITERAL) {
         patterns.insert(pattern(ResourceType::Cluster, CLUSTER_NAME, codes::LITERAL));
     }

@@ -289,7 +289,7 @@ async fn list(call: &Call, cluster: &Cluster) -> ToolResult {
     Ok(())
 }
 
-/// Each name once, in the order of a `HashSet`.
+/// Each name once, in the order of a `HashSet`. The hash is Java's `KafkaPrincipal.hashCode`.
 fn as_java_set(mut principals: Vec<Principal>) -> Vec<String> {
     let mut seen = HashSet::new();
     principals.retain(|principal| seen.insert(principal.to_string()));

@@ -94,6 +94,7 @@ fn flags(command: Command) -> Command {
 async fn run(call: &Call) -> ToolResult {
     let flags = &call.flags;
     let action = flags.exactly_one(&["create", "renew", "expire", "describe"])?;
+    // Kafka's tool requires `--command-config`. kavka's other sources of properties may stand in for it.
     if call.manner == Manner::Stock && !flags.has("command-property") && !flags.has("profile") {
         flags.required("command-config")?;
     }

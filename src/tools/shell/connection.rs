@@ -132,7 +132,8 @@ impl Call {
             (true, None) => {}
             (false, name) => {
                 let given = std::mem::replace(&mut properties, profiles::read(name, self.manner)?);
-                // Nor must a login that was meant for another cluster go to that of a forgotten profile.
+                // Nor must a login that was meant for another cluster go to that of a profile that no flag
+                // names, which the user may have forgotten.
                 let secures = |key: &&String| SECURITY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
                 if let (None, true, Some(key)) =
                     (name, has_address(&properties), given.0.keys().find(secures))
@@ -153,7 +154,8 @@ impl Call {
             properties.0.remove(CONTROLLERS);
         }
         let mut resolved = ConfigProviders::declared_in(&properties.0)?.resolve(&properties.0, |_| true)?;
-        // A secret that looks like a variable must not be replaced in its turn.
+        // The client resolves its properties once more. Without providers, it leaves alone a secret that
+        // looks like a variable.
         resolved.remove(providers::KEY);
         Ok(Properties(resolved))
     }

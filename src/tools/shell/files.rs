@@ -27,6 +27,7 @@ fn read(path: &Path) -> ToolResult<Vec<u8>> {
     std::fs::read(path).map_err(|error| ToolError::Failed(format!("Cannot read {}: {error}", path.display())))
 }
 
+/// UTF-16 shows by its byte-order mark, or by the zero byte beside a first character that is ASCII.
 fn from_utf_16(bytes: &[u8]) -> Option<String> {
     let unit: fn([u8; 2]) -> u16 = match bytes {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => u16::from_le_bytes,

@@ -17,6 +17,8 @@ pub(crate) struct Output {
     records: RefCell<Vec<u8>>,
     write_error: RefCell<Option<io::Error>>,
     is_json: bool,
+    /// True if control characters in text are escaped, so that a name from the cluster cannot steer a
+    /// terminal.
     escapes: bool,
     has_failed: Cell<bool>,
 }

@@ -5,7 +5,9 @@ use super::Call;
 /// A key that needs more edits than this is not taken for a typo.
 const TYPO_EDITS_MAX: usize = 3;
 
-/// `flag` takes the `keys`, and the `classes` with the keys below them, which the client may take too.
+/// Warns of each key of `flag` that is unknown, and of each of `keys` that was given to `--command-property`.
+/// `classes` are known keys that also have keys below them, such as `key.deserializer` with
+/// `key.deserializer.encoding`. The client may take those too, so they cause no warning there.
 pub(crate) fn warn_of_ignored(call: &Call, flag: &str, keys: &[&str], classes: &[&str]) {
     for (key, _) in call.flags.key_values(flag) {
         let is_below = |class: &&str| {

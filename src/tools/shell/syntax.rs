@@ -33,6 +33,9 @@ pub(super) struct Normalized {
     pub(super) warnings: Vec<String>,
 }
 
+/// Writes each flag as `--name` or `--name=value`, under today's name. For example, `-broker-list a:1 x` in
+/// the syntax `Jopt` becomes `--bootstrap-server=a:1`, with warnings about the old spelling and the stray
+/// word.
 pub(super) fn normalize(
     syntax: Syntax,
     command: &Command,

@@ -165,7 +165,8 @@ impl Tool {
         let words = normalized.words.into_iter().map(OsString::from).collect();
         let error = match Flags::parse(command, self.syntax, words) {
             Ok(flags) => {
-                // In a line that is refused, they would blame the value of an unknown flag.
+                // The warnings are printed only for a line that is accepted. In another, they would call the
+                // value of an unknown flag a stray word.
                 normalized.warnings.iter().for_each(|warning| out.note(warning));
                 if self.syntax != Syntax::Plain && flags.has_if_declared("version") {
                     out.line(KAFKA_VERSION);
@@ -176,7 +177,7 @@ impl Tool {
             Err(error) if is_bare => misuse!("{error}"),
             Err(error) => error,
         };
-        // Kafka's tools with this syntax treat even a wish for help as a mistake.
+        // Kafka's tools that use jopt-simple treat even a wish for help as a mistake.
         let helps_on_stdout = manner == Manner::Kavka || self.syntax != Syntax::Jopt;
         if error.kind() == ErrorKind::DisplayHelp && helps_on_stdout {
             out.print(&error.to_string());

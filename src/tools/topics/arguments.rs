@@ -27,13 +27,16 @@ pub(super) fn matching<'a>(pattern: &str, mut names: Vec<&'a str>) -> ToolResult
 
 /// Java's order decides which of several errors is reported, and not only how topics are shown.
 pub(super) fn sort_as_admin_client<T>(topics: &mut [(String, T)]) {
-    // The client copies its map twice, and the first copy may have more buckets than the second.
+    // Java's admin client copies its map of topics twice, and the first copy may have more buckets than the
+    // second. These are their capacities.
     let count = topics.len();
     for capacity in [count * 4 / 3 + 1, count] {
         sort_by_hash(topics, capacity, |(name, _)| java_hash(name));
     }
 }
 
+/// Reads an id in Base64. Each check repeats one of Java's `Uuid.fromString` or of its decoder, with its
+/// message.
 pub(super) fn topic_id(text: &str) -> ToolResult<Uuid> {
     if text.chars().count() > TOPIC_ID_LENGTH_MAX {
         let prefix: String = text.chars().take(TOPIC_ID_LENGTH_MAX).collect();
@@ -102,6 +105,7 @@ pub(super) fn configs(arguments: &[String]) -> ToolResult<BTreeMap<String, Strin
     let mut pairs = Vec::new();
     for argument in arguments {
         let mut parts: Vec<&str> = argument.split('=').map(str::trim).collect();
+        // Java's `split` drops the empty parts at the end.
         while parts.pop_if(|part| part.is_empty()).is_some() {}
         let [key, value] = parts[..] else {
             fail!(

@@ -52,6 +52,7 @@ pub(super) async fn alter(call: &Call, cluster: &Cluster) -> ToolResult {
     let metadata = cluster.metadata(None).await?;
     let mut topics = BTreeMap::new();
     for name in existing(call, &metadata)? {
+        // The flag lists all partitions, but the request only the new ones.
         let added = assignment.iter().skip(metadata.topic(name)?.partitions.len());
         let assignment = (!assignment.is_empty()).then(|| added.cloned().collect());
         topics.insert(name, NewPartitions { count, assignment });

@@ -135,7 +135,8 @@ pub(super) async fn cancel(call: &Call, cluster: &Cluster, plan: &Plan) -> ToolR
         .collect_by_insert();
     let mut under_way = cluster.list_reassignments().await?;
     under_way.retain(|partition, it| {
-        planned.contains(partition) && !(it.adding.is_empty() && it.removing.is_empty())
+        let is_moving = !it.adding.is_empty() || !it.removing.is_empty();
+        planned.contains(partition) && is_moving
     });
     let targets: BTreeMap<_, _> = under_way
         .into_keys()

@@ -155,7 +155,8 @@ async fn act(call: &Call, action: &str) -> ToolResult {
     }
 }
 
-/// Kafka's tool prints the failures that it expects without a prefix.
+/// Prints a failure that Kafka's tool expects, and so shows without a prefix. If stdout is redirected, the
+/// message goes to stderr as well.
 fn refusal(call: &Call, message: &str) -> ToolError {
     let error = call.out.last_problem("", &ToolError::Failed(message.to_owned()));
     if let ToolError::Failed(cause) = error {
