@@ -78,7 +78,7 @@ impl CalmQueue {
         QUEUE.with(|queue| drop(queue.set(self)));
     }
 
-    /// With false, no task waits when this returns, and none will.
+    /// After `set_calm(false)` no task waits, and none will until the node is calm again.
     pub(super) fn set_calm(&self, is_calm: bool) {
         let mut round = self.round.lock();
         self.is_calm.store(is_calm, SeqCst);
@@ -200,7 +200,8 @@ impl<F: Future> Future for Queued<F> {
     }
 }
 
-/// The others would otherwise wait until the round is old.
+/// A task that ends during its turn passes the turn on. The others would otherwise wait until the round is
+/// old.
 impl<F> Drop for Queued<F> {
     fn drop(&mut self) {
         if let Some(task) = &self.task {

@@ -223,6 +223,7 @@ impl DiskFile for SystemFile {
             let mut slices: [IoSlice<'_>; VECTORED_PARTS_MAX] =
                 std::array::from_fn(|index| IoSlice::new(chunk.get(index).copied().unwrap_or_default()));
             let mut rest = &mut slices[..chunk.len()];
+            // This drops leading empty parts, so that a write of no bytes is not taken for a failure.
             IoSlice::advance_slices(&mut rest, 0);
             while !rest.is_empty() {
                 match rustix::io::pwritev(&self.0, rest, position) {

@@ -90,7 +90,7 @@ impl HttpServer {
     }
 }
 
-/// With the most bytes that the head of a request may have.
+/// The routes, and the most bytes that the head of a request may have.
 #[derive(Clone)]
 struct Routes(Router, usize);
 
@@ -125,7 +125,7 @@ async fn accept(listener: tokio::net::TcpListener, tls: Option<TlsSource>, route
     }
 }
 
-/// One machine may have all addresses of an IPv6 network.
+/// One machine may have all addresses of an IPv6 network, so only the first 64 bits count.
 fn machine_of(peer: SocketAddr) -> IpAddr {
     match peer.ip().to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -163,6 +163,8 @@ impl HttpConnections {
     fn make_room(&mut self) {
         self.open.retain(|connection| !connection.task.is_finished());
         if self.open.len() >= CONNECTIONS_MAX {
+            // The lowest rank is closed: a connection of the peer that has the most, if possible one without
+            // a request, and of those the oldest.
             let rank = |index: &usize| {
                 let connection = &self.open[*index];
                 let of_peer = self

@@ -11,6 +11,7 @@ pub(crate) fn usable_bytes() -> u64 {
 }
 
 /// The memory limits of the process's control group and of all groups above it, in cgroup v2 and v1.
+/// `membership` has lines like `4:memory:/docker/1`. The line of cgroup v2 names no controller.
 fn cgroup_limits(root: &Path, membership: &str) -> Vec<u64> {
     let mut limits = Vec::new();
     for (controllers, group) in membership

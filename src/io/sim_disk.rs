@@ -185,6 +185,7 @@ impl SimFileSystem {
         };
         let free = usize::try_from(capacity.saturating_sub(self.used())).unwrap_or(usize::MAX);
         let end = self.content(inode).bytes.len();
+        // Bytes that overwrite the file's content need no space.
         let grows_from = end.max(position) - position;
         length.min(grows_from.saturating_add(free))
     }

@@ -27,7 +27,8 @@ thread_local! {
 /// The number of a machine, which is also the last byte of its address.
 pub(crate) type HostId = i32;
 
-/// The two ends of a connection have the ids `2n`, which has connected, and `2n + 1`.
+/// The client's end of a connection has the id `2n`, and the server's has `2n + 1`. So `id ^ 1` is the other
+/// end.
 type EndId = u64;
 
 /// Sees each request with its response, and may replace the response. `None` loses it.
@@ -149,6 +150,7 @@ impl NetworkState {
         }
         match (self.ends.get_mut(&end), packet.payload) {
             (None, Payload::Close) => {}
+            // A packet for an end that does not exist is answered with a reset, as in TCP.
             (None, _) => self.post(self.now_ms + 1, to, from, end ^ 1, Payload::Close),
             (Some(end), payload) => {
                 match payload {
@@ -412,6 +414,7 @@ pub(crate) struct SimStream {
 impl SimStream {
     pub(crate) fn send(&self, mut frame: Bytes) {
         let state = &mut *self.network.0.lock();
+        // Only the server's end sends responses, which the filter and the observers see.
         if self.id & 1 == 1
             && let (Some(filter), Some(end)) = (&mut state.filter, state.ends.get(&self.id))
         {

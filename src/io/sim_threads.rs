@@ -19,6 +19,7 @@ use super::threads::Worker;
 const TICK: Duration = Duration::from_millis(1);
 /// A longer wait could overflow the timer.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
+/// A joined thread that takes more turns than this counts as hanging.
 const LAST_TURNS_MAX: usize = 10_000;
 
 thread_local! {
@@ -132,6 +133,7 @@ impl SimThread {
         }
     }
 
+    /// Asks the worker, without waiting, whether work has arrived, and notes the answer in `has_work`.
     fn poll_worker(&self) -> bool {
         let mut worker = self.worker.lock();
         let has_work = worker.as_mut().is_some_and(|worker| worker.wait(Duration::ZERO));
@@ -139,6 +141,7 @@ impl SimThread {
         has_work
     }
 
+    /// Gives the worker one turn, and returns its longest wait. `None` means that it has ended or was killed.
     fn turn(&self) -> Option<Duration> {
         let mut worker = self.worker.lock().take()?;
         self.has_work.store(false, Relaxed);

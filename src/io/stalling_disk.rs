@@ -43,6 +43,7 @@ impl Stall {
         self.state.lock().hangs(path, call)
     }
 
+    /// Blocks for as long as this call is stalled, and counts it if it is a sync.
     fn pass(&self, path: &Path, call: StallingCall) {
         let mut state = self.state.lock();
         state.syncs += usize::from(call == StallingCall::Sync);
