@@ -191,11 +191,12 @@ pub(crate) fn validate_within(
     allowance: &Allowance,
 ) -> Result<ValidatedRecords, ValidationError> {
     allowance.spend(records.len() as u64 * WORK_PER_STORED_BYTE)?;
-    let (header, batch) = analyze(records, config, origin)?;
+    let (header, batch) = single_batch_of(records, config, origin)?;
     let source = header.compression()?;
     let target = config.compression.unwrap_or(source);
-    validate_batch(&header, config, origin)?;
-    // Control records are never compressed.
+    check_client_header(&header, config, origin)?;
+    // The batch keeps its payload unless the topic demands another codec. Control records are never
+    // compressed.
     let in_place = source == target || (source == Compression::None && header.is_control());
     let mut checker = RecordChecker::new(&header, config, now_ms);
     let payload = &batch[RECORD_BATCH_OVERHEAD..];
@@ -240,7 +241,7 @@ pub(crate) fn validate_within(
 
 /// Checks size and checksum, and that there is exactly one batch. As in Kafka, an incomplete batch at the end
 /// is ignored.
-fn analyze(
+fn single_batch_of(
     records: &Bytes,
     config: &ValidatorConfig,
     origin: AppendOrigin,
@@ -306,7 +307,7 @@ fn analyze(
 }
 
 /// Checks the header of a client's batch.
-fn validate_batch(
+fn check_client_header(
     header: &BatchHeader,
     config: &ValidatorConfig,
     origin: AppendOrigin,

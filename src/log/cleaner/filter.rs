@@ -117,6 +117,7 @@ impl BatchFilter<'_> {
         stats: &mut FilterStats,
     ) -> Result<Retained, RecordError> {
         check_crc(batch)?;
+        // This is true for the data of an aborted transaction, and for the marker of an empty transaction.
         let can_discard = if header.is_control() {
             transactions.on_control_batch(header, batch)?
         } else {
@@ -163,7 +164,7 @@ impl BatchFilter<'_> {
         }
     }
 
-    /// Whether a data record stays.
+    /// Whether a data record stays. One without a key is counted in `stats`.
     fn retains(
         &self,
         header: &BatchHeader,
@@ -180,6 +181,8 @@ impl BatchFilter<'_> {
             return false;
         };
         let is_latest = self.map.offset_of(key).is_none_or(|latest| offset >= latest);
+        // A tombstone stays until its horizon. After an oversized batch all stay, because that batch may
+        // still hold older values of their keys.
         let retains_delete = || {
             if header.magic < 2 {
                 self.retain_legacy_deletes
@@ -192,6 +195,7 @@ impl BatchFilter<'_> {
         is_latest && (has_value || stats.oversized_batches > 0 || retains_delete())
     }
 
+    /// Reads the batch to choose its records, and rebuilds it if it loses any or needs a delete horizon.
     fn filter_records(
         &self,
         header: &BatchHeader,

@@ -29,7 +29,7 @@ struct CleaningState {
     /// The logs that needed a cleaning at `queued_ms`, the filthiest last.
     queue: Vec<Weak<UnifiedLog>>,
     queued_ms: i64,
-    /// Both maps hold the log's count of truncations at the time of the entry.
+    /// This map and the next hold the log's count of truncations at the time of the entry.
     in_progress: HashMap<TopicPartition, u64>,
     uncleanable: HashMap<TopicPartition, u64>,
     /// Logs that are being moved to another log directory.
@@ -39,6 +39,8 @@ struct CleaningState {
 }
 
 impl CleaningState {
+    /// True if a cleaning of the log may begin. It also forgets that a log was uncleanable before a
+    /// truncation.
     fn is_available(&mut self, log: &UnifiedLog) -> bool {
         let partition = log.topic_partition();
         // A truncation may have removed the damage that made the cleaning fail.
@@ -113,6 +115,7 @@ impl LogCleanerManager {
     fn candidate(&self, log: &Arc<UnifiedLog>, now_ms: i64) -> Option<LogToClean> {
         let is_served = log.config().is_compacted() && log.log_dir().is_online() && !log.is_closed();
         // A broker's default can ask to compact a tiered log, which would drop the aborts of remote records.
+        // Such a log has tiering switched on, or still has remote records from when it was.
         let is_tiered = || log.tier_policy().is_some() || log.has_remote_part();
         if !is_served || is_tiered() || !self.state.lock().is_available(log) {
             return None;
@@ -239,6 +242,7 @@ pub(crate) fn examine_for_cleaning(log: &Arc<UnifiedLog>, now_ms: i64) -> Result
     // Segments are cleaned whole, so these are indexes of segments.
     let first_dirty = index_of(first_dirty_offset);
     let mut first_uncleanable = index_of(log.last_stable_offset()).max(first_dirty);
+    // These timestamps are older than `max.compaction.lag.ms`. One below 1 counts as none.
     let overdue = 1..now_ms.saturating_sub(config.max_compaction_lag_ms.max(0));
     let mut needs_compaction_now = false;
     for (index, segment) in segments[..segments.len() - 1]

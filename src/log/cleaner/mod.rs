@@ -250,6 +250,7 @@ impl LogManager {
         let clock = &self.context.clock;
         let pace = |bytes: u64| {
             // A move to another log directory waits for this cleaning, so a pause aborts it.
+            // The callback sleeps for one piece of the throttle's wait, and returns false to abort.
             throttle.pace(bytes, &**clock, |piece| {
                 !self.cleaner.manager.is_paused(target.log.topic_partition()) && self.cleaner.wait(piece)
             })
@@ -279,6 +280,7 @@ impl LogManager {
                     .mark_uncleanable(&target.log, &error.to_string());
                 if matches!(error, LogError::CorruptRecord { .. }) {
                     // The scrub finds the damaged range and reports it.
+                    // With an interval of 0 it reads every closed segment.
                     target.log.scrub(0, &pace, &mut ScrubStats::default());
                 }
             }

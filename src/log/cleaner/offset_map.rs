@@ -22,6 +22,7 @@ type Slot = [u64; 3];
 pub(crate) struct KeyHash(u64, u64);
 
 impl KeyHash {
+    /// A hasher gives only 64 bits, so the second half is the hash of the key with one more byte.
     fn of(mut hasher: impl Hasher) -> Self {
         let first = hasher.finish();
         hasher.write_u8(1);
@@ -46,6 +47,7 @@ impl OffsetMap {
 
     /// Allocates space for `keys_max` keys, so that a small dirty part costs little memory.
     pub fn new(keys_max: usize, load_factor: f64) -> Self {
+        // At least one slot always stays free, which ends every search.
         let slots = (keys_max as f64 / load_factor.clamp(0.01, 1.0)) as usize + 1;
         Self {
             slots: TableMemory::zeroed(slots * BYTES_PER_ENTRY),
@@ -99,6 +101,7 @@ impl OffsetMap {
     /// Returns the slot that holds this hash, or the free slot where it belongs.
     fn find(&self, KeyHash(first, second): KeyHash) -> usize {
         let count = self.slots.len() / BYTES_PER_ENTRY;
+        // This scales the hash to `0..count` without a division.
         let mut index = ((u128::from(first) * count as u128) >> 64) as usize;
         loop {
             let [a, b, offset] = self.slot(index);

@@ -90,6 +90,7 @@ pub(crate) struct CleanerPass<'a> {
     settings: PassSettings,
     now_ms: i64,
     pace: Pace<'a>,
+    /// The bytes that were read or written since `pace` was last called.
     uncharged: std::cell::Cell<u64>,
     has_mapped_transaction: bool,
     pub stats: PassStats,
@@ -135,6 +136,7 @@ impl<'a> CleanerPass<'a> {
     /// Finds the batches that keep the active producers known.
     fn find_last_records(&self) -> Result<HashMap<i64, LastRecord>, CleanError> {
         let (target, end_offset) = (self.target, self.target.first_uncleanable_offset);
+        // The producer state names most of these batches. The others are searched for, newest segment first.
         let (mut found, mut wanted) = (HashMap::new(), HashSet::new());
         for (producer_id, last) in target.log.last_records_of_producers(end_offset) {
             match last {
@@ -290,6 +292,8 @@ impl<'a> CleanerPass<'a> {
         Ok(is_full)
     }
 
+    /// Tombstones of magic 0 and 1 stay in a segment that was modified after this time. As in Kafka, it lies
+    /// `delete.retention.ms` before the modification time of the last clean segment.
     fn legacy_delete_horizon_ms(&self) -> Result<i64, CleanError> {
         let target = self.target;
         let clean = target
@@ -348,6 +352,7 @@ impl<'a> CleanerPass<'a> {
         Ok(groups)
     }
 
+    /// Copies what stays of the segments in `group` into one new segment, and swaps that in.
     fn clean_group(
         &mut self,
         group: std::ops::Range<usize>,
@@ -364,6 +369,7 @@ impl<'a> CleanerPass<'a> {
         };
         let cleaned = LogSegment::create(target.log.files(), first.base_offset(), &config, CLEANED_SUFFIX)
             .map_err(self.failed(first))?;
+        // It returns false if the swap was refused, because the log has changed.
         let mut copy = || -> Result<bool, CleanError> {
             for index in group.clone() {
                 let segment = &target.segments[index];

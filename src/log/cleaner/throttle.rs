@@ -44,7 +44,7 @@ impl IoThrottle {
         }
     }
 
-    /// Counts the bytes, and returns how long the caller must wait.
+    /// Counts the bytes, and returns how long the caller must wait, which is a day at most.
     pub fn charge(&self, bytes: u64, now_ms: i64) -> Duration {
         let mut budget = self.budget.lock();
         let cost_ms = bytes as f64 / budget.bytes_per_second * 1000.0;

@@ -21,7 +21,9 @@ struct OngoingAborted {
 
 #[derive(Debug, Default)]
 pub(crate) struct CleanedTransactions {
+    /// The aborted transactions that the walk has not reached yet, the earliest first.
     upcoming: BinaryHeap<Reverse<AbortedTxn>>,
+    /// This map and the next set hold, by producer id, the transactions whose markers are still to come.
     ongoing_aborted: HashMap<i64, OngoingAborted>,
     ongoing_committed: HashSet<i64>,
     /// The aborted transactions whose markers stay. They go into the new segment's transaction index.

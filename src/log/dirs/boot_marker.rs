@@ -52,7 +52,7 @@ impl BootMarker {
         self.is_set.load(Ordering::Acquire)
     }
 
-    /// Without the marker a partition can only wait longer, so a failure is no error.
+    /// Without the marker, an election after a crash only waits for more replicas. So a failure is no error.
     pub fn write(&self) {
         let Some(boot_id) = self.disk.boot_id().filter(|_| !self.is_set()) else {
             return;

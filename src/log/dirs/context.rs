@@ -36,7 +36,8 @@ pub(crate) struct LogContext {
     checkpointer: Checkpointer,
     recent_configs: Mutex<VecDeque<Arc<LogConfig>>>,
     random_state: AtomicU64,
-    /// The latest wall time for the zero of the monotonic clock that the start or a leader has vouched for.
+    /// The wall time at which the monotonic clock showed 0. The start sets it, and only the timestamps of
+    /// replicated records raise it. So a jump of this node's wall clock does not move it.
     monotonic_origin_ms: AtomicI64,
 }
 
@@ -116,6 +117,7 @@ impl LogContext {
 
     /// A number for `segment.jitter.ms` and folder names. The clock seeds it, so tests are repeatable.
     pub fn random(&self) -> u64 {
+        // This is 2^64 divided by the golden ratio, which spreads the seeds evenly.
         const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
         fastrand::Rng::with_seed(self.random_state.fetch_add(STEP, Ordering::Relaxed)).u64(..)
     }

@@ -38,7 +38,7 @@ use crate::io::disk::{Disk, OpenMode};
 pub(super) const SMALL_CHECKPOINT_ENTRIES: usize = 64;
 
 /// True if a checkpoint should be written now for changes that could also wait. A series of changes then
-/// costs a bounded number of lines for each, however many entries there are.
+/// costs at most 8 lines for each in a large checkpoint: one of 800 entries is written for 100 changes.
 pub(super) fn is_worth_rewriting(entries: usize, changes: usize) -> bool {
     changes > 0 && (entries <= SMALL_CHECKPOINT_ENTRIES || entries <= 8 * changes)
 }

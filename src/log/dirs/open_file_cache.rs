@@ -273,6 +273,8 @@ impl OpenFileCache {
     fn take_surplus(&self) -> Option<Arc<FileHandle>> {
         let mut ring = self.ring.lock();
         let mut skips_left = UNSYNCED_SKIPS_MAX.min(ring.len());
+        // Three rounds are enough: one clears `used`, one uses up the skips, and the last takes any file that
+        // is not unlinked.
         for _ in 0..3 * ring.len() {
             if ring.len() < self.max_open_files {
                 break;

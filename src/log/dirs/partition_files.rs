@@ -88,6 +88,7 @@ impl PartitionDir {
     pub fn despite_rename<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
         match operation() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // Taking the lock waits for a rename that is under way.
                 drop(self.renaming.lock());
                 operation()
             }

@@ -84,6 +84,7 @@ impl LogDir {
     /// Keeps appends from taking the space that a start has freed for the metadata log.
     pub fn set_reserve(&self, reserve: &Reserve) {
         self.space.reserve_bytes.store(reserve.bytes(), Ordering::Relaxed);
+        // A missing reserve is created again only when twice its size is free.
         let needed = reserve.bytes().saturating_mul(2).saturating_add(REOPEN_BYTES);
         if reserve.bytes() > 0 && reserve.is_missing() && self.free_bytes().is_some_and(|free| free < needed)
         {

@@ -49,10 +49,12 @@ impl Drop for ExpectedTruncations {
     }
 }
 
+/// The log's entry in the checkpoint `name`, if it has one. The last two arms are for the log start offset.
 fn offset_for(name: &str, log: &UnifiedLog) -> Option<i64> {
     match name {
         RECOVERY_POINT_CHECKPOINT => Some(log.recovery_point()),
         HIGH_WATERMARK_CHECKPOINT => Some(log.high_watermark()),
+        // A tiered log may start below its first segment.
         _ if log.tier_policy().is_some() || log.has_tier_mark() => Some(log.log_start_offset()),
         // A log start offset is left out if the first segment's name tells it.
         _ => Some(log.log_start_offset()).filter(|start| *start > log.segments()[0].base_offset()),
@@ -75,6 +77,8 @@ impl ManagedDir {
         self.log_count.load(Ordering::Relaxed) > SMALL_CHECKPOINT_ENTRIES
     }
 
+    /// Writes one checkpoint with the offsets of the directory's logs, unless it is known to hold them
+    /// already.
     fn write_checkpoint(&self, name: &'static str, logs: &ArcSwap<Logs>) -> Result<(), LogError> {
         // Until the logs are loaded, the file knows more than we do.
         if !self.loaded.load(Ordering::Acquire) {
@@ -137,7 +141,8 @@ impl ManagedDir {
         let Some(log) = log.filter(|log| self.has_many_logs() && self.holds(log)) else {
             return self.write_checkpoints(logs);
         };
-        // A full disk may have refused this during the truncation.
+        // This changes no offset. It writes the cleaner's checkpoint if that is still too high, because a
+        // full disk refused the write during the truncation.
         self.dir.change_cleaned_to(partition, |_| None)?;
         for name in LOG_CHECKPOINTS {
             let offset = offset_for(name, &log).unwrap_or(log.log_start_offset());
@@ -223,6 +228,8 @@ impl LogManager {
         self.online_dirs().map(end).fold(Ok(()), Result::and)
     }
 
+    /// Makes the deletion of an earlier log of this name durable, and takes its offsets out of the
+    /// checkpoints.
     pub(super) fn prepare_for_new_log(
         &self,
         dir: &ManagedDir,

@@ -69,6 +69,7 @@ impl LogManager {
             Some((topic_partition, future))
         });
         let future_logs: Logs = chosen.collect();
+        // These two are needed only while the logs load.
         self.is_assigned.lock().take();
         self.dismissed.lock().clear();
         for (dir, checkpointed) in loaded_dirs.lock().iter() {
@@ -301,6 +302,7 @@ impl LogManager {
         }
         let (files, offsets) = (self.files_at(dir, path.clone()), CheckpointedOffsets::default());
         let opened = LogLoader::new(files, topic_partition, config, offsets)
+            // A new folder has nothing to recover, so it is loaded as after a clean shutdown.
             .load(is_new)
             .and_then(|log| {
                 if let (None, Some(topic_id)) = (log.topic_id(), topic_id) {

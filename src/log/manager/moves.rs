@@ -305,6 +305,8 @@ impl LogManager {
         let last = shorter.log_end_offset() - 1;
         // If the old folder could not be renamed, retention in the moved log may since have passed its end.
         let is_deleted = shorter.log_end_offset() <= longer.log_start_offset();
+        // The shorter log has no records of its own if it is empty, if all of it is deleted in the longer
+        // one, or if both have its last record in the same leader epoch.
         let is_prefix = shorter.log_start_offset() > last
             || is_deleted
             || longer.epoch_for_offset(last) == shorter.epoch_for_offset(last);
@@ -329,6 +331,7 @@ impl LogManager {
         found: &[Arc<UnifiedLog>],
         current: Option<&Arc<UnifiedLog>>,
     ) -> Option<Arc<UnifiedLog>> {
+        // A copy of the current log's topic wins, then one that the metadata assigns here, then the longest.
         let rank = |future: &&Arc<UnifiedLog>| {
             let is_same_topic = current.is_some_and(|current| have_same_topic_id(current, future));
             // Without a current log, the controller may already have accepted a copy in its place.

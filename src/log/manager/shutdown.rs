@@ -41,6 +41,7 @@ impl LogManager {
         } else if !dir.had_clean_shutdown {
             return Ok(());
         }
+        // With the epoch -1 in the file, the next start claims no clean shutdown to the controller.
         let broker_epoch = match broker_epoch {
             _ if self.has_unreported_loss() => -1,
             // The broker has not registered, so the controller still knows it by the epoch before.

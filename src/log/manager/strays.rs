@@ -23,8 +23,8 @@ impl LogManager {
     pub(crate) fn is_only_folder(&self, log: &UnifiedLog) -> bool {
         let name = log.topic_partition().to_string();
         let mut others = self.log_dirs().iter().filter(|dir| **dir != *log.parent_dir());
-        // The directories are loaded side by side. A folder is noted before it is renamed, so a look at the
-        // disk and then at the notes cannot miss it.
+        // The directories are loaded side by side. A folder enters `dismissed` before it is renamed, so a
+        // look at the disk and then at that set cannot miss it.
         others.all(|dir| self.is_log_dir_online(dir) && !self.disk().exists(&dir.join(&name)))
             && !self.dismissed.lock().contains(log.topic_partition())
     }

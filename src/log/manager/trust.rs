@@ -9,6 +9,7 @@ use crate::io::switches::{Rule, is_off};
 use crate::log::{LogManager, TopicPartition, UnifiedLog};
 
 impl UnifiedLog {
+    /// A directory is intact while it has its boot marker: it has lost nothing, not even unflushed records.
     pub(crate) fn is_directory_intact(&self) -> bool {
         self.log_dir().boot_marker.is_set()
     }
@@ -58,13 +59,16 @@ impl LogManager {
         self.has_unreported_loss.load(Ordering::Acquire)
     }
 
+    /// The controller now knows that the last shutdown does not count as clean.
     pub(crate) fn note_unclean_registration(&self) {
         self.has_unreported_loss.store(false, Ordering::Release);
     }
 
-    /// May be called only when no partition waits with this broker as its last leader from before the start.
+    /// Writes the boot markers. It must not be called while a partition has had no leader since this broker
+    /// led it before the start, because the election would then trust a log that may have lost records.
     pub(crate) fn mark_intact(&self) {
         let _loading = self.loading.lock();
+        // A directory without its lock has been shut down.
         for dir in self.online_dirs().filter(|dir| dir.lock.lock().is_some()) {
             dir.dir.boot_marker.write();
             // The directory may have failed while the marker was written.

@@ -43,7 +43,9 @@ impl MarkerRecord {
 #[derive(Debug, Clone)]
 pub struct ProducerAppendInfo {
     pub(super) topic_partition: TopicPartition,
+    /// The producer before this append.
     pub(super) current: ProducerStateEntry,
+    /// The producer after the batches so far. Of its batches, it holds only those of this append.
     pub(super) updated: ProducerStateEntry,
     pub(super) origin: AppendOrigin,
     pub(super) started: Vec<TxnMetadata>,
@@ -134,6 +136,8 @@ impl ProducerAppendInfo {
         if valid {
             return Ok(());
         }
+        // A marker with the current epoch is a retry if its transaction has ended already. The highest epoch
+        // passes too, because no marker can carry a higher one.
         let is_retried_marker = strict
             && producer_epoch == current
             && (self.updated.current_txn_first_offset().is_none() || producer_epoch == i16::MAX);

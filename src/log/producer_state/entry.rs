@@ -181,6 +181,8 @@ impl ProducerStateEntry {
     }
 
     /// If `batch` may be a recent one that a snapshot left out, returns the offset below which it would lie.
+    /// For example, a restart has left only the batch with the sequences 40 to 49. A batch of the same epoch
+    /// that begins at 30 may then be a retry. One at 50 is simply the next.
     pub fn forgotten_below(&self, batch: &BatchHeader) -> Option<i64> {
         let oldest = self.batches().next()?;
         let is_next =

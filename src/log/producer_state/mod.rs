@@ -325,6 +325,7 @@ impl ProducerState {
     }
 
     pub fn on_log_start_offset_incremented(&mut self, log_start_offset: i64) {
+        // A transaction whose marker is deleted no longer holds back the last stable offset.
         self.on_high_watermark_updated(log_start_offset);
         self.map_end_offset = self.map_end_offset.max(log_start_offset);
         self.last_snapshot_offset = self.snapshots.last().copied().unwrap_or(log_start_offset);

@@ -5,6 +5,7 @@ use super::{BatchMetadata, ProducerStateEntry};
 
 const SNAPSHOT_VERSION: i16 = 1;
 
+/// The array of entries begins here with its count of 4 bytes, behind the version and the checksum.
 const SNAPSHOT_ENTRIES_OFFSET: usize = 6;
 
 const SNAPSHOT_ENTRY_SIZE: usize = 46;
@@ -67,6 +68,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<Vec<ProducerStateEntry>, CorruptS
         .collect()
 }
 
+/// The positions follow from the order in which `encode_snapshot` writes the fields.
 fn decode_entry(bytes: &[u8]) -> Result<ProducerStateEntry, CorruptSnapshot> {
     let last_offset = i64::from_be_bytes(field(bytes, 14)?);
     let timestamp = i64::from_be_bytes(field(bytes, 26)?);

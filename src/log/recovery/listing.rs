@@ -62,6 +62,7 @@ pub(super) fn list_segment_files(files: &PartitionFiles) -> Result<SegmentFiles,
             files.remove(&path(file, suffix))?;
         }
     }
+    // The remaining `.swap` files are complete. They replace the segments whose offsets they cover.
     for &swap in swaps.iter().filter(|(_, kind)| *kind == FileKind::Log) {
         let swap_path = path(swap, SWAP_SUFFIX);
         let replaced = offsets_in(files.disk(), &swap_path, swap.0)

@@ -86,6 +86,8 @@ impl LogLoader {
     pub fn load(mut self, had_clean_shutdown: bool) -> Result<Arc<UnifiedLog>, LogError> {
         self.open_segments(had_clean_shutdown)?;
         let has_epoch_file = self.read_epochs()?;
+        // The offset behind the last batch. It is `None` without a segment, or if the tail is torn or
+        // damaged.
         let found_end = match self.segments.last() {
             Some(last) => {
                 unless_damaged(last.read_next_offset()).map_err(self.files.failed("reading", last))?
@@ -119,6 +121,8 @@ impl LogLoader {
         let files = &self.files;
         let found = list_segment_files(files)?;
         let closed_at = Some(self.checkpointed.recovery_point).filter(|end| had_clean_shutdown && *end > 0);
+        // The walk goes backwards, so that each segment's end is known: it is the base offset of the next
+        // one.
         let mut end_offset = closed_at.unwrap_or(i64::MAX);
         for &(base_offset, kind) in found.iter().rev() {
             let has = |kind| found.contains(&(base_offset, kind));
@@ -304,6 +308,7 @@ impl LogLoader {
             .context
             .tier_policy(&self.topic_partition.topic)
             .is_some();
+        // Only a log that is or was tiered can start below its first segment.
         let offsets = match is_tiered || self.files.has_tier_mark() {
             true => self.checkpointed.log_start_offset..log_end_offset,
             false => self.checkpointed.log_start_offset.max(bases[0])..log_end_offset,
@@ -329,7 +334,7 @@ impl LogLoader {
             are_checkpoints_stale: recovery_point < self.checkpointed.recovery_point,
             had_clean_shutdown: is_clean,
         })?;
-        // Only committed records are tiered.
+        // The records below the first segment were deleted or tiered, so they are committed.
         log.update_high_watermark(self.checkpointed.high_watermark.max(bases[0]));
         Ok(log)
     }

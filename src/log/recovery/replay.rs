@@ -52,11 +52,13 @@ impl LogLoader {
             log_start_offset,
             ..
         } = self.checkpointed;
+        // A gap is no hole if it ends within the part of the log that is flushed, deleted or cleaned.
         if offsets.is_empty()
             || offsets.end <= recovery_point.max(log_start_offset).max(cleaned_to.unwrap_or(0))
         {
             return Ok(());
         }
+        // Above the gap mark, each segment was written right behind the one before it.
         let mark = self
             .files
             .read_gap_mark()?
@@ -67,6 +69,8 @@ impl LogLoader {
         let segment = &self.segments[index];
         let was_compacted = self.config.is_compacted() || self.has_seen_gaps || cleaned_to.is_some();
         let may_be_compaction = mark.is_none() && was_compacted;
+        // A follower leaves a gap if its leader's next batch lies beyond the offsets that a segment can
+        // index.
         let may_be_too_wide = mark.is_none() && !segment.fits(offsets.end);
         let first_lost = offsets.start.max(mark.unwrap_or(0));
         let may_be_flushed = first_lost < recovery_point || self.checkpointed.is_recovery_point_lost;
@@ -92,6 +96,7 @@ impl LogLoader {
         let segment = Arc::clone(&self.segments[index]);
         let (base_offset, path) = (segment.base_offset(), segment.path());
         let next_base = self.segments.get(index + 1).map(|next| next.base_offset());
+        // No power loss can have torn a flushed segment, or a closed one in a directory that is intact.
         let is_whole = is_durable || self.checkpointed.is_intact && next_base.is_some();
         // Later snapshots stay only if the segment is whole. Otherwise they may describe lost records.
         let mut later_snapshots = BTreeSet::new();
@@ -179,6 +184,7 @@ impl LogLoader {
         if segment.size() == 0 {
             return Ok(0);
         }
+        // Everything below `durable_end` was flushed. `known_end` is where the segment ends, if it is whole.
         let durable_end = next_base
             .filter(|_| is_durable)
             .unwrap_or(self.checkpointed.recovery_point);

@@ -28,6 +28,7 @@ impl LogLoader {
         for index in (0..self.segments.len()).rev() {
             let segment = Arc::clone(&self.segments[index]);
             let next_base = self.segments.get(index + 1).map(|next| next.base_offset());
+            // Only a segment whose end is too far away or unknown has to be read.
             if next_base.or(log_end_offset).is_some_and(|end| segment.fits(end)) {
                 continue;
             }
@@ -90,6 +91,7 @@ fn copy_piece(old: &LogSegment, range: Range<u64>, piece: &LogSegment) -> io::Re
 fn piece_starts(segment: &LogSegment, next_base: Option<i64>) -> io::Result<Vec<(i64, u64)>> {
     let mut starts = vec![(segment.base_offset(), 0)];
     let mut scanner = segment.scan_from(0, BULK_READ_BYTES)?;
+    // The walk ends at damage, at a batch that overtakes what follows it, and at one below the last piece.
     while let Some(PlacedBatch { header, position }) = unless_damaged(scanner.next_header())?.flatten()
         && let Some(next) = unless_damaged(scanner.peek())?
         && next.map(|next| next.header.base_offset).or(next_base) >= Some(header.next_offset())

@@ -6,8 +6,8 @@
 //! | in a closed segment of an intact directory | goes on, because there was no power loss to tear it |
 //! | elsewhere | ends, as in Kafka |
 //!
-//! The end of a process can only leave the last batch unfinished. A directory in which a log loses more than
-//! that is no longer intact.
+//! A directory is *intact* if its boot marker shows that the page cache has survived. The end of a process
+//! can only leave the last batch unfinished, so the marker is removed if a log loses more than that.
 
 use std::io;
 
@@ -31,13 +31,16 @@ impl LogLoader {
     ) -> io::Result<Option<DamagedRange>> {
         let (segment, next) = (&self.segments[index], self.segments.get(index + 1));
         let is_intact = self.checkpointed.is_intact;
+        // In the active segment of an intact directory, this may be the write during which the process ended.
         let is_cut_short = is_intact && next.is_none() && scanner.is_cut_short()?;
         let is_flushed = offset < durable_end || next.is_some_and(|next| next.base_offset() == durable_end);
         if is_flushed || is_cut_short || is_intact && next.is_some() {
             let range = scanner.skip_damage()?;
+            // The first row of the table: all of the damaged range was flushed.
             if range.offsets.end <= durable_end {
                 return Ok(Some(range));
             }
+            // The second row, if the epoch of the next sound batch is already known.
             if let Some(next) = next.filter(|_| is_intact) {
                 let epoch = match range.bytes.end < segment.size() {
                     true => scanner.next_epoch()?,
@@ -48,6 +51,7 @@ impl LogLoader {
                     return Ok(Some(range));
                 }
             }
+            // An unfinished write was never acknowledged, so the log ends and the directory stays intact.
             if is_cut_short && is_unfinished(segment, &range)? {
                 return Ok(None);
             }
@@ -76,6 +80,7 @@ fn is_unfinished(segment: &LogSegment, range: &DamagedRange) -> io::Result<bool>
     let Some(length) = bytes.len().checked_sub(LOG_OVERHEAD) else {
         return Ok(true);
     };
+    // If the checksum is right with the length that the file gives, only the length field was damaged.
     bytes[LOG_OVERHEAD - 4..LOG_OVERHEAD].copy_from_slice(&(length as u32).to_be_bytes());
     Ok(!crc_is_valid(&bytes))
 }

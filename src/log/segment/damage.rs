@@ -126,6 +126,7 @@ impl CheckingScanner {
             self.scanner.skip(self.scanner.remaining());
             return Ok(Some(self.offsets.end));
         }
+        // This only looks ahead, so the scanner is put back before the sound batch.
         let before = (self.scanner.clone(), self.offsets.clone());
         let Some((PlacedBatch { header, .. }, bytes)) = self.next_if_sound()? else {
             return Ok(None);
@@ -141,6 +142,7 @@ impl CheckingScanner {
 impl LogSegment {
     /// Starts a checked walk at `position`. A batch that reaches `end_offset` counts as damaged.
     pub fn check_from(&self, position: u64, end_offset: i64) -> io::Result<CheckingScanner> {
+        // An index holds an offset as its distance from the base offset, in an i32.
         let first_unindexable = self.base_offset.saturating_add(1 << 31);
         Ok(CheckingScanner {
             scanner: self.scan_from(position, BULK_READ_BYTES)?,

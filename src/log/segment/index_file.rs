@@ -225,6 +225,8 @@ impl<const N: usize> IndexFile<N> {
         is_at_or_before: impl Fn(&[u8; N]) -> bool,
     ) -> io::Result<Neighbours<N>> {
         let entries = self.entries()?;
+        // The entries in memory are tried first. Otherwise the target lies in the slots `low..high` of the
+        // file.
         let (mut low, mut high, guess, first_recent, truncations) = {
             let cached = self.cached.lock();
             let first_recent = self.entries.load(Ordering::Acquire) - cached.recent.len();
@@ -297,6 +299,7 @@ impl<const N: usize> IndexFile<N> {
         let kept = last_kept.map_or(0, |(slot, _)| slot + 1);
         let mut cached = self.cached.lock();
         let written = known - cached.unwritten;
+        // If the cut lies among the unwritten entries, the file stays as it is.
         if kept > written {
             let kept_recent = cached.recent.len() - (known - kept);
             cached.recent.truncate(kept_recent);
@@ -322,7 +325,7 @@ impl<const N: usize> IndexFile<N> {
         Ok(!is_empty)
     }
 
-    /// Writes the pending entries, and truncations off the zeros of Kafka's preallocation.
+    /// Writes the pending entries, and cuts off the zeros of Kafka's preallocation.
     pub fn trim_to_valid_size(&self) -> io::Result<()> {
         let expected = (self.entries()? * N) as u64;
         self.write_unwritten(&mut self.cached.lock())?;

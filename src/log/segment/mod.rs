@@ -297,7 +297,8 @@ impl LogSegment {
         self.release_preallocated_space()
     }
 
-    /// Seals the active segment at a shutdown. A segment that this process never used is still sealed.
+    /// Seals the active segment at a shutdown. One whose largest timestamp this process never needed has had
+    /// no append, so it is sealed already.
     pub fn seal_if_used(&self) -> io::Result<()> {
         if self.state.lock().max_timestamp.is_some() {
             self.seal()?;
@@ -318,6 +319,7 @@ impl LogSegment {
             Err(ScanError::Damaged(range)) => (range.offsets.start, range.bytes.start),
             Err(error) => return Err(error),
         };
+        // Cutting within the segment needs its transaction index. If that is damaged, this fails in time.
         if cut.1 > 0 {
             self.txn_index.all()?;
         }

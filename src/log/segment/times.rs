@@ -34,6 +34,7 @@ impl LogSegment {
         }
         let none = self.time_index.no_entry();
         let mut max = self.confirmed_entry(|| self.time_index.last_entry())?;
+        // The index has no entry to go by. The batches are read, unless they have no timestamps anyway.
         if max == none && (self.has_unusable_indexes() || self.first_batch_timestamp()? >= Some(0)) {
             // An append that ran meanwhile explains an empty index.
             if self.state.lock().max_timestamp.is_none() {

@@ -184,6 +184,7 @@ impl TransactionIndex {
         let mut bytes = [0u8; BLOCK_SIZE];
         let read = file.read_at(&mut bytes, (number * BLOCK_SIZE) as u64)?;
         let decoded = bytes[..read].chunks_exact(ENTRY_SIZE).map(AbortedTxn::decode);
+        // `previous` is checked with the block, so that the order also holds across blocks, and then dropped.
         let entries: Option<Vec<_>> = previous.map(Some).into_iter().chain(decoded).collect();
         let entries = entries.filter(|entries| are_possible(entries, self.base_offset..i64::MAX));
         let mut entries = entries.ok_or_else(|| self.damaged())?;
@@ -271,6 +272,7 @@ impl TransactionIndex {
         // The pending entries come first, so that one that is written meanwhile is not missed.
         let mut pending = self.pending.lock().clone();
         let mut found = Vec::new();
+        // Collects a transaction that overlaps the range, and returns true if no later entry can overlap it.
         let mut completes = |txn: &AbortedTxn| {
             if txn.last_offset >= fetch_offset && txn.first_offset < upper_bound {
                 found.push(*txn);
@@ -284,6 +286,8 @@ impl TransactionIndex {
             };
             let summaries = self.summaries(&*file)?;
             let first = summaries.partition_point(|block| block.last.last_offset < fetch_offset);
+            // The last entry that the walk has passed. Only the final block, which is not full, has no
+            // summary.
             let mut last = first.checked_sub(1).map(|number| summaries[number].last);
             for number in first.. {
                 let summary = summaries.get(number).copied();

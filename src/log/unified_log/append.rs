@@ -228,6 +228,7 @@ impl UnifiedLog {
         // An epoch without records is left by a leader that appended nothing. If it stayed, the older
         // epoch of these batches would seem to start here. Apache Kafka's recovery would find it in the file.
         let first_epoch = Some(first.partition_leader_epoch);
+        // A start drops such an epoch from memory only, so the file may need a write even if nothing changes.
         let is_in_file = writer.epoch_file.dropped_epoch > first_epoch;
         if is_in_file || self.latest_epoch() > first_epoch {
             self.change_epochs(&mut writer, |epochs| {
@@ -299,6 +300,7 @@ impl UnifiedLog {
         Ok((batches, info))
     }
 
+    /// Steps 2 to 5 of the list above. `parts` are the bytes of `batches` as they are to be stored.
     fn append(
         &self,
         writer: &mut WriterState,

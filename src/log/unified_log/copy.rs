@@ -94,6 +94,7 @@ impl UnifiedLog {
             let reason = format!("the offsets below {until} have no leader epoch; delete the records there");
             return Err(LogError::CorruptRecord { reason });
         }
+        // The copy waits until the indexes have been rebuilt.
         if segment.has_unusable_indexes() || !segment.txn_index.sanity_check(end).map_err(failed)? {
             segment.mark_indexes_unusable();
             self.log_dir().deferred.maintain_soon(&self.weak);
@@ -180,6 +181,7 @@ impl SegmentCopy {
             return Ok(None);
         }
         let mut piece = self.read(PIECE_BYTES)?;
+        // A first batch that is larger than a piece is read again in full. Its length field tells.
         let length = piece
             .get(LOG_OVERHEAD - 4..LOG_OVERHEAD)
             .and_then(|it| it.try_into().ok());

@@ -67,6 +67,7 @@ impl UnifiedLog {
         start_offset: i64,
     ) -> Result<(), LogError> {
         let last = self.epochs.read().entries().last().copied();
+        // A new epoch at the log end can wait for the next flush. Any other change is written at once.
         let follows = last.is_none_or(|last| last.epoch < epoch && last.start_offset <= start_offset);
         if !follows || start_offset < self.log_end_offset() {
             return self.change_epochs(writer, |epochs| epochs.assign(epoch, start_offset));

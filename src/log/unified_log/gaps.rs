@@ -1,4 +1,5 @@
-//! Keeps the gap mark true (`dirs/gap_mark.rs`) while the log rolls and is cleaned.
+//! Keeps the gap mark true (`dirs/gap_mark.rs`) while the log rolls and is cleaned. The mark is an offset: a
+//! start takes a gap between segments above it for a loss, and the segments below it must be durable.
 //!
 //! The mark changes before the segments do. Most logs write it once, at their first roll. A truncation leaves
 //! it alone, because it can only become wrong with the next roll.
@@ -15,7 +16,7 @@ fn ends_at(segment: &LogSegment, offset: i64) -> bool {
 impl UnifiedLog {
     /// Must come before a segment is created at `base_offset`. The caller holds the `writer` lock.
     pub(super) fn mark_before_roll(&self, active: &LogSegment, base_offset: i64) -> Result<(), LogError> {
-        // It is never compacted, so each gap in it is a hole.
+        // The metadata log needs no mark. It is never compacted, so each gap in it is a hole.
         if &*self.topic_partition.topic == CLUSTER_METADATA_TOPIC {
             return Ok(());
         }
@@ -24,6 +25,7 @@ impl UnifiedLog {
             // A follower can be truncated into a gap, or be sent one that is too wide for a segment.
             _ if !ends_at(active, base_offset) => base_offset,
             Some(mark) if mark < base_offset => return Ok(()),
+            // There is no mark yet, or a truncation has left it too high.
             _ => active.base_offset(),
         };
         self.sync_segments_below(offset)?;

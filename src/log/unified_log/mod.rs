@@ -280,6 +280,7 @@ impl UnifiedLog {
 
     /// True if neither the log directory nor what a crash left of `partition.metadata` names another id.
     pub fn could_have_topic_id(&self, topic_id: Uuid) -> bool {
+        // A power loss can cut the file short or end it with zeros, so a beginning of the right text counts.
         let matches =
             |left: String| format_partition_metadata(topic_id).starts_with(left.trim_end_matches('\0'));
         let noted = self.log_dir().noted_topic_id(&self.topic_partition.topic);
@@ -398,6 +399,7 @@ impl UnifiedLog {
                 return Ok(writer);
             }
             drop(writer);
+            // The truncation holds `removal`, so this waits for its end.
             drop(self.removal.lock());
         }
     }
@@ -471,6 +473,7 @@ impl UnifiedLog {
     pub fn maybe_increment_high_watermark(&self, high_watermark: LogOffsetMetadata) -> Option<i64> {
         let mut writer = self.writer.lock();
         let old = self.high_watermark.load();
+        // After a roll, the same offset in the new segment also counts as a move.
         let is_newer = old.message_offset < high_watermark.message_offset
             || (old.message_offset == high_watermark.message_offset
                 && !high_watermark.is_offset_only()

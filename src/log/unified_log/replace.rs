@@ -31,6 +31,8 @@ impl UnifiedLog {
         let last_record = |entry: &ProducerStateEntry| {
             let offsets = entry.batches().map(|batch| batch.last_offset);
             let last_data_offset = offsets.filter(|offset| *offset < high_watermark).last();
+            // If the oldest remembered batch does not begin with sequence 0, the producer has written earlier
+            // ones.
             let has_older = entry.batches().next().is_some_and(|it| it.first_sequence() > 0);
             (last_data_offset.is_some() || !has_older).then_some(LastRecord {
                 last_data_offset,

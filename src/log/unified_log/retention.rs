@@ -53,7 +53,8 @@ impl UnifiedLog {
         Ok(deleted)
     }
 
-    /// With a `policy`, the log start offset stays. The leader applies the retention of the whole log.
+    /// A `policy` means that the log is tiered. Only local segments then go, and the log start offset stays,
+    /// because the leader applies the retention of the whole log.
     fn delete_expired(&self, policy: Option<TierPolicy>, now_ms: i64) -> Result<usize, LogError> {
         let mut removal = self.removal.lock();
         let mut writer = self.lock_open()?;
@@ -95,6 +96,7 @@ impl UnifiedLog {
         if count == 0 {
             return Ok(Vec::new());
         }
+        // A tiered log keeps these records remotely, so it must go on knowing their producers.
         if let Some(kept) = policy.and(seen.get(count)) {
             self.secure_producers(&seen[..count], kept.base_offset())?;
         }
@@ -129,9 +131,11 @@ impl UnifiedLog {
         for (index, segment) in segments.iter().enumerate().take(SEGMENTS_A_STEP) {
             let next_base = segments.get(index + 1).map(|next| next.base_offset());
             let end_offset = next_base.unwrap_or(self.log_end_offset());
+            // Uncommitted records always stay. So do those of `__remote_log_metadata` that are still needed.
             let kept_from = self
                 .high_watermark()
                 .min(self.needed_from().max(self.log_start_offset()));
+            // An empty active segment stays too.
             if end_offset > kept_from || next_base.is_none() && segment.size() == 0 {
                 return Ok(index);
             }

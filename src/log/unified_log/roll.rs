@@ -62,6 +62,7 @@ impl UnifiedLog {
         self.segments.store(Arc::new(segments));
         self.publish_log_end(log_end_offset, &segment);
         tracing::debug!("{}: rolled at offset {base_offset}", self.topic_partition);
+        // The high watermark keeps its offset, but its position moves to the new segment.
         if self.high_watermark() >= log_end_offset {
             self.set_high_watermark(writer, self.log_end_offset_metadata());
         }

@@ -19,12 +19,15 @@ const NOT_TIERED: u64 = 0;
 pub(super) struct TierState {
     /// Remote storage has all local records below this offset.
     pub(super) end: AtomicI64,
-    /// The moment from which the log is tiered, by a count that the caller keeps.
+    /// The moment from which the log is tiered, or `NOT_TIERED`. A moment is a number that `replica/tiering/`
+    /// counts up, and by which it tells whether the catalog has been read since.
     since: AtomicU64,
+    /// Where the leader's local segments begin, or 0 if it was not asked.
     pub(super) leader_local_start: AtomicI64,
     has_mark: AtomicBool,
     lacks_records: AtomicBool,
     unreadable_offset: AtomicI64,
+    /// It holds back the retention of `__remote_log_metadata`. In every other log it is `i64::MAX`.
     needed_from: AtomicI64,
 }
 
@@ -73,6 +76,7 @@ impl UnifiedLog {
     /// has told a leader that it is not tiered.
     pub(crate) fn begin_tiering(&self, now: impl FnOnce() -> u64) {
         if self.tiered_since().is_none() {
+            // No catalog has been read up to this moment, so nothing is decided before the real one is known.
             self.tiers.since.store(u64::MAX, Ordering::SeqCst);
             self.tiers.since.store(now(), Ordering::SeqCst);
         }
@@ -81,6 +85,7 @@ impl UnifiedLog {
     /// Waits for a local retention that is under way.
     pub(crate) fn end_tiering(&self) -> Result<(), LogError> {
         let _removal = self.removal.lock();
+        // This only checks that the log is open and its directory online.
         drop(self.lock_open()?);
         self.tiers.end.store(0, Ordering::Release);
         self.tiers.leader_local_start.store(0, Ordering::Release);

@@ -59,6 +59,7 @@ impl LogOutline {
 }
 
 impl UnifiedLog {
+    /// Returns `None` unless tiering is switched on for the topic.
     pub(crate) fn tier_policy(&self) -> Option<TierPolicy> {
         self.files.context.tier_policy(&self.topic_partition.topic)
     }
@@ -136,6 +137,7 @@ impl UnifiedLog {
         // In this order, a log that is not tiered never seems to have remote records.
         let (first_base, start) = (other.segments()[0].base_offset(), other.log_start_offset());
         self.truncate_fully_and_start_at(start, None)?;
+        // Without a remote part that is all. Otherwise this log needs the epochs and producers up to there.
         if first_base <= start {
             return Ok(());
         }
@@ -231,6 +233,7 @@ impl UnifiedLog {
             largest if largest > now_ms => segment.modified_ms(),
             largest => Ok(largest),
         };
+        // Either limit is enough, and a negative one is never reached. A segment whose file is lost is old.
         let is_old = |time_ms: i64| now_ms.saturating_sub(time_ms) > policy.local_retention_ms;
         Ok(!policy.is_copy_disabled
             && ((0..=bytes_after).contains(&policy.local_retention_bytes)

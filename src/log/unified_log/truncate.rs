@@ -50,6 +50,7 @@ impl UnifiedLog {
             if aside.is_none() {
                 self.rename_ahead(&mut reading, &mut writer, &segments, offset)?;
             }
+            // The offset lies below the first segment, so no segment stays.
             return self.restart_at(&mut writer, offset, offset, aside).map(|()| true);
         };
         let (files, active) = (&self.files, &segments[index]);
