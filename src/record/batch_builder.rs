@@ -250,11 +250,13 @@ impl BatchBuilder {
         }
         let timestamp_delta = timestamp.wrapping_sub(*self.base_timestamp.get_or_insert(timestamp));
         let size = body_size(delta, timestamp_delta, fields_size);
+        // The margin leaves room for the varint of the record's size.
         if self.batch.len() + size > i32::MAX as usize - 16 {
             self.failure = Some(RecordError::InvalidBatch("it would be larger than 2 GiB"));
             return false;
         }
         put_varint(&mut self.batch, size as i32);
+        // The attributes of a record are unused.
         self.batch.put_u8(0);
         put_varlong(&mut self.batch, timestamp_delta);
         put_varint(&mut self.batch, delta);
@@ -356,6 +358,7 @@ impl BatchBuilder {
     }
 }
 
+/// The size of a record behind its own size field. The 1 is its byte of attributes.
 fn body_size(offset_delta: i32, timestamp_delta: i64, fields_size: usize) -> usize {
     1 + size_of_varint(offset_delta) + size_of_varlong(timestamp_delta) + fields_size
 }

@@ -134,6 +134,7 @@ impl Deflater {
         Ok(match compression {
             Compression::None => Self::Stored(out),
             Compression::Gzip => {
+                // Kafka's level -1 stands for zlib's default, which is 6. The highest is 9.
                 let level = level.and_then(|level| u32::try_from(level).ok());
                 let level = flate2::Compression::new(level.unwrap_or(6).min(9));
                 Self::Gzip(Box::new(GzEncoder::new(out, level)))
@@ -192,6 +193,7 @@ impl Deflater {
             Self::Stored(out) | Self::Snappy(out) => Ok(out),
             Self::Gzip(encoder) => encoder.finish().map_err(failed(Compression::Gzip)),
             Self::Lz4(mut out, _) => {
+                // A block size of 0 ends the frame.
                 out.extend_from_slice(&0u32.to_le_bytes());
                 Ok(out)
             }

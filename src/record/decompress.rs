@@ -33,7 +33,7 @@ const SNAPPY_EXPANSION_MAX: usize = 22;
 const SNAPPY_HEADER_SIZE: usize = 16;
 /// A snappy block up to this size is inflated at once.
 const SNAPPY_WHOLE_BLOCK_MAX: usize = 4 * 1024 * 1024;
-/// Work that would be too long even at this ratio is not begun.
+/// A payload is assumed to inflate to this many times its size. If even that is too much work, none is begun.
 const EXPECTED_RATIO: u64 = 3;
 
 thread_local! {
@@ -138,6 +138,7 @@ impl<'a> Inflater<'a> {
                 return Ok(true);
             }
             self.chunk = Chunk::Output(0);
+            // Each of these sets `chunk`, and returns false if no more data follows.
             let more = match self.codec {
                 Codec::Stored => {
                     self.chunk = Chunk::Input(std::mem::take(&mut self.input));
@@ -256,6 +257,7 @@ impl<'a> Inflater<'a> {
             return Ok(false);
         }
         let ended = "Stream ended prematurely";
+        // The numbers of LZ4 are little-endian. A block size of 0 ends the frame.
         let word = read_i32(self.input, 0)
             .ok_or_else(|| self.damaged(ended))?
             .swap_bytes() as u32;
@@ -328,6 +330,7 @@ impl<'a> Inflater<'a> {
         };
         let mut input = zstd_safe::InBuffer::around(self.input);
         let mut output = zstd_safe::OutBuffer::around(&mut self.buffers.output[..]);
+        // zstd returns 0 when a frame is complete.
         let hint = context.decompress_stream(&mut output, &mut input);
         let (read, written) = (input.pos, output.pos());
         let hint = hint.map_err(|code| self.damaged(zstd_safe::get_error_name(code)))?;
@@ -352,7 +355,7 @@ impl Drop for Inflater<'_> {
         buffers.zstd = buffers
             .zstd
             .filter(|context| context.sizeof() <= KEPT_CONTEXT_SIZE_MAX);
-        // The buffers are dropped if the thread is ending or already keeps others.
+        // The buffers are dropped if the thread is ending.
         let _ = KEPT.try_with(|kept| {
             if let Ok(mut kept) = kept.try_borrow_mut() {
                 *kept = buffers;
@@ -377,6 +380,8 @@ fn read_snappy_header(input: &mut &[u8]) -> bool {
     framed
 }
 
+/// Consumes a frame's header: 4 magic bytes, the flags, the block descriptor, an optional content size of 8
+/// bytes, and a checksum of one byte.
 fn read_lz4_header<'a>(input: &mut &[u8], ignore_checksum: bool) -> Result<Codec<'a>, RecordError> {
     let damaged = |reason: &str| RecordError::Decompression {
         compression: Compression::Lz4,
@@ -400,6 +405,7 @@ fn read_lz4_header<'a>(input: &mut &[u8], ignore_checksum: bool) -> Result<Codec
         return Err(damaged("Reserved bits must be 0"));
     }
     let block_size_max = match block_descriptor >> 4 {
+        // These stand for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
         code @ 4..=7 => 1 << (2 * code + 8),
         _ => return Err(damaged("Block size value must be between 4 and 7")),
     };

@@ -26,6 +26,10 @@ fn next_element<'a>(input: &mut &'a [u8]) -> Option<Element<'a>> {
             .rev()
             .fold(0, |sum, byte| sum << 8 | usize::from(*byte))
     };
+    // The tag's low two bits give the kind: 0 is a literal, and 1, 2 and 3 are copies with 1, 2 and 4 bytes
+    // of distance. The other six bits hold the length minus 1. For a literal, 60 to 63 mean that this number
+    // follows in 1 to 4 bytes. Kind 1 splits them into three high bits of the distance and the length minus
+    // 4.
     let tag = number(take(1)?);
     let (distance, length) = match (tag & 3, tag >> 2) {
         (0, short @ ..60) => return take(short + 1).map(Element::Literal),
@@ -53,6 +57,7 @@ pub(super) struct LargeSnappyBlock<'a> {
 impl<'a> LargeSnappyBlock<'a> {
     /// `size` is the inflated size that the block declares in its first bytes.
     pub(super) fn new(block: &'a [u8], size: usize) -> Result<Self, &'static str> {
+        // That size is a varint, whose last byte is the first one below 0x80.
         let prefix = block.iter().take_while(|byte| **byte >= 0x80).count() + 1;
         let input = block.get(prefix..).unwrap_or_default();
         let (mut rest, mut inflated, mut reach) = (input, 0, 0);

@@ -36,6 +36,7 @@ pub(crate) fn record_overhead(magic: i8) -> usize {
 
 /// The caller has checked that the magic byte is 0 or 1.
 pub(crate) fn parse_header(bytes: &[u8]) -> Option<BatchHeader> {
+    // The positions are those of the layout above: size 8, CRC 12, magic 16, attributes 17, timestamp 18.
     let magic = *bytes.get(16)? as i8;
     bytes.get(..LOG_OVERHEAD + record_overhead(magic))?;
     let max_timestamp = if magic == 0 {

@@ -15,7 +15,9 @@ const NO_POSITION: u16 = u16::MAX;
 /// Chains the positions whose first four bytes have the same hash, newest first.
 struct MatchFinder<'a> {
     input: &'a [u8],
+    /// For each hash, the last position that has it.
     newest: Vec<u16>,
+    /// For each position so far, the one before it with the same hash.
     previous: Vec<u16>,
     attempts: usize,
 }
@@ -27,6 +29,7 @@ impl MatchFinder<'_> {
         if position + NO_MATCH_TAIL > input.len() {
             return None;
         }
+        // The chains are first extended up to `position`. The factor is that of Knuth's multiplicative hash.
         for next in self.previous.len()..=position {
             let word = u32::from_le_bytes(*input[next..].first_chunk()?);
             let hash = (word.wrapping_mul(2_654_435_761) >> (32 - HASH_BITS)) as usize;
@@ -91,6 +94,7 @@ fn write_literals(block: &mut Vec<u8>, literals: &[u8], match_length: usize) {
     block.extend_from_slice(literals);
 }
 
+/// A length of 15 or more goes on in further bytes that are added up. The first one below 255 is the last.
 fn write_rest_of_length(block: &mut Vec<u8>, length: usize) {
     if let Some(rest) = length.checked_sub(15) {
         block.resize(block.len() + rest / 255, 255);

@@ -105,6 +105,8 @@ impl<'a> CurrentRecords<'a> {
         self.remaining -= 1;
         let size = read_size(&mut self.input, self.record_size_max)?;
         let available = self.input.available()?.len();
+        // The record lies within the current chunk, or is gathered from several, or is too large to hold and
+        // is left in `input`. An uncompressed payload is one chunk, so there it can only be cut off.
         let body = if size <= available {
             self.input.take_available(size)
         } else if !self.header.is_compressed() {
@@ -231,6 +233,7 @@ impl<'r, 'a> StreamedRecord<'r, 'a> {
                 kept.extend_from_slice(&piece[..piece.len().min(room)]);
             }
             Part::Start(field) => {
+                // Even an empty header takes memory, so it counts towards the limit.
                 headers_size += size_of::<KeptHeader>();
                 match field {
                     _ if headers_size > size_max => {}

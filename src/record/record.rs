@@ -350,6 +350,7 @@ pub(super) fn read_size(reader: &mut InflatedReader<'_>, record_size_max: i32) -
 
 #[inline]
 fn read_shape(reader: &mut InflatedReader<'_>) -> Result<RecordShape, RecordError> {
+    // The attributes of a record are unused.
     reader.read_byte()?;
     let timestamp_delta = reader.read_varlong()?.ok_or(InvalidRecord::Structure)?;
     let offset_delta = reader.read_varint()?.ok_or(InvalidRecord::Structure)?;
